@@ -13,7 +13,7 @@ use jaco_types::{ErrorCode, UserError};
 use crate::command::version::VERSION;
 use crate::command::{
     apply, audit, backup, cluster, completions, context, debug, delete, doctor, events, exec, get, history, logs, node,
-    project, ps, restore, rollback, services, status, token, top, validate, version,
+    ps, restore, rollback, services, status, token, top, validate, version,
 };
 use crate::global::Global;
 use crate::names;
@@ -132,7 +132,10 @@ pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
             help: (!asks_for_json(arguments)).then(|| error.render().to_string()),
         },
         _ => ParseEnd::Usage {
-            error: UserError::new(ErrorCode::Usage, usage::explain(&error, arguments, &project::deployment_here)),
+            error: UserError::new(
+                ErrorCode::Usage,
+                usage::explain(&error, arguments, &crate::files::project::deployment_here),
+            ),
             help: None,
         },
     })

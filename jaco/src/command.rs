@@ -6,8 +6,6 @@ pub mod backup;
 pub mod cluster;
 pub mod completions;
 pub mod context;
-mod context_order;
-mod daemon_ready;
 pub mod debug;
 pub mod delete;
 pub mod doctor;
@@ -16,10 +14,7 @@ pub mod exec;
 pub mod get;
 pub mod history;
 pub mod logs;
-mod manifest;
 pub mod node;
-mod node_wait;
-pub mod project;
 pub mod ps;
 pub mod recover;
 pub mod restore;
@@ -28,7 +23,6 @@ pub mod rotate_ca;
 pub mod rotate_key;
 pub mod services;
 pub mod status;
-mod systemd;
 pub mod token;
 pub mod top;
 pub mod validate;
@@ -41,9 +35,9 @@ use jaco_types::UserError;
 
 use crate::cli::Command;
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::printer::View;
 use crate::progress::Progress;
-use crate::session::Session;
 use crate::view::change::Outcome;
 use crate::view::remark::Remark;
 use crate::view::services::Verb;
@@ -61,49 +55,49 @@ const BEGIN: Duration = Duration::from_secs(60);
 /// Default deadline of `--wait`, and of the wait for a drained or removed node.
 const WAIT: Duration = Duration::from_secs(600);
 
-pub async fn run(command: &Command, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
-        Command::Cluster(command) => cluster::run(command, session).await,
-        Command::Node(command) => node::run(command, session).await,
-        Command::Token(command) => token::run(command, session).await,
-        Command::Context(command) => context::run(command, session),
-        Command::Apply(arguments) => apply::run(arguments, session).await,
-        Command::Status(arguments) => status::run(arguments, session).await,
-        Command::Get(command) => get::run(command, session).await,
-        Command::Ls => get::run(&get::Command::Deployments, session).await,
-        Command::Ps(arguments) => ps::run(arguments, session).await,
-        Command::History(arguments) => history::run(arguments, session).await,
-        Command::Rollback(arguments) => rollback::run(arguments, session).await,
-        Command::Scale(arguments) => services::scale(arguments, session).await,
-        Command::Restart(arguments) => services::change(arguments, Verb::Restart, session).await,
-        Command::Stop(arguments) => services::change(arguments, Verb::Stop, session).await,
-        Command::Start(arguments) => services::change(arguments, Verb::Start, session).await,
-        Command::Delete(arguments) => delete::run(arguments, session).await,
-        Command::Logs(arguments) => logs::run(arguments, session).await,
-        Command::Exec(arguments) => exec::run(arguments, session).await,
-        Command::Top(arguments) => top::run(arguments, session).await,
-        Command::Events(arguments) => events::run(arguments, session).await,
-        Command::Audit(arguments) => audit::run(arguments, session).await,
-        Command::Backup(arguments) => backup::run(arguments, session).await,
-        Command::Restore(arguments) => restore::run(arguments, session).await,
-        Command::Validate(arguments) => validate::run(arguments, session),
-        Command::Debug(arguments) => debug::run(arguments, session).await,
-        Command::Doctor(arguments) => doctor::run(arguments, session).await,
-        Command::Version(_) => version::run(session),
-        Command::Completions(arguments) => completions::run(arguments, session),
+        Command::Cluster(command) => cluster::run(command, invocation).await,
+        Command::Node(command) => node::run(command, invocation).await,
+        Command::Token(command) => token::run(command, invocation).await,
+        Command::Context(command) => context::run(command, invocation),
+        Command::Apply(arguments) => apply::run(arguments, invocation).await,
+        Command::Status(arguments) => status::run(arguments, invocation).await,
+        Command::Get(command) => get::run(command, invocation).await,
+        Command::Ls => get::run(&get::Command::Deployments, invocation).await,
+        Command::Ps(arguments) => ps::run(arguments, invocation).await,
+        Command::History(arguments) => history::run(arguments, invocation).await,
+        Command::Rollback(arguments) => rollback::run(arguments, invocation).await,
+        Command::Scale(arguments) => services::scale(arguments, invocation).await,
+        Command::Restart(arguments) => services::change(arguments, Verb::Restart, invocation).await,
+        Command::Stop(arguments) => services::change(arguments, Verb::Stop, invocation).await,
+        Command::Start(arguments) => services::change(arguments, Verb::Start, invocation).await,
+        Command::Delete(arguments) => delete::run(arguments, invocation).await,
+        Command::Logs(arguments) => logs::run(arguments, invocation).await,
+        Command::Exec(arguments) => exec::run(arguments, invocation).await,
+        Command::Top(arguments) => top::run(arguments, invocation).await,
+        Command::Events(arguments) => events::run(arguments, invocation).await,
+        Command::Audit(arguments) => audit::run(arguments, invocation).await,
+        Command::Backup(arguments) => backup::run(arguments, invocation).await,
+        Command::Restore(arguments) => restore::run(arguments, invocation).await,
+        Command::Validate(arguments) => validate::run(arguments, invocation),
+        Command::Debug(arguments) => debug::run(arguments, invocation).await,
+        Command::Doctor(arguments) => doctor::run(arguments, invocation).await,
+        Command::Version(_) => version::run(invocation),
+        Command::Completions(arguments) => completions::run(arguments, invocation),
     }
 }
 
 /// Prints remarks on standard error. With `-o json` it prints nothing, as they are part of the result.
-fn print_remarks(session: &Session<'_>, remarks: &[Remark]) {
-    if !session.speaks_text() {
+fn print_remarks(invocation: &Invocation<'_>, remarks: &[Remark]) {
+    if !invocation.speaks_text() {
         return;
     }
     for remark in remarks {
         if remark.severity == "warning" {
             crate::failure::write_stderr(&remark.line());
         } else {
-            session.note(&remark.line());
+            invocation.note(&remark.line());
         }
     }
 }
@@ -114,13 +108,13 @@ async fn wait_and_show<V: View>(
     client: &Client,
     target: &Target,
     deadline: Deadline,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
     view: impl FnOnce(Outcome) -> Result<V, UserError>,
 ) -> Result<(), Failure> {
-    let mut progress = Progress::new(!session.is_quiet() && session.speaks_text());
+    let mut progress = Progress::new(!invocation.is_quiet() && invocation.speaks_text());
     let waited = until_running(client, target, deadline, &mut progress).await;
     if let Some(outcome) = outcome(&waited) {
-        session.printer().show(&view(outcome)?)?;
+        invocation.printer().show(&view(outcome)?)?;
     }
     Ok(waited?)
 }

@@ -15,6 +15,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::private_file;
 
+mod pending;
+
+pub use pending::{PendingContext, Signed};
+
 /// The content of the clusters file.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

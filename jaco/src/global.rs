@@ -9,6 +9,9 @@ use crate::printer::Format;
 use crate::secret::Secret;
 use crate::text::parse_duration;
 
+/// Looks up an environment variable; unset and empty are the same.
+pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+
 /// Flags accepted before and after the command.
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Global options")]

@@ -8,8 +8,8 @@ use tokio::sync::watch;
 
 use crate::failure::Failure;
 use crate::full_screen::FullScreen;
+use crate::invocation::Invocation;
 use crate::pager::{After, Pager};
-use crate::session::Session;
 use crate::terminal::{Screen, stdout_screen};
 use crate::text::duration;
 
@@ -24,7 +24,7 @@ const SIGNALLED: u8 = 128;
 pub async fn show<T>(
     mut states: watch::Receiver<T>,
     mut connected: watch::Receiver<bool>,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
     text: impl Fn(&T, &str, &Screen) -> String,
 ) -> Result<(), Failure> {
     let (mut resized, mut end_signals) = (listen(SignalKind::window_change())?, EndSignals::new()?);
@@ -36,7 +36,7 @@ pub async fn show<T>(
         if text.is_empty() {
             text = "Nothing has this text\n".to_owned();
         }
-        let notice = notice(*connected.borrow_and_update(), session.stale_for());
+        let notice = notice(*connected.borrow_and_update(), invocation.stale_for());
         terminal.draw(&pager.draw(&text, notice.as_deref(), &screen))?;
         tokio::select! {
             keys = terminal.keys() => {

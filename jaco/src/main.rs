@@ -12,8 +12,10 @@ mod command;
 mod contexts;
 mod doctor;
 mod failure;
+mod files;
 mod full_screen;
 mod global;
+mod invocation;
 mod live;
 mod names;
 mod pager;
@@ -23,8 +25,8 @@ mod progress;
 mod raw_terminal;
 mod resumable_stream;
 mod secret;
-mod session;
 mod snapshots;
+mod systemd;
 mod table;
 mod terminal;
 mod text;
@@ -65,15 +67,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn run<'a>(cli: &'a cli::Cli, environment: session::Environment<'a>) -> Result<(), Failure> {
-    let session = session::Session::new(&cli.global, environment)?;
+fn run<'a>(cli: &'a cli::Cli, environment: global::Environment<'a>) -> Result<(), Failure> {
+    let invocation = invocation::Invocation::new(&cli.global, environment)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| jaco_types::UserError::internal("the client's runtime cannot be started", error))?;
     runtime.block_on(async {
         tokio::select! {
-            result = command::run(&cli.command, &session) => result,
+            result = command::run(&cli.command, &invocation) => result,
             _ = tokio::signal::ctrl_c() => Err(Failure::Interrupted),
         }
     })

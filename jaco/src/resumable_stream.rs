@@ -7,8 +7,8 @@ use jaco_types::{ErrorCode, UserError};
 use tokio::time::Instant;
 
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
-use crate::session::Session;
 use crate::text::duration;
 
 /// How long a lost daemon may be away (a restart, an upgrade) before that is an error.
@@ -33,17 +33,21 @@ pub trait Resumable {
         &mut self,
         message: Self::Message,
         printer: &mut StdoutPrinter,
-        session: &Session<'_>,
+        invocation: &Invocation<'_>,
     ) -> Result<(), Failure>;
 }
 
 /// Follows a stream until the deadline, or until its deployment or service is deleted.
 ///
 /// Errors: what the daemon refuses; `unreachable` when it was away for 15 s; `wait_timeout` at the deadline.
-pub async fn follow<R: Resumable>(source: &mut R, session: &Session<'_>, deadline: Deadline) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub async fn follow<R: Resumable>(
+    source: &mut R,
+    invocation: &Invocation<'_>,
+    deadline: Deadline,
+) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let stream = source.open(&client, deadline).await?;
-    go_on(source, &client, stream, session, deadline).await
+    go_on(source, &client, stream, invocation, deadline).await
 }
 
 /// Like `follow`, for a stream whose existing messages were read already. If the daemon has
@@ -51,15 +55,15 @@ pub async fn follow<R: Resumable>(source: &mut R, session: &Session<'_>, deadlin
 pub async fn follow_on<R: Resumable>(
     source: &mut R,
     client: &Client,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
     deadline: Deadline,
 ) -> Result<(), Failure> {
     let opened = match source.open(client, deadline).await {
-        Err(error) if is_lost(&error) => reopen(source, client, Some(error), session).await,
+        Err(error) if is_lost(&error) => reopen(source, client, Some(error), invocation).await,
         opened => opened,
     };
     match opened {
-        Ok(stream) => go_on(source, client, stream, session, deadline).await,
+        Ok(stream) => go_on(source, client, stream, invocation, deadline).await,
         Err(error) if is_gone(&error) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -69,15 +73,15 @@ async fn go_on<R: Resumable>(
     source: &mut R,
     client: &Client,
     mut stream: Events<R::Message>,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
     deadline: Deadline,
 ) -> Result<(), Failure> {
-    let mut printer = session.printer();
+    let mut printer = invocation.printer();
     loop {
         let cause = match deadline.limit(stream.next()).await {
             None => return Err(out_of_time::<R>(deadline).into()),
             Some(Ok(Some(message))) => {
-                source.take(message, &mut printer, session)?;
+                source.take(message, &mut printer, invocation)?;
                 continue;
             }
             // A daemon ends a stream when it stops, and when the deployment is deleted. Opening
@@ -86,7 +90,7 @@ async fn go_on<R: Resumable>(
             Some(Err(error)) if is_lost(&error) => Some(error),
             Some(Err(error)) => return Err(error.into()),
         };
-        stream = match deadline.limit(reopen(source, client, cause, session)).await {
+        stream = match deadline.limit(reopen(source, client, cause, invocation)).await {
             None => return Err(out_of_time::<R>(deadline).into()),
             Some(Ok(stream)) => stream,
             Some(Err(error)) if is_gone(&error) => return Ok(()),
@@ -100,13 +104,13 @@ async fn reopen<R: Resumable>(
     source: &mut R,
     client: &Client,
     cause: Option<UserError>,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
 ) -> Result<Events<R::Message>, UserError> {
     let end = Instant::now() + PATIENCE;
     let mut warned = false;
     let warn_once = |warned: &mut bool, reason: &str| {
         if !std::mem::replace(warned, true) {
-            session.warn(&format!("lost the daemon ({reason}); trying to reach it again"));
+            invocation.warn(&format!("lost the daemon ({reason}); trying to reach it again"));
         }
     };
     if let Some(error) = &cause {
@@ -117,7 +121,7 @@ async fn reopen<R: Resumable>(
         match source.open(client, Deadline::after(PATIENCE)).await {
             Ok(stream) => {
                 warn_once(&mut warned, "it ended the stream");
-                session.warn(&format!("reached the daemon again; {} go on", R::NAME));
+                invocation.warn(&format!("reached the daemon again; {} go on", R::NAME));
                 return Ok(stream);
             }
             // A daemon that has just started may answer before it has read its state.

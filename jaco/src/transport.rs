@@ -9,9 +9,9 @@ use jaco_client::{Choice, RemoteChoice};
 use jaco_types::{ErrorCode, UserError};
 
 use crate::contexts::{self, Clusters};
+use crate::global::Environment;
 use crate::global::Global;
 use crate::secret::Secret;
-use crate::session::Environment;
 
 /// The token of the command line: that of `--token-file`, or `--token` itself. Blocks while it is read.
 pub fn given_token(global: &Global) -> Result<Option<Secret>, UserError> {

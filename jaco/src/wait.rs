@@ -17,7 +17,9 @@ use crate::view::change::Outcome;
 use crate::view::{deployment_status, explain, replica, replica_state};
 
 mod cause;
+pub mod daemon_ready;
 mod leaving;
+pub mod node;
 
 use cause::is_lasting;
 pub use leaving::until_gone;

@@ -205,8 +205,8 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
     options.feature_level = config.feature_level;
     options.limits.store_quota_bytes = config.store_quota;
     options.address = own_record(&config, node, 0).cluster_address;
-    let members = trust.as_ref().map(|trust| trust.connector().map(NodeClient::new)).transpose()?;
-    let replicated_store = open_store(options, trust.as_ref(), members.as_ref()).await?;
+    let node_client = trust.as_ref().map(|trust| trust.connector().map(NodeClient::new)).transpose()?;
+    let replicated_store = open_store(options, trust.as_ref(), node_client.as_ref()).await?;
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
     let rebuild = CancellationToken::new();
     let sealing = trust.as_ref().map(|trust| Sealing::new(node, trust.seal_key.clone()));
@@ -214,8 +214,8 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
         Enrolment::new(Arc::clone(&store), Arc::clone(&clock), sealing)
             .with_certificate_validity(config.certificate_validity)
     });
-    if let Some(members) = &members {
-        expect_keys(members, &store);
+    if let Some(node_client) = &node_client {
+        expect_keys(node_client, &store);
     }
     let lease = LeaseHandle::default();
     let runtime = Arc::new(crate::runtime::build(&config, &replicated_store, &ingress, lease.clone(), sealing.clone()));
@@ -260,18 +260,18 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
             metrics: Arc::clone(&metrics),
             recent: process.logging.recent().clone(),
         }),
-        other_nodes: Arc::new(OtherDaemons(members.clone())),
+        other_nodes: Arc::new(OtherDaemons(node_client.clone())),
         own_replicas: Arc::new(RuntimeReplicas(Arc::clone(&runtime))),
         logs: Arc::new(ClusterLogs {
             own: node,
             local: Arc::new(RuntimeLogs(Arc::clone(&runtime))),
-            members: members.clone(),
+            node_client: node_client.clone(),
             store: Arc::new(replicated_store.clone()),
         }),
         commands: Arc::new(ClusterCommands {
             own: node,
             runtime: Arc::clone(&runtime),
-            members: members.clone(),
+            node_client: node_client.clone(),
             store: Arc::new(replicated_store.clone()),
         }),
         limits: Limits::default(),
@@ -280,7 +280,7 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
         hostname: config.hostname.clone(),
         version: VERSION,
     });
-    let network = match (trust, enrolment, members) {
+    let network = match (trust, enrolment, node_client) {
         (Some(trust), Some(enrolment), Some(dialer)) => {
             Some(Network { trust, enrolment, dialer, sessions, lease, removed: CancellationToken::new() })
         }
@@ -306,10 +306,10 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
 }
 
 /// Makes calls to other nodes fail unless the node answers with the key in its record.
-fn expect_keys(members: &NodeClient, store: &Arc<dyn Store>) {
-    // Weak, because the store itself has `members`: a strong reference would keep the store alive after the daemon's round.
+fn expect_keys(node_client: &NodeClient, store: &Arc<dyn Store>) {
+    // Weak, because the store itself has `node_client`: a strong reference would keep the store alive after the daemon's round.
     let store = Arc::downgrade(store);
-    members.expect_keys(move |node| {
+    node_client.expect_keys(move |node| {
         let view = store.upgrade()?.view();
         view.get::<Node>(&node.to_string()).map(|node| node.public_keys.clone()).filter(|keys| !keys.is_empty())
     });
@@ -319,10 +319,10 @@ fn expect_keys(members: &NodeClient, store: &Arc<dyn Store>) {
 async fn open_store(
     mut options: StoreOptions,
     trust: Option<&Trust>,
-    members: Option<&NodeClient>,
+    node_client: Option<&NodeClient>,
 ) -> Result<ReplicatedStore, OpenError> {
-    let (Some(trust), Some(members)) = (trust, members) else { return ReplicatedStore::open(options).await };
-    options.transport = Arc::new(PeerTransport(members.clone()));
+    let (Some(trust), Some(node_client)) = (trust, node_client) else { return ReplicatedStore::open(options).await };
+    options.transport = Arc::new(PeerTransport(node_client.clone()));
     ReplicatedStore::open_member(options, &trust.record).await
 }
 

@@ -21,7 +21,7 @@ use crate::other_nodes::unreachable;
 pub(crate) struct ClusterCommands {
     pub(crate) own: NodeId,
     pub(crate) runtime: Arc<Runtime>,
-    pub(crate) members: Option<NodeClient>,
+    pub(crate) node_client: Option<NodeClient>,
     pub(crate) store: Arc<dyn Store>,
 }
 
@@ -35,19 +35,19 @@ impl CommandRunner for ClusterCommands {
             return Box::pin(run_here(Arc::clone(&self.runtime), command, messages));
         }
         let node = self.store.view().get::<Node>(&command.node.to_string()).cloned();
-        let members = self.members.clone();
+        let node_client = self.node_client.clone();
         Box::pin(async move {
-            let (Some(node), Some(members)) = (node, members) else {
+            let (Some(node), Some(node_client)) = (node, node_client) else {
                 return Err(UserError::new(ErrorCode::NodeNotFound, "the node that ran it is no member any more"));
             };
-            run_there(&node, &members, command, messages).await
+            run_there(&node, &node_client, command, messages).await
         })
     }
 }
 
 async fn run_there(
     node: &Node,
-    members: &NodeClient,
+    node_client: &NodeClient,
     command: ReplicaCommand,
     messages: ExecMessages,
 ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
@@ -61,7 +61,7 @@ async fn run_there(
     let further = messages.map(Message::Further);
     let messages = stream::iter([Message::Start(start)]).chain(further);
     let messages = messages.map(|message| v1::NodeExecRequest { message: Some(message) });
-    let answers = members.exec(node.id, &node.cluster_address, Box::pin(messages)).await;
+    let answers = node_client.exec(node.id, &node.cluster_address, Box::pin(messages)).await;
     answers.map_err(|error| unreachable(node, error))
 }
 

@@ -45,7 +45,7 @@ struct GuardProcess {
 }
 
 impl Guard for GuardProcess {
-    fn charged(&self) -> GuardOrders {
+    fn orders(&self) -> GuardOrders {
         match self.orders.read() {
             Ok(orders) => orders.map(from_file).unwrap_or_default(),
             Err(error) => {
@@ -55,7 +55,7 @@ impl Guard for GuardProcess {
         }
     }
 
-    fn charge(&self, orders: &GuardOrders) -> Result<(), String> {
+    fn set_orders(&self, orders: &GuardOrders) -> Result<(), String> {
         self.orders.write(&self.to_file(orders)).map_err(text)?;
         // The program that this process runs, even if an upgrade has replaced its file by now.
         let mut command = Command::new("/proc/self/exe");

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Listeners {
     /// `cluster_addr`: other nodes.
-    pub(crate) members: TcpListener,
+    pub(crate) nodes: TcpListener,
     /// `listen_addr`: operators and joining nodes.
     pub(crate) api: TcpListener,
     /// `metrics_addr`.
@@ -32,7 +32,7 @@ impl Listeners {
     /// Errors: the key of the configuration and its address, when the port is taken or the address is not one of this host.
     pub(crate) fn bind(config: &Config) -> anyhow::Result<Listeners> {
         Ok(Listeners {
-            members: bind("cluster_addr", config.cluster_addr)?,
+            nodes: bind("cluster_addr", config.cluster_addr)?,
             api: bind("listen_addr", config.listen_addr)?,
             metrics: bind("metrics_addr", config.metrics_addr)?,
         })
@@ -40,11 +40,7 @@ impl Listeners {
 
     /// Duplicates the sockets for one round.
     pub(crate) fn try_clone(&self) -> std::io::Result<Listeners> {
-        Ok(Listeners {
-            members: self.members.try_clone()?,
-            api: self.api.try_clone()?,
-            metrics: self.metrics.try_clone()?,
-        })
+        Ok(Listeners { nodes: self.nodes.try_clone()?, api: self.api.try_clone()?, metrics: self.metrics.try_clone()? })
     }
 }
 

@@ -54,7 +54,7 @@ fn message(line: ReplicaLogLine, replica_id: &str, host: &str) -> v1::LogsRespon
 pub(crate) struct ClusterLogs {
     pub(crate) own: NodeId,
     pub(crate) local: Arc<dyn LogSource>,
-    pub(crate) members: Option<NodeClient>,
+    pub(crate) node_client: Option<NodeClient>,
     pub(crate) store: Arc<dyn Store>,
 }
 
@@ -70,9 +70,9 @@ impl LogSource for ClusterLogs {
             return self.local.read(node, container_id, options, lines);
         }
         let member = self.store.view().get::<Node>(&node.to_string()).cloned();
-        let members = self.members.clone();
+        let node_client = self.node_client.clone();
         Box::pin(async move {
-            let (Some(member), Some(members)) = (member, members) else {
+            let (Some(member), Some(node_client)) = (member, node_client) else {
                 return Err(UserError::new(ErrorCode::NodeNotFound, "the node that ran it is no member any more"));
             };
             let request = v1::NodeLogsRequest {
@@ -82,7 +82,7 @@ impl LogSource for ClusterLogs {
                 since_ms: options.since_ms,
                 tail: options.tail,
             };
-            let opened = members.logs(node, &member.cluster_address, request).await;
+            let opened = node_client.logs(node, &member.cluster_address, request).await;
             let mut stream = opened.map_err(|error| unreachable(&member, error))?;
             loop {
                 let next = tokio::select! {

@@ -1,7 +1,12 @@
 //! Decides which callers may make which calls: one table of all calls, and two pure functions.
 //!
 //! [`judge`] identifies the caller by its credentials and a view of the store. [`permit`] checks that this caller may make the call. Both
-//! run before any handler, and again while a stream is open ([`crate::guard`]).
+//! run before any handler, and again while a stream is open ([`authorizer`]).
+
+pub(crate) mod authorizer;
+pub(crate) mod call_limits;
+pub(crate) mod node_gate;
+pub(crate) mod token_index;
 
 use std::sync::Arc;
 
@@ -10,8 +15,8 @@ use jaco_identity::{PeerIdentity, TokenHash};
 use jaco_state::View;
 use jaco_types::{ErrorCode, NodeId, OperatorName, Role, Token, UserError};
 
+use crate::access::token_index::TokenIndex;
 use crate::caller::{Caller, Identity, LOCAL};
-use crate::token_index::TokenIndex;
 use crate::uninitialized;
 
 /// Which callers may make a call.
@@ -245,7 +250,7 @@ pub(crate) fn judge_node(view: &View, node: NodeId, public_key: &str, incarnatio
 pub(crate) fn permit(rule: Rule, caller: &Caller) -> Result<(), UserError> {
     match rule {
         Rule::Anyone => Ok(()),
-        Rule::Nobody => Err(denied("this is answered on the members' port only")),
+        Rule::Nobody => Err(denied("only the port for other nodes answers this call")),
         Rule::Socket => match caller {
             Caller::Operator(Identity { local: true, .. }) => Ok(()),
             Caller::Operator(_) | Caller::Node(_) | Caller::Anonymous => {

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use crate::Api;
 use crate::caller::operator;
-use crate::shares::Share;
+use crate::limits::shares::Share;
 
 /// Most events in one message, so that it stays far below the size limit.
 const CHUNK: usize = 64;
@@ -29,7 +29,7 @@ impl Audit for Api {
         let selection = Selection::new(&request, SystemClock::default().now_ms()).map_err(|error| to_status(&error))?;
         // A watcher delivers a view first, so no other one is needed.
         let (view, watcher) = if request.follow {
-            let share = self.bounds().watches.take(&caller).map_err(|error| to_status(&error))?;
+            let share = self.call_limits().watches.take(&caller).map_err(|error| to_status(&error))?;
             let watcher = self.parts().store.watch_client(WatchFrom::Now);
             (None, Some((watcher.map_err(|error| to_status(&error.user_error()))?, share)))
         } else {

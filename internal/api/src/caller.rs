@@ -1,4 +1,4 @@
-//! Describes the caller of a request. The guard identifies it before the handler runs; handlers only read it.
+//! Describes the caller of a request. The authorizer identifies it before the handler runs; handlers only read it.
 
 use std::sync::Arc;
 
@@ -49,14 +49,14 @@ pub(crate) enum Caller {
     Anonymous,
 }
 
-/// The caller of this request. Without a guard in front it is anonymous, which permits nothing.
+/// The caller of this request. Without an authorizer in front it is anonymous, which permits nothing.
 pub(crate) fn caller<T>(request: &Request<T>) -> Caller {
     request.extensions().get::<Caller>().cloned().unwrap_or(Caller::Anonymous)
 }
 
 /// The operator who makes this call.
 ///
-/// Errors: `permission_denied` for any other caller, which the guard has refused before.
+/// Errors: `permission_denied` for any other caller, which the authorizer has refused before.
 pub(crate) fn operator<T>(request: &Request<T>) -> Result<Identity, Status> {
     match caller(request) {
         Caller::Operator(identity) => Ok(identity),

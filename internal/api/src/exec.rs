@@ -2,8 +2,8 @@
 //!
 //! The node that receives the call finds the container, checks the caller's rights, and writes an audit event before the command starts.
 //! The node that runs the container checks the rights again, as the first node's copy of the store may be old. Nothing is buffered on the
-//! way: a side that does not read holds the other side back. The session ends when its answer stream is dropped, so also when the guard
-//! ends the stream of a caller that has lost its rights ([`crate::guard`]).
+//! way: a side that does not read holds the other side back. The session ends when its answer stream is dropped, so also when the authorizer
+//! ends the stream of a caller that has lost its rights ([`crate::access::authorizer`]).
 
 mod target;
 
@@ -24,7 +24,7 @@ use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::{Identity, LOCAL};
 use crate::limits::over_limit;
-use crate::shares::Share;
+use crate::limits::shares::Share;
 
 /// Longest program name in the audit log, characters.
 const PROGRAM_LETTERS: usize = 200;
@@ -113,7 +113,7 @@ impl Api {
     }
 
     fn take_places(&self, caller: &Identity) -> Result<(Share, OwnedSemaphorePermit), UserError> {
-        let share = self.bounds().exec_sessions.take(caller)?;
+        let share = self.call_limits().exec_sessions.take(caller)?;
         let permit = self.inner.exec_sessions.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.exec_sessions;
             let text = format!("this node already serves {limit} commands in containers; end some of them first");

@@ -2,30 +2,24 @@
 //!
 //! - Handlers hold no policy. [`Api`] has what they need; the rest of the daemon comes in through the small traits of [`ports`].
 //! - [`serve`] answers on a listener until it is stopped, then gives running calls some time to finish.
-//! - [`guard`] identifies and authorises every caller before a handler runs, by the table in [`access`].
+//! - [`access::authorizer`] identifies and authorises every caller before a handler runs, by the table in [`access`].
 //! - Every error leaves as the same typed status ([`jaco_proto::to_status`]).
 
 mod access;
-mod anonymous;
 mod answer_stream;
 mod audit;
 mod backup;
-mod bounded;
-mod bounds;
 mod caller;
 mod cluster;
-mod connection_slots;
-mod connection_use;
+mod connections;
 mod deploy;
 mod exec;
-mod guard;
 mod keys;
 mod limits;
 mod logs;
 mod manifest;
 mod membership;
 mod node;
-mod node_gate;
 mod peer_service;
 mod ports;
 mod read;
@@ -33,16 +27,11 @@ mod redact;
 mod render;
 mod renewal;
 mod replica_reports;
-mod request_body;
-mod request_stream;
 mod resource_usage;
 mod serve;
-mod shares;
 mod status_watch;
 #[cfg(test)]
 mod tests;
-mod tls_listener;
-mod token_index;
 mod tokens;
 mod watch;
 
@@ -55,20 +44,20 @@ use jaco_types::{ErrorCode, Hostname, NodeId, UserError};
 use tokio_util::task::TaskTracker;
 use tonic::Status;
 
-use bounds::Bounds;
+use access::call_limits::CallLimits;
 use replica_reports::KeptReports;
 
+pub use access::authorizer::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
+pub use connections::tls_listener::PortLimits;
 pub use exec::{CommandRunner, ExecMessages, ReplicaCommand};
-pub use guard::CUT_OFF_AFTER;
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
-pub use peer_service::{CertificateSigner, InternalApi, InternalParts, NodeCaller, NodeLogs, SessionHost, serve_nodes};
+pub use peer_service::{InternalApi, InternalParts, NodeCaller, NodeLogs, SessionHost, serve_nodes};
 pub use ports::{
     Consensus, ConsensusStatus, Diagnostics, LogLevels, LogOptions, LogSource, LoopStatus, Loops, OtherNodes,
     OwnReplicas, ReplicaLogLine, Timings,
 };
 pub use serve::{ServeError, serve_tls, serve_unix};
-pub use tls_listener::PortLimits;
 
 /// The state that all handlers share. Cheap to clone.
 #[derive(Clone)]
@@ -122,7 +111,7 @@ impl Parts {
 
 struct Inner {
     parts: Parts,
-    bounds: Arc<Bounds>,
+    call_limits: Arc<CallLimits>,
     log_streams: Arc<tokio::sync::Semaphore>,
     exec_sessions: Arc<tokio::sync::Semaphore>,
     backups: Arc<tokio::sync::Semaphore>,
@@ -137,12 +126,12 @@ impl Api {
         let places = |most| Arc::new(tokio::sync::Semaphore::new(most));
         let (log_streams, backups) = (places(parts.limits.log_streams), places(parts.limits.backups));
         let exec_sessions = places(parts.limits.exec_sessions);
-        let bounds = Arc::new(Bounds::new(&parts.limits));
+        let call_limits = Arc::new(CallLimits::new(&parts.limits));
         let sessions = TaskTracker::new();
         Api {
             inner: Arc::new(Inner {
                 parts,
-                bounds,
+                call_limits,
                 log_streams,
                 exec_sessions,
                 backups,
@@ -153,8 +142,8 @@ impl Api {
     }
 
     /// The limits for each caller, over all listeners.
-    fn bounds(&self) -> &Arc<Bounds> {
-        &self.inner.bounds
+    fn call_limits(&self) -> &Arc<CallLimits> {
+        &self.inner.call_limits
     }
 
     fn parts(&self) -> &Parts {

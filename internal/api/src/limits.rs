@@ -2,6 +2,11 @@
 //!
 //! A request over a limit is refused with `request_too_large`. `docs/concepts/limits.md` lists all limits.
 
+pub(crate) mod anonymous;
+pub(crate) mod request_body;
+pub(crate) mod request_stream;
+pub(crate) mod shares;
+
 use std::time::Duration;
 
 use jaco_types::{ErrorCode, UserError};

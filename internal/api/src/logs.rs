@@ -21,9 +21,9 @@ use tonic::Status;
 use crate::Api;
 use crate::caller::Identity;
 use crate::limits::over_limit;
+use crate::limits::shares::Share;
 use crate::ports::{LogOptions, LogSource, ReplicaLogLine};
 use crate::read::{check_service, find_deployment};
-use crate::shares::Share;
 
 /// How far back the lines reach when the client does not say.
 const DEFAULT_SINCE: Duration = Duration::from_secs(300);
@@ -86,7 +86,7 @@ impl Api {
         if !request.service.is_empty() {
             check_service(&view, deployment, &request.service)?;
         }
-        let share = self.bounds().log_streams.take(caller).map_err(|error| to_status(&error))?;
+        let share = self.call_limits().log_streams.take(caller).map_err(|error| to_status(&error))?;
         let permit = self.inner.log_streams.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.log_streams;
             let text = format!("this node already serves {limit} log streams; end some of them first");

@@ -25,11 +25,11 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
 use crate::access::judge_node;
+use crate::access::node_gate::NodeGate;
 use crate::answer_stream::AnswerStream;
-use crate::bounded::Bounded;
-use crate::node_gate::NodeGate;
+use crate::connections::closing::ClosingConnection;
+use crate::connections::tls_listener::{PortLimits, Session, TlsPeer, accept};
 use crate::serve::ServeError;
-use crate::tls_listener::{PortLimits, Session, TlsPeer, accept};
 
 /// Most calls at once on one connection, streams included. Another node reads all logs of this node over one connection.
 const CALLS_PER_CONNECTION: u32 = 1024;
@@ -56,12 +56,6 @@ pub trait SessionHost: Send + Sync + 'static {
         caller: NodeCaller,
         messages: Streaming<v1::SessionRequest>,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::SessionResponse>, Status>>;
-}
-
-/// Signs certificates of nodes.
-pub trait CertificateSigner: Send + Sync + 'static {
-    /// Renews a node's certificate. The request must have the node's present key.
-    fn sign_node(&self, caller: NodeCaller, request: Vec<u8>) -> BoxFuture<'_, Result<String, UserError>>;
 }
 
 /// Reads the logs of this node's containers for other nodes.
@@ -99,8 +93,6 @@ pub struct InternalParts {
     pub confirmer: Arc<dyn NodeConfirmer>,
     /// Sessions.
     pub sessions: Arc<dyn SessionHost>,
-    /// Certificates.
-    pub signer: Arc<dyn CertificateSigner>,
     /// Logs.
     pub logs: Arc<dyn NodeLogs>,
 }
@@ -127,7 +119,7 @@ impl InternalApi {
 
     fn daemon(&self) -> Result<&Api, Status> {
         self.daemon.as_ref().ok_or_else(|| {
-            to_status(&UserError::new(ErrorCode::NotSupportedYet, "this member has a store and nothing else"))
+            to_status(&UserError::new(ErrorCode::NotSupportedYet, "this node has a store and nothing else"))
         })
     }
 
@@ -139,7 +131,7 @@ impl InternalApi {
 
     /// Checks that the calling node may make this call, before the body is read. A removed node may open a session, as it learns there that
     /// it was removed.
-    pub(crate) async fn admit(&self, path: &str, extensions: &http::Extensions) -> Result<(), Status> {
+    pub(crate) async fn authorize(&self, path: &str, extensions: &http::Extensions) -> Result<(), Status> {
         if matches!(path, "/jaco.v1.Internal/Peer" | "/jaco.v1.Internal/PeerStream") {
             return self.sender(extensions).await.map(|_| ());
         }
@@ -249,9 +241,7 @@ impl Internal for InternalApi {
         request: Request<v1::SignNodeCertRequest>,
     ) -> Result<Response<v1::SignNodeCertResponse>, Status> {
         let caller = self.caller(&request)?;
-        let signed = self.parts.signer.sign_node(caller, request.into_inner().certificate_request).await;
-        let certificate = signed.map_err(|error| to_status(&error))?;
-        Ok(Response::new(v1::SignNodeCertResponse { certificate }))
+        self.daemon()?.sign_node(caller.node, request.get_ref())
     }
 
     async fn confirm_node(
@@ -338,13 +328,13 @@ pub async fn serve_nodes(
     let closed = CancellationToken::new();
     let _closes = closed.clone().drop_guard();
     let accept = accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
-    let bounded = |session: std::io::Result<Session>| {
+    let closing = |session: std::io::Result<Session>| {
         session.map(|session| {
-            let end = session.usage.place().end.clone();
-            Bounded::new(session, &end)
+            let end = session.usage.permit().end.clone();
+            ClosingConnection::new(session, &end)
         })
     };
-    let incoming = ReceiverStream::new(incoming).map(bounded);
+    let incoming = ReceiverStream::new(incoming).map(closing);
     let gate = NodeGate(api.clone());
     let service = InternalServer::new(api)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)

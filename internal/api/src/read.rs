@@ -8,8 +8,8 @@ use jaco_types::{Deployment, DeploymentRevision, Domain, ErrorCode, Route, UserE
 use tonic::Status;
 
 use crate::Api;
+use crate::access::authorizer::stale_ms;
 use crate::caller::Identity;
-use crate::guard::stale_ms;
 use crate::redact::{self, Reader};
 use crate::render::{self, ReplicaFilter};
 

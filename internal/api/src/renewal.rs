@@ -5,19 +5,36 @@
 use jaco_identity::CertificateRequest;
 use jaco_proto::v1::internal_server::Internal;
 use jaco_proto::{to_status, v1};
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, NodeId, UserError};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::{Caller, caller};
 
+impl Api {
+    /// Signs a new certificate for `node`. The request must have the node's present key.
+    pub(crate) fn sign_node(
+        &self,
+        node: NodeId,
+        request: &v1::SignNodeCertRequest,
+    ) -> Result<Response<v1::SignNodeCertResponse>, Status> {
+        let sign = || {
+            let request =
+                CertificateRequest::from_der(&request.certificate_request).map_err(|error| error.user_error())?;
+            self.parts().enrolment()?.renew(node, &request)
+        };
+        let certificate = sign().map_err(|error| to_status(&error))?;
+        Ok(Response::new(v1::SignNodeCertResponse { certificate }))
+    }
+}
+
 /// `Internal` as the API's port serves it.
 #[derive(Clone)]
 pub(crate) struct Renewal(pub(crate) Api);
 
 fn not_here<T>() -> Result<Response<T>, Status> {
-    Err(to_status(&UserError::new(ErrorCode::PermissionDenied, "this is answered on the members' port only")))
+    Err(to_status(&UserError::new(ErrorCode::PermissionDenied, "only the port for other nodes answers this call")))
 }
 
 #[tonic::async_trait]
@@ -50,11 +67,7 @@ impl Internal for Renewal {
         request: Request<v1::SignNodeCertRequest>,
     ) -> Result<Response<v1::SignNodeCertResponse>, Status> {
         let Caller::Node(node) = caller(&request) else { return not_here() };
-        let csr = CertificateRequest::from_der(&request.into_inner().certificate_request);
-        let csr = csr.map_err(|error| to_status(&error.user_error()))?;
-        let enrolment = self.0.parts().enrolment().map_err(|error| to_status(&error))?;
-        let certificate = enrolment.renew(node, &csr).map_err(|error| to_status(&error))?;
-        Ok(Response::new(v1::SignNodeCertResponse { certificate }))
+        self.0.sign_node(node, request.get_ref())
     }
 
     async fn confirm_node(

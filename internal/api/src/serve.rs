@@ -1,6 +1,6 @@
 //! Serves the API on the control socket, and over TLS on the API's port.
 //!
-//! Both have the same services behind the same guard.
+//! Both have the same services behind the same authorizer.
 
 use std::io;
 use std::sync::Arc;
@@ -24,11 +24,11 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 
 use crate::Api;
-use crate::bounded::Bounded;
+use crate::access::authorizer::Authorizer;
 use crate::caller::Peer;
-use crate::guard::Guard;
+use crate::connections::closing::ClosingConnection;
+use crate::connections::tls_listener::{self, PortLimits};
 use crate::renewal::Renewal;
-use crate::tls_listener::{self, PortLimits};
 
 /// Connections that wait to be served.
 const WAITING: usize = 16;
@@ -63,8 +63,8 @@ pub async fn serve_unix(api: Api, listener: UnixListener, stop: CancellationToke
     let closed = CancellationToken::new();
     let _closes = closed.clone().drop_guard();
     let accept = accept(listener, api.parts().limits.sessions, connections, stop.clone());
-    let bounded = move |session: io::Result<Session>| session.map(|session| Bounded::new(session, &closed));
-    Box::pin(serve(api, ReceiverStream::new(incoming).map(bounded), accept, stop)).await
+    let closing = move |session: io::Result<Session>| session.map(|session| ClosingConnection::new(session, &closed));
+    Box::pin(serve(api, ReceiverStream::new(incoming).map(closing), accept, stop)).await
 }
 
 /// Serves the API over TLS on a port until `stop`, as [`serve_unix`] does on the socket. A client certificate is optional, as every call is
@@ -86,13 +86,13 @@ pub async fn serve_tls(
     let _closes = closed.clone().drop_guard();
     let accept = tls_listener::accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
     let accept = async { accept.await.map_err(ServeError::Accept) };
-    let bounded = |session: io::Result<tls_listener::Session>| {
+    let closing = |session: io::Result<tls_listener::Session>| {
         session.map(|session| {
             let usage = session.usage.clone();
-            Bounded::new(session, &usage.place().end).while_used(usage)
+            ClosingConnection::new(session, &usage.permit().end).while_used(usage)
         })
     };
-    Box::pin(serve(api, ReceiverStream::new(incoming).map(bounded), accept, stop)).await
+    Box::pin(serve(api, ReceiverStream::new(incoming).map(closing), accept, stop)).await
 }
 
 async fn serve<I>(
@@ -105,9 +105,10 @@ where
     I: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
 {
     let limits = api.parts().limits.clone();
-    // The guard refuses larger requests before, with an error that names the limit.
+    // The authorizer refuses larger requests before, with an error that names the limit.
     let largest = limits.request_bytes;
-    let guard = Guard::new(api.parts().store.clone(), api.parts().consensus.clone()).with_bounds(api.bounds().clone());
+    let authorizer = Authorizer::new(api.parts().store.clone(), api.parts().consensus.clone())
+        .with_limits(api.call_limits().clone());
     let deploy =
         DeployServer::new(api.clone()).max_decoding_message_size(largest).max_encoding_message_size(usize::MAX);
     let watch = WatchServer::new(api.clone()).max_decoding_message_size(largest).max_encoding_message_size(usize::MAX);
@@ -119,7 +120,7 @@ where
         .http2_max_header_list_size(HEADER_BYTES)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        .layer(guard.clone())
+        .layer(authorizer.clone())
         .add_service(AuditServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(deploy)
@@ -132,9 +133,9 @@ where
         stop.cancelled().await;
         tokio::time::sleep(limits.drain).await;
     };
-    // The guard's loop ends with the store. Serving goes on, as no rights change any more.
+    // The authorizer's loop ends with the store. Serving goes on, as no rights change any more.
     let guarding = async {
-        guard.run().await;
+        authorizer.run().await;
         std::future::pending::<()>().await;
     };
     tokio::select! {

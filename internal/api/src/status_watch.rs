@@ -12,10 +12,10 @@ use tokio::time::{sleep, timeout};
 use tonic::Status;
 
 use crate::Api;
+use crate::access::authorizer::stale_ms;
 use crate::answer_stream::AnswerStream;
 use crate::caller::Identity;
-use crate::guard::stale_ms;
-use crate::shares::Share;
+use crate::limits::shares::Share;
 
 /// All changes within this time after the first one lead to a single message. Thirty replicas that start together cause a burst of
 /// changes, and people cannot see updates that are faster than this.
@@ -33,7 +33,7 @@ impl Api {
         caller: &Identity,
         request: v1::StatusRequest,
     ) -> Result<AnswerStream<v1::StatusResponse>, Status> {
-        let share = self.bounds().watches.take(caller).map_err(|error| to_status(&error))?;
+        let share = self.call_limits().watches.take(caller).map_err(|error| to_status(&error))?;
         let watcher = self.parts().store.watch_client(WatchFrom::Now);
         let mut watcher = watcher.map_err(|error| to_status(&error.user_error()))?;
         // A watcher begins with the present state, and the first status is at least as new.

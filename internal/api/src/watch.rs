@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status};
 
 use crate::Api;
 use crate::caller::operator;
-use crate::shares::Share;
+use crate::limits::shares::Share;
 
 /// Most records in one message of a resync, and most bytes of their bodies.
 const RESYNC_ENTITIES: usize = 256;
@@ -35,7 +35,7 @@ impl Watch for Api {
             Some(cursor) => WatchFrom::After(Cursor { incarnation: cursor.incarnation, index: cursor.index }),
             None => WatchFrom::Now,
         };
-        let share = self.bounds().watches.take(&caller).map_err(|error| to_status(&error))?;
+        let share = self.call_limits().watches.take(&caller).map_err(|error| to_status(&error))?;
         let watcher = self.parts().store.watch_client(from).map_err(|error| to_status(&error.user_error()))?;
         let subscription = Subscription { watcher, filter, resync: None, _share: share };
         let messages = futures_util::stream::unfold(subscription, |mut subscription| async move {

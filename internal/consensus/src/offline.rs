@@ -93,7 +93,7 @@ fn apply(machine: &mut StateMachine, entry: LogEntry) -> io::Result<()> {
 #[derive(Debug, thiserror::Error)]
 pub enum WriteStateError {
     /// A file or directory could not be written.
-    #[error("the state of the new life cannot be written")]
+    #[error("the new state of the cluster cannot be written")]
     Io(#[from] io::Error),
     /// The identity file could not be written.
     #[error(transparent)]

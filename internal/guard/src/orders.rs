@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 const MAGIC: &str = "jaco-guard";
 /// The format that this version writes. It also reads every older one, since a guard may be newer than its daemon, or older.
 const FORMAT: u32 = 1;
+/// The file of the orders. A guard may be older than its daemon, so the name stays as it was at first.
 const ORDERS: &str = "charge";
 /// File that the guard locks as long as it runs.
 const LOCK: &str = "guard.lock";

@@ -15,6 +15,7 @@ use jaco_types::{
 };
 use tokio::sync::Semaphore;
 
+use crate::anonymous_volumes;
 use crate::container::{self, CreateError, CreateInput, CreateRequest, joined_networks};
 use crate::engine::{ApiVersion, Container, Engine, EngineError, Image, Network};
 use crate::last_output;
@@ -260,7 +261,7 @@ impl StepRunner {
         self.clear_command(job, &mut body).await?;
         if !target.volumes.is_empty() {
             let image = self.image_of(job, &body).await?;
-            container::volumes::take_over(&mut body, &image.volumes, &target.volumes);
+            anonymous_volumes::take_over(&mut body, &image.volumes, &target.volumes);
         }
         let id = match self.engine.create_container(&name, platform.as_deref(), body).await {
             Ok(id) => id,

@@ -13,7 +13,6 @@
 mod host;
 #[cfg(test)]
 mod tests;
-pub(crate) mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;

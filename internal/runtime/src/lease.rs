@@ -82,14 +82,14 @@ pub struct GuardOrders {
 
 /// A separate process that stops exclusive containers when the lease ends, even if this process hangs or dies.
 pub trait Guard: Send + Sync + 'static {
-    /// The last charge that the guard got since the machine booted, also from an earlier process of this daemon.
-    fn charged(&self) -> GuardOrders;
-    /// Gives the guard a new charge. On return the guard has it, and keeps it when this process dies. Must be quick, because the loop
+    /// The last orders that the guard got since the machine booted, also from an earlier process of this daemon.
+    fn orders(&self) -> GuardOrders;
+    /// Gives the guard new orders. On return the guard has them, and keeps them when this process dies. Must be quick, because the loop
     /// waits for it.
     ///
     /// # Errors
     /// The reason why there is no guard; until there is one, no exclusive replica is started.
-    fn charge(&self, charge: &GuardOrders) -> Result<(), String>;
+    fn set_orders(&self, orders: &GuardOrders) -> Result<(), String>;
 }
 
 /// The parts that exclusive replicas need. A runtime without them never starts an exclusive replica.
@@ -112,7 +112,7 @@ pub struct Rights {
     pub stop_within: Duration,
     /// Epochs of the slots that this node has, by replica.
     pub epochs: BTreeMap<ReplicaId, u64>,
-    /// Whether there is a guard, and it has taken its last charge.
+    /// Whether there is a guard, and it has taken its last orders.
     pub guarded: bool,
     /// Why there is no guard; set only when it is missing for longer than a guard needs to start.
     pub unguarded: Option<String>,

@@ -16,6 +16,7 @@
 //! All tasks are owned by [`Runtime::run`] and end with it. Dropping it never stops a container.
 
 mod act;
+mod anonymous_volumes;
 pub mod container;
 pub mod engine;
 mod labels;
@@ -28,7 +29,7 @@ mod now;
 pub mod plan;
 mod progress;
 mod pull;
-mod service;
+mod runtime;
 mod specs;
 pub mod subnet;
 #[cfg(test)]
@@ -45,7 +46,7 @@ pub use logs::LogLine;
 pub use now::Now;
 pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan};
 pub use progress::{ReplicaProgress, SoftState, Stats, StatsSnapshot};
-pub use service::{ExecHandle, Execution, HangUp, Options, Runtime, RuntimeError};
+pub use runtime::{ExecHandle, Execution, HangUp, Options, Runtime, RuntimeError};
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Counters, Machine, NodeUsage, Usage};

@@ -32,9 +32,9 @@ use crate::engine::{Container, ProcessState};
 pub use memory::{Ending, ImageState, Memory, Problem, Run, backoff, restart_pause};
 pub use observe::{is_serving, observe};
 pub use records::{Records, Wanted};
+use world::must_restart;
 pub(crate) use world::split;
 pub use world::{Facts, World, by_replica};
-use world::{is_leaving, must_restart};
 
 /// A process without a health check counts as running this long after its start, by the engine's clock.
 pub const UP_AFTER_MS: u64 = 1_000;
@@ -242,7 +242,7 @@ fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
 fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[&Container]) -> Next {
     let id = &wanted.desired.id;
     let held = !world.facts.caught_up || !wanted.desired.waiting_on.is_empty();
-    if held || lacks_right(world, wanted) || is_leaving(wanted.desired) || memory.image == ImageState::Pulling {
+    if held || lacks_right(world, wanted) || wanted.desired.is_old_copy() || memory.image == ImageState::Pulling {
         return Next::Nothing;
     }
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {

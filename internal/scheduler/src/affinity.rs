@@ -13,7 +13,7 @@ use jaco_types::{
 use crate::cluster::{Availability, Cluster};
 use crate::dependencies::companions;
 use crate::facts::Need;
-use crate::service::{is_old_copy, may_move};
+use crate::service::may_move;
 
 /// Something that two services can share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,7 +154,7 @@ fn current_nodes<'a>(
     /// What a node has of a group: replicas that are bound to it, if it is alive; the same, alive or not; all replicas.
     type Weight = (usize, usize, usize);
     let mut weights: BTreeMap<&ServiceName, BTreeMap<NodeId, Weight>> = BTreeMap::new();
-    for record in existing.iter().filter(|record| !is_old_copy(record)) {
+    for record in existing.iter().filter(|record| !record.is_old_copy()) {
         let Some((group, service)) = groups.get(&record.service).zip(spec.services.get(&record.service)) else {
             continue;
         };

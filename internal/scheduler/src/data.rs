@@ -13,7 +13,7 @@ use jaco_types::{
 
 use crate::affinity::engine_name;
 use crate::cluster::{Availability, Cluster};
-use crate::service::{ServicePlan, is_old_copy};
+use crate::service::ServicePlan;
 
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
@@ -138,7 +138,7 @@ pub(crate) fn changed_nodes<'a>(
         }
         // A replica that still has earlier settings may not have these volumes.
         let current = plan.replicas.iter().filter(|replica| replica.is_current).map(|replica| &replica.record);
-        for record in current.filter(|record| !is_old_copy(record)) {
+        for record in current.filter(|record| !record.is_old_copy()) {
             let ReplicaIndex::Index(number) = record.index else { continue };
             for key in keys.iter().take(REMEMBERED.saturating_sub(count)) {
                 count += 1;

@@ -20,7 +20,7 @@ use jaco_types::{
 use crate::cluster::Cluster;
 use crate::data;
 use crate::facts::Facts;
-use crate::service::{OLD_SUFFIX, is_old_copy, may_move};
+use crate::service::may_move;
 use crate::tombstone::replace_by_tombstone;
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 /// The replicas that are assigned to a node, without the old copies of replicas that are moving off it.
 pub(crate) fn assigned_replicas(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
     let on_node = view.list::<ReplicaDesired>().filter(|replica| replica.node == node);
-    on_node.filter(|replica| !is_old_copy(replica)).map(|replica| replica.id.clone()).collect()
+    on_node.filter(|replica| !replica.is_old_copy()).map(|replica| replica.id.clone()).collect()
 }
 
 /// The replicas of a node that cannot move: their data keeps them there (not with `force`), or no other node may take
@@ -108,7 +108,7 @@ fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
             }
         })
     };
-    let on_node = view.list::<ReplicaDesired>().filter(|replica| replica.node == node && !is_old_copy(replica));
+    let on_node = view.list::<ReplicaDesired>().filter(|replica| replica.node == node && !replica.is_old_copy());
     on_node.filter(is_stranded).map(|replica| replica.id.clone()).collect()
 }
 
@@ -262,14 +262,14 @@ fn begin(view: &View, term: u64, operation: &NodeOperation) -> Transaction {
 fn with_moves(view: &View, operation: &NodeOperation) -> NodeOperation {
     let mut updated = NodeOperation { replicas: Vec::new(), ..operation.clone() };
     let Some(from) = view.get::<Node>(&operation.node.to_string()) else { return operation.clone() };
-    let old_copies: BTreeSet<String> = view
+    let old_copies: BTreeSet<ReplicaId> = view
         .list::<ReplicaDesired>()
-        .filter(|replica| replica.node == operation.node && is_old_copy(replica))
-        .map(|replica| replica.id.to_string())
+        .filter(|replica| replica.node == operation.node && replica.is_old_copy())
+        .map(|replica| replica.id.clone())
         .collect();
     let mut expected = None;
     for id in &operation.replicas {
-        let is_moving = old_copies.contains(&format!("{id}{OLD_SUFFIX}"));
+        let is_moving = id.old_copy().is_ok_and(|copy| old_copies.contains(&copy));
         match view.get::<ReplicaDesired>(id.as_str()) {
             Some(replica) if replica.node == operation.node || is_moving => updated.replicas.push(id.clone()),
             Some(replica) => updated.migrated.push(MigratedReplica {

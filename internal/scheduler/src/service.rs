@@ -14,7 +14,7 @@ use jaco_types::{
 };
 
 use self::companion::Bonds;
-pub(crate) use self::moves::{OLD_SUFFIX, is_old_copy, may_move};
+pub(crate) use self::moves::may_move;
 use crate::cluster::{Availability, Cluster};
 use crate::data::ReplicaData;
 use crate::exclusive;
@@ -178,7 +178,7 @@ pub(crate) fn plan_service<'a>(
         waiting: 0,
         moving: BTreeSet::new(),
     };
-    let (old_copies, existing): (Vec<_>, Vec<_>) = existing.iter().copied().partition(|record| is_old_copy(record));
+    let (old_copies, existing): (Vec<_>, Vec<_>) = existing.iter().copied().partition(|record| record.is_old_copy());
     let (places, surplus) = planner.places(cluster, &existing);
     planner.drop_surplus(cluster, &places, surplus);
     planner.end_moves(cluster, &places, old_copies);

@@ -39,32 +39,32 @@ impl AuditRecord {
 /// The log itself, ordered by (raft index, position).
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AuditLog {
-    records: OrdMap<Place, Arc<AuditRecord>>,
-    /// Places of the events of each type.
-    by_type: OrdMap<String, OrdSet<Place>>,
+    records: OrdMap<Position, Arc<AuditRecord>>,
+    /// Positions of the events of each type.
+    by_type: OrdMap<String, OrdSet<Position>>,
 }
 
 /// Raft index and position of an event.
-type Place = (u64, u32);
+type Position = (u64, u32);
 
 impl AuditLog {
     pub(crate) fn push(&mut self, record: Arc<AuditRecord>) {
-        let place = (record.raft_index, record.sequence);
-        self.by_type.entry(record.event.clone()).or_default().insert(place);
-        self.records.insert(place, record);
+        let position = (record.raft_index, record.sequence);
+        self.by_type.entry(record.event.clone()).or_default().insert(position);
+        self.records.insert(position, record);
         while self.records.len() > AUDIT_LIMIT {
             // Of equally frequent types the first by name counts, so that every node removes the same event.
-            let most_frequent = self.by_type.iter().rev().max_by_key(|(_, places)| places.len());
+            let most_frequent = self.by_type.iter().rev().max_by_key(|(_, positions)| positions.len());
             let Some(event) = most_frequent.map(|(event, _)| event.clone()) else { return };
-            let Some(places) = self.by_type.get_mut(&event) else { return };
-            let Some(oldest) = places.remove_min() else { return };
+            let Some(positions) = self.by_type.get_mut(&event) else { return };
+            let Some(oldest) = positions.remove_min() else { return };
             self.records.remove(&oldest);
         }
     }
 
-    /// Place of the newest event.
-    pub(crate) fn newest(&self) -> Option<Place> {
-        self.records.get_max().map(|(place, _)| *place)
+    /// Position of the newest event.
+    pub(crate) fn newest(&self) -> Option<Position> {
+        self.records.get_max().map(|(position, _)| *position)
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -32,6 +32,6 @@ pub use naming::{bridge_name, label, network_name, store_key, volume_name};
 pub use node_text::{InvalidNodeText, NodeText};
 pub use role::{Requester, Rights, Role};
 pub use spec::*;
-pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState};
+pub use status::{DeploymentStatus, NodeState, ReplicaState};
 pub use store_usage::StoreUsage;
 pub use unavailable_ports::{PORTS_DETAIL, UnavailablePorts, read_unavailable_ports, write_unavailable_ports};

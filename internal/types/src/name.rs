@@ -282,7 +282,16 @@ impl ReplicaId {
     pub fn global(deployment: &DeploymentName, service: &ServiceName, host: &Hostname) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{deployment}-{service}-{host}"))
     }
+
+    /// The id of the replica's old copy: the record under which it goes on serving on its old node while it moves to another one. The
+    /// runtime gives the old copy's container that name, too.
+    pub fn old_copy(&self) -> Result<Self, InvalidName> {
+        ReplicaId::new(format!("{self}{OLD_COPY}"))
+    }
 }
+
+/// Ending of the ids of old copies.
+pub(crate) const OLD_COPY: &str = ".old";
 
 #[cfg(test)]
 mod tests;

@@ -80,15 +80,3 @@ states! {
         Down = "down",
     }
 }
-
-states! {
-    /// The state of a rolling change.
-    RolloutState {
-        /// Steps are left.
-        InProgress = "in_progress",
-        /// Every replica runs the target revision.
-        Completed = "completed",
-        /// It failed, and the previous revision is active again.
-        Aborted = "aborted",
-    }
-}

@@ -4,11 +4,11 @@ use clap::Args;
 use jaco_proto::v1::{ApplyRequest, ApplyResponse};
 use jaco_types::UserError;
 
-use super::manifest::{Texts, read};
-use super::project::Selection;
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::files::manifest::{Texts, read};
+use crate::files::project::Selection;
+use crate::invocation::Invocation;
 use crate::view::change::{Applied, DryRun};
 use crate::view::remark::{Remark, remarks};
 use crate::wait::Target;
@@ -43,21 +43,21 @@ pub struct Arguments {
 /// The exit code of `--dry-run --exit-code` when there are differences.
 const DIFFERENCES: u8 = 10;
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let reading = read(&arguments.files, session.environment());
-    print_remarks(session, &reading.remarks);
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let reading = read(&arguments.files, invocation.environment());
+    print_remarks(invocation, &reading.remarks);
     let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
-    let client = session.connect().await?;
-    let wait_deadline = session.deadline(WAIT);
-    let answer = client.apply(request(texts, arguments), session.deadline(NORMAL)).await?;
-    print_remarks(session, &new_remarks(&reading.remarks, &answer)?);
+    let client = invocation.connect().await?;
+    let wait_deadline = invocation.deadline(WAIT);
+    let answer = client.apply(request(texts, arguments), invocation.deadline(NORMAL)).await?;
+    print_remarks(invocation, &new_remarks(&reading.remarks, &answer)?);
     if arguments.dry_run {
         let view = DryRun::of_apply(answer, reading.remarks)?;
-        session.printer().show(&view)?;
+        invocation.printer().show(&view)?;
         return if view.changed && arguments.exit_code { Err(Failure::Code(DIFFERENCES)) } else { Ok(()) };
     }
     if !arguments.wait {
-        return session.printer().show(&Applied::new(answer, None, reading.remarks)?);
+        return invocation.printer().show(&Applied::new(answer, None, reading.remarks)?);
     }
     let target = Target {
         deployment: answer.deployment.clone(),
@@ -66,7 +66,7 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         index: answer.index,
     };
     // A failed wait does not undo the change.
-    wait_and_show(&client, &target, wait_deadline, session, |outcome| {
+    wait_and_show(&client, &target, wait_deadline, invocation, |outcome| {
         Applied::new(answer, Some(outcome), reading.remarks)
     })
     .await

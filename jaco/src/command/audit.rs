@@ -9,9 +9,9 @@ use jaco_types::{AUDIT_TYPES, ErrorCode, UserError, audit_type};
 
 use super::NORMAL;
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
 use crate::resumable_stream::{Resumable, follow};
-use crate::session::Session;
 use crate::text::{duration, parse_duration};
 use crate::view::audit::{Event, List};
 
@@ -37,7 +37,7 @@ fn parse_type(name: &str) -> Result<String, String> {
         .ok_or_else(|| format!("{name:?} is no type of audit event; the types are {}", AUDIT_TYPES.join(", ")))
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let request = AuditQueryRequest {
         since_ms: arguments.since.map(|since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX)),
         types: arguments.types.clone(),
@@ -45,10 +45,10 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         after: None,
     };
     if arguments.follow {
-        return follow(&mut Log { request }, session, session.deadline_if_given()).await;
+        return follow(&mut Log { request }, invocation, invocation.deadline_if_given()).await;
     }
-    let deadline = session.deadline(NORMAL);
-    let client = session.connect().await?;
+    let deadline = invocation.deadline(NORMAL);
+    let client = invocation.connect().await?;
     let mut stream = client.audit(request, deadline).await?;
     let mut events = Vec::new();
     loop {
@@ -64,7 +64,7 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         };
         match message? {
             Some(message) => events.extend(message.events.into_iter().map(Event::from)),
-            None => return session.printer().show(&List(events)),
+            None => return invocation.printer().show(&List(events)),
         }
     }
 }
@@ -98,7 +98,7 @@ impl Resumable for Log {
         &mut self,
         message: AuditQueryResponse,
         printer: &mut StdoutPrinter,
-        _: &Session<'_>,
+        _: &Invocation<'_>,
     ) -> Result<(), Failure> {
         for event in message.events {
             printer.item(&Event::from(event))?;

@@ -15,8 +15,8 @@ use jaco_types::{ErrorCode, UserError};
 use sha2::{Digest, Sha256};
 
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::printer::Format;
-use crate::session::Session;
 use crate::view::backup::Backup;
 
 /// Default deadline, for the whole file.
@@ -30,9 +30,9 @@ pub struct Arguments {
     file: PathBuf,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline(WHOLE);
-    let client = session.connect().await?;
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(WHOLE);
+    let client = invocation.connect().await?;
     let mut partial = Partial::begin(&arguments.file)?;
     let mut pieces = client.backup(deadline).await?;
     let done = loop {
@@ -54,7 +54,7 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         return Err(broken("what arrived is not what was sent").into());
     }
     partial.finish()?;
-    session.printer().show(&Backup {
+    invocation.printer().show(&Backup {
         path: arguments.file.display().to_string(),
         bytes,
         snapshot_index: done.snapshot_index,

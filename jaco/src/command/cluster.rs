@@ -7,12 +7,14 @@ use jaco_client::secrets;
 use jaco_proto::v1::{ClusterStatusRequest, InitRequest, InitResponse};
 use jaco_types::ErrorCode;
 
-use super::context_order::{PendingContext, Signed};
-use super::{BEGIN, SHORT, daemon_ready, systemd};
+use super::{BEGIN, SHORT};
+use crate::contexts::{PendingContext, Signed};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
+use crate::systemd;
 use crate::view::cluster::Cluster;
 use crate::view::init::Initialized;
+use crate::wait::daemon_ready;
 
 /// Commands about the cluster.
 #[derive(Debug, Subcommand)]
@@ -43,19 +45,19 @@ pub struct InitArguments {
     no_systemd_enable: bool,
 }
 
-pub async fn run(command: &Command, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
-        Command::Init(arguments) => init(arguments, session).await,
-        Command::Status => status(session).await,
-        Command::Recover(arguments) => super::recover::run(arguments, session).await,
-        Command::RotateKey => super::rotate_key::run(session).await,
-        Command::RotateCa(arguments) => super::rotate_ca::run(arguments, session).await,
+        Command::Init(arguments) => init(arguments, invocation).await,
+        Command::Status => status(invocation).await,
+        Command::Recover(arguments) => super::recover::run(arguments, invocation).await,
+        Command::RotateKey => super::rotate_key::run(invocation).await,
+        Command::RotateCa(arguments) => super::rotate_ca::run(arguments, invocation).await,
     }
 }
 
-async fn init(arguments: &InitArguments, session: &Session<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline(BEGIN);
-    let client = session.connect_locally().await?;
+async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(BEGIN);
+    let client = invocation.connect_locally().await?;
     let token = secrets::new_token()?;
     let recovery = secrets::new_recovery_key()?;
     let order = arguments.context_file.as_deref().map(PendingContext::prepare).transpose()?;
@@ -66,11 +68,14 @@ async fn init(arguments: &InitArguments, session: &Session<'_>) -> Result<(), Fa
         operator_certificate_request: order.as_ref().map(PendingContext::request).unwrap_or_default(),
     };
     let (answer, settled) = match client.cluster_init(request, deadline).await {
-        Ok(answer) => (answer, daemon_ready::until_initialized(session, deadline).await.map(|_| ())),
+        Ok(answer) => (answer, daemon_ready::until_initialized(invocation, deadline).await.map(|_| ())),
         // Only this process knows the secrets: if the cluster was made, they must still be printed.
         Err(error) if error.code == ErrorCode::OutcomeUnknown => {
-            let Ok(status) = daemon_ready::until_initialized(session, deadline).await else { return Err(error.into()) };
-            session.warn("the daemon's answer was lost, and the cluster is there: what follows is what was asked for");
+            let Ok(status) = daemon_ready::until_initialized(invocation, deadline).await else {
+                return Err(error.into());
+            };
+            invocation
+                .warn("the daemon's answer was lost, and the cluster is there: what follows is what was asked for");
             let answer = InitResponse {
                 cluster_id: status.cluster_id,
                 cluster_name: status.cluster_name,
@@ -93,9 +98,9 @@ async fn init(arguments: &InitArguments, session: &Session<'_>) -> Result<(), Fa
         context_file: written,
         unit: unit.text,
     };
-    session.printer().show(&view)?;
+    invocation.printer().show(&view)?;
     if let Some(Err(error)) = context {
-        session.warn(&format!("the cluster was made, but no context was written: {}", error.message));
+        invocation.warn(&format!("the cluster was made, but no context was written: {}", error.message));
     }
     Ok(settled?)
 }
@@ -111,8 +116,8 @@ fn signed(answer: &InitResponse) -> Signed {
     }
 }
 
-async fn status(session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
-    let answer = client.cluster_status(ClusterStatusRequest {}, session.deadline(SHORT)).await?;
-    session.printer().show(&Cluster::try_from(answer)?)
+async fn status(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let answer = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT)).await?;
+    invocation.printer().show(&Cluster::try_from(answer)?)
 }

@@ -5,9 +5,9 @@ use clap_complete::env::{Bash, EnvCompleter, Fish, Zsh};
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::names::VARIABLE;
 use crate::printer::View;
-use crate::session::Session;
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
@@ -45,7 +45,7 @@ impl View for Script {
     }
 }
 
-pub fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let shell: &dyn EnvCompleter = match arguments.shell {
         Shell::Bash => &Bash,
         Shell::Zsh => &Zsh,
@@ -56,5 +56,5 @@ pub fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> 
     let mut script = Vec::new();
     shell.write_registration(VARIABLE, "jaco", "jaco", "jaco", &mut script)?;
     let script = String::from_utf8_lossy(&script).into_owned();
-    session.printer().item(&Script { shell: shell.name().to_owned(), script })
+    invocation.printer().item(&Script { shell: shell.name().to_owned(), script })
 }

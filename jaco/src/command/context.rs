@@ -8,7 +8,7 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::contexts::{self, Clusters, ContextFile};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::context::{Contexts, Imported, InUse};
 
 /// Commands about the clusters file. No daemon is asked.
@@ -36,16 +36,16 @@ pub enum Command {
     },
 }
 
-pub fn run(command: &Command, session: &Session<'_>) -> Result<(), Failure> {
-    let path = session.clusters_file()?;
+pub fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let path = invocation.clusters_file()?;
     match command {
-        Command::List => session.printer().show(&Contexts::from(Clusters::read(&path)?)),
+        Command::List => invocation.printer().show(&Contexts::from(Clusters::read(&path)?)),
         Command::Use { name } => {
             let mut clusters = Clusters::read(&path)?;
             clusters.find(name, &path)?;
             clusters.current_context = Some(name.clone());
             clusters.write(&path)?;
-            session.printer().show(&InUse { current_context: name.clone() })
+            invocation.printer().show(&InUse { current_context: name.clone() })
         }
         Command::Import { file, name, replace } => {
             let mut clusters = Clusters::read(&path)?;
@@ -65,7 +65,7 @@ pub fn run(command: &Command, session: &Session<'_>) -> Result<(), Failure> {
             clusters.put(context);
             clusters.write(&path)?;
             let current = clusters.current_context.as_ref() == Some(&name);
-            session.printer().show(&Imported { name, current, clusters_file: path })
+            invocation.printer().show(&Imported { name, current, clusters_file: path })
         }
     }
 }

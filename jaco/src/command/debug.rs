@@ -22,8 +22,8 @@ use super::version::VERSION;
 use crate::bundle::Bundle;
 use crate::doctor::{DEFAULT_PATH, Paths, Report, evaluate, gather};
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::private_file;
-use crate::session::Session;
 use crate::view::audit::Event;
 use crate::view::cluster::Cluster;
 use crate::view::debug::{Debug, Node};
@@ -53,12 +53,12 @@ pub struct Arguments {
     nodes: Vec<String>,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline(WHOLE);
-    let (client, cluster) = match connect(session, deadline).await {
-        Err(Failure::Errors(errors)) if session.is_local() => match errors.first() {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(WHOLE);
+    let (client, cluster) = match connect(invocation, deadline).await {
+        Err(Failure::Errors(errors)) if invocation.is_local() => match errors.first() {
             Some(error) if error.code == ErrorCode::Unreachable => {
-                return collect_without_daemon(arguments, session, error).await;
+                return collect_without_daemon(arguments, invocation, error).await;
             }
             Some(_) | None => return Err(Failure::Errors(errors)),
         },
@@ -72,13 +72,13 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         collect_cluster(&client, cluster, deadline, &mut bundle).await?;
     }
     if matches!(client.endpoint(), Endpoint::Socket(_)) {
-        collect_machine(session, &mut bundle).await?;
+        collect_machine(invocation, &mut bundle).await?;
     }
-    target.write(bundle, &client.endpoint().to_string(), nodes, session)
+    target.write(bundle, &client.endpoint().to_string(), nodes, invocation)
 }
 
-async fn connect(session: &Session<'_>, deadline: Deadline) -> Result<(Client, ClusterStatusResponse), Failure> {
-    let client = session.connect().await?;
+async fn connect(invocation: &Invocation<'_>, deadline: Deadline) -> Result<(Client, ClusterStatusResponse), Failure> {
+    let client = invocation.connect().await?;
     let cluster = client.cluster_status(ClusterStatusRequest {}, within(deadline, PER_STEP)).await?;
     Ok((client, cluster))
 }
@@ -86,14 +86,14 @@ async fn connect(session: &Session<'_>, deadline: Deadline) -> Result<(Client, C
 /// Collects what this machine tells without its daemon: a daemon that does not start is when a bundle is needed most.
 async fn collect_without_daemon(
     arguments: &Arguments,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
     error: &UserError,
 ) -> Result<(), Failure> {
     let target = Target::choose(arguments, "")?;
     let mut bundle = Bundle::new(&target.name, target.seconds);
-    collect_machine(session, &mut bundle).await?;
+    collect_machine(invocation, &mut bundle).await?;
     let node = Node { hostname: "this node".to_owned(), collected: false, error: Some(error.message.clone()) };
-    target.write(bundle, "nobody: the daemon does not answer", vec![node], session)
+    target.write(bundle, "nobody: the daemon does not answer", vec![node], invocation)
 }
 
 /// The file that the bundle is written to.
@@ -118,7 +118,13 @@ impl Target {
         Ok(Target { path, name, seconds })
     }
 
-    fn write(self, mut bundle: Bundle, asked: &str, nodes: Vec<Node>, session: &Session<'_>) -> Result<(), Failure> {
+    fn write(
+        self,
+        mut bundle: Bundle,
+        asked: &str,
+        nodes: Vec<Node>,
+        invocation: &Invocation<'_>,
+    ) -> Result<(), Failure> {
         let about = json!({
             "made_at": crate::text::timestamp(self.seconds * 1000),
             "jaco": { "version": VERSION, "commit": env!("JACO_COMMIT"), "built_at": env!("JACO_BUILT_AT") },
@@ -130,11 +136,11 @@ impl Target {
         private_file::write(&self.path, &bytes)?;
         for node in &nodes {
             if let Some(error) = &node.error {
-                session.warn(&format!("nothing of {} is in the bundle: {error}", node.hostname));
+                invocation.warn(&format!("nothing of {} is in the bundle: {error}", node.hostname));
             }
         }
-        session.printer().show(&Debug { path: self.path.display().to_string(), bytes: bytes.len(), nodes })?;
-        session.note("Note: manifests, environment variables and secrets are left out; hosts, images and domains are in it, so look through it before you give it away.");
+        invocation.printer().show(&Debug { path: self.path.display().to_string(), bytes: bytes.len(), nodes })?;
+        invocation.note("Note: manifests, environment variables and secrets are left out; hosts, images and domains are in it, so look through it before you give it away.");
         Ok(())
     }
 }
@@ -256,8 +262,8 @@ async fn events(client: &Client, deadline: Deadline) -> Result<Vec<Event>, UserE
 }
 
 /// Adds the checks of `doctor` for this machine, and the daemon's journal, which also covers its earlier runs.
-async fn collect_machine(session: &Session<'_>, bundle: &mut Bundle) -> Result<(), UserError> {
-    let config = session.daemon_config().unwrap_or_else(|| DEFAULT_PATH.into());
+async fn collect_machine(invocation: &Invocation<'_>, bundle: &mut Bundle) -> Result<(), UserError> {
+    let config = invocation.daemon_config().unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: None, docker_socket: None };
     let late = || UserError::new(ErrorCode::Unreachable, "this machine could not be looked at in time");
     let report = Deadline::after(PER_STEP).limit(gather(&paths)).await.ok_or_else(late);

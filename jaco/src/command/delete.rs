@@ -5,8 +5,8 @@ use jaco_proto::v1::DeleteRequest;
 
 use super::{NORMAL, WAIT};
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::progress::Progress;
-use crate::session::Session;
 use crate::view::change::Deleted;
 use crate::wait::until_gone;
 
@@ -23,14 +23,14 @@ pub struct Arguments {
     wait: bool,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
-    let wait_deadline = session.deadline(WAIT);
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let wait_deadline = invocation.deadline(WAIT);
     let request = DeleteRequest { deployment: arguments.deployment.clone(), request_id: None };
-    let answer = client.delete(request, session.deadline(NORMAL)).await?;
+    let answer = client.delete(request, invocation.deadline(NORMAL)).await?;
     if arguments.wait {
-        let mut progress = Progress::new(!session.is_quiet() && session.speaks_text());
+        let mut progress = Progress::new(!invocation.is_quiet() && invocation.speaks_text());
         until_gone(&client, &answer.deployment, answer.index, wait_deadline, &mut progress).await?;
     }
-    session.printer().show(&Deleted { deployment: answer.deployment, deleted: true })
+    invocation.printer().show(&Deleted { deployment: answer.deployment, deleted: true })
 }

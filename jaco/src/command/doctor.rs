@@ -6,7 +6,7 @@ use clap::Args;
 
 use crate::doctor::{DEFAULT_PATH, Paths, Report, evaluate, gather};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
@@ -25,10 +25,10 @@ pub struct Arguments {
 /// The exit code when something essential is missing.
 const MISSING: u8 = 1;
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let config = arguments.config.clone().or_else(|| session.daemon_config()).unwrap_or_else(|| DEFAULT_PATH.into());
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let config = arguments.config.clone().or_else(|| invocation.daemon_config()).unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: arguments.data_dir.clone(), docker_socket: arguments.docker_socket.clone() };
     let report = Report::new(evaluate(&gather(&paths).await));
-    session.printer().show(&report)?;
+    invocation.printer().show(&report)?;
     if report.healthy { Ok(()) } else { Err(Failure::Code(MISSING)) }
 }

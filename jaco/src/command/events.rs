@@ -12,9 +12,9 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::{NORMAL, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::live;
 use crate::resumable_stream::is_lost;
-use crate::session::Session;
 use crate::snapshots::Snapshots;
 use crate::text::parse_duration;
 use crate::view::event::{Event, List};
@@ -47,8 +47,8 @@ pub struct Arguments {
     follow: bool,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let target = arguments.target.as_ref();
     let status = StatusRequest {
         deployment: target.map(|target| target.deployment.clone()).unwrap_or_default(),
@@ -56,13 +56,13 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
     };
     let mut log = Log::new(&client, &status.deployment, arguments.since);
     if !arguments.follow {
-        let deadline = session.deadline(NORMAL);
+        let deadline = invocation.deadline(NORMAL);
         let replicas = client.status(status, deadline).await?.replicas;
-        return session.printer().show(&List(log.new_events(&replicas, deadline).await?));
+        return invocation.printer().show(&List(log.new_events(&replicas, deadline).await?));
     }
-    let deadline = session.deadline_if_given();
+    let deadline = invocation.deadline_if_given();
     let mut snapshots = Snapshots::new(&client, status);
-    let mut printer = session.printer();
+    let mut printer = invocation.printer();
     loop {
         let Some(snapshot) = deadline.limit(snapshots.next(Some(TICK))).await else {
             return Err(live::timed_out(deadline.length(), snapshots.is_connected()).into());

@@ -11,8 +11,8 @@ use tokio::sync::mpsc::{Sender, WeakSender};
 
 use super::NORMAL;
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::raw_terminal::{self, RawTerminal};
-use crate::session::Session;
 
 /// Arguments of `exec`.
 #[derive(Debug, Args)]
@@ -54,10 +54,10 @@ fn parse_variable(text: &str) -> Result<String, String> {
     }
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let has_terminal = arguments.tty && (!arguments.interactive || io::stdin().is_terminal());
     if arguments.tty && !has_terminal {
-        session.warn("standard input is no terminal, so the command gets none");
+        invocation.warn("standard input is no terminal, so the command gets none");
     }
     let start = ExecStart {
         target: arguments.target.clone(),
@@ -68,8 +68,8 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         working_dir: arguments.workdir.clone().unwrap_or_default(),
         environment: arguments.env.clone(),
     };
-    let client = session.connect().await?;
-    let (sender, answers) = client.exec(start, session.deadline(NORMAL)).await?;
+    let client = invocation.connect().await?;
+    let (sender, answers) = client.exec(start, invocation.deadline(NORMAL)).await?;
     // The terminal is restored when this function ends or is cancelled, such as by SIGINT.
     let _raw = (has_terminal && arguments.interactive).then(RawTerminal::begin).transpose()?;
     let sizes = has_terminal.then(|| sender.downgrade());

@@ -8,7 +8,7 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::NORMAL;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::{deployment, replica, route};
 
 /// What to get.
@@ -68,10 +68,10 @@ pub struct RoutesArguments {
     domain: String,
 }
 
-pub async fn run(command: &Command, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
-    let deadline = session.deadline(NORMAL);
-    let mut printer = session.printer();
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let deadline = invocation.deadline(NORMAL);
+    let mut printer = invocation.printer();
     match command {
         Command::Deployments => {
             let answer = client.get_deployments(GetDeploymentsRequest {}, deadline).await?;

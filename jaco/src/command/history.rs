@@ -5,7 +5,7 @@ use jaco_proto::v1::HistoryRequest;
 
 use super::NORMAL;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::history::History;
 
 /// Arguments of `history`.
@@ -15,8 +15,8 @@ pub struct Arguments {
     deployment: String,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let request = HistoryRequest { deployment: arguments.deployment.clone() };
-    session.printer().show(&History::from(client.history(request, session.deadline(NORMAL)).await?))
+    invocation.printer().show(&History::from(client.history(request, invocation.deadline(NORMAL)).await?))
 }

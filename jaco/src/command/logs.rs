@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::{NORMAL, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
 use crate::resumable_stream::{Resumable, follow_on, is_lost};
-use crate::session::Session;
 use crate::text::{duration, one_line, only_colours, parse_duration};
 use crate::view::log::Line;
 
@@ -43,7 +43,7 @@ pub struct Arguments {
 /// Default deadline without `--follow`.
 const WHOLE: Duration = Duration::from_secs(60);
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     // `--tail` looks back as far as needed, unless `--since` is given, too.
     let since = arguments.since.or(arguments.tail.map(|_| Duration::MAX));
     let request = LogsRequest {
@@ -55,25 +55,25 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         replica_id: String::new(),
     };
     let mut lines = Lines::new(request, console::colors_enabled());
-    let client = session.connect().await?;
-    let deadline = if arguments.follow { session.deadline_if_given() } else { session.deadline(WHOLE) };
-    let mut read = lines.read_whole(&client, deadline, session).await;
+    let client = invocation.connect().await?;
+    let deadline = if arguments.follow { invocation.deadline_if_given() } else { invocation.deadline(WHOLE) };
+    let mut read = lines.read_whole(&client, deadline, invocation).await;
     if let Err(Failure::Errors(errors)) = &read
         && let [error] = errors.as_slice()
         && error.code == ErrorCode::DeploymentNotFound
         && arguments.target.service.is_empty()
     {
-        let replicas = client.get_replicas(GetReplicasRequest::default(), session.deadline(NORMAL)).await?.replicas;
+        let replicas = client.get_replicas(GetReplicasRequest::default(), invocation.deadline(NORMAL)).await?.replicas;
         lines.request = of_replica(&lines.request, &replicas)?;
-        read = lines.read_whole(&client, deadline, session).await;
+        read = lines.read_whole(&client, deadline, invocation).await;
     }
     if arguments.follow {
-        return follow_after(read, lines, &client, session, deadline).await;
+        return follow_after(read, lines, &client, invocation, deadline).await;
     }
     read?;
     if lines.printed.is_empty() && arguments.tail.is_none() {
         let since = duration(arguments.since.unwrap_or(DEFAULT_SINCE));
-        session.note(&format!("Note: nothing was printed in the last {since}; --tail 100 looks back further"));
+        invocation.note(&format!("Note: nothing was printed in the last {since}; --tail 100 looks back further"));
     }
     Ok(())
 }
@@ -84,7 +84,7 @@ async fn follow_after(
     read: Result<(), Failure>,
     mut lines: Lines,
     client: &Client,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
     deadline: Deadline,
 ) -> Result<(), Failure> {
     match read {
@@ -95,7 +95,7 @@ async fn follow_after(
         Err(failure) => return Err(failure),
     }
     lines.request.follow = true;
-    follow_on(&mut lines, client, session, deadline).await
+    follow_on(&mut lines, client, invocation, deadline).await
 }
 
 /// The request for a single replica, when no deployment has the given name but a replica has.
@@ -170,8 +170,13 @@ impl Lines {
     }
 
     /// Prints the existing lines, in the order of time.
-    async fn read_whole(&mut self, client: &Client, deadline: Deadline, session: &Session<'_>) -> Result<(), Failure> {
-        let mut printer = session.printer();
+    async fn read_whole(
+        &mut self,
+        client: &Client,
+        deadline: Deadline,
+        invocation: &Invocation<'_>,
+    ) -> Result<(), Failure> {
+        let mut printer = invocation.printer();
         let mut stream = self.open(client, deadline).await?;
         loop {
             let Some(message) = deadline.limit(stream.next()).await else {
@@ -181,7 +186,7 @@ impl Lines {
             };
             match message? {
                 None => return Ok(()),
-                Some(message) => self.take(message, &mut printer, session)?,
+                Some(message) => self.take(message, &mut printer, invocation)?,
             }
         }
     }
@@ -243,7 +248,7 @@ impl Resumable for Lines {
         &mut self,
         message: LogsResponse,
         printer: &mut StdoutPrinter,
-        session: &Session<'_>,
+        invocation: &Invocation<'_>,
     ) -> Result<(), Failure> {
         match message.event {
             Some(logs_response::Event::Line(line)) => {
@@ -262,7 +267,7 @@ impl Resumable for Lines {
                 }
             }
             Some(logs_response::Event::Warning(warning)) => {
-                session.warn(&format!("{}: {}", one_line(&warning.host), one_line(&warning.message)));
+                invocation.warn(&format!("{}: {}", one_line(&warning.host), one_line(&warning.message)));
             }
             // An event that only newer daemons send.
             None => {}

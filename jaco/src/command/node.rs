@@ -10,14 +10,16 @@ use jaco_proto::v1::{
 };
 use jaco_types::UserError;
 
-use super::node_wait::{Goal, until_done};
-use super::{BEGIN, SHORT, WAIT, daemon_ready, systemd};
+use super::{BEGIN, SHORT, WAIT};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
+use crate::systemd;
 use crate::text::parse_duration;
 use crate::view::node::{LogLevel, Node};
 use crate::view::node_list::{Drained, JoinToken, Joined, Members, Removed, Uncordoned};
 use crate::view::node_state;
+use crate::wait::daemon_ready;
+use crate::wait::node::{Goal, until_done};
 
 /// Commands about nodes.
 #[derive(Debug, Subcommand)]
@@ -131,55 +133,55 @@ impl Level {
     }
 }
 
-pub async fn run(command: &Command, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
-        Command::IssueJoinToken { ttl, show_ca } => issue_join_token(*ttl, *show_ca, session).await,
-        Command::Join(arguments) => join(arguments, session).await,
+        Command::IssueJoinToken { ttl, show_ca } => issue_join_token(*ttl, *show_ca, invocation).await,
+        Command::Join(arguments) => join(arguments, invocation).await,
         Command::List => {
-            let answer = session.connect().await?.node_list(NodeListRequest {}, session.deadline(SHORT)).await?;
-            session.printer().show(&Members::try_from(answer)?)
+            let answer = invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?;
+            invocation.printer().show(&Members::try_from(answer)?)
         }
-        Command::Drain { hostname, no_wait } => drain(hostname, *no_wait, session).await,
+        Command::Drain { hostname, no_wait } => drain(hostname, *no_wait, invocation).await,
         Command::Uncordon { hostname, no_wait: _ } => {
             let request = NodeUncordonRequest { hostname: hostname.clone(), request_id: None };
-            let answer = session.connect().await?.node_uncordon(request, session.deadline(SHORT)).await?;
-            session.printer().show(&Uncordoned { hostname: answer.hostname, schedulable: true })
+            let answer = invocation.connect().await?.node_uncordon(request, invocation.deadline(SHORT)).await?;
+            invocation.printer().show(&Uncordoned { hostname: answer.hostname, schedulable: true })
         }
-        Command::Remove { hostname, force, no_wait } => remove(hostname, *force, *no_wait, session).await,
+        Command::Remove { hostname, force, no_wait } => remove(hostname, *force, *no_wait, invocation).await,
         Command::Status { hostname } => {
             let request = NodeStatusRequest { hostname: hostname.clone() };
-            let answer = session.connect().await?.node_status(request, session.deadline(SHORT)).await?;
-            session.printer().show(&Node::try_from(answer)?)
+            let answer = invocation.connect().await?.node_status(request, invocation.deadline(SHORT)).await?;
+            invocation.printer().show(&Node::try_from(answer)?)
         }
         Command::LogLevel { level, hostname } => {
             let request = SetLogLevelRequest { level: level.as_str().to_owned(), hostname: hostname.clone() };
-            let answer = session.connect().await?.set_log_level(request, session.deadline(SHORT)).await?;
-            session.printer().show(&LogLevel { hostname: answer.hostname, level: answer.level })
+            let answer = invocation.connect().await?.set_log_level(request, invocation.deadline(SHORT)).await?;
+            invocation.printer().show(&LogLevel { hostname: answer.hostname, level: answer.level })
         }
     }
 }
 
-async fn issue_join_token(ttl: Duration, show_ca: bool, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
+async fn issue_join_token(ttl: Duration, show_ca: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let secret = secrets::new_token()?;
     let request = IssueJoinTokenRequest {
         token_hash: secret.hash().to_string(),
         ttl_ms: u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX),
         request_id: None,
     };
-    let answer = client.issue_join_token(request, session.deadline(SHORT)).await?;
+    let answer = client.issue_join_token(request, invocation.deadline(SHORT)).await?;
     let token = secrets::join_token(&secret, &answer.ca_fingerprint)?;
-    session.printer().show(&JoinToken::new(token, answer, show_ca))
+    invocation.printer().show(&JoinToken::new(token, answer, show_ca))
 }
 
-async fn join(arguments: &JoinArguments, session: &Session<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline(BEGIN);
-    let token = session.join_token()?;
-    let client = session.connect_locally().await?;
-    let request = NodeJoinRequest { peer: arguments.peer.clone(), token, server_name: session.server_name() };
+async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(BEGIN);
+    let token = invocation.join_token()?;
+    let client = invocation.connect_locally().await?;
+    let request = NodeJoinRequest { peer: arguments.peer.clone(), token, server_name: invocation.server_name() };
     let answer = client.node_join(request, deadline).await?;
     let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
-    let status = daemon_ready::until_initialized(session, deadline).await?;
+    let status = daemon_ready::until_initialized(invocation, deadline).await?;
     let own = status.nodes.iter().find(|member| member.hostname == answer.hostname);
     let state = own.map(|member| node_state(member.status)).transpose()?;
     let view = Joined {
@@ -189,31 +191,31 @@ async fn join(arguments: &JoinArguments, session: &Session<'_>) -> Result<(), Fa
         systemd_enabled: unit.enabled,
         unit: unit.text,
     };
-    session.printer().show(&view)
+    invocation.printer().show(&view)
 }
 
-async fn drain(hostname: &str, no_wait: bool, session: &Session<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline(if no_wait { SHORT } else { WAIT });
-    let client = session.connect().await?;
+async fn drain(hostname: &str, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
+    let client = invocation.connect().await?;
     let request = NodeDrainRequest { hostname: hostname.to_owned(), request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
     let progress = match no_wait {
         true => None,
         false => Some(until_done(&client, &hostname, Goal::Drained, deadline).await?),
     };
-    session.printer().show(&Drained::new(hostname, progress))
+    invocation.printer().show(&Drained::new(hostname, progress))
 }
 
-async fn remove(hostname: &str, force: bool, no_wait: bool, session: &Session<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline(if no_wait { SHORT } else { WAIT });
-    let client = session.connect().await?;
-    let nodes = client.node_list(NodeListRequest {}, session.deadline(SHORT)).await?.nodes;
+async fn remove(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
+    let client = invocation.connect().await?;
+    let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?.nodes;
     let request = NodeRemoveRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_remove(request, deadline).await?.hostname;
     let (removed, others): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.hostname == hostname);
     if let [removed] = removed.as_slice() {
         // This is done before the wait, which may fail when the removed node is the one that this client is connected to.
-        session.replace_node_in_context(
+        invocation.replace_node_in_context(
             &removed.grpc_address,
             others.into_iter().map(|node| node.grpc_address).collect(),
         )?;
@@ -222,8 +224,8 @@ async fn remove(hostname: &str, force: bool, no_wait: bool, session: &Session<'_
         true => Ok(None),
         false => until_done(&client, &hostname, Goal::Removed, deadline).await.map(Some),
     };
-    session.printer().show(&Removed::new(hostname.clone(), force, progress?))?;
-    session.note(&format!(
+    invocation.printer().show(&Removed::new(hostname.clone(), force, progress?))?;
+    invocation.note(&format!(
         "{hostname} had a copy of the cluster's keys. If its disk may be in other hands, replace the certificate authority: jaco cluster rotate-ca"
     ));
     Ok(())

@@ -5,7 +5,7 @@ use jaco_proto::v1::GetReplicasRequest;
 
 use super::{NORMAL, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::replica::List;
 
 /// Arguments of `ps`.
@@ -19,13 +19,13 @@ pub struct Arguments {
     all: bool,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let target = arguments.target.as_ref();
     let request = GetReplicasRequest {
         deployment: target.map(|target| target.deployment.clone()).unwrap_or_default(),
         service: target.map(|target| target.service.clone()).unwrap_or_default(),
         id: String::new(),
     };
-    let client = session.connect().await?;
-    session.printer().show(&List::try_from(client.get_replicas(request, session.deadline(NORMAL)).await?)?)
+    let client = invocation.connect().await?;
+    invocation.printer().show(&List::try_from(client.get_replicas(request, invocation.deadline(NORMAL)).await?)?)
 }

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::restore::show;
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::backup::Recovered;
 
 /// Arguments of `cluster recover`.
@@ -19,14 +19,14 @@ pub struct Arguments {
 }
 
 /// Printed before a recovery that the operator has confirmed with `--yes`.
-const WARNING: &str = "this node becomes the only member of a new life of the cluster: what only the other nodes have is lost, and \
+const WARNING: &str = "the cluster begins anew on this node alone: what only the other nodes have is lost, and \
      they are refused until each has joined anew; make sure that none of them still runs";
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     if arguments.yes {
-        session.warn(WARNING);
+        invocation.warn(WARNING);
     }
     let flags = [(arguments.yes, "--yes"), (arguments.old_nodes_are_off, "--old-nodes-are-off")];
     let given = flags.into_iter().filter(|(given, _)| *given).map(|(_, flag)| flag.into());
-    show::<Recovered>(std::iter::once("recover".into()).chain(given).collect(), session).await
+    show::<Recovered>(std::iter::once("recover".into()).chain(given).collect(), invocation).await
 }

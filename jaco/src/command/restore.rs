@@ -10,8 +10,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::printer::View;
-use crate::session::Session;
 use crate::view::backup::Restored;
 
 /// The daemon's program.
@@ -35,7 +35,7 @@ pub struct Arguments {
     old_nodes_are_off: bool,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), arguments.input.clone().into()];
     // In one word, so that a name that begins with a hyphen is not taken for a flag.
     let mut name = OsString::from("--name=");
@@ -45,7 +45,7 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
     if arguments.old_nodes_are_off {
         words.push("--old-nodes-are-off".into());
     }
-    show::<Restored>(words, session).await
+    show::<Restored>(words, invocation).await
 }
 
 /// The output of `jacod` with `--json`.
@@ -67,7 +67,7 @@ struct OutputError {
 /// Runs `jacod` with these arguments, and prints its result. `jacod` writes to the standard error of this program.
 pub(super) async fn show<T: View + DeserializeOwned>(
     mut words: Vec<OsString>,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     words.push("--json".into());
     let program = program();
@@ -79,7 +79,7 @@ pub(super) async fn show<T: View + DeserializeOwned>(
     let result: T = read(&output.stdout).unwrap_or_else(|| {
         Err(UserError::internal(format!("{} ended without a result", program.display()), output.status))
     })?;
-    session.printer().show(&result)
+    invocation.printer().show(&result)
 }
 
 /// Parses the output of `jacod`. `None` for invalid output: `jacod` has then written the reason to standard error.

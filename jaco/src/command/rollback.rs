@@ -5,7 +5,7 @@ use jaco_proto::v1::RollbackRequest;
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::change::{DryRun, RolledBack};
 use crate::wait::Target;
 
@@ -29,26 +29,26 @@ pub struct Arguments {
     dry_run: bool,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let request = RollbackRequest {
         deployment: arguments.deployment.clone(),
         to: arguments.to,
         dry_run: arguments.dry_run,
         request_id: None,
     };
-    let wait_deadline = session.deadline(WAIT);
-    let answer = client.rollback(request, session.deadline(NORMAL)).await?;
+    let wait_deadline = invocation.deadline(WAIT);
+    let answer = client.rollback(request, invocation.deadline(NORMAL)).await?;
     if arguments.dry_run {
         let view = DryRun::of_rollback(answer)?;
-        session.printer().show(&view)?;
-        print_remarks(session, &view.remarks);
+        invocation.printer().show(&view)?;
+        print_remarks(invocation, &view.remarks);
         return Ok(());
     }
     if !arguments.wait {
         let view = RolledBack::new(answer, None)?;
-        print_remarks(session, &view.remarks);
-        return session.printer().show(&view);
+        print_remarks(invocation, &view.remarks);
+        return invocation.printer().show(&view);
     }
     let target = Target {
         deployment: answer.deployment.clone(),
@@ -56,9 +56,9 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         attempt: answer.attempt,
         index: answer.index,
     };
-    wait_and_show(&client, &target, wait_deadline, session, |outcome| {
+    wait_and_show(&client, &target, wait_deadline, invocation, |outcome| {
         let view = RolledBack::new(answer, Some(outcome))?;
-        print_remarks(session, &view.remarks);
+        print_remarks(invocation, &view.remarks);
         Ok(view)
     })
     .await

@@ -7,7 +7,7 @@ use jaco_proto::v1::RotateCaRequest;
 use jaco_types::{ErrorCode, UserError};
 
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::authority::{Invalidated, RotatedCa};
 
 /// Flags of `cluster rotate-ca`.
@@ -23,14 +23,14 @@ pub struct Arguments {
 
 const DEADLINE: Duration = Duration::from_secs(30);
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let request = RotateCaRequest { preview: !arguments.yes, drop_old: arguments.drop_old, request_id: None };
-    let answer = client.rotate_ca(request, session.deadline(DEADLINE)).await?;
+    let answer = client.rotate_ca(request, invocation.deadline(DEADLINE)).await?;
     let invalidated = Invalidated::from(&answer);
     if !arguments.yes {
         let text = format!("{}. Say --yes to replace the authority", invalidated.text());
         return Err(UserError::new(ErrorCode::Usage, text).into());
     }
-    session.printer().show(&RotatedCa::new(answer, invalidated))
+    invocation.printer().show(&RotatedCa::new(answer, invalidated))
 }

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::backup::RotatedKey;
 
 /// Default deadline. It is long, because every secret is sealed again.
 const ROTATE: Duration = Duration::from_secs(60);
 
-pub async fn run(session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
-    let answer = client.rotate_key(session.deadline(ROTATE)).await?;
-    session.printer().show(&RotatedKey { epoch: answer.epoch })
+pub async fn run(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let answer = client.rotate_key(invocation.deadline(ROTATE)).await?;
+    invocation.printer().show(&RotatedKey { epoch: answer.epoch })
 }

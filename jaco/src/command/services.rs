@@ -8,7 +8,7 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::{NORMAL, ServiceReference, WAIT, parse_deployment_or_service, wait_and_show};
 use crate::failure::Failure;
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::view::change::Outcome;
 use crate::view::services::{ServicesChanged, Verb};
 use crate::wait::Target;
@@ -40,15 +40,15 @@ pub struct Arguments {
     wait: bool,
 }
 
-pub async fn scale(arguments: &ScaleArguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn scale(arguments: &ScaleArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let (deployment, replicas) = numbers(&arguments.services, arguments.replicas)?;
     let names = replicas.iter().map(|(service, count)| format!("{deployment}/{service} to {count}")).collect();
     let change = ServiceChange::Scale.into();
     let request = ChangeServicesRequest { deployment, change, replicas, services: Vec::new(), request_id: None };
-    carry_out(request, (Verb::Scale, names), arguments.wait, session).await
+    carry_out(request, (Verb::Scale, names), arguments.wait, invocation).await
 }
 
-pub async fn change(arguments: &Arguments, verb: Verb, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn change(arguments: &Arguments, verb: Verb, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let change = match verb {
         Verb::Scale => ServiceChange::Scale,
         Verb::Restart => ServiceChange::Restart,
@@ -68,7 +68,7 @@ pub async fn change(arguments: &Arguments, verb: Verb, session: &Session<'_>) ->
             services,
             request_id: None,
         };
-        carry_out(request, (verb, names), arguments.wait, session).await?;
+        carry_out(request, (verb, names), arguments.wait, invocation).await?;
     }
     Ok(())
 }
@@ -77,11 +77,11 @@ async fn carry_out(
     request: ChangeServicesRequest,
     (verb, names): (Verb, Vec<String>),
     wait: bool,
-    session: &Session<'_>,
+    invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
-    let client = session.connect().await?;
-    let wait_deadline = session.deadline(WAIT);
-    let answer = client.change_services(request, session.deadline(NORMAL)).await?;
+    let client = invocation.connect().await?;
+    let wait_deadline = invocation.deadline(WAIT);
+    let answer = client.change_services(request, invocation.deadline(NORMAL)).await?;
     let target = Target {
         deployment: answer.deployment.clone(),
         revision: answer.applied_revision,
@@ -90,9 +90,9 @@ async fn carry_out(
     };
     let view = |answer: ApplyResponse, outcome: Option<Outcome>| ServicesChanged::new(answer, outcome, verb, names);
     if !wait {
-        return session.printer().show(&view(answer, None)?);
+        return invocation.printer().show(&view(answer, None)?);
     }
-    wait_and_show(&client, &target, wait_deadline, session, |outcome| view(answer, Some(outcome))).await
+    wait_and_show(&client, &target, wait_deadline, invocation, |outcome| view(answer, Some(outcome))).await
 }
 
 /// The services to change in each deployment. An empty set means the whole deployment.

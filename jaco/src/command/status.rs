@@ -7,9 +7,9 @@ use jaco_proto::v1::StatusRequest;
 
 use super::{NORMAL, ServiceReference, parse_deployment_or_service, print_remarks};
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::live::timed_out;
 use crate::printer::Format;
-use crate::session::Session;
 use crate::snapshots::Snapshots;
 use crate::terminal;
 use crate::view::status::Status;
@@ -30,30 +30,30 @@ pub struct Arguments {
     watch: bool,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let target = arguments.target.as_ref();
     let request = StatusRequest {
         deployment: target.map(|target| target.deployment.clone()).unwrap_or_default(),
         service: target.map(|target| target.service.clone()).unwrap_or_default(),
     };
-    let client = session.connect().await?;
+    let client = invocation.connect().await?;
     if arguments.watch {
         let snapshots = Snapshots::new(&client, request);
         let is_live = terminal::stdout_screen().is_some_and(|screen| screen.replaces)
-            && session.format() == Format::Table
-            && !session.is_quiet();
-        return if is_live { live::watch(session, snapshots).await } else { watch(session, snapshots).await };
+            && invocation.format() == Format::Table
+            && !invocation.is_quiet();
+        return if is_live { live::watch(invocation, snapshots).await } else { watch(invocation, snapshots).await };
     }
-    let status = Status::try_from(client.status(request, session.deadline(NORMAL)).await?)?;
-    session.printer().show(&status)?;
-    print_remarks(session, &status.remarks);
+    let status = Status::try_from(client.status(request, invocation.deadline(NORMAL)).await?)?;
+    invocation.printer().show(&status)?;
+    print_remarks(invocation, &status.remarks);
     Ok(())
 }
 
 /// Prints each new state below the previous one.
-async fn watch(session: &Session<'_>, mut snapshots: Snapshots<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline_if_given();
-    let mut printer = session.printer();
+async fn watch(invocation: &Invocation<'_>, mut snapshots: Snapshots<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline_if_given();
+    let mut printer = invocation.printer();
     let mut shown: Option<Status> = None;
     loop {
         let Some(snapshot) = deadline.limit(snapshots.next(None)).await else {
@@ -64,7 +64,7 @@ async fn watch(session: &Session<'_>, mut snapshots: Snapshots<'_>) -> Result<()
             continue;
         }
         if shown.is_none() {
-            print_remarks(session, &status.remarks);
+            print_remarks(invocation, &status.remarks);
         }
         printer.frame(&status)?;
         shown = Some(status);

@@ -11,10 +11,10 @@ use jaco_proto::v1::{
 use jaco_types::{ErrorCode, UserError};
 
 use super::SHORT;
-use super::context_order::{PendingContext, Signed};
+use crate::contexts::{PendingContext, Signed};
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::private_file;
-use crate::session::Session;
 use crate::text::timestamp;
 use crate::view::token::{Issued, Revoked, Tokens, role};
 
@@ -75,18 +75,19 @@ impl From<Rank> for v1::Role {
     }
 }
 
-pub async fn run(command: &Command, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match command {
-        Command::Issue(arguments) => issue(arguments, session).await,
+        Command::Issue(arguments) => issue(arguments, invocation).await,
         Command::Revoke { identity } => {
             let request = RevokeTokenRequest { identity: identity.clone(), request_id: None };
-            let answer = session.connect().await?.token_revoke(request, session.deadline(SHORT)).await?;
+            let answer = invocation.connect().await?.token_revoke(request, invocation.deadline(SHORT)).await?;
             let revoked_at = timestamp(answer.revoked_at_ms);
-            session.printer().show(&Revoked { identity: answer.identity, revoked_at })
+            invocation.printer().show(&Revoked { identity: answer.identity, revoked_at })
         }
         Command::List => {
-            let answer = session.connect().await?.token_list(ListTokensRequest {}, session.deadline(SHORT)).await?;
-            session.printer().show(&Tokens::try_from(answer)?)
+            let answer =
+                invocation.connect().await?.token_list(ListTokensRequest {}, invocation.deadline(SHORT)).await?;
+            invocation.printer().show(&Tokens::try_from(answer)?)
         }
     }
 }
@@ -123,15 +124,15 @@ impl<'a> Pending<'a> {
     }
 }
 
-async fn issue(arguments: &IssueArguments, session: &Session<'_>) -> Result<(), Failure> {
-    let client = session.connect().await?;
+async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
     let token = secrets::new_token()?;
     let pending = arguments.certificate.as_deref().map(Pending::prepare).transpose()?;
     let context = match arguments.context_file.as_deref() {
         None => None,
         Some(path) => {
             let order = PendingContext::prepare(path)?;
-            let cluster = client.cluster_status(ClusterStatusRequest {}, session.deadline(SHORT)).await?;
+            let cluster = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT)).await?;
             Some((order, cluster))
         }
     };
@@ -145,7 +146,7 @@ async fn issue(arguments: &IssueArguments, session: &Session<'_>) -> Result<(), 
         certificate_request: certificate_request.unwrap_or_default(),
         request_id: None,
     };
-    let answer = match client.token_issue(request, session.deadline(SHORT)).await {
+    let answer = match client.token_issue(request, invocation.deadline(SHORT)).await {
         Ok(answer) => answer,
         Err(error) => {
             if let Some(pending) = pending.filter(|_| error.code != ErrorCode::OutcomeUnknown) {
@@ -165,8 +166,8 @@ async fn issue(arguments: &IssueArguments, session: &Session<'_>) -> Result<(), 
         certificate_dir: arguments.certificate.clone(),
         context_file: arguments.context_file.clone().filter(|_| written.is_ok()),
     };
-    session.printer().show(&view)?;
-    session.note(&format!("{} {}", view.identity, rights(arguments.role)));
+    invocation.printer().show(&view)?;
+    invocation.note(&format!("{} {}", view.identity, rights(arguments.role)));
     Ok(written?)
 }
 

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 
 use super::{NORMAL, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::live;
 use crate::printer::{Format, View};
 use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
-use crate::session::Session;
 use crate::terminal::{self, Screen};
 use crate::view::usage::Usage;
 
@@ -43,10 +43,10 @@ pub struct Arguments {
     watch: bool,
 }
 
-pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let target = arguments.target.as_ref();
     let reader = UsageReader {
-        client: session.connect().await?,
+        client: invocation.connect().await?,
         request: UsageRequest {
             deployment: target.map(|target| target.deployment.clone()).unwrap_or_default(),
             service: target.map(|target| target.service.clone()).unwrap_or_default(),
@@ -54,18 +54,18 @@ pub async fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Fai
         only_nodes: arguments.nodes,
     };
     if !arguments.watch {
-        return session.printer().show(&reader.read(session.deadline(NORMAL)).await?);
+        return invocation.printer().show(&reader.read(invocation.deadline(NORMAL)).await?);
     }
-    let first = reader.read(session.deadline(NORMAL)).await?;
+    let first = reader.read(invocation.deadline(NORMAL)).await?;
     let is_live = terminal::stdout_screen().is_some_and(|screen| screen.replaces)
-        && session.format() == Format::Table
-        && !session.is_quiet();
+        && invocation.format() == Format::Table
+        && !invocation.is_quiet();
     let ((sender, states), connected) = (watch::channel(first), watch::Sender::new(true));
     let connection = connected.subscribe();
     let shown = async {
-        if is_live { live::show(states, connection, session, text).await } else { print(states, session).await }
+        if is_live { live::show(states, connection, invocation, text).await } else { print(states, invocation).await }
     };
-    let deadline = session.deadline_if_given();
+    let deadline = invocation.deadline_if_given();
     let late = || Err(live::timed_out(deadline.length(), *connected.borrow()));
     tokio::select! {
         followed = deadline.limit(reader.repeat(&sender, &connected)) => followed.unwrap_or_else(late).map_err(Failure::from),
@@ -112,8 +112,8 @@ impl UsageReader {
 }
 
 /// Prints each new state below the previous one.
-async fn print(mut states: watch::Receiver<Usage>, session: &Session<'_>) -> Result<(), Failure> {
-    let mut printer = session.printer();
+async fn print(mut states: watch::Receiver<Usage>, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let mut printer = invocation.printer();
     loop {
         printer.frame(&*states.borrow_and_update())?;
         if states.changed().await.is_err() {

@@ -6,12 +6,12 @@ use clap::Args;
 use jaco_types::UserError;
 use serde::Serialize;
 
-use super::manifest::{read, read_compose};
 use super::print_remarks;
-use super::project::Selection;
 use crate::failure::Failure;
+use crate::files::manifest::{read, read_compose};
+use crate::files::project::Selection;
+use crate::invocation::Invocation;
 use crate::printer::{Format, View};
-use crate::session::Session;
 use crate::view::remark::Remark;
 
 /// Arguments of `validate`.
@@ -64,14 +64,17 @@ impl View for Validation {
     }
 }
 
-pub fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> {
+pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let mut files = arguments.files.clone();
     if let Some(path) = &arguments.jaco {
         files.add(path);
     }
     let only_compose = !files.has_paths() && !files.compose.is_empty();
-    let reading =
-        if only_compose { read_compose(&files, session.environment()) } else { read(&files, session.environment()) };
+    let reading = if only_compose {
+        read_compose(&files, invocation.environment())
+    } else {
+        read(&files, invocation.environment())
+    };
     let of = |severity: &str| reading.remarks.iter().filter(|r| r.severity == severity).map(Finding::from).collect();
     let validation = Validation {
         valid: reading.errors.is_empty(),
@@ -79,9 +82,9 @@ pub fn run(arguments: &Arguments, session: &Session<'_>) -> Result<(), Failure> 
         warnings: of("warning"),
         notes: of("note"),
     };
-    session.printer().show(&validation)?;
-    if session.format() == Format::Table {
-        print_remarks(session, &reading.remarks);
+    invocation.printer().show(&validation)?;
+    if invocation.format() == Format::Table {
+        print_remarks(invocation, &reading.remarks);
     }
     if reading.errors.is_empty() { Ok(()) } else { Err(Failure::Errors(reading.errors)) }
 }

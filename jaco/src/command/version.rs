@@ -4,8 +4,8 @@ use clap::Args;
 use serde::Serialize;
 
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::printer::View;
-use crate::session::Session;
 
 /// The version, without the commit.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -32,7 +32,7 @@ impl View for Version {
     }
 }
 
-pub fn run(session: &Session<'_>) -> Result<(), Failure> {
+pub fn run(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let version = Version { version: VERSION, commit: env!("JACO_COMMIT"), built_at: env!("JACO_BUILT_AT") };
-    session.printer().show(&version)
+    invocation.printer().show(&version)
 }

@@ -13,7 +13,6 @@ use super::{Built, Network, PORTS_TICK, SCHEDULER_TICK};
 use crate::config;
 use crate::listeners::refuse;
 use crate::logs::{OwnLogs, RuntimeLogs};
-use crate::other_nodes::Renewals;
 use crate::sessions::{NodeFacts, SessionReceiver, TableHost};
 use crate::stop_order::{
     API, API_TLS, AUTHORITY, DATA_KEY, MEMBERS, METRICS, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
@@ -38,7 +37,7 @@ impl Built {
         self.spawn_metrics();
         self.spawn_revocation_times();
         let Some(network) = &self.network else {
-            self.spawn_refusal(MEMBERS, &self.listeners.members);
+            self.spawn_refusal(MEMBERS, &self.listeners.nodes);
             self.spawn_refusal(API_TLS, &self.listeners.api);
             return;
         };
@@ -81,12 +80,11 @@ impl Built {
                 network.trust.record.nodes.clone(),
             )),
             sessions: Arc::new(TableHost(network.sessions.clone())),
-            signer: Arc::new(Renewals(network.enrolment.clone())),
             logs: Arc::new(logs),
         })
         .with_daemon(self.api.clone());
         let acceptor = network.trust.nodes_acceptor().map_err(|error| error.to_string());
-        let listener = self.listeners.members.try_clone();
+        let listener = self.listeners.nodes.try_clone();
         self.supervisor.spawn_service(MEMBERS, OnExit::StopNode, move |context| {
             let (api, acceptor) = (api.clone(), acceptor.clone());
             let listener = duplicate(&listener, std::net::TcpListener::try_clone, TcpListener::from_std);

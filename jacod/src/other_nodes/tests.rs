@@ -9,12 +9,11 @@ use jaco_api::{InternalApi, InternalParts, OtherNodes, PortLimits, serve_nodes};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_consensus::{Options, PeerTransport, RaftTarget, ReplicatedStore};
 use jaco_controlplane::{
-    BootClock, ClusterWrites, Enrolment, KnownNodes, NODE_CERTIFICATE_VALIDITY, Sealing, SessionTable,
-    SessionTableOptions, sign_node,
+    BootClock, ClusterWrites, KnownNodes, NODE_CERTIFICATE_VALIDITY, SessionTable, SessionTableOptions, sign_node,
 };
 use jaco_identity::{
     Acceptor, Authority, CertificateRequest, ClientOptions, Connector, Credential, LiveAuthorities, LiveCredential,
-    PrivateKey, RequestNames, SealSecretKey, ServerOptions, SystemWallClock, Trust,
+    PrivateKey, RequestNames, ServerOptions, SystemWallClock, Trust,
 };
 use jaco_scheduler::LeaseTerms;
 use jaco_state::{Leadership, ProposeError, Store, SystemClock, Transaction};
@@ -23,17 +22,17 @@ use jaco_types::{Claim, ClaimKind, ErrorCode, Node, NodeId};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{OtherDaemons, Renewals};
+use super::OtherDaemons;
 use crate::logs::OwnLogs;
 use crate::sessions::TableHost;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// A running node.
-struct Member {
+struct RunningNode {
     store: ReplicatedStore,
     node: Node,
-    members: NodeClient,
+    node_client: NodeClient,
     stop: CancellationToken,
     tasks: TaskTracker,
     _disk: tempfile::TempDir,
@@ -68,7 +67,7 @@ fn dialer(authority: &Authority, node: &Node, key: &PrivateKey) -> (NodeClient, 
     (NodeClient::new(connector.unwrap()), credential)
 }
 
-async fn start(authority: &Authority, number: u64) -> Member {
+async fn start(authority: &Authority, number: u64) -> RunningNode {
     let disk = tempfile::tempdir().unwrap();
     let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -78,22 +77,17 @@ async fn start(authority: &Authority, number: u64) -> Member {
         public_keys: vec![key.public_key().to_string()],
         ..ready_node(number, &format!("n{number}")).node
     };
-    let (members, credential) = dialer(authority, &node, &key);
+    let (node_client, credential) = dialer(authority, &node, &key);
     let mut options = Options::new(disk.path(), node.id);
-    options.transport = Arc::new(PeerTransport(members.clone()));
+    options.transport = Arc::new(PeerTransport(node_client.clone()));
     options.forwarded_writes = Arc::new(ClusterWrites);
     options.address = node.cluster_address.clone();
     options.incarnation = Some(INCARNATION);
     let store = ReplicatedStore::open(options).await.unwrap();
-    let enrolment = Enrolment::new(
-        Arc::new(store.clone()),
-        Arc::new(SystemClock::new()),
-        Sealing::new(node.id, SealSecretKey::generate().unwrap()),
-    );
     let api = InternalApi::new(InternalParts {
         store: Arc::new(store.clone()),
         peers: Arc::new(store.clone()),
-        confirmer: Arc::new(KnownNodes::new(node.id, Arc::new(store.clone()), members.clone(), Vec::new())),
+        confirmer: Arc::new(KnownNodes::new(node.id, Arc::new(store.clone()), node_client.clone(), Vec::new())),
         sessions: Arc::new(TableHost(SessionTable::new(SessionTableOptions {
             store: Arc::new(store.clone()),
             predecessor: Arc::new(store.clone()),
@@ -101,7 +95,6 @@ async fn start(authority: &Authority, number: u64) -> Member {
             clock: Arc::new(BootClock),
             terms: LeaseTerms::default(),
         }))),
-        signer: Arc::new(Renewals(enrolment)),
         logs: Arc::new(OwnLogs { source: Arc::new(NoLines), node: node.id, host: node.hostname.to_string() }),
     });
     let acceptor = Acceptor::nodes(ServerOptions {
@@ -113,10 +106,10 @@ async fn start(authority: &Authority, number: u64) -> Member {
     let (stop, tasks) = (CancellationToken::new(), TaskTracker::new());
     tasks.spawn(serve_nodes(api, listener, acceptor.unwrap(), PortLimits::default(), stop.clone()));
     tasks.close();
-    Member { store, node, members, stop, tasks, _disk: disk }
+    RunningNode { store, node, node_client, stop, tasks, _disk: disk }
 }
 
-impl Member {
+impl RunningNode {
     async fn stop(self) {
         self.store.shutdown().await;
         self.stop.cancel();
@@ -135,19 +128,19 @@ async fn three_stores_are_one_over_tls() {
     let authority = Authority::generate(CLUSTER_ID, 1_790_000_000_000).unwrap();
     let (first, second, third) = (start(&authority, 1).await, start(&authority, 2).await, start(&authority, 3).await);
     let mut transaction = Transaction::new("system");
-    for member in [&first, &second, &third] {
-        transaction.put(member.node.clone());
+    for running in [&first, &second, &third] {
+        transaction.put(running.node.clone());
     }
     first.store.initialise(cluster_meta(), transaction).await.unwrap();
-    for member in [&second, &third] {
-        let target = RaftTarget { node_id: member.node.id, address: member.node.cluster_address.clone() };
+    for running in [&second, &third] {
+        let target = RaftTarget { node_id: running.node.id, address: running.node.cluster_address.clone() };
         first.store.add_learner(target).await.unwrap();
     }
     first.store.change_voters(BTreeSet::from([NodeId(1), NodeId(2), NodeId(3)])).await.unwrap();
 
     let commit = first.store.propose(claim("tcp/1", "local")).await.unwrap();
-    for member in [&second, &third] {
-        let view = tokio::time::timeout(PATIENCE, member.store.reached(commit.index)).await.unwrap().unwrap();
+    for running in [&second, &third] {
+        let view = tokio::time::timeout(PATIENCE, running.store.reached(commit.index)).await.unwrap().unwrap();
         assert!(view.get::<Claim>("port:tcp/1").is_some());
     }
 
@@ -165,7 +158,7 @@ async fn three_stores_are_one_over_tls() {
     another_key_than_that_of_the_record_is_refused(&authority, &first.node).await;
 
     // A call reaches the other daemon. That one has nothing but a store, and says so.
-    let others = OtherDaemons(Some(second.members.clone()));
+    let others = OtherDaemons(Some(second.node_client.clone()));
     let answer = others.status(third.node.clone()).await.unwrap_err();
     assert_eq!(answer.code, ErrorCode::NotSupportedYet, "{answer}");
 
@@ -178,7 +171,7 @@ async fn three_stores_are_one_over_tls() {
 
     // A leader that stops hands over; the others go on.
     first.stop().await;
-    let leads = |member: &&Member| matches!(member.store.leadership(), Leadership::Leader { .. });
+    let leads = |running: &&RunningNode| matches!(running.store.leadership(), Leadership::Leader { .. });
     jaco_testkit::eventually("a new leader", async || [&second, &third].iter().any(leads)).await;
     third.store.propose(claim("tcp/3", "local")).await.unwrap();
     second.store.propose(claim("tcp/4", "local")).await.unwrap();
@@ -191,11 +184,11 @@ async fn a_certificate_alone_admits_no_node(authority: &Authority, callee: &Node
     let stranger = Node { id: NodeId(0x5eed), ..callee.clone() };
     let (impostor, key) = (Node { id: NodeId(1), ..callee.clone() }, PrivateKey::generate().unwrap());
     for node in [&stranger, &impostor] {
-        let (members, _credential) = dialer(authority, node, &key);
+        let (node_client, _credential) = dialer(authority, node, &key);
         let address = &callee.cluster_address;
-        let status = members.node_status(callee.id, address, PATIENCE).await.err();
+        let status = node_client.node_status(callee.id, address, PATIENCE).await.err();
         let consensus =
-            members.call(callee.id, address, bytes::Bytes::from_static(b"vote for me"), PATIENCE).await.err();
+            node_client.call(callee.id, address, bytes::Bytes::from_static(b"vote for me"), PATIENCE).await.err();
         for refused in [status, consensus] {
             let Some(NodeCallError::Answered(error)) = refused else { panic!("{refused:?}") };
             assert_eq!(error.code, ErrorCode::NodeUnknown, "{error}");
@@ -203,15 +196,15 @@ async fn a_certificate_alone_admits_no_node(authority: &Authority, callee: &Node
     }
 }
 
-async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&Member; 3]) {
+async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&RunningNode; 3]) {
     let old = jaco_state::MemoryStore::new(Arc::new(SystemClock::new()));
     let mut transaction = Transaction::new("system");
     let cluster = first.store.view().cluster().cloned().unwrap();
     transaction.put(cluster).put(first.node.clone()).put(second.node.clone());
     old.commit(transaction).unwrap();
     old.set_leadership(Leadership::Follower { leader: None });
-    let known = KnownNodes::new(second.node.id, Arc::new(old), second.members.clone(), Vec::new());
-    let key = |member: &Member| member.node.public_keys[0].clone();
+    let known = KnownNodes::new(second.node.id, Arc::new(old), second.node_client.clone(), Vec::new());
+    let key = |running: &RunningNode| running.node.public_keys[0].clone();
     let from = Ipv4Addr::LOCALHOST.into();
     assert!(known.confirm(third.node.id, &key(third), from).await);
     assert!(!known.confirm(third.node.id, &key(first), from).await, "another key");
@@ -220,9 +213,9 @@ async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&M
 
 /// A call fails if a node answers in the name of another one.
 async fn another_key_than_that_of_the_record_is_refused(authority: &Authority, callee: &Node) {
-    let (members, _credential) = dialer(authority, callee, &PrivateKey::generate().unwrap());
-    members.expect_keys(|_node| Some(vec!["ab".repeat(32)]));
-    let refused = members.node_status(callee.id, &callee.cluster_address, PATIENCE).await.unwrap_err();
+    let (node_client, _credential) = dialer(authority, callee, &PrivateKey::generate().unwrap());
+    node_client.expect_keys(|_node| Some(vec!["ab".repeat(32)]));
+    let refused = node_client.node_status(callee.id, &callee.cluster_address, PATIENCE).await.unwrap_err();
     assert!(
         matches!(&refused, NodeCallError::Unreachable { reason, .. } if reason.contains("its record")),
         "{refused:?}"

@@ -7,10 +7,10 @@ use jaco_identity::{OperatorToken, PeerIdentity};
 use jaco_state::Leadership;
 use jaco_types::{Node, OperatorName, Role, Token, Tombstone};
 
+use crate::access::authorizer::Authorizer;
 use crate::access::{self, Rule};
 use crate::caller::{Caller, Peer};
-use crate::guard::Guard;
-use crate::tls_listener::TlsPeer;
+use crate::connections::tls_listener::TlsPeer;
 
 use super::*;
 
@@ -113,8 +113,8 @@ fn cluster() -> (TestStore, BTreeMap<Role, OperatorToken>) {
     (store, tokens)
 }
 
-fn guard(store: &TestStore) -> Guard {
-    Guard::with_clock(store.store.clone(), Arc::new(FakeDaemon::default()), store.clock.clone())
+fn authorizer(store: &TestStore) -> Authorizer {
+    Authorizer::with_clock(store.store.clone(), Arc::new(FakeDaemon::default()), store.clock.clone())
 }
 
 fn request(path: &str) -> http::Request<()> {
@@ -160,8 +160,8 @@ fn node(id: u64, digits: &str, expired: bool) -> PeerIdentity {
 }
 
 /// The code of a refusal, `None` when the call may go on.
-fn refusal(guard: &Guard, request: &http::Request<()>) -> Option<ErrorCode> {
-    guard.admit(request).err().map(|status| from_status(&status).code)
+fn refusal(authorizer: &Authorizer, request: &http::Request<()>) -> Option<ErrorCode> {
+    authorizer.authorize(request).err().map(|status| from_status(&status).code)
 }
 
 #[test]
@@ -183,11 +183,11 @@ fn every_call_has_a_rule_and_a_row_in_this_table() {
 #[test]
 fn each_caller_may_make_only_the_calls_of_its_column() {
     let (store, tokens) = cluster();
-    let guard = guard(&store);
+    let authorizer = authorizer(&store);
     let mut wrong = Vec::new();
     for (path, columns) in table() {
         let mut check = |column: &str, how: &str, request: http::Request<()>| {
-            let refused = refusal(&guard, &request);
+            let refused = refusal(&authorizer, &request);
             if refused.is_none() != columns[column] {
                 wrong.push(format!("{path} by {column} ({how}): {refused:?}"));
             }
@@ -213,20 +213,20 @@ fn each_caller_may_make_only_the_calls_of_its_column() {
 fn a_node_without_a_leader_answers_operators_reads_only() {
     let (store, tokens) = cluster();
     store.set_leadership(Leadership::Follower { leader: None });
-    let guard = guard(&store);
+    let authorizer = authorizer(&store);
     for (path, columns) in table() {
-        let by_token = refusal(&guard, &over_tls(&path, PeerIdentity::None, Some(&tokens[&Role::Admin])));
+        let by_token = refusal(&authorizer, &over_tls(&path, PeerIdentity::None, Some(&tokens[&Role::Admin])));
         assert_eq!(by_token.is_none(), columns["cut-off"], "{path}: {by_token:?}");
-        let by_certificate = refusal(&guard, &over_tls(&path, operator("admin", KEY, u64::MAX), None));
+        let by_certificate = refusal(&authorizer, &over_tls(&path, operator("admin", KEY, u64::MAX), None));
         assert_eq!(by_certificate, by_token, "{path}");
         if columns["admin"] && !columns["cut-off"] {
             assert_eq!(by_token, Some(ErrorCode::NoLeader), "{path}");
         }
-        assert_eq!(refusal(&guard, &over_socket(&path)).is_none(), columns["socket"], "{path} by the socket");
+        assert_eq!(refusal(&authorizer, &over_socket(&path)).is_none(), columns["socket"], "{path} by the socket");
     }
     store.set_leadership(Leadership::Follower { leader: Some(NodeId(9)) });
     let path = "/jaco.v1.Deploy/Apply";
-    assert_eq!(refusal(&guard, &over_tls(path, PeerIdentity::None, Some(&tokens[&Role::Admin]))), None);
+    assert_eq!(refusal(&authorizer, &over_tls(path, PeerIdentity::None, Some(&tokens[&Role::Admin]))), None);
 }
 
 /// A node that was cut off goes on naming the leader it last followed.
@@ -236,9 +236,9 @@ fn a_node_that_has_not_heard_of_a_majority_for_long_counts_as_one_without_a_lead
     let fake = Arc::new(FakeDaemon::default());
     fake.silence_ms.store(5_001, Ordering::Relaxed);
     store.set_leadership(Leadership::Follower { leader: Some(NodeId(9)) });
-    let guard = Guard::with_clock(store.store.clone(), fake, store.clock);
+    let authorizer = Authorizer::with_clock(store.store.clone(), fake, store.clock);
     for (path, columns) in table() {
-        let by_token = refusal(&guard, &over_tls(&path, PeerIdentity::None, Some(&tokens[&Role::Admin])));
+        let by_token = refusal(&authorizer, &over_tls(&path, PeerIdentity::None, Some(&tokens[&Role::Admin])));
         let may_be_new = path == "/jaco.v1.Cluster/Join";
         assert_eq!(by_token.is_none(), columns["cut-off"] && !may_be_new, "{path}: {by_token:?}");
         if columns["admin"] && by_token.is_some() {
@@ -278,14 +278,17 @@ fn every_call_that_writes_needs_a_majority() {
 #[test]
 fn each_fault_of_a_token_has_its_error_code() {
     let (store, tokens) = cluster();
-    let guard = guard(&store);
+    let authorizer = authorizer(&store);
     let path = "/jaco.v1.Deploy/Status";
     let unknown = OperatorToken::generate().unwrap();
-    assert_eq!(refusal(&guard, &over_tls(path, PeerIdentity::None, Some(&unknown))), Some(ErrorCode::TokenInvalid));
+    assert_eq!(
+        refusal(&authorizer, &over_tls(path, PeerIdentity::None, Some(&unknown))),
+        Some(ErrorCode::TokenInvalid)
+    );
     for text in ["", "Bearer", "Bearer ", "Bearer xyz", "Basic YTpi", "bearer  00"] {
         let mut request = over_tls(path, operator("admin", KEY, u64::MAX), None);
         request.headers_mut().insert("authorization", text.parse().unwrap());
-        assert_eq!(refusal(&guard, &request), Some(ErrorCode::TokenInvalid), "{text:?}");
+        assert_eq!(refusal(&authorizer, &request), Some(ErrorCode::TokenInvalid), "{text:?}");
     }
     let mut record = store.view().get::<Token>("viewer").unwrap().clone();
     record.revoked_at_ms = Some(5);
@@ -295,17 +298,17 @@ fn each_fault_of_a_token_has_its_error_code() {
         })
         .unwrap();
     let by_token = over_tls(path, PeerIdentity::None, Some(&tokens[&Role::Viewer]));
-    assert_eq!(refusal(&guard, &by_token), Some(ErrorCode::TokenRevoked));
+    assert_eq!(refusal(&authorizer, &by_token), Some(ErrorCode::TokenRevoked));
     let by_certificate = over_tls(path, operator("viewer", KEY, u64::MAX), None);
-    assert_eq!(refusal(&guard, &by_certificate), Some(ErrorCode::TokenRevoked));
+    assert_eq!(refusal(&authorizer, &by_certificate), Some(ErrorCode::TokenRevoked));
 }
 
 #[test]
 fn each_fault_of_a_certificate_has_its_error_code() {
     let (store, _) = cluster();
-    let guard = guard(&store);
+    let authorizer = authorizer(&store);
     let path = "/jaco.v1.Deploy/Status";
-    let refused = |identity| refusal(&guard, &over_tls(path, identity, None));
+    let refused = |identity| refusal(&authorizer, &over_tls(path, identity, None));
     let now_ms = jaco_state::Clock::now_ms(&*store.clock);
     assert_eq!(refused(operator("admin", KEY, now_ms)), None);
     assert_eq!(refused(operator("admin", KEY, now_ms - 1)), Some(ErrorCode::TokenInvalid), "expired");
@@ -316,9 +319,9 @@ fn each_fault_of_a_certificate_has_its_error_code() {
 #[test]
 fn an_expired_node_may_renew_its_certificate_and_a_removed_one_may_only_join_again() {
     let (store, _) = cluster();
-    let guard = guard(&store);
+    let authorizer = authorizer(&store);
     let renew = "/jaco.v1.Internal/SignNodeCert";
-    let refused = |path, identity| refusal(&guard, &over_tls(path, identity, None));
+    let refused = |path, identity| refusal(&authorizer, &over_tls(path, identity, None));
     assert_eq!(refused(renew, node(7, KEY, true)), None);
     assert_eq!(refused("/jaco.v1.Deploy/Status", node(7, KEY, true)), Some(ErrorCode::PermissionDenied));
     store
@@ -345,8 +348,8 @@ fn an_expired_node_may_renew_its_certificate_and_a_removed_one_may_only_join_aga
 #[test]
 fn handlers_receive_the_identity_of_the_caller() {
     let (store, tokens) = cluster();
-    let guard = guard(&store);
-    let caller = |request| guard.admit(&request).unwrap().caller;
+    let authorizer = authorizer(&store);
+    let caller = |request| authorizer.authorize(&request).unwrap().caller;
     let Caller::Operator(local) = caller(over_socket("/jaco.v1.Deploy/Apply")) else { panic!("unknown") };
     assert!(&*local.name == "local" && local.local && local.allows_privileged);
     let by_token = over_tls("/jaco.v1.Deploy/Apply", PeerIdentity::None, Some(&tokens[&Role::Deployer]));
@@ -359,21 +362,21 @@ fn handlers_receive_the_identity_of_the_caller() {
 #[test]
 fn without_a_cluster_operators_are_served_on_the_socket_only() {
     let store = empty_store();
-    let guard = guard(&store);
+    let authorizer = authorizer(&store);
     let path = "/jaco.v1.Deploy/Status";
     let token = OperatorToken::generate().unwrap();
     let uninitialized = Some(ErrorCode::ClusterUninitialized);
-    assert_eq!(refusal(&guard, &over_tls(path, PeerIdentity::None, Some(&token))), uninitialized);
-    assert_eq!(refusal(&guard, &over_tls(path, operator("admin", KEY, u64::MAX), None)), uninitialized);
-    assert_eq!(refusal(&guard, &over_socket("/jaco.v1.Cluster/Init")), None);
-    assert_eq!(refusal(&guard, &over_tls("/jaco.v1.Cluster/Status", PeerIdentity::None, None)), None);
+    assert_eq!(refusal(&authorizer, &over_tls(path, PeerIdentity::None, Some(&token))), uninitialized);
+    assert_eq!(refusal(&authorizer, &over_tls(path, operator("admin", KEY, u64::MAX), None)), uninitialized);
+    assert_eq!(refusal(&authorizer, &over_socket("/jaco.v1.Cluster/Init")), None);
+    assert_eq!(refusal(&authorizer, &over_tls("/jaco.v1.Cluster/Status", PeerIdentity::None, None)), None);
 }
 
 #[test]
 fn an_unknown_call_is_reported_as_a_difference_of_versions() {
     let (store, _) = cluster();
-    let guard = guard(&store);
+    let authorizer = authorizer(&store);
     for path in ["/jaco.v1.Deploy/Nothing", "/", "/jaco.v2.Deploy/Status", "/jaco.v1.Deploy/Status/"] {
-        assert_eq!(refusal(&guard, &over_socket(path)), Some(ErrorCode::VersionIncompatible), "{path}");
+        assert_eq!(refusal(&authorizer, &over_socket(path)), Some(ErrorCode::VersionIncompatible), "{path}");
     }
 }

@@ -161,7 +161,7 @@ async fn commands_in_a_container_that_reaches_the_host_need_the_right_to_apply_i
 async fn a_session_ends_when_its_caller_is_revoked_and_counts_against_limits_until_then() {
     let mut limits = Limits::default();
     (limits.identity.exec_sessions, limits.exec_sessions) = (2, 3);
-    let server = Secured::bounded(limits, PortLimits::default(), Duration::from_secs(5)).await;
+    let server = Secured::with_limits(limits, PortLimits::default(), Duration::from_secs(5)).await;
     deploy(&server.store, "shop", &["web"], ReplicaState::Running);
     let eve = server.client(&server.operator("eve", Role::Deployer)).await;
     let kim = server.client(&server.operator("kim", Role::Deployer)).await;

@@ -66,7 +66,7 @@ async fn anonymous_callers_cannot_fill_memory_with_requests() {
     const MOST: usize = 300_000;
     let mut limits = Limits { request_time: Duration::from_millis(700), ..Limits::default() };
     limits.anonymous.bytes = MOST;
-    let server = Secured::bounded(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
     let error = half_a_join(server.anonymous().await, 8 << 20, 0).await;
     assert_eq!(limit(&error), ("65536", "bytes"), "told before anything is sent");
 
@@ -81,7 +81,7 @@ async fn anonymous_callers_cannot_fill_memory_with_requests() {
     let mut held = 0;
     while let Some(error) = joins.join_next().await {
         // At every answer, other requests are still under way.
-        held = held.max(server.api.bounds().anonymous.bytes_held());
+        held = held.max(server.api.call_limits().anonymous.bytes_held());
         let error = error.unwrap();
         let (limit, unit) = limit(&error);
         *refusals.entry(format!("{limit} {unit}")).or_insert(0) += 1;
@@ -89,7 +89,7 @@ async fn anonymous_callers_cannot_fill_memory_with_requests() {
     assert!(held <= MOST, "{held}");
     assert!(refusals["300000 bytes"] > 30, "of 2.8 MB there is room for a tenth: {refusals:?}");
     assert!(refusals["0.7 seconds"] > 0, "and those are given up in time: {refusals:?}");
-    let free = async || server.api.bounds().anonymous.bytes_held() == 0;
+    let free = async || server.api.call_limits().anonymous.bytes_held() == 0;
     jaco_testkit::eventually("nothing is held for them", free).await;
     server.end().await;
 }
@@ -98,10 +98,10 @@ async fn anonymous_callers_cannot_fill_memory_with_requests() {
 async fn a_small_join_is_served_while_anonymous_callers_use_all_their_bytes() {
     let mut limits = Limits::default();
     limits.anonymous.bytes = 50_000;
-    let server = Secured::bounded(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
     let mut joins = tokio::task::JoinSet::new();
     joins.spawn(half_a_join(server.anonymous().await, 60_000, 50_000));
-    let full = async || server.api.bounds().anonymous.bytes_held() > 40_000;
+    let full = async || server.api.call_limits().anonymous.bytes_held() > 40_000;
     jaco_testkit::eventually("the strangers' share is used up", full).await;
     let mut joiner = ClusterClient::new(server.anonymous().await);
     let refused = code(joiner.join(v1::JoinRequest { secret: "a".repeat(64), ..Default::default() }).await);
@@ -146,7 +146,7 @@ async fn is_closed(stream: &mut TlsStream<TcpStream>) -> bool {
 async fn an_idle_connection_is_closed_and_a_watch_goes_on() {
     let short = Duration::from_millis(300);
     let ports = PortLimits { unidentified: short, idle: short, ..PortLimits::default() };
-    let server = Secured::bounded(Limits::default(), ports, HANDSHAKE).await;
+    let server = Secured::with_limits(Limits::default(), ports, HANDSHAKE).await;
     let client = server.client(&server.operator("eve", Role::Viewer)).await;
     let request = v1::SubscribeRequest { kinds: vec!["Deployment".into()], ..Default::default() };
     let mut watch = client.subscribe(request, soon()).await.unwrap();
@@ -208,7 +208,7 @@ async fn a_viewer_with_many_connections_locks_out_no_other_user_of_its_address()
 async fn each_viewer_has_a_limit_of_streams_of_its_own() {
     let mut limits = Limits::default();
     (limits.identity.watches, limits.identity.log_streams) = (2, 2);
-    let server = Secured::bounded(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
     let spec = jaco_testkit::deployment_spec("shop", [("web", jaco_testkit::service("web:1", 1))]);
     server.store.write(|transaction| jaco_testkit::deployed(spec).put_into(transaction)).unwrap();
     let (eve, kim) = (server.operator("eve", Role::Viewer), server.operator("kim", Role::Viewer));
@@ -239,7 +239,7 @@ async fn each_viewer_has_a_limit_of_streams_of_its_own() {
 async fn the_calls_at_once_of_an_identity_are_limited() {
     let mut limits = Limits::default();
     limits.identity.calls = 2;
-    let server = Secured::bounded(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
     let (eve, kim) = (server.operator("eve", Role::Viewer), server.operator("kim", Role::Viewer));
     let (eve, kim) = (server.client(&eve).await, server.client(&kim).await);
     let subscribe = || eve.subscribe(v1::SubscribeRequest::default(), soon());
@@ -253,7 +253,7 @@ async fn the_calls_at_once_of_an_identity_are_limited() {
 async fn calls_with_wrong_tokens_are_limited_and_those_with_valid_ones_are_not() {
     let mut limits = Limits::default();
     (limits.anonymous.burst, limits.anonymous.interval) = (5, Duration::from_secs(60));
-    let server = Secured::bounded(limits, PortLimits::default(), HANDSHAKE).await;
+    let server = Secured::with_limits(limits, PortLimits::default(), HANDSHAKE).await;
     let token = server.operator("eve", Role::Viewer);
     let wrong = RemoteChoice { token: Some("0".repeat(64)), ..server.remote() };
     let guess = connect(wrong).await.unwrap();

@@ -58,12 +58,6 @@ impl SessionHost for Unused {
     }
 }
 
-impl CertificateSigner for Unused {
-    fn sign_node(&self, _: NodeCaller, _: Vec<u8>) -> BoxFuture<'_, Result<String, UserError>> {
-        unreachable!()
-    }
-}
-
 impl NodeLogs for Unused {
     fn logs(&self, _: v1::NodeLogsRequest) -> AnswerStream<v1::LogsResponse> {
         unreachable!()
@@ -96,7 +90,6 @@ impl NodePort {
             peers: Arc::new(Unused),
             confirmer: Arc::new(()),
             sessions: Arc::new(Unused),
-            signer: Arc::new(Unused),
             logs: Arc::new(Unused),
         });
         let fake = Arc::new(FakeDaemon { store: Some(store.store.clone()), ..FakeDaemon::default() });

@@ -74,10 +74,10 @@ pub(super) async fn channel(connection: TlsStream<TcpStream>) -> Channel {
 
 impl Secured {
     pub(super) async fn start(ports: PortLimits, handshake: Duration) -> Secured {
-        Secured::bounded(Limits::default(), ports, handshake).await
+        Secured::with_limits(Limits::default(), ports, handshake).await
     }
 
-    pub(super) async fn bounded(limits: Limits, ports: PortLimits, handshake: Duration) -> Secured {
+    pub(super) async fn with_limits(limits: Limits, ports: PortLimits, handshake: Duration) -> Secured {
         let store = cluster_store(&["node-a"]);
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::default());
         // The authority must be old enough to have signed certificates that have expired.

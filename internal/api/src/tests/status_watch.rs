@@ -108,7 +108,7 @@ async fn a_node_that_loses_its_majority_says_so_on_open_watches() {
 async fn a_watch_over_the_network_counts_and_ends_with_the_rights_of_its_caller() {
     let mut limits = Limits::default();
     limits.identity.watches = 1;
-    let server = Secured::bounded(limits, PortLimits::default(), Duration::from_secs(5)).await;
+    let server = Secured::with_limits(limits, PortLimits::default(), Duration::from_secs(5)).await;
     let client = server.client(&server.operator("eve", Role::Viewer)).await;
     let open = || client.watch_status(of(""), Deadline::after(Duration::from_secs(10)));
     let mut watch = open().await.unwrap();

@@ -45,7 +45,7 @@ pub enum OpenError {
     },
     /// The directory holds a cluster of another incarnation than the one that this node belongs to.
     #[error(
-        "{} belongs to another life of the cluster than this node's certificate: move the data directory away and join anew",
+        "{} and this node's certificate are from before and after a restore or recovery of the cluster: move the data directory away and join anew",
         path.display()
     )]
     OtherIncarnation {

@@ -11,7 +11,7 @@ fn orders() -> GuardOrders {
 }
 
 #[test]
-fn a_charge_comes_back_and_its_format_is_fixed() {
+fn orders_come_back_and_their_format_is_fixed() {
     let dir = tempfile::tempdir().unwrap();
     let directory = OrdersDir::new(dir.path().join("guard"));
     assert_eq!(directory.read().unwrap(), None);
@@ -26,7 +26,7 @@ fn a_charge_comes_back_and_its_format_is_fixed() {
 }
 
 #[test]
-fn a_charge_without_the_newest_field_is_read() {
+fn orders_without_the_newest_field_are_read() {
     let dir = tempfile::tempdir().unwrap();
     let directory = OrdersDir::new(dir.path());
     let body = r#"{"lease_until":{"secs":12,"nanos":0},"stop_within":{"secs":10,"nanos":0},"containers":[]}"#;
@@ -36,7 +36,7 @@ fn a_charge_without_the_newest_field_is_read() {
 }
 
 #[test]
-fn a_charge_of_another_boot_is_ignored_and_an_unreadable_one_is_an_error() {
+fn orders_of_another_boot_are_ignored_and_unreadable_ones_are_an_error() {
     let dir = tempfile::tempdir().unwrap();
     let directory = OrdersDir::new(dir.path());
     directory.write(&orders()).unwrap();

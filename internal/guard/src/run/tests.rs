@@ -137,7 +137,7 @@ fn a_guard_ends_when_its_daemon_is_gone_and_nothing_is_left() {
 }
 
 #[test]
-fn a_guard_that_finds_a_charge_of_a_newer_format_ends_at_once() {
+fn a_guard_that_finds_orders_of_a_newer_format_ends_at_once() {
     let mut trial = Trial::new(Duration::ZERO);
     trial.start();
     trial.until_searched(1);
@@ -148,7 +148,7 @@ fn a_guard_that_finds_a_charge_of_a_newer_format_ends_at_once() {
 }
 
 #[test]
-fn after_an_unreadable_charge_the_one_before_it_counts() {
+fn after_unreadable_orders_the_ones_before_them_count() {
     let mut trial = Trial::new(Duration::ZERO);
     trial.start();
     trial.until_searched(1);
@@ -159,7 +159,7 @@ fn after_an_unreadable_charge_the_one_before_it_counts() {
 }
 
 #[test]
-fn a_guard_that_finds_only_an_unreadable_charge_ends_at_once() {
+fn a_guard_that_finds_only_unreadable_orders_ends_at_once() {
     let mut trial = Trial::new(600 * SECOND);
     trial.replace(|_| "torn".to_owned());
     trial.start();

@@ -26,7 +26,7 @@ use super::{
     ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Image, LogOptions, Network,
     OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
 };
-use crate::container::volumes;
+use crate::anonymous_volumes;
 use crate::usage::Counters;
 use convert::Layers;
 
@@ -233,7 +233,7 @@ impl Engine for DockerEngine {
             let keeps_some = !kept_volumes.is_empty();
             let options = RemoveContainerOptionsBuilder::new().v(!keeps_some).force(true).build();
             gone_is_fine(self.bounded("remove", LONG, docker.remove_container(container, Some(options))).await)?;
-            let volumes = found.map(|found| volumes::of_container(&found, keeps_some)).unwrap_or_default();
+            let volumes = found.map(|found| anonymous_volumes::of_container(&found, keeps_some)).unwrap_or_default();
             for volume in volumes.difference(kept_volumes) {
                 let call = docker.remove_volume(volume, None::<RemoveVolumeOptions>);
                 match gone_is_fine(self.bounded("remove volume", LONG, call).await) {

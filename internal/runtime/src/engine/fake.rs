@@ -20,7 +20,7 @@ use super::{
     ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Health, Image, LogOptions,
     Network, OutputChunk, OutputStream, ProcessState, ProgressSink, PullProgress, StartedExec, TerminalSize, Volume,
 };
-use crate::container::volumes;
+use crate::anonymous_volumes;
 use crate::usage::Counters;
 
 /// What a pull of an image does.
@@ -177,7 +177,7 @@ impl State {
             return Err(EngineError::Conflict { message: format!("the name {name:?} is in use") });
         }
         let host = body.host_config.unwrap_or_default();
-        let taken_over = volumes::taken_over(Some(&host));
+        let taken_over = anonymous_volumes::taken_over(Some(&host));
         let volumes_from = host.volumes_from.unwrap_or_default();
         let shared = volumes_from.iter().filter_map(|text| self.containers.get(text.split(':').next()?));
         let mut sources: BTreeSet<String> = shared.flat_map(|container| container.sources.clone()).collect();
@@ -208,7 +208,7 @@ impl State {
         let id = format!("{:064x}", self.next);
         let joined = body.networking_config.and_then(|config| config.endpoints_config).unwrap_or_default();
         let labels = body.labels.unwrap_or_default().into_iter().collect();
-        let left_volumes = volumes::left_volumes(&labels);
+        let left_volumes = anonymous_volumes::left_volumes(&labels);
         let container = Container {
             id: id.clone(),
             name: name.to_owned(),

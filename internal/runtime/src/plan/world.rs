@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{ReplicaDesired, ReplicaId, ReplicaIndex, SpecHash, label, network_name};
+use jaco_types::{ReplicaId, SpecHash, label, network_name};
 
 use super::{Memory, OLD_SUFFIX, Records, Wanted, is_serving};
 use crate::container::joined_networks;
@@ -106,17 +106,8 @@ impl<'a> World<'a> {
     }
 }
 
-/// Whether this record stands for the container that a replica left here when it moved to another node. The container serves until the
-/// replica runs there, and no new one is ever made for the record.
-pub(super) fn is_leaving(desired: &ReplicaDesired) -> bool {
-    match desired.index {
-        ReplicaIndex::Index(_) => desired.id.as_str().ends_with(OLD_SUFFIX),
-        ReplicaIndex::Host(_) => false,
-    }
-}
-
-/// Groups containers by replica. A container belongs to the replica that its label names, or to the leaving record of that replica
-/// ([`is_leaving`]) when only that record is wanted here.
+/// Groups containers by replica. A container belongs to the replica that its label names, or to the old copy of that replica when
+/// only that copy is wanted here.
 pub fn by_replica<'a>(
     wanted: &BTreeMap<ReplicaId, Wanted<'_>>,
     containers: &'a BTreeMap<String, Container>,
@@ -124,11 +115,11 @@ pub fn by_replica<'a>(
     let mut found: BTreeMap<ReplicaId, Vec<&Container>> = BTreeMap::new();
     for container in containers.values() {
         let Some(id) = replica_of(container) else { continue };
-        let leaving = || {
-            let leaving = ReplicaId::new(format!("{id}{OLD_SUFFIX}")).ok()?;
-            wanted.get(&leaving).filter(|wanted| is_leaving(wanted.desired)).map(|_| leaving)
+        let old_copy = || {
+            let copy = id.old_copy().ok()?;
+            wanted.get(&copy).filter(|wanted| wanted.desired.is_old_copy()).map(|_| copy)
         };
-        let owner = if wanted.contains_key(&id) { id } else { leaving().unwrap_or(id) };
+        let owner = if wanted.contains_key(&id) { id } else { old_copy().unwrap_or(id) };
         found.entry(owner).or_default().push(container);
     }
     found

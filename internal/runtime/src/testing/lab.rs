@@ -17,7 +17,7 @@ use jaco_types::label;
 
 use super::{Bench, NODE};
 use crate::engine::DockerEngine;
-use crate::service::{Options, Runtime};
+use crate::runtime::{Options, Runtime};
 
 const SOCKET: &str = "/var/run/docker.sock";
 const BUSYBOX: &str = "/bin/busybox";

@@ -8,19 +8,6 @@ use super::*;
 use crate::exclusive::{Assignment, MayStart};
 use crate::placement::Levelling;
 
-/// Ending of the id of an old copy: the record under which a moving replica goes on serving on its old node. The
-/// runtime gives the container that name, too.
-pub(crate) const OLD_SUFFIX: &str = ".old";
-
-/// Whether this record is the old copy of a moving replica. Global replicas never move, but their host name may have
-/// the same ending.
-pub(crate) fn is_old_copy(record: &ReplicaDesired) -> bool {
-    match record.index {
-        ReplicaIndex::Index(_) => record.id.as_str().ends_with(OLD_SUFFIX),
-        ReplicaIndex::Host(_) => false,
-    }
-}
-
 /// Whether a replica may move when its node is drained or down. A replica with data of its own stays with the data,
 /// unless the manifest or an operator allows the move.
 pub(crate) fn may_move(cluster: &Cluster<'_>, spec: &ServiceSpec, record: &ReplicaDesired) -> bool {
@@ -204,8 +191,7 @@ impl<'a> Planner<'a, '_, '_> {
                 return;
             }
             MoveKind::Overlapping => {
-                old_copy = ReplicaId::new(format!("{}{OLD_SUFFIX}", replica.record.id))
-                    .ok()
+                old_copy = (replica.record.id.old_copy().ok())
                     .filter(|id| self.input.view.version::<ReplicaDesired>(id.as_str()).is_none())
                     .map(|id| ReplicaDesired { id, ..replica.record.clone() });
                 self.plan.has_leftovers = true;

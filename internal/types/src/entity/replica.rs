@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::error::ErrorCode;
-use crate::name::{DeploymentName, Hostname, NetworkName, NodeId, ReplicaId, ServiceName};
+use crate::name::{DeploymentName, Hostname, NetworkName, NodeId, OLD_COPY, ReplicaId, ServiceName};
 use crate::spec::SpecHash;
 use crate::spec::serde_help::is_default;
 use crate::status::ReplicaState;
@@ -69,6 +69,17 @@ pub struct ReplicaDesired {
     /// Dependencies that are not ready yet. Until they are, the replica must not start; if it runs already, it goes on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting_on: Vec<ServiceName>,
+}
+
+impl ReplicaDesired {
+    /// Whether this is the old copy of a moving replica ([`ReplicaId::old_copy`]). It serves until the replica runs on its new node, and no
+    /// new container is ever made for it. Global replicas never move, but their host name may have the same ending.
+    pub fn is_old_copy(&self) -> bool {
+        match self.index {
+            ReplicaIndex::Index(_) => self.id.as_str().ends_with(OLD_COPY),
+            ReplicaIndex::Host(_) => false,
+        }
+    }
 }
 
 /// The address of a container in one network.

@@ -5,27 +5,27 @@ use tokio::sync::watch;
 
 use super::print_remarks;
 use crate::failure::Failure;
+use crate::invocation::Invocation;
 use crate::live::{TICK, show, timed_out};
 use crate::printer::View;
-use crate::session::Session;
 use crate::snapshots::Snapshots;
 use crate::terminal::Screen;
 use crate::view::status::Status;
 
 /// Shows the status until the user quits, or until a signal or the deadline ends the watch.
-pub(super) async fn watch(session: &Session<'_>, mut snapshots: Snapshots<'_>) -> Result<(), Failure> {
-    let deadline = session.deadline_if_given();
+pub(super) async fn watch(invocation: &Invocation<'_>, mut snapshots: Snapshots<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline_if_given();
     let connected = snapshots.connection();
     // The first snapshot is read before the watch takes over the terminal, so that an error is printed as usual.
     let Some(first) = deadline.limit(snapshots.next(None)).await else {
         return Err(timed_out(deadline.length(), false).into());
     };
     let first = Status::try_from(first?)?;
-    print_remarks(session, &first.remarks);
+    print_remarks(invocation, &first.remarks);
     let (sender, states) = watch::channel(first);
     tokio::select! {
         result = follow(snapshots, &sender, deadline) => result,
-        result = show(states, connected, session, text) => result,
+        result = show(states, connected, invocation, text) => result,
     }
 }
 

@@ -89,7 +89,6 @@ async fn serve(folder: &Path) -> anyhow::Result<()> {
         peers: Arc::new(store.clone()),
         confirmer: Arc::new(KnownNodes::new(node.id, Arc::new(store.clone()), members, Vec::new())),
         sessions: Arc::new(parts::Nothing),
-        signer: Arc::new(parts::Nothing),
         logs: Arc::new(parts::Nothing),
     });
     let acceptor = Acceptor::nodes(ServerOptions {

@@ -50,7 +50,7 @@ pub(crate) fn the_only_survivor_recovers_the_cluster(rig: &mut Rig) -> anyhow::R
         cluster.host(number).boot()?;
     }
     old.start_jacod(&options())?;
-    eventually(Duration::from_secs(20), "a node of the old life finds no majority", || {
+    eventually(Duration::from_secs(20), "a node from before the recovery finds no majority", || {
         let status = cluster_status(old).map_err(|error| format!("{error:#}"))?;
         if status["quorum"] == false { Ok(()) } else { Err(status.to_string()) }
     })?;

@@ -14,7 +14,7 @@ use bollard::models::{
 };
 use jaco_types::secret::hide_secrets;
 
-use crate::container::volumes;
+use crate::anonymous_volumes;
 use crate::engine::{
     Container, ContainerEvent, EngineError, Health, Network, OutputChunk, OutputStream, ProcessState, PullProgress,
 };
@@ -111,8 +111,8 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         stop_grace: config.stop_timeout.and_then(|seconds| u64::try_from(seconds).ok()).map(Duration::from_secs),
         networks: addresses(answer.network_settings),
         shares: shares(answer.host_config.as_ref()),
-        anonymous: volumes::anonymous(&mounts, answer.host_config.as_ref()),
-        left_volumes: volumes::left_volumes(&labels),
+        anonymous: anonymous_volumes::anonymous(&mounts, answer.host_config.as_ref()),
+        left_volumes: anonymous_volumes::left_volumes(&labels),
         labels,
         sources: mounts.into_iter().filter_map(source).collect(),
         tty: config.tty.unwrap_or_default(),
@@ -171,7 +171,7 @@ fn shares(host: Option<&HostConfig>) -> Vec<String> {
 fn source(mount: MountPoint) -> Option<String> {
     match mount.typ.as_deref() {
         Some("tmpfs") => None,
-        Some("volume") => mount.name.filter(|name| !volumes::has_engines_name(name)),
+        Some("volume") => mount.name.filter(|name| !anonymous_volumes::has_engines_name(name)),
         Some(_) | None => mount.source,
     }
 }

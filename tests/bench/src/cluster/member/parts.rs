@@ -1,12 +1,12 @@
 //! Refuses the calls of the port for nodes that a measurement does not need.
 
-use jaco_api::{AnswerStream, CertificateSigner, NodeCaller, NodeLogs, SessionHost};
+use jaco_api::{AnswerStream, NodeCaller, NodeLogs, SessionHost};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{ErrorCode, UserError};
 use tonic::{Status, Streaming};
 
-/// Refuses sessions and certificates, and has no logs.
+/// Refuses sessions, and has no logs.
 pub(super) struct Nothing;
 
 fn unserved() -> UserError {
@@ -20,12 +20,6 @@ impl SessionHost for Nothing {
         _messages: Streaming<v1::SessionRequest>,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::SessionResponse>, Status>> {
         Box::pin(async { Err(jaco_proto::to_status(&unserved())) })
-    }
-}
-
-impl CertificateSigner for Nothing {
-    fn sign_node(&self, _caller: NodeCaller, _request: Vec<u8>) -> BoxFuture<'_, Result<String, UserError>> {
-        Box::pin(async { Err(unserved()) })
     }
 }
 

@@ -13,7 +13,7 @@ use super::{Done, RETRY_MS, Reconciler};
 use crate::now::Now;
 use crate::plan::{Records, by_replica};
 use crate::progress::count;
-use crate::service::report;
+use crate::runtime::report;
 
 impl Reconciler {
     pub(super) fn report_node(&mut self, records: &Records<'_>, now: Now) {

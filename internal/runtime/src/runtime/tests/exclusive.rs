@@ -10,25 +10,25 @@ use jaco_types::{NodeOperation, NodeOperationKind, ReplicaId};
 use super::*;
 use crate::lease::{Exclusive, Guard, GuardOrders, Lease, LeaseHandle};
 
-/// Keeps its charge; refuses a new one while it is `absent`.
+/// Keeps its orders; refuses new ones while it is `absent`.
 #[derive(Default)]
 struct FakeGuard {
-    charge: Mutex<GuardOrders>,
+    orders: Mutex<GuardOrders>,
     writes: AtomicU64,
     absent: AtomicBool,
 }
 
 impl Guard for FakeGuard {
-    fn charged(&self) -> GuardOrders {
-        self.charge.lock().unwrap().clone()
+    fn orders(&self) -> GuardOrders {
+        self.orders.lock().unwrap().clone()
     }
 
-    fn charge(&self, charge: &GuardOrders) -> Result<(), String> {
+    fn set_orders(&self, orders: &GuardOrders) -> Result<(), String> {
         if self.absent.load(Ordering::Relaxed) {
             return Err("it is gone".to_owned());
         }
         self.writes.fetch_add(1, Ordering::Relaxed);
-        *self.charge.lock().unwrap() = charge.clone();
+        *self.orders.lock().unwrap() = orders.clone();
         Ok(())
     }
 }
@@ -170,8 +170,8 @@ async fn an_exclusive_replica_runs_while_its_lease_is_renewed_and_its_guard_know
     }
     let up = setup.up();
     assert_eq!(up.len(), 1);
-    assert_eq!(setup.guard.charged().containers.into_keys().collect::<Vec<_>>(), up);
-    assert_eq!(setup.guard.charged().lease, setup.lease.get());
+    assert_eq!(setup.guard.orders().containers.into_keys().collect::<Vec<_>>(), up);
+    assert_eq!(setup.guard.orders().lease, setup.lease.get());
     let until = setup.lease.get().unwrap().until;
     tokio::time::sleep(until - setup.clock.monotonic() + Duration::from_millis(50)).await;
     setup.until_up(0).await;
@@ -307,7 +307,7 @@ async fn a_restarted_daemon_takes_over_the_lease_that_its_guard_has() {
     let clock = Duration::from_secs(30);
     let id = "f".repeat(64);
     let lease = Lease { until: clock, stop_within: Duration::from_secs(10) };
-    *guard.charge.lock().unwrap() =
+    *guard.orders.lock().unwrap() =
         GuardOrders { lease: Some(lease), containers: BTreeMap::from([(id.clone(), Duration::from_secs(10))]) };
     let setup = ExclusiveFixture::with_guard(guard);
     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -315,11 +315,11 @@ async fn a_restarted_daemon_takes_over_the_lease_that_its_guard_has() {
     setup.want();
     setup.give_slot(3);
     setup.until_up(1).await;
-    assert!(!setup.guard.charged().containers.contains_key(&id), "the full look has shown that it is not there");
+    assert!(!setup.guard.orders().containers.contains_key(&id), "the full look has shown that it is not there");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_exclusive_replicas_never_charges_its_guard() {
+async fn a_node_without_exclusive_replicas_gives_its_guard_no_orders() {
     let setup = ExclusiveFixture::new();
     setup.fixture.want("image", 1);
     setup.fixture.running().await;

@@ -7,7 +7,7 @@ use jaco_manifest::yaml::{Budget, Node, load};
 use jaco_manifest::{COMPOSE_NAMES, Disk, Files, ProjectRequest, ReadError, read_project};
 use jaco_types::{DeploymentName, ErrorCode, UserError};
 
-use crate::session::Environment;
+use crate::global::Environment;
 
 /// The arguments about files that `apply` and `validate` share.
 #[derive(Debug, Clone, Default, Args)]

@@ -14,7 +14,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::failure::{Failure, write_stderr};
-use crate::global::Global;
+use crate::global::{Environment, Global};
 use crate::printer::{Format, Printer, StdoutPrinter};
 use crate::secret::Secret;
 use crate::text::{duration, timestamp_seconds};
@@ -23,11 +23,8 @@ use crate::{terminal, transport};
 /// Each command warns about a client certificate that ends within this time.
 const WARNED_BEFORE: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Looks up an environment variable; unset and empty are the same.
-pub type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
-
 /// One run of the program.
-pub struct Session<'a> {
+pub struct Invocation<'a> {
     global: &'a Global,
     environment: Environment<'a>,
     /// The token of this command line.
@@ -36,13 +33,13 @@ pub struct Session<'a> {
     staleness: Staleness,
 }
 
-impl<'a> Session<'a> {
+impl<'a> Invocation<'a> {
     /// Starts the log and reads the token. With `--token-file -` this blocks until a token arrives on standard input. So it
     /// must be called before the runtime handles SIGINT: otherwise Ctrl-C would not work meanwhile.
     pub fn new(global: &'a Global, environment: Environment<'a>) -> Result<Self, Failure> {
         start_log(log_level(global, environment)?);
         let token = transport::given_token(global)?;
-        Ok(Session { global, environment, token, staleness: Staleness::default() })
+        Ok(Invocation { global, environment, token, staleness: Staleness::default() })
     }
 
     /// A deadline: `--timeout`, else the command's own.

@@ -1,4 +1,4 @@
-//! Decides how long a network connection is kept open, by the calls on it that the guard reports.
+//! Decides how long a network connection is kept open, by the calls on it that the authorizer reports.
 //!
 //! - Until a caller is identified, a connection is kept for seconds only, and carries few calls at once.
 //! - After that it is kept as long as calls of identified callers run, and some minutes longer.
@@ -10,7 +10,7 @@ use std::time::Duration;
 use jaco_types::UserError;
 use tokio::time::Instant;
 
-use crate::connection_slots::{Holder, Place};
+use crate::connections::permits::{ConnectionPermit, Holder};
 use crate::limits::over_limit;
 
 /// An anonymous call may keep its connection open for this many times the usual time: a join waits for a majority.
@@ -25,9 +25,9 @@ pub(crate) struct Timeouts {
     pub(crate) idle: Duration,
 }
 
-/// The use of one connection. Shared by the connection's stream and the guard.
+/// The use of one connection. Shared by the connection's stream and the authorizer.
 pub(crate) struct ConnectionUse {
-    place: Place,
+    permit: ConnectionPermit,
     timeouts: Timeouts,
     state: Mutex<State>,
 }
@@ -46,18 +46,18 @@ struct State {
 }
 
 impl ConnectionUse {
-    pub(crate) fn new(place: Place, timeouts: Timeouts) -> ConnectionUse {
+    pub(crate) fn new(permit: ConnectionPermit, timeouts: Timeouts) -> ConnectionUse {
         let begin = Instant::now();
         let state = State { begin, identified: false, calls: 0, anonymous_calls: 0, idle_since: begin };
-        ConnectionUse { place, timeouts, state: Mutex::new(state) }
+        ConnectionUse { permit, timeouts, state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn place(&self) -> &Place {
-        &self.place
+    pub(crate) fn permit(&self) -> &ConnectionPermit {
+        &self.permit
     }
 
     /// Counts a call until it is dropped. `most_anonymous` is the limit of calls at once until a caller is identified.
@@ -73,11 +73,11 @@ impl ConnectionUse {
         if let Some(caller) = caller {
             state.identified = true;
             state.calls += 1;
-            self.place.keep(caller);
+            self.permit.keep(caller);
         } else {
             if state.identified && state.calls == 0 {
                 (state.identified, state.begin) = (false, Instant::now());
-                self.place.lend();
+                self.permit.lend();
             }
             if !state.identified && state.anonymous_calls >= most_anonymous {
                 let text = format!("without a token this connection carries {most_anonymous} calls at once");
@@ -130,7 +130,7 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::connection_slots::{Places, Room};
+    use crate::connections::permits::{ConnectionPermits, PermitLimits};
 
     const TIMEOUTS: Timeouts = Timeouts { unidentified: Duration::from_secs(15), idle: Duration::from_secs(300) };
 
@@ -152,9 +152,9 @@ mod tests {
     }
     #[tokio::test(start_paused = true)]
     async fn calls_that_are_refused_do_not_keep_a_connection() {
-        let places = Places::new(Room { all: 2, uncertified: 2, per_address: 2, per_identity: 2 });
-        let place = places.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
-        let connection = Arc::new(ConnectionUse::new(place, TIMEOUTS));
+        let permits = ConnectionPermits::new(PermitLimits { all: 2, uncertified: 2, per_address: 2, per_identity: 2 });
+        let permit = permits.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
+        let connection = Arc::new(ConnectionUse::new(permit, TIMEOUTS));
         let call = |caller| connection.begin_call(caller, 1).map_err(|error| error.to_string()).unwrap();
         let eve = || Some(Holder::Operator("eve".into()));
         let watch = call(eve());

@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected;
 
-use crate::connection_slots::{Holder, Place, Places, Room};
-use crate::connection_use::{ConnectionUse, Timeouts};
+use crate::connections::permits::{ConnectionPermit, ConnectionPermits, Holder, PermitLimits};
+use crate::connections::usage::{ConnectionUse, Timeouts};
 
 /// Pause after the process ran out of file descriptors, before the next attempt.
 const OUT_OF_DESCRIPTORS: Duration = Duration::from_millis(100);
@@ -58,8 +58,8 @@ impl Default for PortLimits {
 }
 
 impl PortLimits {
-    fn room(&self) -> Room {
-        Room {
+    fn permits(&self) -> PermitLimits {
+        PermitLimits {
             all: self.connections,
             uncertified: self.connections - self.connections / 4,
             per_address: self.per_address,
@@ -68,9 +68,9 @@ impl PortLimits {
     }
 
     /// The limits for connections in their handshake: none of them has shown a certificate yet.
-    fn handshake_room(&self) -> Room {
+    fn handshake_permits(&self) -> PermitLimits {
         let half = self.handshakes.div_ceil(2);
-        Room { all: self.handshakes, uncertified: self.handshakes, per_address: half, per_identity: 0 }
+        PermitLimits { all: self.handshakes, uncertified: self.handshakes, per_address: half, per_identity: 0 }
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) struct TlsPeer {
 struct Reception {
     acceptor: Acceptor,
     limits: PortLimits,
-    places: Places,
+    permits: ConnectionPermits,
     connections: mpsc::Sender<Result<Session, io::Error>>,
     /// Ends every connection.
     closed: CancellationToken,
@@ -107,8 +107,9 @@ pub(crate) async fn accept(
     connections: mpsc::Sender<Result<Session, io::Error>>,
     (stop, closed): (CancellationToken, CancellationToken),
 ) -> io::Result<()> {
-    let handshakes = Places::new(limits.handshake_room());
-    let reception = Reception { acceptor, limits, places: Places::new(limits.room()), connections, closed };
+    let handshakes = ConnectionPermits::new(limits.handshake_permits());
+    let reception =
+        Reception { acceptor, limits, permits: ConnectionPermits::new(limits.permits()), connections, closed };
     let mut under_way = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -135,8 +136,8 @@ pub(crate) async fn accept(
 }
 
 impl Reception {
-    /// Does the handshake of a connection and gives it a place.
-    async fn receive(self, stream: TcpStream, address: IpAddr, handshake: Place) {
+    /// Does the handshake of a connection and gives it a permit.
+    async fn receive(self, stream: TcpStream, address: IpAddr, handshake: ConnectionPermit) {
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%address, %error, "a connection was gone before its handshake");
             return;
@@ -157,19 +158,19 @@ impl Reception {
             }
         };
         let identity = Arc::new(stream.peer().clone());
-        let Some(place) = self.places.take(Holder::of(&identity, address), &self.closed) else {
+        let Some(permit) = self.permits.take(Holder::of(&identity, address), &self.closed) else {
             tracing::debug!(%address, "a connection over the limit was closed");
             return;
         };
         let timeouts = Timeouts { unidentified: self.limits.unidentified, idle: self.limits.idle };
-        let usage = Arc::new(ConnectionUse::new(place, timeouts));
+        let usage = Arc::new(ConnectionUse::new(permit, timeouts));
         let peer = TlsPeer { identity, address, usage: Some(usage.clone()) };
         // Fails when the server has stopped, and the connection is then closed.
         let _ = self.connections.send(Ok(Session { stream, peer, usage })).await;
     }
 }
 
-/// A connection after its handshake. It keeps its place until it is closed.
+/// A connection after its handshake. It keeps its permit until it is closed.
 pub(crate) struct Session {
     stream: TlsStream<TcpStream>,
     peer: TlsPeer,

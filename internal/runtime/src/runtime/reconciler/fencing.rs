@@ -16,20 +16,20 @@ use crate::labels::{epoch_of, replica_of};
 use crate::lease::{Guard, GuardOrders, Lease, Rights};
 use crate::now::Now;
 use crate::plan::{Plan, Step, World};
-use crate::service::Shared;
+use crate::runtime::Shared;
 
 /// A guard may take this long to start before it counts as missing. Longer than the daemon waits for the service manager to start one.
 const GUARD_START_MS: u64 = 5_000;
 
 /// The guard as the loop knows it.
 pub(super) struct GuardState {
-    /// The last charge that the guard has taken.
-    pub(super) charged: GuardOrders,
-    /// The next charge without a change: only after a failure.
-    pub(super) charging: Activity,
-    /// Whether the guard has taken its last charge.
+    /// The last orders that the guard has taken.
+    pub(super) orders: GuardOrders,
+    /// When the guard gets the same orders again: only after a failure.
+    pub(super) retry: Activity,
+    /// Whether the guard has taken its last orders.
     guarded: bool,
-    /// Monotonic time of the first charge that it has not taken.
+    /// Monotonic time of the first orders that it has not taken.
     missing_since: Option<u64>,
     /// Why there is no guard; set only when it is missing for longer than a guard needs to start.
     missing: Option<String>,
@@ -37,16 +37,16 @@ pub(super) struct GuardState {
 }
 
 impl GuardState {
-    /// Takes over the charge that the guard has from an earlier process of this daemon. Its lease still counts, and its containers stay
+    /// Takes over the orders that the guard has from an earlier process of this daemon. Its lease still counts, and its containers stay
     /// guarded until the first full listing.
     pub(super) fn take_over(shared: &Shared) -> Self {
-        let charged = shared.exclusive.as_ref().map(|exclusive| exclusive.guard.charged()).unwrap_or_default();
-        if let (Some(exclusive), Some(lease)) = (&shared.exclusive, charged.lease) {
+        let orders = shared.exclusive.as_ref().map(|exclusive| exclusive.guard.orders()).unwrap_or_default();
+        if let (Some(exclusive), Some(lease)) = (&shared.exclusive, orders.lease) {
             exclusive.lease.renew(lease);
         }
         GuardState {
-            charged,
-            charging: Activity::default(),
+            orders,
+            retry: Activity::default(),
             guarded: false,
             missing_since: None,
             missing: None,
@@ -54,20 +54,20 @@ impl GuardState {
         }
     }
 
-    /// Gives the guard a charge. The loop waits for that, so the charge is never under way between two passes.
-    fn charge(&mut self, guard: &dyn Guard, charge: GuardOrders, now: Now) {
-        let result = guard.charge(&charge);
+    /// Gives the guard new orders. The loop waits for that, so orders are never under way between two passes.
+    fn send(&mut self, guard: &dyn Guard, orders: GuardOrders, now: Now) {
+        let result = guard.set_orders(&orders);
         self.guarded = result.is_ok();
         match result {
             Ok(()) => {
-                self.charged = charge;
-                self.charging.not_before = NEVER;
+                self.orders = orders;
+                self.retry.not_before = NEVER;
                 self.missing_since = None;
                 self.missing = None;
                 self.failures.recovered(Instant::now());
             }
             Err(reason) => {
-                self.charging.not_before = now.mono_ms.saturating_add(RETRY_MS);
+                self.retry.not_before = now.mono_ms.saturating_add(RETRY_MS);
                 let since = *self.missing_since.get_or_insert(now.mono_ms);
                 if now.mono_ms.saturating_sub(since) >= GUARD_START_MS {
                     if self.failures.failed(&reason, Instant::now()).is_some() {
@@ -125,18 +125,18 @@ impl Reconciler {
     pub(super) fn follows_lease(&self) -> bool {
         let node = self.shared.node;
         let view = self.shared.store.view();
-        !self.guard.charged.containers.is_empty()
+        !self.guard.orders.containers.is_empty()
             || view.list::<ExclusiveSlot>().any(|slot| slot.owner == node && !slot.released)
     }
 
-    /// The node's present right to run exclusive replicas. Charges the guard if that is due, but only when this node has an exclusive slot.
+    /// The node's present right to run exclusive replicas. Renews the guard's orders if that is due, but only when this node has an exclusive slot.
     pub(super) fn rights(&mut self, view: &View, now: Now) -> Rights {
         let Some(exclusive) = &self.shared.exclusive else { return Rights::default() };
         let (lease, boot) = (exclusive.lease.get(), exclusive.clock.monotonic());
         let mut rights = Rights::new(view, self.shared.node, lease, now, boot, true);
-        if !rights.epochs.is_empty() && self.guard.charging.is_due(now) {
-            let charge = GuardOrders { lease, containers: self.guard.charged.containers.clone() };
-            self.guard.charge(exclusive.guard.as_ref(), charge, now);
+        if !rights.epochs.is_empty() && self.guard.retry.is_due(now) {
+            let orders = GuardOrders { lease, containers: self.guard.orders.containers.clone() };
+            self.guard.send(exclusive.guard.as_ref(), orders, now);
         }
         rights.guarded = self.guard.guarded;
         rights.unguarded.clone_from(&self.guard.missing);
@@ -144,14 +144,14 @@ impl Reconciler {
     }
 
     /// Makes sure that the guard knows these containers. Returns false when it does not; then no exclusive container may be started.
-    pub(super) fn charge(&mut self, containers: BTreeMap<String, Duration>) -> bool {
+    pub(super) fn order_guard(&mut self, containers: BTreeMap<String, Duration>) -> bool {
         let Some(exclusive) = &self.shared.exclusive else { return false };
-        let charge = GuardOrders { lease: exclusive.lease.get(), containers };
-        let charged = &self.guard.charged;
-        let is_known = charge.containers == charged.containers && (charge.containers.is_empty() || charge == *charged);
+        let orders = GuardOrders { lease: exclusive.lease.get(), containers };
+        let known = &self.guard.orders;
+        let is_known = orders.containers == known.containers && (orders.containers.is_empty() || orders == *known);
         if !is_known {
             let now = self.now();
-            self.guard.charge(exclusive.guard.as_ref(), charge, now);
+            self.guard.send(exclusive.guard.as_ref(), orders, now);
         }
         self.guard.guarded
     }

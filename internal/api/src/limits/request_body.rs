@@ -16,7 +16,7 @@ use tokio::time::Sleep;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::anonymous::Account;
+use crate::limits::anonymous::Account;
 use crate::limits::over_limit;
 
 /// Bytes before each gRPC message: whether it is compressed, and its length in four bytes.

@@ -186,10 +186,10 @@ impl Reconciler {
             self.clean_networks(&records, cluster, now);
         } else if self.follows_lease() {
             // The engine is away, but its containers may still run: the guard must know the renewed lease.
-            self.charge(self.guard.charged.containers.clone());
+            self.order_guard(self.guard.orders.containers.clone());
         }
         let listing = self.engine.up().map(|_| &self.listing);
-        let activities = [&self.catching_up, &self.reporting, &self.node_reporting, &self.guard.charging];
+        let activities = [&self.catching_up, &self.reporting, &self.node_reporting, &self.guard.retry];
         let deadlines = activities.into_iter().chain(listing).filter_map(|activity| activity.wake_at(now));
         deadlines.chain(planned).fold(safety_tick, u64::min)
     }
@@ -242,7 +242,7 @@ impl Reconciler {
         let observed = report::observe_all(&mut world);
         let present = world.present;
         self.report(records, &observed, &present, now);
-        let may_start = self.charge(guarded);
+        let may_start = self.order_guard(guarded);
         let mut wake_at = fencing::next_end(&rights, now).into_iter().chain(plan.wake_at).min();
         for job in jobs {
             if !may_start && fencing::is_exclusive_start(&job) {

@@ -1,6 +1,6 @@
 //! Identifies and authorises the caller of every call, before a handler runs and while an answer streams.
 //!
-//! The guard also enforces the caller's limits ([`Bounds`]), before any of the request is read.
+//! The authorizer also enforces the caller's limits ([`CallLimits`]), before any of the request is read.
 //!
 //! - A call is judged by the node's newest view. A revocation that this node has applied takes effect with the next call.
 //! - The caller of an open stream is judged again when the record of an operator or a node changes, every minute (certificates expire),
@@ -27,18 +27,18 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
+use crate::access::call_limits::{CallLimits, CallPermit};
+use crate::access::token_index::TokenIndex;
 use crate::access::{self, Credentials, Need, Rule};
-use crate::bounds::{Bounds, CallPermit};
 use crate::caller::{Caller, Peer};
+use crate::connections::tls_listener::TlsPeer;
 use crate::limits::Limits;
 use crate::ports::Consensus;
-use crate::tls_listener::TlsPeer;
-use crate::token_index::TokenIndex;
 
 /// How long a node may have no contact with a majority before it counts as cut off: no election takes longer. Until then operators'
 /// streams go on, and no read is marked as old (contract: 5 s).
 pub const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
-/// How often the guard checks whether there is a leader.
+/// How often the authorizer checks whether there is a leader.
 const LEADER_CHECK: Duration = Duration::from_secs(1);
 /// How often open streams are judged again even when nothing has changed.
 const RECHECK: Duration = Duration::from_secs(60);
@@ -49,11 +49,11 @@ pub(crate) fn stale_ms(consensus: &dyn Consensus) -> Option<u64> {
     (silence > CUT_OFF_AFTER).then(|| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX))
 }
 
-/// The guard of one listener. Cheap to clone.
+/// The authorizer of one listener. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Guard {
+pub(crate) struct Authorizer {
     inner: Arc<Inner>,
-    bounds: Arc<Bounds>,
+    call_limits: Arc<CallLimits>,
 }
 
 struct Inner {
@@ -67,27 +67,31 @@ struct Inner {
 
 /// A call that its caller may make.
 #[derive(Debug)]
-pub(crate) struct Admitted {
+pub(crate) struct Authorized {
     pub(crate) caller: Caller,
     credentials: Credentials,
     rule: Rule,
     need: Need,
 }
 
-impl Guard {
-    pub(crate) fn new(store: Arc<dyn Store>, consensus: Arc<dyn Consensus>) -> Guard {
-        Guard::with_clock(store, consensus, Arc::new(SystemClock::default()))
+impl Authorizer {
+    pub(crate) fn new(store: Arc<dyn Store>, consensus: Arc<dyn Consensus>) -> Authorizer {
+        Authorizer::with_clock(store, consensus, Arc::new(SystemClock::default()))
     }
 
-    pub(crate) fn with_clock(store: Arc<dyn Store>, consensus: Arc<dyn Consensus>, clock: Arc<dyn Clock>) -> Guard {
+    pub(crate) fn with_clock(
+        store: Arc<dyn Store>,
+        consensus: Arc<dyn Consensus>,
+        clock: Arc<dyn Clock>,
+    ) -> Authorizer {
         let (tokens, rechecks) = (TokenIndex::default(), watch::channel(0).0);
         let inner = Inner { store, consensus, clock, tokens, rechecks };
-        Guard { inner: Arc::new(inner), bounds: Arc::new(Bounds::new(&Limits::default())) }
+        Authorizer { inner: Arc::new(inner), call_limits: Arc::new(CallLimits::new(&Limits::default())) }
     }
 
-    /// The same guard with the limits that all listeners of a node share.
-    pub(crate) fn with_bounds(self, bounds: Arc<Bounds>) -> Guard {
-        Guard { bounds, ..self }
+    /// The same authorizer with the limits that all listeners of a node share.
+    pub(crate) fn with_limits(self, call_limits: Arc<CallLimits>) -> Authorizer {
+        Authorizer { call_limits, ..self }
     }
 
     /// Has open streams judged again whenever a caller may have lost its rights, until the store stops. Must run beside the listener.
@@ -128,14 +132,14 @@ impl Guard {
     }
 
     /// Judges a call before its handler sees it.
-    pub(crate) fn admit<B>(&self, request: &http::Request<B>) -> Result<Admitted, Status> {
+    pub(crate) fn authorize<B>(&self, request: &http::Request<B>) -> Result<Authorized, Status> {
         let path = request.uri().path();
         let rule = access::rule(path).ok_or_else(|| Status::unimplemented(format!("there is no call {path}")))?;
         let need = access::need(path, rule);
         let judged = credentials(request).and_then(|credentials| {
             let caller = self.judge(&credentials, rule)?;
             self.check_majority(need)?;
-            Ok(Admitted { caller, credentials, rule, need })
+            Ok(Authorized { caller, credentials, rule, need })
         });
         judged.map_err(|error| {
             let from = request.extensions().get::<TlsPeer>().map(|peer| peer.address);
@@ -145,15 +149,15 @@ impl Guard {
     }
 
     /// Judges a call and counts it against its caller's limits, even when it is refused.
-    fn enter<B>(&self, request: &http::Request<B>) -> Result<(Admitted, CallPermit), Status> {
-        let admitted = self.admit(request);
-        let Some(peer) = request.extensions().get::<TlsPeer>() else { return Ok((admitted?, CallPermit::default())) };
-        let caller = match &admitted {
-            Ok(admitted) => admitted.caller.clone(),
+    fn enter<B>(&self, request: &http::Request<B>) -> Result<(Authorized, CallPermit), Status> {
+        let authorized = self.authorize(request);
+        let Some(peer) = request.extensions().get::<TlsPeer>() else { return Ok((authorized?, CallPermit::default())) };
+        let caller = match &authorized {
+            Ok(authorized) => authorized.caller.clone(),
             Err(_) => self.identify(request),
         };
-        let permit = self.bounds.enter(peer, &caller).map_err(|error| to_status(&error))?;
-        Ok((admitted?, permit))
+        let permit = self.call_limits.enter(peer, &caller).map_err(|error| to_status(&error))?;
+        Ok((authorized?, permit))
     }
 
     /// The caller of a refused call. With a wrong or revoked token it counts as anonymous.
@@ -240,10 +244,10 @@ impl Guard {
     }
 
     /// Waits until a stream must end, and returns the reason.
-    async fn ended(self, admitted: Admitted) -> UserError {
+    async fn ended(self, authorized: Authorized) -> UserError {
         let mut rechecks = self.inner.rechecks.subscribe();
         loop {
-            if let Err(error) = self.judge_again(&admitted.credentials, admitted.rule) {
+            if let Err(error) = self.judge_again(&authorized.credentials, authorized.rule) {
                 return error;
             }
             if rechecks.changed().await.is_err() {
@@ -306,22 +310,22 @@ fn bearer(headers: &HeaderMap) -> Result<Option<OperatorToken>, UserError> {
     OperatorToken::parse(token).map(Some).map_err(|error| error.user_error())
 }
 
-impl<S> Layer<S> for Guard {
-    type Service = Guarded<S>;
+impl<S> Layer<S> for Authorizer {
+    type Service = AuthorizedService<S>;
 
-    fn layer(&self, inner: S) -> Guarded<S> {
-        Guarded { guard: self.clone(), inner }
+    fn layer(&self, inner: S) -> AuthorizedService<S> {
+        AuthorizedService { authorizer: self.clone(), inner }
     }
 }
 
-/// The services behind the guard.
+/// The services behind the authorizer.
 #[derive(Clone)]
-pub(crate) struct Guarded<S> {
-    guard: Guard,
+pub(crate) struct AuthorizedService<S> {
+    authorizer: Authorizer,
     inner: S,
 }
 
-impl<S> Service<http::Request<Body>> for Guarded<S>
+impl<S> Service<http::Request<Body>> for AuthorizedService<S>
 where
     S: Service<http::Request<Body>, Response = http::Response<Body>>,
     S::Future: Send + 'static,
@@ -336,25 +340,25 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let (admitted, permit) = match self.guard.enter(&request) {
+        let (authorized, permit) = match self.authorizer.enter(&request) {
             Ok(entered) => entered,
             Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
         };
-        request.extensions_mut().insert(admitted.caller.clone());
+        request.extensions_mut().insert(authorized.caller.clone());
         let streams_answer = access::STREAMS.contains(&request.uri().path());
         let streams_request = request.uri().path() == access::EXEC;
         let request = request.map(|body| match streams_request {
-            true => self.guard.bounds.bound_stream(body),
-            false => self.guard.bounds.bound(body, admitted.rule, &permit),
+            true => self.authorizer.call_limits.limit_stream(body),
+            false => self.authorizer.call_limits.limit(body, authorized.rule, &permit),
         });
         let answer = self.inner.call(request);
-        let guard = self.guard.clone();
+        let authorizer = self.authorizer.clone();
         Box::pin(async move {
-            let answer = guard.finish(admitted.need, answer.await?);
-            if matches!(admitted.credentials, Credentials::Socket) {
+            let answer = authorizer.finish(authorized.need, answer.await?);
+            if matches!(authorized.credentials, Credentials::Socket) {
                 return Ok(answer);
             }
-            let judge: Option<Judge> = if streams_answer { Some(Box::pin(guard.ended(admitted))) } else { None };
+            let judge: Option<Judge> = if streams_answer { Some(Box::pin(authorizer.ended(authorized))) } else { None };
             Ok(answer.map(|body| Body::new(Answer { body, judge, _permit: permit })))
         })
     }

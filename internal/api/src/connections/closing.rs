@@ -1,7 +1,7 @@
 //! Closes connections when their server ends, and when they are idle.
 //!
 //! The HTTP/2 library serves each connection in a task of its own, which outlives the server: it would go on with parts of the daemon that
-//! have been replaced. And an idle connection would keep its place for ever, as HTTP/2 has no deadline for it.
+//! have been replaced. And an idle connection would keep its permit for ever, as HTTP/2 has no deadline for it.
 
 use std::future::Future;
 use std::io;
@@ -14,10 +14,10 @@ use tokio::time::{Instant, Sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
-use crate::connection_use::ConnectionUse;
+use crate::connections::usage::ConnectionUse;
 
 /// A connection that breaks when its server cancels it, and ends when it is idle.
-pub(crate) struct Bounded<S> {
+pub(crate) struct ClosingConnection<S> {
     inner: S,
     /// `None` once it was cancelled.
     end: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
@@ -44,20 +44,23 @@ impl IdleCheck {
     }
 }
 
-impl<S> Bounded<S> {
+impl<S> ClosingConnection<S> {
     /// Breaks when `end` is cancelled.
     pub(crate) fn new(inner: S, end: &CancellationToken) -> Self {
         // A child token has a lock of its own, so that connections do not contend for one.
-        Bounded { inner, end: Some(Box::pin(end.child_token().cancelled_owned())), usage: None }
+        ClosingConnection { inner, end: Some(Box::pin(end.child_token().cancelled_owned())), usage: None }
     }
 
     /// The same connection, which also ends when it is idle.
     pub(crate) fn while_used(self, usage: Arc<ConnectionUse>) -> Self {
-        Bounded { usage: Some(IdleCheck { usage, next: Box::pin(tokio::time::sleep_until(Instant::now())) }), ..self }
+        ClosingConnection {
+            usage: Some(IdleCheck { usage, next: Box::pin(tokio::time::sleep_until(Instant::now())) }),
+            ..self
+        }
     }
 }
 
-impl<S: Connected> Connected for Bounded<S> {
+impl<S: Connected> Connected for ClosingConnection<S> {
     type ConnectInfo = S::ConnectInfo;
 
     fn connect_info(&self) -> S::ConnectInfo {
@@ -65,7 +68,7 @@ impl<S: Connected> Connected for Bounded<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for ClosingConnection<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         // The server always has a read under way, so it learns of the end here.
         if self.end.as_mut().is_some_and(|end| end.as_mut().poll(cx).is_ready()) {
@@ -82,7 +85,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for ClosingConnection<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(cx, bytes)
     }
@@ -115,18 +118,18 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
-    use crate::connection_slots::{Holder, Places, Room};
-    use crate::connection_use::Timeouts;
+    use crate::connections::permits::{ConnectionPermits, Holder, PermitLimits};
+    use crate::connections::usage::Timeouts;
 
     fn usage() -> Arc<ConnectionUse> {
-        let places = Places::new(Room { all: 1, uncertified: 1, per_address: 1, per_identity: 1 });
-        let place = places.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
+        let permits = ConnectionPermits::new(PermitLimits { all: 1, uncertified: 1, per_address: 1, per_identity: 1 });
+        let permit = permits.take(Holder::Address([192, 0, 2, 1].into()), &CancellationToken::new()).unwrap();
         let timeouts = Timeouts { unidentified: Duration::from_secs(15), idle: Duration::from_secs(300) };
-        Arc::new(ConnectionUse::new(place, timeouts))
+        Arc::new(ConnectionUse::new(permit, timeouts))
     }
 
     /// Seconds until the server reads the end of the connection.
-    async fn time_to_end(stream: &mut Bounded<tokio::io::DuplexStream>) -> u64 {
+    async fn time_to_end(stream: &mut ClosingConnection<tokio::io::DuplexStream>) -> u64 {
         let begin = Instant::now();
         assert_eq!(stream.read(&mut [0; 8]).await.unwrap(), 0);
         begin.elapsed().as_secs()
@@ -135,7 +138,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_connection_without_calls_is_closed_even_if_bytes_arrive() {
         let (mut peer, stream) = tokio::io::duplex(64);
-        let mut stream = Bounded::new(stream, &CancellationToken::new()).while_used(usage());
+        let mut stream = ClosingConnection::new(stream, &CancellationToken::new()).while_used(usage());
         peer.write_all(b"ping").await.unwrap();
         stream.read_exact(&mut [0; 4]).await.unwrap();
         assert_eq!(time_to_end(&mut stream).await, 15);
@@ -145,7 +148,7 @@ mod tests {
     async fn a_connection_is_kept_for_a_while_after_the_last_call_of_an_operator() {
         let (_peer, stream) = tokio::io::duplex(64);
         let usage = usage();
-        let mut stream = Bounded::new(stream, &CancellationToken::new()).while_used(usage.clone());
+        let mut stream = ClosingConnection::new(stream, &CancellationToken::new()).while_used(usage.clone());
         let call =
             usage.begin_call(Some(Holder::Operator("eve".into())), 0).map_err(|error| error.to_string()).unwrap();
         let ended = tokio::time::timeout(Duration::from_secs(3600), time_to_end(&mut stream)).await;

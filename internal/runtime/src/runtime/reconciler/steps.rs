@@ -12,7 +12,7 @@ use crate::now::Now;
 use crate::plan::{ImageState, Problem, Records, Step};
 use crate::progress::count;
 use crate::pull::{PullError, PullRequest};
-use crate::service::Shared;
+use crate::runtime::Shared;
 
 /// Pause before the removal of a network that is still in use is tried again, milliseconds.
 const NETWORK_RETRY_MS: u64 = 10_000;

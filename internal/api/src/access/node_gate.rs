@@ -51,7 +51,7 @@ where
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let api = self.api.clone();
         Box::pin(async move {
-            match api.admit(request.uri().path(), request.extensions()).await {
+            match api.authorize(request.uri().path(), request.extensions()).await {
                 Ok(()) => inner.call(request).await,
                 Err(status) => Ok(status.into_http()),
             }

@@ -9,18 +9,18 @@ use tokio::time::Instant;
 use tonic::body::Body;
 
 use crate::access::Rule;
-use crate::anonymous::{Account, AnonymousCallers};
 use crate::caller::Caller;
-use crate::connection_slots::Holder;
-use crate::connection_use::Call;
+use crate::connections::permits::Holder;
+use crate::connections::tls_listener::TlsPeer;
+use crate::connections::usage::Call;
 use crate::limits::Limits;
-use crate::request_body::{RequestBody, RequestLimits};
-use crate::request_stream::RequestStream;
-use crate::shares::{Share, Shares};
-use crate::tls_listener::TlsPeer;
+use crate::limits::anonymous::{Account, AnonymousCallers};
+use crate::limits::request_body::{RequestBody, RequestLimits};
+use crate::limits::request_stream::RequestStream;
+use crate::limits::shares::{Share, Shares};
 
 /// The limits of one node, and the calls and streams that count against them.
-pub(crate) struct Bounds {
+pub(crate) struct CallLimits {
     limits: Limits,
     pub(crate) anonymous: Arc<AnonymousCallers>,
     calls: Shares,
@@ -30,9 +30,9 @@ pub(crate) struct Bounds {
     pub(crate) exec_sessions: Shares,
 }
 
-impl Bounds {
-    pub(crate) fn new(limits: &Limits) -> Bounds {
-        Bounds {
+impl CallLimits {
+    pub(crate) fn new(limits: &Limits) -> CallLimits {
+        CallLimits {
             anonymous: Arc::new(AnonymousCallers::new(limits.anonymous.clone())),
             calls: Shares::new(limits.identity.calls, "calls"),
             watches: Shares::new(limits.identity.watches, "watches"),
@@ -65,7 +65,7 @@ impl Bounds {
     }
 
     /// The body of a request, which fails when it is over the limits for calls with this rule.
-    pub(crate) fn bound(&self, body: Body, rule: Rule, permit: &CallPermit) -> Body {
+    pub(crate) fn limit(&self, body: Body, rule: Rule, permit: &CallPermit) -> Body {
         let bytes = match rule {
             Rule::Anyone => self.limits.anonymous.request_bytes,
             Rule::Socket | Rule::Node | Rule::Nobody | Rule::Read | Rule::Logs | Rule::Deploy | Rule::Administer => {
@@ -77,9 +77,9 @@ impl Bounds {
     }
 }
 
-impl Bounds {
+impl CallLimits {
     /// The body of a streaming request, which fails when one of its messages is over the limit of a whole request.
-    pub(crate) fn bound_stream(&self, body: Body) -> Body {
+    pub(crate) fn limit_stream(&self, body: Body) -> Body {
         Body::new(RequestStream::new(body, self.limits.request_bytes, self.limits.request_time))
     }
 }

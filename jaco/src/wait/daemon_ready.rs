@@ -8,7 +8,7 @@ use jaco_client::Deadline;
 use jaco_proto::v1::{ClusterStatusRequest, ClusterStatusResponse};
 use jaco_types::{ErrorCode, UserError};
 
-use crate::session::Session;
+use crate::invocation::Invocation;
 use crate::text::duration;
 
 /// Pause between two requests.
@@ -19,10 +19,13 @@ const CALL: Duration = Duration::from_secs(5);
 /// Waits until the daemon belongs to a cluster, and returns the status of that cluster.
 ///
 /// Errors: `wait_timeout` at the deadline.
-pub async fn until_initialized(session: &Session<'_>, deadline: Deadline) -> Result<ClusterStatusResponse, UserError> {
+pub async fn until_initialized(
+    invocation: &Invocation<'_>,
+    deadline: Deadline,
+) -> Result<ClusterStatusResponse, UserError> {
     let ask = async {
         loop {
-            if let Ok(client) = session.connect_locally().await
+            if let Ok(client) = invocation.connect_locally().await
                 && let Ok(status) = client.cluster_status(ClusterStatusRequest {}, Deadline::after(CALL)).await
                 && status.initialized
             {

@@ -5,7 +5,7 @@ use jaco_manifest::{Diagnostic, Disk, Files, ProjectRequest, Severity, check};
 use jaco_types::{ErrorCode, UserError};
 
 use super::project::{Selection, find};
-use crate::session::Environment;
+use crate::global::Environment;
 use crate::view::remark::Remark;
 
 /// The result of reading the files.

@@ -14,7 +14,7 @@ use crate::labels::replica_of;
 use crate::now::Now;
 use crate::plan::is_serving;
 use crate::progress::count;
-use crate::service::Shared;
+use crate::runtime::Shared;
 
 /// Containers that are inspected at a time during a full listing.
 const INSPECTIONS_AT_ONCE: usize = 8;

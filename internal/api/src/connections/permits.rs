@@ -1,9 +1,9 @@
 //! Limits the open connections of a port: in all, for each address and for each identity.
 //!
-//! Every connection takes a place. Until its caller is identified it only borrows the place: when none is free, a new connection takes the
+//! Every connection takes a permit. Until its caller is identified it only borrows the permit: when none is free, a new connection takes the
 //! oldest borrowed one. So a flood of silent connections replaces itself and locks nobody out. Once the caller is identified, by a
-//! certificate or a token, the connection keeps its place, which counts for that identity. An identity that keeps as many places as it may
-//! borrows the others. Some places are reserved for peers with a certificate.
+//! certificate or a token, the connection keeps its permit, which counts for that identity. An identity that keeps as many permits as it may
+//! borrows the others. Some permits are reserved for peers with a certificate.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -35,9 +35,9 @@ impl Holder {
     }
 }
 
-/// The numbers of places.
+/// The numbers of permits.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Room {
+pub(crate) struct PermitLimits {
     /// In all, without those of nodes: no operator and no anonymous caller can lock a node out.
     pub(crate) all: usize,
     /// Of those, for peers without a certificate.
@@ -48,14 +48,14 @@ pub(crate) struct Room {
     pub(crate) per_identity: usize,
 }
 
-/// The places of one port. Cheap to clone.
+/// The permits of one port. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Places {
-    room: Room,
+pub(crate) struct ConnectionPermits {
+    limits: PermitLimits,
     taken: Arc<Mutex<Taken>>,
 }
 
-/// The connections that have a place, oldest first.
+/// The connections that have a permit, oldest first.
 #[derive(Default)]
 struct Taken {
     next: u64,
@@ -65,20 +65,20 @@ struct Taken {
 struct Entry {
     /// The holder when the connection was opened.
     first_holder: Holder,
-    /// The holder that keeps the place; `None` while it is borrowed.
+    /// The holder that keeps the permit; `None` while it is borrowed.
     keeper: Option<Holder>,
-    /// Ends the connection when another one takes its place.
+    /// Ends the connection when another one takes its permit.
     end: CancellationToken,
 }
 
 impl Entry {
-    /// The holder that the place counts for now.
+    /// The holder that the permit counts for now.
     fn holder(&self) -> &Holder {
         self.keeper.as_ref().unwrap_or(&self.first_holder)
     }
 }
 
-/// Whether a new connection gets a place, and which one.
+/// Whether a new connection gets a permit, and which one.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Free,
@@ -86,20 +86,20 @@ enum Verdict {
     Full,
 }
 
-impl Places {
-    pub(crate) fn new(room: Room) -> Places {
-        Places { room, taken: Arc::default() }
+impl ConnectionPermits {
+    pub(crate) fn new(limits: PermitLimits) -> ConnectionPermits {
+        ConnectionPermits { limits, taken: Arc::default() }
     }
 
     fn taken(&self) -> MutexGuard<'_, Taken> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A place for a new connection; `None` when there is none. The connection must close when the place's `end` is
+    /// A permit for a new connection; `None` when there is none. The connection must close when the permit's `end` is
     /// cancelled, which happens at the latest when `server` is.
-    pub(crate) fn take(&self, holder: Holder, server: &CancellationToken) -> Option<Place> {
+    pub(crate) fn take(&self, holder: Holder, server: &CancellationToken) -> Option<ConnectionPermit> {
         let mut taken = self.taken();
-        match taken.judge(&self.room, &holder) {
+        match taken.judge(&self.limits, &holder) {
             Verdict::Free => {}
             Verdict::InsteadOf(id) => {
                 if let Some(entry) = taken.entries.remove(&id) {
@@ -113,18 +113,18 @@ impl Places {
         let end = server.child_token();
         let keeper = (!matches!(holder, Holder::Address(_))).then(|| holder.clone());
         taken.entries.insert(id, Entry { first_holder: holder, keeper, end: end.clone() });
-        Some(Place { places: self.clone(), id, end })
+        Some(ConnectionPermit { permits: self.clone(), id, end })
     }
 }
 
 impl Taken {
-    fn judge(&self, room: &Room, holder: &Holder) -> Verdict {
+    fn judge(&self, limits: &PermitLimits, holder: &Holder) -> Verdict {
         let count = |counts: &dyn Fn(&Holder) -> bool| self.count(counts);
         let own = count(&|present| present == holder);
         let (most, is_uncertified) = match holder {
-            Holder::Address(_) => (room.per_address, true),
-            Holder::Operator(_) => (room.per_identity, false),
-            Holder::Node(_) if own < room.per_identity => return Verdict::Free,
+            Holder::Address(_) => (limits.per_address, true),
+            Holder::Operator(_) => (limits.per_identity, false),
+            Holder::Node(_) if own < limits.per_identity => return Verdict::Free,
             Holder::Node(_) => return Verdict::Full,
         };
         if own >= most {
@@ -132,7 +132,7 @@ impl Taken {
         }
         let uncertified = count(&|present| matches!(present, Holder::Address(_)));
         let all = uncertified + count(&|present| matches!(present, Holder::Operator(_)));
-        if all >= room.all || (is_uncertified && uncertified >= room.uncertified) {
+        if all >= limits.all || (is_uncertified && uncertified >= limits.uncertified) {
             return self.oldest_borrowed(|_| true);
         }
         Verdict::Free
@@ -148,39 +148,39 @@ impl Taken {
     }
 }
 
-/// A connection's place; free again when dropped.
-pub(crate) struct Place {
-    places: Places,
+/// A connection's permit; free again when dropped.
+pub(crate) struct ConnectionPermit {
+    permits: ConnectionPermits,
     id: u64,
-    /// Cancelled when another connection takes the place, and when the server ends.
+    /// Cancelled when another connection takes the permit, and when the server ends.
     pub(crate) end: CancellationToken,
 }
 
-impl Place {
-    /// Keeps the place for this identified caller, so that no other connection can take it. Has no effect when the caller keeps as many
-    /// places as it may already.
+impl ConnectionPermit {
+    /// Keeps the permit for this identified caller, so that no other connection can take it. Has no effect when the caller keeps as many
+    /// permits as it may already.
     pub(crate) fn keep(&self, caller: Holder) {
-        let mut taken = self.places.taken();
+        let mut taken = self.permits.taken();
         let kept = taken.count(|holder| *holder == caller);
         if let Some(entry) = taken.entries.get_mut(&self.id)
             && entry.keeper.as_ref() != Some(&caller)
-            && kept < self.places.room.per_identity
+            && kept < self.permits.limits.per_identity
         {
             entry.keeper = Some(caller);
         }
     }
 
-    /// Makes the place a borrowed one again, as after a revocation.
+    /// Makes the permit a borrowed one again, as after a revocation.
     pub(crate) fn lend(&self) {
-        if let Some(entry) = self.places.taken().entries.get_mut(&self.id) {
+        if let Some(entry) = self.permits.taken().entries.get_mut(&self.id) {
             entry.keeper = None;
         }
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.places.taken().entries.remove(&self.id);
+        self.permits.taken().entries.remove(&self.id);
     }
 }
 
@@ -188,7 +188,7 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    const ROOM: Room = Room { all: 4, uncertified: 3, per_address: 2, per_identity: 2 };
+    const LIMITS: PermitLimits = PermitLimits { all: 4, uncertified: 3, per_address: 2, per_identity: 2 };
 
     fn address(text: &str) -> Holder {
         Holder::of(&PeerIdentity::None, text.parse().unwrap())
@@ -200,23 +200,23 @@ mod tests {
 
     #[test]
     fn a_new_connection_takes_the_oldest_place_of_its_address_then_of_all() {
-        let (places, server) = (Places::new(ROOM), CancellationToken::new());
-        let take = |holder| places.take(holder, &server).unwrap();
+        let (permits, server) = (ConnectionPermits::new(LIMITS), CancellationToken::new());
+        let take = |holder| permits.take(holder, &server).unwrap();
         let (first, second) = (take(address("192.0.2.1")), take(address("192.0.2.1")));
         let third = take(address("192.0.2.1"));
-        assert!(first.end.is_cancelled() && !second.end.is_cancelled(), "an address has two places");
+        assert!(first.end.is_cancelled() && !second.end.is_cancelled(), "an address has two permits");
         let fourth = take(address("192.0.2.2"));
         let _fifth = take(address("192.0.2.3"));
         assert!(second.end.is_cancelled(), "strangers have three");
         assert!(!third.end.is_cancelled() && !fourth.end.is_cancelled());
         drop((first, second));
-        assert_eq!(places.taken().entries.len(), 3, "a place that was given on is not freed twice");
+        assert_eq!(permits.taken().entries.len(), 3, "a permit that was given on is not freed twice");
     }
 
     #[test]
     fn no_connection_takes_the_place_of_an_identified_caller() {
-        let (places, server) = (Places::new(ROOM), CancellationToken::new());
-        let take = |holder| places.take(holder, &server);
+        let (permits, server) = (ConnectionPermits::new(LIMITS), CancellationToken::new());
+        let take = |holder| permits.take(holder, &server);
         let [eve, kim] = [(); 2].map(|()| take(address("192.0.2.1")).unwrap());
         eve.keep(operator("eve"));
         kim.keep(operator("kim"));
@@ -233,14 +233,14 @@ mod tests {
 
     #[test]
     fn an_identity_keeps_only_as_many_places_as_it_may_and_none_after_its_revocation() {
-        let (places, server) = (Places::new(ROOM), CancellationToken::new());
-        let take = |host| places.take(address(&format!("192.0.2.{host}")), &server).unwrap();
+        let (permits, server) = (ConnectionPermits::new(LIMITS), CancellationToken::new());
+        let take = |host| permits.take(address(&format!("192.0.2.{host}")), &server).unwrap();
         let held = [1, 2, 3, 4].map(|host| {
-            let place = take(host);
-            place.keep(operator("eve"));
-            place
+            let permit = take(host);
+            permit.keep(operator("eve"));
+            permit
         });
-        let ended = || held.each_ref().map(|place| place.end.is_cancelled());
+        let ended = || held.each_ref().map(|permit| permit.end.is_cancelled());
         let _new = take(9);
         assert_eq!(ended(), [false, false, true, false], "eve keeps two");
         held[0].lend();

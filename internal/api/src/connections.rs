@@ -1,0 +1,6 @@
+//! Accepts connections from the network, and keeps each one only while it is used.
+
+pub(crate) mod closing;
+pub(crate) mod permits;
+pub(crate) mod tls_listener;
+pub(crate) mod usage;

@@ -1,0 +1,4 @@
+//! Finds, reads and checks the user's files: `jaco.yaml` and compose files.
+
+pub mod manifest;
+pub mod project;
