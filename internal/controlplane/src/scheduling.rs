@@ -151,9 +151,8 @@ impl LoopBody for SchedulingPass {
             self.scheduling.counters.passes.fetch_add(1, Ordering::Relaxed);
             let facts = self.scheduling.sessions.as_ref().map(SessionTable::facts).unwrap_or_default();
             let Plan { transactions, again_at } = self.planner.plan_with(&view, term, &facts);
-            let now = facts.leases.as_ref().map(|leases| leases.now).unwrap_or_default();
             if let Some(at) = again_at {
-                context.run_again_at(Instant::now() + at.saturating_sub(now));
+                context.run_again_at(Instant::now() + at.saturating_sub(facts.now));
             }
             if transactions.is_empty() {
                 return Ok(());

@@ -127,9 +127,9 @@ async fn no_other_node_may_start_before_the_lease_and_the_time_to_stop_have_ende
         let terms = LeaseTerms::default();
         let allowed = loop {
             let facts = lab.table(successor).facts();
-            let leases = facts.leases.expect("the leader knows its leases");
-            if may_start(Some(&slot), NodeId(successor), Some(&leases)) == MayStart::Now {
-                break leases.now;
+            assert!(facts.leases.is_some(), "the leader knows its leases");
+            if may_start(Some(&slot), NodeId(successor), &facts) == MayStart::Now {
+                break facts.now;
             }
             tokio::time::sleep(SECOND / 20).await;
         };
@@ -153,10 +153,8 @@ async fn a_new_leader_waits_from_its_own_election() {
     let leader = lab.leader().unwrap();
     let allowed = loop {
         let facts = lab.table(leader).facts();
-        if let Some(leases) = facts.leases
-            && may_start(Some(&slot), NodeId(leader), Some(&leases)) == MayStart::Now
-        {
-            break leases.now;
+        if may_start(Some(&slot), NodeId(leader), &facts) == MayStart::Now {
+            break facts.now;
         }
         tokio::time::sleep(SECOND / 20).await;
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use jaco_types::{ExclusiveSlot, NodeId, ReplicaId};
 
-use crate::facts::Leases;
+use crate::facts::Facts;
 
 /// Whether a node may be given a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,25 +22,25 @@ pub enum MayStart {
 }
 
 /// Whether `node` may run the replica of this slot. `None` as the slot: the replica has had none yet.
-pub fn may_start(slot: Option<&ExclusiveSlot>, node: NodeId, leases: Option<&Leases>) -> MayStart {
-    slot.filter(|slot| slot.owner != node).map_or(MayStart::Now, |slot| free_from(slot, leases))
+pub fn may_start(slot: Option<&ExclusiveSlot>, node: NodeId, facts: &Facts) -> MayStart {
+    slot.filter(|slot| slot.owner != node).map_or(MayStart::Now, |slot| free_from(slot, facts))
 }
 
 /// When another node than the slot's owner may run the replica.
-pub(crate) fn free_from(slot: &ExclusiveSlot, leases: Option<&Leases>) -> MayStart {
+pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     if slot.released {
         return MayStart::Now;
     }
     // No leader of this incarnation has given a lease to a node of an earlier one, so the end of that lease is not
     // known.
-    let Some(leases) = leases.filter(|_| slot.owner != ExclusiveSlot::OLD_INCARNATION) else {
+    let Some(leases) = facts.leases.as_ref().filter(|_| slot.owner != ExclusiveSlot::OLD_INCARNATION) else {
         return MayStart::WhenReleased;
     };
     let answered = leases.answered.get(&slot.owner).copied();
     let until = answered
         .map_or(leases.elected, |at| at.max(leases.elected))
         .saturating_add(leases.terms.wait(slot.stop_within));
-    if leases.now >= until { MayStart::Now } else { MayStart::NotBefore(until) }
+    if facts.now >= until { MayStart::Now } else { MayStart::NotBefore(until) }
 }
 
 /// The assignment of an exclusive replica to a node.

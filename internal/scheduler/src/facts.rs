@@ -1,4 +1,4 @@
-//! Describes what a plan needs beside the view: the capacity of nodes, and the leases of exclusive replicas.
+//! Describes what a plan needs beside the view: the time, the capacity of nodes, and the leases of exclusive replicas.
 //!
 //! These facts are only in the leader's memory, and never stored.
 
@@ -11,6 +11,8 @@ use jaco_types::{DeploymentRevision, NodeId, Placement, ReplicaDesired, ServiceS
 /// Facts of one planning pass. By default no node has a limit, and no exclusive replica moves off a silent node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Facts {
+    /// The time of this pass on the leader's boot-time clock. The scheduler reads no clock itself.
+    pub now: Duration,
     /// The capacity of the nodes. A node that is missing here has no limit.
     pub capacity: BTreeMap<NodeId, Capacity>,
     /// The leases of the nodes; `None` while nothing is known about them.
@@ -26,11 +28,9 @@ pub struct Capacity {
     pub memory: u64,
 }
 
-/// The leases that the leader has given, by its own boot-time clock.
+/// The leases that the leader has given, on the clock of [`Facts::now`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Leases {
-    /// The time of this pass.
-    pub now: Duration,
     /// When this leader was elected. The leader before it may have given a lease to any node until then.
     pub elected: Duration,
     /// When this leader last gave a lease, by node. It must have every node that got one in this term, also removed

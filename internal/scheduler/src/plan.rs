@@ -22,7 +22,7 @@ pub struct Plan {
     /// refused, the others still hold. The next pass does the rest; its view must have reached the refusal's index. Empty when
     /// there is nothing to do.
     pub transactions: Vec<Transaction>,
-    /// When to plan again if nothing changes before, on the clock of [`Leases::now`](crate::Leases::now): a lease will
+    /// When to plan again if nothing changes before, on the clock of [`Facts::now`]: a lease will
     /// have ended by then.
     pub again_at: Option<Duration>,
 }
@@ -90,7 +90,7 @@ impl Planner {
         plan.transactions.extend(self.orphaned_counters.plan(view, term));
         // A replica that waits for its slot has no record yet, and would take the slot in this same pass.
         if plan.transactions.is_empty() {
-            plan.transactions.extend(self.unused_slots.plan(view, term, facts.leases.as_ref()));
+            plan.transactions.extend(self.unused_slots.plan(view, term, facts));
         }
         plan
     }

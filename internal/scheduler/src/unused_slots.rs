@@ -7,7 +7,7 @@ use jaco_state::{Change, Transaction, View};
 use jaco_types::{Actor, ExclusiveSlot, ReplicaDesired, ReplicaId};
 
 use crate::exclusive::{MayStart, free_from};
-use crate::facts::Leases;
+use crate::facts::Facts;
 
 /// Most slots that one transaction deletes; the next pass deletes the rest.
 const AT_ONCE: usize = 500;
@@ -40,11 +40,11 @@ impl UnusedSlots {
     }
 
     /// Deletes the slots whose last owner cannot run the replica any more.
-    pub(crate) fn plan(&self, view: &View, term: u64, leases: Option<&Leases>) -> Option<Transaction> {
+    pub(crate) fn plan(&self, view: &View, term: u64, facts: &Facts) -> Option<Transaction> {
         let mut transaction = Transaction::new(Actor::System);
         transaction.check_term(term);
         let slots = self.0.iter().filter_map(|id| view.get::<ExclusiveSlot>(id.as_str()));
-        for slot in slots.filter(|slot| free_from(slot, leases) == MayStart::Now).take(AT_ONCE) {
+        for slot in slots.filter(|slot| free_from(slot, facts) == MayStart::Now).take(AT_ONCE) {
             let key = slot.replica.as_str();
             transaction.check_absent::<ReplicaDesired>(key);
             transaction.check_unchanged::<ExclusiveSlot>(key, view.version::<ExclusiveSlot>(key));

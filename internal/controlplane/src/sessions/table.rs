@@ -344,7 +344,7 @@ impl SessionTable {
     pub fn facts(&self) -> Facts {
         let now = self.now();
         if self.lead().is_none() {
-            return Facts::default();
+            return Facts { now, ..Facts::default() };
         }
         let state = self.state();
         let capacity = |peer: &Peer| {
@@ -353,13 +353,9 @@ impl SessionTable {
             Capacity { nano_cpus: or_all(nano_cpus), memory: or_all(memory) }
         };
         Facts {
+            now,
             capacity: state.peers.iter().map(|(node, peer)| (*node, capacity(peer))).collect(),
-            leases: Some(Leases {
-                now,
-                elected: state.elected,
-                answered: state.answered.clone(),
-                terms: self.inner.terms,
-            }),
+            leases: Some(Leases { elected: state.elected, answered: state.answered.clone(), terms: self.inner.terms }),
         }
     }
 

@@ -87,7 +87,7 @@ impl<'a> Planner<'a, '_, '_> {
     }
 
     fn must_wait_for_slot(&mut self, slot: Option<&ExclusiveSlot>, node: NodeId) -> bool {
-        match exclusive::may_start(slot, node, self.input.facts.leases.as_ref()) {
+        match exclusive::may_start(slot, node, self.input.facts) {
             MayStart::Now => false,
             MayStart::NotBefore(at) => {
                 self.plan.again_at = Some(self.plan.again_at.map_or(at, |earliest| earliest.min(at)));

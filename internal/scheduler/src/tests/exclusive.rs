@@ -87,7 +87,7 @@ fn may_start_follows_the_rule() {
         for node in [A, B] {
             let own_or_free = slot.as_ref().is_none_or(|slot| slot.released || slot.owner == node);
             let expected = if own_or_free { MayStart::Now } else { MayStart::WhenReleased };
-            assert_eq!(may_start(slot.as_ref(), node, None), expected, "nothing is known of leases");
+            assert_eq!(may_start(slot.as_ref(), node, &Facts::default()), expected, "nothing is known of leases");
             for elected in 0..6 {
                 for answered in [None, Some(0), Some(3), Some(9)] {
                     for stranger_answered in [None, Some(30)] {
@@ -96,18 +96,18 @@ fn may_start_follows_the_rule() {
                             let stranger = NodeId(77);
                             let answers = [(owner, answered), (stranger, stranger_answered)];
                             let leases = Leases {
-                                now: step * now,
                                 elected: step * elected,
                                 answered: answers.into_iter().filter_map(|(id, at)| Some((id, step * at?))).collect(),
                                 terms: terms(),
                             };
+                            let facts = Facts { now: step * now, leases: Some(leases), ..Facts::default() };
                             let last = step * elected.max(answered.unwrap_or(0));
-                            let expected = if own_or_free || leases.now >= last + wait {
+                            let expected = if own_or_free || facts.now >= last + wait {
                                 MayStart::Now
                             } else {
                                 MayStart::NotBefore(last + wait)
                             };
-                            assert_eq!(may_start(slot.as_ref(), node, Some(&leases)), expected, "{slot:?} {leases:?}");
+                            assert_eq!(may_start(slot.as_ref(), node, &facts), expected, "{slot:?} {facts:?}");
                         }
                     }
                 }
@@ -119,15 +119,11 @@ fn may_start_follows_the_rule() {
 #[test]
 fn a_replica_that_a_node_of_an_earlier_incarnation_may_run_waits_for_an_operator() {
     let held = slot(ExclusiveSlot::OLD_INCARNATION, false);
-    let leases = Leases {
-        now: seconds(1_000_000),
-        elected: Duration::ZERO,
-        answered: BTreeMap::new(),
-        terms: LeaseTerms::default(),
-    };
-    for leases in [None, Some(&leases)] {
-        assert_eq!(may_start(Some(&held), A, leases), MayStart::WhenReleased);
-        assert_eq!(may_start(Some(&ExclusiveSlot { released: true, ..held.clone() }), A, leases), MayStart::Now);
+    let leases = Leases { elected: Duration::ZERO, answered: BTreeMap::new(), terms: LeaseTerms::default() };
+    for leases in [None, Some(leases)] {
+        let facts = Facts { now: seconds(1_000_000), leases, ..Facts::default() };
+        assert_eq!(may_start(Some(&held), A, &facts), MayStart::WhenReleased);
+        assert_eq!(may_start(Some(&ExclusiveSlot { released: true, ..held.clone() }), A, &facts), MayStart::Now);
     }
 }
 
@@ -178,8 +174,8 @@ fn owner_of(world: &World, id: &str) -> ExclusiveSlot {
 }
 
 fn leases(world: &World, now: u64, answered: &[(&str, u64)]) {
+    world.facts.borrow_mut().now = seconds(now);
     world.facts.borrow_mut().leases = Some(Leases {
-        now: seconds(now),
         elected: seconds(0),
         answered: answered.iter().map(|(name, at)| (node_id(name), seconds(*at))).collect(),
         terms: terms(),

@@ -87,8 +87,8 @@ impl TrackedWorld {
     }
 
     fn plan(&mut self) {
+        self.world.facts.borrow_mut().now = Duration::from_secs(self.now);
         self.world.facts.borrow_mut().leases = Some(Leases {
-            now: Duration::from_secs(self.now),
             elected: Duration::from_secs(100),
             answered: self.answered.iter().map(|(id, at)| (*id, Duration::from_secs(*at))).collect(),
             terms: LeaseTerms { lease: Duration::from_secs(5), grace: Duration::from_secs(5) },
