@@ -9,7 +9,8 @@ use std::time::Duration;
 use jaco_state::{Clock, MemoryStore, Store, Transaction};
 use jaco_types::{
     ClusterMeta, ContainerSpec, DeploymentName, DeploymentRevision, DeploymentSpec, Hostname, NodeId, PullPolicy,
-    ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaObserved, RevisionKind, ServiceName, ServiceSpec,
+    ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaObserved, ReplicaRole, RevisionKind, ServiceName,
+    ServiceSpec,
 };
 
 pub(crate) const NODE: NodeId = NodeId(7);
@@ -68,6 +69,7 @@ pub(crate) fn desired(deployment: &str, name: &str, service: &ServiceSpec) -> Re
         deployment: DeploymentName::new(deployment).unwrap(),
         service: ServiceName::new(name).unwrap(),
         index: ReplicaIndex::Index(0),
+        role: ReplicaRole::Current,
         node: NODE,
         hostname: Hostname::new("n1").unwrap(),
         revision: 1,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use jaco_state::View;
 use jaco_types::{
     Deployment, ErrorCode, ExclusiveSlot, NodeId, Placement, ReplaceOrder, ReplicaDesired, ReplicaId, ReplicaIndex,
-    ReplicaObserved, ReplicaState, ServiceName, ServiceSpec, SpecHash,
+    ReplicaObserved, ReplicaRole, ReplicaState, ServiceName, ServiceSpec, SpecHash,
 };
 
 use self::companion::Bonds;
@@ -401,6 +401,7 @@ impl<'a> Planner<'a, '_, '_> {
             deployment: self.input.deployment.name.clone(),
             service: self.input.name.clone(),
             index: place.index.clone(),
+            role: ReplicaRole::Current,
             node,
             hostname,
             revision: self.input.deployment.active_revision,

@@ -12,8 +12,8 @@ use jaco_types::{
     Claim, ClaimKind, ClusterMeta, ContainerSpec, DataKey, Deployment, DeploymentName, DeploymentRevision,
     DeploymentSpec, DeploymentStatus, Domain, Hostname, NetworkAttachment, NetworkName, NetworkSpec, Node, NodeId,
     NodeSchedulability, NodeState, NodeStatus, Placement, PullPolicy, ReplaceOrder, ReplicaDesired, ReplicaId,
-    ReplicaIndex, ReplicaObserved, ReplicaState, Reschedule, RestartMode, RevisionCounter, RevisionKind, Route,
-    RouteTls, ServiceName, ServiceSpec,
+    ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState, Reschedule, RestartMode, RevisionCounter, RevisionKind,
+    Route, RouteTls, ServiceName, ServiceSpec,
 };
 
 /// Id of the cluster of [`cluster_meta`].
@@ -184,6 +184,7 @@ pub fn replica_desired(revision: &DeploymentRevision, service: &str, index: u32,
         deployment: revision.deployment.clone(),
         service,
         index: ReplicaIndex::Index(index),
+        role: ReplicaRole::Current,
         node: node.id,
         hostname: node.hostname.clone(),
         revision: revision.revision,

@@ -20,6 +20,8 @@ pub use cluster::{Claim, ClaimKind, ClusterMeta, Node, NodeSchedulability, NodeS
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
 pub use key::{Entity, Kind, Stored};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
-pub use replica::{Endpoint, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, StateChange};
+pub use replica::{
+    Endpoint, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole, StateChange,
+};
 pub use rules::{KindRules, Part, Visibility};
 pub use sealed::{RevisionTexts, SealedValues};

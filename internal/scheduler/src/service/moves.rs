@@ -191,9 +191,9 @@ impl<'a> Planner<'a, '_, '_> {
                 return;
             }
             MoveKind::Overlapping => {
-                old_copy = (replica.record.id.old_copy().ok())
-                    .filter(|id| self.input.view.version::<ReplicaDesired>(id.as_str()).is_none())
-                    .map(|id| ReplicaDesired { id, ..replica.record.clone() });
+                let is_new =
+                    |copy: &ReplicaDesired| self.input.view.version::<ReplicaDesired>(copy.id.as_str()).is_none();
+                old_copy = replica.record.to_old_copy().filter(is_new);
                 self.plan.has_leftovers = true;
             }
             MoveKind::AtOnce => {}

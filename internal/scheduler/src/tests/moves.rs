@@ -272,3 +272,23 @@ fn a_replica_is_bound_to_the_companion_replica_with_its_own_number() {
         assert_eq!(world.replica(id).hostname, host("d"));
     }
 }
+
+#[test]
+fn an_old_copy_that_an_older_leader_wrote_is_read_with_its_role() {
+    use jaco_testkit::{deployed, deployment_spec, hostname, ready_node, replica_desired, service};
+    use jaco_types::{ReplicaIndex, ReplicaRole};
+
+    let stored = |record: &ReplicaDesired| {
+        let store = jaco_testkit::cluster_store(&["a"]);
+        store.write(|transaction| _ = transaction.put(record.clone())).unwrap();
+        jaco_state::Store::view(&*store.store).get::<ReplicaDesired>(record.id.as_str()).unwrap().role
+    };
+    let shop = deployed(deployment_spec("shop", [("web", service("web:1", 1))]));
+    let current = replica_desired(&shop.revision, "web", 0, &ready_node(1, "a").node);
+    assert_eq!(stored(&current), ReplicaRole::Current);
+    // The default role is not written, so these are the bytes of an older version.
+    let without_role = ReplicaDesired { role: ReplicaRole::Current, ..current.to_old_copy().unwrap() };
+    assert_eq!(stored(&without_role), ReplicaRole::OldCopy);
+    let global = ReplicaDesired { index: ReplicaIndex::Host(hostname("db.old")), ..without_role };
+    assert_eq!(stored(&global), ReplicaRole::Current);
+}

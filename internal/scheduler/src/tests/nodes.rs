@@ -234,7 +234,7 @@ impl TrackedWorld {
         }
         let expected = if short { DeploymentStatus::Pending } else { DeploymentStatus::Active };
         assert_eq!(shop.status, expected, "{:?}", shop.status_details);
-        assert!(view.list::<ReplicaDesired>().all(|replica| !replica.id.as_str().ends_with(".old")));
+        assert!(view.list::<ReplicaDesired>().all(|replica| !replica.is_old_copy()));
     }
 }
 

@@ -130,7 +130,7 @@ fn checked_plan(world: &World) {
                     sibling.deployment == old.deployment && sibling.service == old.service && sibling.id != old.id
                 })
                 .filter(|sibling| after.get::<ReplicaDesired>(sibling.id.as_str()).is_some())
-                .filter(|sibling| !sibling.id.as_str().ends_with(".old"))
+                .filter(|sibling| !sibling.is_old_copy())
                 .filter(|sibling| std::mem::discriminant(&sibling.index) == std::mem::discriminant(&old.index));
             for sibling in siblings {
                 assert!(serves(&before, sibling), "{} was taken while {} was down", old.id, sibling.id);

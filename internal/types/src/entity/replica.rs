@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::error::ErrorCode;
 use crate::name::{DeploymentName, Hostname, NetworkName, NodeId, OLD_COPY, ReplicaId, ServiceName};
@@ -41,8 +41,20 @@ pub enum ReplaceOrder {
     StopFirst,
 }
 
+/// The purpose of a desired record. A replica that moves without a pause has one record of each role.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplicaRole {
+    /// The replica on the node where it belongs.
+    #[default]
+    Current,
+    /// The container that serves on the old node until the replica runs on its new one. It is never created again.
+    OldCopy,
+}
+
 /// A replica that must run. Only the scheduler writes this record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")] // The derived code becomes plain functions, which the two traits below call.
 pub struct ReplicaDesired {
     /// Identity and container name.
     pub id: ReplicaId,
@@ -52,6 +64,9 @@ pub struct ReplicaDesired {
     pub service: ServiceName,
     /// Index or host.
     pub index: ReplicaIndex,
+    /// Whether this is the replica itself or its old copy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub role: ReplicaRole,
     /// Node it runs on.
     pub node: NodeId,
     /// That node's name.
@@ -72,13 +87,32 @@ pub struct ReplicaDesired {
 }
 
 impl ReplicaDesired {
-    /// Whether this is the old copy of a moving replica ([`ReplicaId::old_copy`]). It serves until the replica runs on its new node, and no
-    /// new container is ever made for it. Global replicas never move, but their host name may have the same ending.
+    /// Whether the role is [`ReplicaRole::OldCopy`].
     pub fn is_old_copy(&self) -> bool {
-        match self.index {
-            ReplicaIndex::Index(_) => self.id.as_str().ends_with(OLD_COPY),
-            ReplicaIndex::Host(_) => false,
+        self.role == ReplicaRole::OldCopy
+    }
+
+    /// The record that keeps this replica's container serving during a move; `None` when its id would be too long.
+    pub fn to_old_copy(&self) -> Option<Self> {
+        Some(ReplicaDesired { id: self.id.old_copy().ok()?, role: ReplicaRole::OldCopy, ..self.clone() })
+    }
+}
+
+impl Serialize for ReplicaDesired {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        ReplicaDesired::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ReplicaDesired {
+    /// Older versions write no role: they mark an old copy by the ending of its id alone. Global replicas never move, but
+    /// their host name may have the same ending.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut record = ReplicaDesired::deserialize(deserializer)?;
+        if matches!(record.index, ReplicaIndex::Index(_)) && record.id.as_str().ends_with(OLD_COPY) {
+            record.role = ReplicaRole::OldCopy;
         }
+        Ok(record)
     }
 }
 

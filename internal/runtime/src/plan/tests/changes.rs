@@ -185,7 +185,8 @@ fn the_container_of_a_replica_that_moved_away_keeps_serving_and_is_never_made_ag
     sim.settle();
     sim.committed = None;
     let leaving = ReplicaId::new("shop-web-0.old").unwrap();
-    sim.wanted.as_mut().unwrap().0.id = leaving.clone();
+    let desired = &mut sim.wanted.as_mut().unwrap().0;
+    *desired = desired.to_old_copy().unwrap();
     let look = |sim: &mut Sim| {
         let (steps, observed) = sim.with_world(|world| (plan(world).steps, observe(world, &leaving)));
         (steps, observed.map(|observed| (observed.state, observed.endpoints.len())))
