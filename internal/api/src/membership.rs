@@ -167,8 +167,8 @@ fn remaining(view: &View, node: &Node) -> BTreeSet<String> {
             | NodeState::Draining,
         ) => false,
     };
-    let desired = view.list::<ReplicaDesired>().filter(|replica| replica.node == node.id);
+    let desired = view.on_node::<ReplicaDesired>(node.id);
     let desired = desired.map(|replica| replica.id.to_string());
-    let observed = view.list::<ReplicaObserved>().filter(|replica| !is_absent && replica.node == node.id);
+    let observed = view.on_node::<ReplicaObserved>(node.id).filter(|_| !is_absent);
     desired.chain(observed.map(|replica| replica.id.to_string())).collect()
 }

@@ -131,7 +131,7 @@ impl Rights {
         let mono = |at: Duration| {
             now.mono_ms.saturating_add(millis(at.saturating_sub(boot))).saturating_sub(millis(boot.saturating_sub(at)))
         };
-        let slots = view.list::<ExclusiveSlot>().filter(|slot| slot.owner == node && !slot.released);
+        let slots = view.on_node::<ExclusiveSlot>(node).filter(|slot| !slot.released);
         Rights {
             lease_until: lease.map(|lease| mono(lease.until)),
             stop_within: lease.map(|lease| lease.stop_within).unwrap_or_default(),

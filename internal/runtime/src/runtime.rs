@@ -193,7 +193,7 @@ impl Runtime {
     pub async fn usage(&self) -> NodeUsage {
         let shared = &self.shared;
         let view = shared.store.view();
-        let own = view.list::<ReplicaObserved>().filter(|replica| replica.node == shared.node);
+        let own = view.on_node::<ReplicaObserved>(shared.node);
         let containers = own.filter_map(|replica| Some((replica.id.clone(), replica.container_id.clone()?))).collect();
         shared.usage.measure(&shared.runner.engine, shared.machine, &containers).await
     }

@@ -84,7 +84,7 @@ fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 
 /// The replicas that are assigned to a node, without the old copies of replicas that are moving off it.
 pub(crate) fn assigned_replicas(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
-    let on_node = view.list::<ReplicaDesired>().filter(|replica| replica.node == node);
+    let on_node = view.on_node::<ReplicaDesired>(node);
     on_node.filter(|replica| !replica.is_old_copy()).map(|replica| replica.id.clone()).collect()
 }
 
@@ -108,15 +108,15 @@ fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
             }
         })
     };
-    let on_node = view.list::<ReplicaDesired>().filter(|replica| replica.node == node && !replica.is_old_copy());
+    let on_node = view.on_node::<ReplicaDesired>(node).filter(|replica| !replica.is_old_copy());
     on_node.filter(is_stranded).map(|replica| replica.id.clone()).collect()
 }
 
 /// Whether a node has no replica of this replica's service.
 fn is_free(view: &View, replica: &ReplicaDesired, node: NodeId) -> bool {
     !view
-        .list::<ReplicaDesired>()
-        .any(|other| other.node == node && other.deployment == replica.deployment && other.service == replica.service)
+        .on_node::<ReplicaDesired>(node)
+        .any(|other| other.deployment == replica.deployment && other.service == replica.service)
 }
 
 /// The replica's service in the active revision; `None` when the service or its deployment is gone, and the replica
@@ -149,14 +149,14 @@ pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
     if !is_removal {
         return false;
     }
-    let mut assigned = view.list::<ReplicaDesired>().filter(|replica| replica.node == node);
+    let mut assigned = view.on_node::<ReplicaDesired>(node);
     if operation.force {
         let stranded = stranded(view, node, true);
         let has_no_target = open_nodes(view, node).is_empty();
         return assigned.all(|replica| stranded.contains(&replica.id))
             && (has_no_target || operation.replicas.iter().all(|id| stranded.contains(id)));
     }
-    let runs_any = || view.list::<ReplicaObserved>().any(|observed| observed.node == node);
+    let runs_any = || view.on_node::<ReplicaObserved>(node).next().is_some();
     assigned.next().is_none() && operation.replicas.is_empty() && (!is_alive(view, node) || !runs_any())
 }
 
@@ -227,8 +227,7 @@ impl NodeOperations {
                 continue;
             }
             let updated = with_moves(view, operation);
-            let remaining = view.list::<ReplicaDesired>().filter(|replica| replica.node == operation.node).count()
-                + updated.replicas.len();
+            let remaining = view.on_node::<ReplicaDesired>(operation.node).count() + updated.replicas.len();
             let progress = self.progress.entry(operation.node).or_insert(Progress { remaining, since: now });
             if remaining < progress.remaining {
                 *progress = Progress { remaining, since: now };
@@ -263,8 +262,8 @@ fn with_moves(view: &View, operation: &NodeOperation) -> NodeOperation {
     let mut updated = NodeOperation { replicas: Vec::new(), ..operation.clone() };
     let Some(from) = view.get::<Node>(&operation.node.to_string()) else { return operation.clone() };
     let old_copies: BTreeSet<ReplicaId> = view
-        .list::<ReplicaDesired>()
-        .filter(|replica| replica.node == operation.node && replica.is_old_copy())
+        .on_node::<ReplicaDesired>(operation.node)
+        .filter(|replica| replica.is_old_copy())
         .map(|replica| replica.id.clone())
         .collect();
     let mut expected = None;
@@ -316,9 +315,9 @@ fn show_timeout(view: &View, transaction: &mut Transaction, operation: &NodeOper
 /// The last transaction of a removal: replaces the node's records by its tombstone, and frees its subnets. When the
 /// node has too many records for one transaction, it only deletes a part of them, and the next pass goes on.
 fn finish_removal(view: &View, mut transaction: Transaction, node: &Node, operation: &NodeOperation) -> Transaction {
-    let observed = view.list::<ReplicaObserved>().filter(|observed| observed.node == node.id);
+    let observed = view.on_node::<ReplicaObserved>(node.id);
     let observed: Vec<&ReplicaId> = observed.map(|observed| &observed.id).take(AT_ONCE).collect();
-    let subnets = view.list::<Subnet>().filter(|subnet| subnet.node == node.id);
+    let subnets = view.on_node::<Subnet>(node.id);
     let subnets: Vec<&Subnet> = subnets.take(AT_ONCE).collect();
     let is_last = observed.len() < AT_ONCE && subnets.len() < AT_ONCE;
     for id in observed {

@@ -166,13 +166,10 @@ fn write_one(contents: &mut Contents, write: &StoredWrite) -> Option<(u32, Arc<s
         WriteVariant::Put(put) => {
             let key: Arc<str> = Arc::from(put.key.as_str());
             let record = Record::new(put.kind, key.clone(), contents.index, own_bytes(&put.body));
-            contents.record_bytes += record.size();
-            let before = contents.kinds.entry(put.kind).or_default().insert(key.clone(), Arc::new(record));
-            contents.record_bytes -= before.as_ref().map_or(0, |before| before.size());
-            Some((put.kind, key, before))
+            Some((put.kind, key, contents.insert(record)))
         }
         WriteVariant::Delete(place) => {
-            Some((place.kind, Arc::from(place.key.as_str()), remove(contents, place.kind, &place.key)))
+            Some((place.kind, Arc::from(place.key.as_str()), contents.remove(place.kind, &place.key)))
         }
     }
 }
@@ -181,16 +178,6 @@ fn write_one(contents: &mut Contents, write: &StoredWrite) -> Option<(u32, Arc<s
 fn change(contents: &Contents, kind: u32, key: Arc<str>, before: Option<Arc<Record>>) -> Option<Change> {
     let after = contents.kinds.get(&kind).and_then(|records| records.get(&key)).cloned();
     (before.is_some() || after.is_some()).then_some(Change { kind, key, before, after })
-}
-
-fn remove(contents: &mut Contents, kind: u32, key: &str) -> Option<Arc<Record>> {
-    let records = contents.kinds.get_mut(&kind)?;
-    let removed = records.remove(key);
-    if records.is_empty() {
-        contents.kinds.remove(&kind);
-    }
-    contents.record_bytes -= removed.as_ref().map_or(0, |removed| removed.size());
-    removed
 }
 
 fn record_audit(contents: &mut Contents, command: &Command) -> Vec<Arc<AuditRecord>> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use jaco_types::{Entity, Kind, Stored};
+use jaco_types::{Entity, Kind, NodeId, Stored};
 
 use crate::audit::AuditRecord;
 
@@ -32,6 +32,10 @@ impl Record {
     /// Its part of the store's size: the bytes of its key and its body.
     pub fn size(&self) -> u64 {
         size_of_record(&self.key, &self.body)
+    }
+
+    pub(crate) fn assigned_node(&self) -> Option<NodeId> {
+        self.entity.as_ref()?.assigned_node()
     }
 
     /// The typed record, when it is of this type.

@@ -10,7 +10,6 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use imbl::OrdMap;
 use prost::Message;
 
 use crate::audit::{AUDIT_LIMIT, AuditLog, AuditRecord};
@@ -19,7 +18,7 @@ use crate::record::Record;
 use crate::request::{CommittedRequest, RequestTable, horizon};
 use crate::stored::{StoredAudit, StoredHeader, StoredRecord, StoredRequest, token};
 use crate::transaction::MAX_TRANSACTION_BYTES;
-use crate::view::{Contents, Records, View};
+use crate::view::{Contents, View};
 
 const MAGIC: &[u8; 8] = b"JACOSNAP";
 /// Version of the snapshot format that this code writes, and the newest it reads.
@@ -180,8 +179,7 @@ pub fn read_snapshot(reader: impl Read) -> Result<(StateMachine, SnapshotHeader)
     let header: StoredHeader = source.frame("header")?;
     let mut contents =
         Contents { index: header.index, term: header.term, now_ms: header.now_ms, ..Contents::default() };
-    contents.kinds = read_records(&mut source, &header)?;
-    contents.record_bytes = contents.kinds.values().flat_map(Records::values).map(|record| record.size()).sum();
+    read_records(&mut source, &header, &mut contents)?;
     contents.requests = read_requests(&mut source, &header)?;
     contents.audit = read_audit(&mut source, &header)?;
     let bytes = source.finish()?;
@@ -192,8 +190,11 @@ pub fn read_snapshot(reader: impl Read) -> Result<(StateMachine, SnapshotHeader)
     Ok((machine, SnapshotHeader { incarnation, index: header.index, term: header.term, bytes }))
 }
 
-fn read_records<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Result<OrdMap<u32, Records>, SnapshotError> {
-    let mut kinds: OrdMap<u32, Records> = OrdMap::new();
+fn read_records<R: Read>(
+    source: &mut Source<R>,
+    header: &StoredHeader,
+    contents: &mut Contents,
+) -> Result<(), SnapshotError> {
     let mut last: Option<(u32, Arc<str>)> = None;
     for _ in 0..header.records {
         let stored: StoredRecord = source.frame("record")?;
@@ -205,10 +206,10 @@ fn read_records<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Resul
             return Err(damaged("a record is newer than the snapshot"));
         }
         let record = Record::new(stored.kind, place.1.clone(), stored.version, stored.body);
-        kinds.entry(stored.kind).or_default().insert(place.1.clone(), Arc::new(record));
+        contents.insert(record);
         last = Some(place);
     }
-    Ok(kinds)
+    Ok(())
 }
 
 fn read_requests<R: Read>(source: &mut Source<R>, header: &StoredHeader) -> Result<RequestTable, SnapshotError> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use jaco_types::{ClusterMeta, Stored};
+use jaco_types::{ClusterMeta, NodeId, Stored};
 
 use crate::audit::{AuditLog, AuditRecord};
 use crate::record::{Change, Record};
@@ -22,10 +22,53 @@ pub(crate) struct Contents {
     pub(crate) now_ms: u64,
     /// Kind number to records. A kind without records has no map.
     pub(crate) kinds: OrdMap<u32, Records>,
+    /// The records that are assigned to a node, by node and kind number. Computed from `kinds`, and not part of snapshots.
+    pub(crate) by_node: OrdMap<(NodeId, u32), Records>,
     /// Sum of [`Record::size`] over all records. Snapshots do not contain it, because it is computed from the records.
     pub(crate) record_bytes: u64,
     pub(crate) requests: RequestTable,
     pub(crate) audit: AuditLog,
+}
+
+impl Contents {
+    /// Stores a record, and returns the one that it replaces.
+    pub(crate) fn insert(&mut self, record: Record) -> Option<Arc<Record>> {
+        let record = Arc::new(record);
+        let before = self.kinds.entry(record.kind).or_default().insert(record.key.clone(), record.clone());
+        if let Some(before) = &before {
+            self.remove_derived(before);
+        }
+        self.record_bytes += record.size();
+        if let Some(node) = record.assigned_node() {
+            self.by_node.entry((node, record.kind)).or_default().insert(record.key.clone(), record);
+        }
+        before
+    }
+
+    /// Deletes a record, and returns it.
+    pub(crate) fn remove(&mut self, kind: u32, key: &str) -> Option<Arc<Record>> {
+        let removed = remove_from(&mut self.kinds, &kind, key)?;
+        self.remove_derived(&removed);
+        Some(removed)
+    }
+
+    /// Takes a record out of the fields that are computed from `kinds`.
+    fn remove_derived(&mut self, record: &Record) {
+        self.record_bytes -= record.size();
+        if let Some(node) = record.assigned_node() {
+            remove_from(&mut self.by_node, &(node, record.kind), &record.key);
+        }
+    }
+}
+
+/// Removes a record from its group, and the group with its last record.
+fn remove_from<G: Ord + Clone>(groups: &mut OrdMap<G, Records>, group: &G, key: &str) -> Option<Arc<Record>> {
+    let records = groups.get_mut(group)?;
+    let removed = records.remove(key);
+    if records.is_empty() {
+        groups.remove(group);
+    }
+    removed
 }
 
 /// An immutable view of everything at one log index. Cloning it only copies a reference.
@@ -89,6 +132,13 @@ impl View {
             .filter_map(|(_, record)| record.entity())
     }
 
+    /// The records of this type that are [assigned](jaco_types::Entity::assigned_node) to a node, in the order of their keys.
+    /// The cost does not grow with the records of other nodes.
+    pub fn on_node<'a, T: Stored + 'a>(&'a self, node: NodeId) -> impl Iterator<Item = &'a T> {
+        let records = self.0.by_node.get(&(node, T::KIND as u32));
+        records.into_iter().flat_map(Records::values).filter_map(|record| record.entity())
+    }
+
     /// Number of records of this type.
     pub fn count<T: Stored>(&self) -> usize {
         self.0.kinds.get(&(T::KIND as u32)).map_or(0, OrdMap::len)
@@ -111,7 +161,8 @@ impl View {
     pub fn only<T: Stored>(&self) -> View {
         let kind = T::KIND as u32;
         let kinds = self.0.kinds.get(&kind).map(|records| (kind, records.clone())).into_iter().collect();
-        View(Arc::new(Contents { kinds, ..Contents::default() }))
+        let by_node = self.0.by_node.clone().into_iter().filter(|((_, indexed), _)| *indexed == kind).collect();
+        View(Arc::new(Contents { kinds, by_node, ..Contents::default() }))
     }
 
     /// Whether both views share their records of this type in memory, so that they are equal. After `false` they may still be equal.

@@ -12,9 +12,14 @@ use jaco_state::{
     Check, Clock, Command, Cursor, Entry, EntryMeta, Event, HubLimits, MemoryStore, Outcome, REQUEST_WINDOW, RequestId,
     Stamp, StateMachine, Store, Transaction, View, WatchFrom, Watcher, Write, read_snapshot, write_snapshot,
 };
-use jaco_types::{ClusterMeta, DeploymentName, Entity, Kind, NodeId, NodeSchedulability, RevisionCounter, Stored};
+use jaco_types::{
+    ClusterMeta, DeploymentName, Entity, ExclusiveSlot, Kind, NodeId, ReplicaId, RevisionCounter, Stored,
+};
 use proptest::collection::vec;
 use proptest::prelude::*;
+
+/// Number of nodes between which records move.
+const NODES: u64 = 3;
 
 /// One of a few keys of two kinds, so that transactions often touch the same key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,7 +27,7 @@ struct Key(u8);
 
 impl Key {
     fn kind(self) -> Kind {
-        if self.0 < 4 { Kind::RevisionCounter } else { Kind::NodeSchedulability }
+        if self.0 < 4 { Kind::RevisionCounter } else { Kind::ExclusiveSlot }
     }
 
     fn entity(self, value: u8) -> Entity {
@@ -36,7 +41,9 @@ impl Key {
             }
             .into_entity()
         } else {
-            NodeSchedulability { id: NodeId(u64::from(self.0)), schedulable: value.is_multiple_of(2) }.into_entity()
+            let (replica, owner) =
+                (ReplicaId::new(format!("d-s-{}", self.0)).unwrap(), NodeId(u64::from(value) % NODES));
+            ExclusiveSlot { replica, owner, epoch: 1, stop_within: None, released: false }.into_entity()
         }
     }
 
@@ -204,6 +211,10 @@ impl Model {
     fn compare(&self, view: &View) {
         assert_eq!((view.index(), view.now_ms()), (self.index, self.now_ms));
         assert_eq!(view.record_bytes(), view.records().map(|record| record.size()).sum::<u64>());
+        for node in (0..NODES).map(NodeId) {
+            let scanned: Vec<_> = view.list::<ExclusiveSlot>().filter(|slot| slot.owner == node).collect();
+            assert_eq!(view.on_node::<ExclusiveSlot>(node).collect::<Vec<_>>(), scanned);
+        }
         let mine: Vec<_> = self
             .records
             .iter()

@@ -48,7 +48,7 @@ pub struct Records<'a> {
 impl<'a> Records<'a> {
     /// Reads the records of a node.
     pub fn read(view: &'a View, node: NodeId) -> Self {
-        let observed = view.list::<ReplicaObserved>().filter(|observed| observed.node == node);
+        let observed = view.on_node::<ReplicaObserved>(node);
         let mut records = Records {
             view,
             node,
@@ -58,7 +58,7 @@ impl<'a> Records<'a> {
             committed: observed.map(|observed| (observed.id.clone(), observed)).collect(),
             subnets: subnets(view, node),
         };
-        for desired in view.list::<ReplicaDesired>().filter(|desired| desired.node == node) {
+        for desired in view.on_node::<ReplicaDesired>(node) {
             match wanted(view, desired) {
                 Some(wanted) => {
                     records.wanted.insert(desired.id.clone(), wanted);
@@ -83,7 +83,9 @@ impl<'a> Records<'a> {
         if !missing.is_empty() {
             let runs = |observed: &&ReplicaObserved| observed.state == ReplicaState::Running;
             let is_of_deployment = |observed: &&ReplicaObserved| observed.deployment == wanted.desired.deployment;
-            for running in self.view.list::<ReplicaObserved>().filter(runs).filter(is_of_deployment) {
+            // The id of a replica begins with the name of its deployment.
+            let candidates = self.view.list_prefix::<ReplicaObserved>(wanted.desired.deployment.as_str());
+            for running in candidates.filter(runs).filter(is_of_deployment) {
                 missing.remove(&running.service);
             }
         }
@@ -141,7 +143,7 @@ fn wanted<'a>(view: &'a View, desired: &'a ReplicaDesired) -> Option<Wanted<'a>>
 }
 
 fn subnets(view: &View, node: NodeId) -> BTreeMap<String, (Subnet, u64)> {
-    let own = view.list::<Subnet>().filter(|subnet| subnet.node == node);
+    let own = view.on_node::<Subnet>(node);
     own.map(|subnet| {
         let key = Subnet::key_of(&subnet.deployment, &subnet.network, node);
         let version = view.version::<Subnet>(&key).unwrap_or_default();

@@ -79,7 +79,7 @@ pub(super) fn release_slots(
     node: NodeId,
     runs: impl Fn(&ReplicaId) -> bool,
 ) {
-    let slots = view.list::<ExclusiveSlot>().filter(|slot| slot.owner == node && !slot.released);
+    let slots = view.on_node::<ExclusiveSlot>(node).filter(|slot| !slot.released);
     for slot in slots.filter(|slot| !runs(&slot.replica)).take(AT_ONCE) {
         let key = slot.replica.as_str();
         transaction.check_unchanged::<ExclusiveSlot>(key, view.version::<ExclusiveSlot>(key));

@@ -1,7 +1,7 @@
 //! Lists for each kind of records who may change and see them, and which parts of the daemon a change wakes.
 
 use super::{Entity, Kind};
-use crate::{DeploymentName, Role};
+use crate::{DeploymentName, NodeId, Role};
 
 /// A part of the daemon that changes of records wake. The runtime of a node is not in the list: it looks only at changes that concern its
 /// own replicas.
@@ -81,6 +81,33 @@ impl Kind {
 }
 
 impl Entity {
+    /// The node that the record is assigned to, for kinds of which a node has many. Records about a node itself are found by their key.
+    pub fn assigned_node(&self) -> Option<NodeId> {
+        match self {
+            Entity::ReplicaDesired(record) => Some(record.node),
+            Entity::ReplicaObserved(record) => Some(record.node),
+            Entity::Subnet(record) => Some(record.node),
+            Entity::ExclusiveSlot(record) => Some(record.owner),
+            Entity::ClusterMeta(_)
+            | Entity::Node(_)
+            | Entity::NodeStatus(_)
+            | Entity::NodeSchedulability(_)
+            | Entity::NodeOperation(_)
+            | Entity::Tombstone(_)
+            | Entity::Deployment(_)
+            | Entity::DeploymentRevision(_)
+            | Entity::RevisionCounter(_)
+            | Entity::Route(_)
+            | Entity::PortRoute(_)
+            | Entity::Claim(_)
+            | Entity::Token(_)
+            | Entity::JoinToken(_)
+            | Entity::Authority(_)
+            | Entity::DataKey(_)
+            | Entity::RecoveryRecipient(_) => None,
+        }
+    }
+
     /// The deployment that the record belongs to.
     pub fn deployment(&self) -> Option<&DeploymentName> {
         match self {

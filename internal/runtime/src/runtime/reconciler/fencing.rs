@@ -125,8 +125,7 @@ impl Reconciler {
     pub(super) fn follows_lease(&self) -> bool {
         let node = self.shared.node;
         let view = self.shared.store.view();
-        !self.guard.orders.containers.is_empty()
-            || view.list::<ExclusiveSlot>().any(|slot| slot.owner == node && !slot.released)
+        !self.guard.orders.containers.is_empty() || view.on_node::<ExclusiveSlot>(node).any(|slot| !slot.released)
     }
 
     /// The node's present right to run exclusive replicas. Renews the guard's orders if that is due, but only when this node has an exclusive slot.
