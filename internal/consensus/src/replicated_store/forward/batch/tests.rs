@@ -1,23 +1,31 @@
 use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Fuse};
 
 use super::*;
-use crate::transport::{NoPeers, ProposalOutcome, Refusal, RefusalCode};
+use crate::transport::{ProposalOutcome, Refusal, RefusalCode};
 
 type Waiting = oneshot::Receiver<Answered>;
 
 /// Both ends of a stream, without a transport.
 struct Wire {
     queue: mpsc::Sender<Queued>,
-    shared: Arc<Shared>,
-    requests: Requests,
+    messages: mpsc::Receiver<ProposalsRequest>,
+    answers: mpsc::Sender<Result<PeerAnswer, TransportError>>,
+    task: Fuse<BoxFuture<'static, ()>>,
 }
 
 impl Wire {
     fn new() -> Wire {
-        let (queue, receiver) = mpsc::channel(MAX_PROPOSALS);
-        let shared = Arc::new(Shared::new(receiver));
-        let network = PeerNetwork::new(Arc::new(NoPeers), NodeId(2), 7, std::time::Duration::from_secs(1));
-        Wire { queue, shared: shared.clone(), requests: Requests { shared, network, to: NodeId(1) } }
+        let (queue, queued) = mpsc::channel(MAX_PROPOSALS);
+        let (outgoing, messages) = mpsc::channel(1);
+        let (answers, mut incoming) = mpsc::channel(1);
+        let incoming = stream::poll_fn(move |context| incoming.poll_recv(context));
+        Wire {
+            queue,
+            messages,
+            answers,
+            task: exchange(queued, outgoing, incoming, std::future::pending).boxed().fuse(),
+        }
     }
 
     fn propose(&self, entry: &[u8]) -> Waiting {
@@ -29,17 +37,19 @@ impl Wire {
 
     /// The number of proposals in each message that leaves now.
     fn sent(&mut self) -> Vec<usize> {
-        let mut sent = Vec::new();
-        let mut context = Context::from_waker(std::task::Waker::noop());
-        while let Poll::Ready(Some(request)) = Pin::new(&mut self.requests).poll_next(&mut context) {
-            let PeerCall::Proposals(request) = request.call else { panic!("{request:?}") };
-            sent.push(request.proposals.len());
-        }
-        sent
+        (&mut self.task).now_or_never();
+        self.messages.try_recv().iter().map(|message| message.proposals.len()).collect()
     }
 
-    fn answer(&self, results: Vec<Result<ProposalAnswer, Refusal>>) -> bool {
-        self.shared.answered(results.into_iter().collect())
+    /// Returns whether the stream goes on after this answer.
+    fn answer(&mut self, results: Vec<Result<ProposalAnswer, Refusal>>) -> bool {
+        self.answers.try_send(Ok(PeerAnswer::Proposals(results.into_iter().collect()))).unwrap();
+        (&mut self.task).now_or_never().is_none()
+    }
+
+    fn break_off(&mut self) {
+        self.answers.try_send(Err(TransportError::TimedOut)).unwrap();
+        assert_eq!((&mut self.task).now_or_never(), Some(()));
     }
 }
 
@@ -65,19 +75,15 @@ fn the_first_proposal_leaves_at_once_and_later_ones_leave_together_after_its_ans
     assert!(wire.answer(vec![Ok(done(true)), Err(refusal.clone()), Ok(done(false)), Ok(done(true))]));
     let others: Vec<_> = others.into_iter().map(got).collect();
     assert_eq!(others[1..3], [Some(Err(TransportError::Refused(refusal))), Some(Ok(done(false)))]);
-    assert_eq!(wire.shared.state().awaited_since, None);
 }
 
 #[test]
-fn a_proposal_that_does_not_fit_comes_first_in_the_next_message() {
+fn a_full_message_leaves_the_other_proposals_for_the_next_one() {
     let mut wire = Wire::new();
     let large = vec![0; MAX_BYTES / 2];
     let _waiting: Vec<Waiting> = (0..3).map(|_| wire.propose(&large)).collect();
-    let _alone = wire.propose(&vec![0; 2 * MAX_BYTES]);
     assert_eq!(wire.sent(), [2]);
     assert!(wire.answer(vec![Ok(done(true)), Ok(done(true))]));
-    assert_eq!(wire.sent(), [1]);
-    assert!(wire.answer(vec![Ok(done(true))]));
     assert_eq!(wire.sent(), [1]);
 }
 
@@ -96,14 +102,13 @@ fn when_the_stream_breaks_the_outcome_of_sent_proposals_is_unknown_and_queued_on
     assert_eq!(wire.sent(), [2]);
     let queued = wire.propose(b"c");
     assert_eq!(wire.sent(), Vec::<usize>::new());
-    wire.shared.end(&TransportError::TimedOut);
+    wire.break_off();
     for waiting in sent {
         assert_eq!(got(waiting), Some(Err(TransportError::TimedOut)));
     }
     assert_eq!(got(queued), Some(Err(not_sent())));
     assert!(wire.queue.is_closed());
-    let mut context = Context::from_waker(std::task::Waker::noop());
-    assert!(matches!(Pin::new(&mut wire.requests).poll_next(&mut context), Poll::Ready(None)));
+    assert!(wire.messages.is_closed());
 }
 
 #[test]
@@ -113,8 +118,13 @@ fn an_answer_with_the_wrong_number_of_results_counts_for_no_proposal() {
     assert_eq!(wire.sent(), [2]);
     assert!(!wire.answer(vec![Ok(done(true))]));
     assert_eq!(got(first), Some(Err(TransportError::TimedOut)));
-    // The stream ends then.
-    wire.shared.end(&TransportError::TimedOut);
-    assert_eq!(got(second), None, "its waiter was let go");
-    assert!(!wire.answer(vec![Ok(done(true))]), "an answer that nobody owes");
+    assert_eq!(got(second), Some(Err(TransportError::TimedOut)));
+}
+
+#[test]
+fn a_stream_that_broke_while_it_was_idle_sends_nothing_more() {
+    let mut wire = Wire::new();
+    let queued = wire.propose(b"a");
+    wire.break_off();
+    assert_eq!((wire.sent(), got(queued)), (vec![], Some(Err(not_sent()))));
 }
