@@ -17,6 +17,7 @@ pub mod node;
 pub mod node_list;
 pub mod remark;
 pub mod replica;
+pub mod replica_detail;
 pub mod route;
 pub mod services;
 pub mod status;

@@ -14,6 +14,7 @@
 //! - Any other I/O error ends the store: raft stops, and [`ReplicatedStore::fatal`] returns the reason.
 
 pub mod data_dir;
+mod error;
 mod fullness;
 mod identity;
 mod log;
@@ -27,6 +28,7 @@ mod time;
 mod transport;
 
 pub use data_dir::{DataDirLock, LockError};
+pub use error::{Fatal, InitialiseError, OpenError, TooOld};
 pub use identity::IdentityError;
 pub use log::{
     Completion, Demand, FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogState, LogStorage, LogUsage,
@@ -37,10 +39,7 @@ pub use options::{
     FEATURE_LEVEL, ForwardedWrites, Limits, NoForwardedWrites, NoObserver, Observer, Options, Randomness,
     SystemRandomness, Timing,
 };
-pub use replicated_store::{
-    Fatal, InitialiseError, MemberStatus, MembershipError, OpenError, Phase, Predecessor, ReplicatedStore, Status,
-    TooOld,
-};
+pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};
 pub use runtime::{Runtime, SeededRuntime, TaskRandomness, TokioRuntime};
 pub use snapshot::{MemorySnapshots, SnapshotOpenError, SnapshotStorage};
 pub use transport::{

@@ -10,12 +10,12 @@ use jaco_state::{Entry, EntryMeta, StateMachine};
 use jaco_types::NodeId;
 
 use crate::data_dir::create_directory;
+use crate::error::OpenError;
 use crate::identity::{IdentityError, Incarnation, open_identity};
 use crate::log::{
     FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogStorage, LogWrite, Member, Membership, Payload, Vote,
     VoterSet,
 };
-use crate::replicated_store::OpenError;
 use crate::snapshot::{SnapshotMeta, SnapshotOpenError, SnapshotStore};
 
 /// Entries are read from the log in pieces of about this size, bytes.

@@ -120,6 +120,13 @@ pub struct Timing {
     pub election_max: Duration,
 }
 
+impl Timing {
+    /// How long a proposal or read waits for a leader: callers must not notice an ordinary election.
+    pub(crate) fn wait_for_leader(&self) -> Duration {
+        4 * self.election_max
+    }
+}
+
 impl Default for Timing {
     /// With these intervals, a lost leader is replaced in about 0.8 s. openraft's timer fires about five times per heartbeat, which takes
     /// most of an idle node's processor time: with a heartbeat every 100 ms it was 0.57 % of a core.

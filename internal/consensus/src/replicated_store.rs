@@ -1,8 +1,8 @@
 //! Opens, initialises, changes, reads and stops the replicated store of a node.
 
+mod append;
 mod batching;
 mod compaction;
-mod error;
 mod forward;
 mod leader;
 mod majority;
@@ -28,11 +28,11 @@ use openraft::Raft;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub use error::{Fatal, InitialiseError, OpenError, TooOld};
 pub use membership::MembershipError;
 pub use predecessor::Predecessor;
 pub use status::{MemberStatus, Status};
 
+use crate::error::{Fatal, InitialiseError, OpenError, TooOld};
 use crate::log::LogStorage;
 use crate::options::{ForwardedWrites, Limits, Observer, Options, Timing};
 use crate::raft::{Machine, MachineShared, Peer, PeerNetwork, Types};

@@ -21,6 +21,7 @@ mod connect;
 mod credential;
 mod name;
 mod peer;
+mod refusal;
 mod stream;
 mod verify;
 
@@ -30,8 +31,9 @@ pub use connect::{ClientOptions, ConnectError, Connector, Trust};
 pub use credential::{Credential, CredentialError, LiveCredential};
 pub use name::{InvalidNodeName, NodeName};
 pub use peer::PeerIdentity;
+pub use refusal::Refusal;
 pub use stream::TlsStream;
-pub use verify::{EXPIRED_NODE_GRACE, ExpectedNode, Refusal};
+pub use verify::{EXPIRED_NODE_GRACE, ExpectedNode};
 
 use std::fmt;
 use std::sync::Arc;

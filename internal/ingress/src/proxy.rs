@@ -19,11 +19,12 @@ use crate::client::ClientConnection;
 use crate::routes::path::Target;
 use crate::routes::table::UpstreamProtocol;
 use crate::upstream::InFlight;
+use crate::upstream::body::RequestBody;
 use crate::upstream::connect;
 use crate::worker::Worker;
 use exchange::Exchange;
 use reply::Refusal;
-use request_body::{EndsUpload, RequestBody, Upload};
+use request_body::{EndsUpload, Upload, stream_body};
 use response_body::{BorrowedConnection, ResponseBody, Tally};
 
 pub(crate) mod exchange;
@@ -81,7 +82,7 @@ async fn forward(
     let exchange = streams::exchange_of(client);
     let length = body.size_hint().upper();
     // From here on, a body that is dropped before its end is noticed.
-    let (body, upload) = RequestBody::new(body, limit, &exchange);
+    let (body, upload) = stream_body(body, limit, &exchange);
     let mut request = Request::from_parts(parts, body);
     let host = headers::host_of(&request).ok_or(Refusal::BadHost)?;
     let target = Target::of(request.uri()).map_err(|_| Refusal::BadPath)?;

@@ -15,9 +15,10 @@ use hyper::client::conn::{http1, http2};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::proxy::request_body::RequestBody;
 use crate::routes::table::UpstreamProtocol;
+use body::RequestBody;
 
+pub(crate) mod body;
 pub(crate) mod connect;
 #[cfg(test)]
 mod tests;

@@ -2,9 +2,13 @@
 //!
 //! [`DockerEngine`] talks to a real engine; `FakeEngine` replaces it in tests.
 //!
+//! Answers have types of our own. Requests to create something are the documents of the engine's API: the settings of a compose file map
+//! to their fields one by one, and a type of ours would repeat all of them.
+//!
 //! Invariants: every call ends within its own time limit; no answer of an engine causes a panic; an error tells whether the engine was
 //! not reached, refused the call, or did not know the object, because the reconciler treats the three differently.
 
+mod counters;
 mod docker;
 mod exec;
 #[cfg(any(test, feature = "fake"))]
@@ -23,8 +27,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
-use crate::usage::Counters;
-
+pub use counters::Counters;
 pub use docker::DockerEngine;
 pub use exec::{ExecCommand, ExecInput, StartedExec, TerminalSize};
 

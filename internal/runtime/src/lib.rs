@@ -38,7 +38,8 @@ mod traffic;
 mod usage;
 
 pub use engine::{
-    DockerEngine, Engine, EngineError, ExecCommand, ExecInput, LogOptions, OutputStream, PullProgress, TerminalSize,
+    Counters, DockerEngine, Engine, EngineError, ExecCommand, ExecInput, LogOptions, OutputStream, PullProgress,
+    TerminalSize,
 };
 pub use lease::{Exclusive, Guard, GuardOrders, Lease, LeaseHandle, Rights};
 pub use leave::leave;
@@ -49,4 +50,4 @@ pub use progress::{ReplicaProgress, SoftState, Stats, StatsSnapshot};
 pub use runtime::{ExecHandle, Execution, HangUp, Options, Runtime, RuntimeError};
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};
-pub use usage::{Counters, Machine, NodeUsage, Usage};
+pub use usage::{Machine, NodeUsage, Usage};

@@ -14,7 +14,7 @@ use jaco_types::ReplicaId;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use crate::engine::Engine;
+use crate::engine::{Counters, Engine};
 
 /// An answer is used again for this time.
 const FRESH: Duration = Duration::from_secs(1);
@@ -26,21 +26,6 @@ const KEPT: Duration = Duration::from_secs(10);
 const AT_ONCE: usize = 64;
 /// A container is left out when the engine takes longer than this for its counters, because the caller waits.
 const PATIENCE: Duration = Duration::from_secs(2);
-
-/// What a container or the machine has used since its start, and its memory now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Counters {
-    /// Processor time, of all processors together.
-    pub busy: Duration,
-    /// Memory in use, without caches that the kernel can free at once.
-    pub memory_bytes: u64,
-    /// Memory limit; without one, all memory of the machine.
-    pub memory_limit_bytes: u64,
-    /// Bytes received over the network.
-    pub received_bytes: u64,
-    /// Bytes sent over the network.
-    pub sent_bytes: u64,
-}
 
 /// The present usage of a container or the machine.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]

@@ -10,10 +10,9 @@ use jaco_types::{
     VolumeName,
 };
 
-use crate::cluster::{Availability, Cluster};
+use crate::cluster::{Availability, Cluster, may_move};
 use crate::dependencies::companions;
 use crate::facts::Need;
-use crate::service::may_move;
 
 /// Something that two services can share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

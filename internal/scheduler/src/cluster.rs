@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{
     Hostname, Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus, ReplicaDesired, ReplicaId,
-    ReplicaObserved, ServiceSpec,
+    ReplicaObserved, Reschedule, ServiceSpec,
 };
 
 use crate::facts::{Capacity, Facts, Load, Need};
@@ -175,4 +175,15 @@ fn read_node<'a>(view: &'a View, node: &'a Node) -> ClusterNode<'a> {
         capacity: None,
         load: Load::default(),
     }
+}
+
+/// Whether a replica may move when its node is drained or down. A replica with data of its own stays with the data,
+/// unless the manifest or an operator allows the move.
+pub(crate) fn may_move(cluster: &Cluster<'_>, spec: &ServiceSpec, record: &ReplicaDesired) -> bool {
+    cluster.is_forced(record.node)
+        || match spec.reschedule {
+            Reschedule::Always => true,
+            Reschedule::Never => false,
+            Reschedule::Auto => !cluster.keeps_data(spec, record),
+        }
 }

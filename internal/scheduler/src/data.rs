@@ -13,7 +13,7 @@ use jaco_types::{
 
 use crate::affinity::engine_name;
 use crate::cluster::{Availability, Cluster};
-use crate::service::ServicePlan;
+use crate::service_plan::ServicePlan;
 
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;

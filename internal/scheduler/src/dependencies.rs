@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{DependencyCondition, DeploymentSpec, NetworkMode, ReplicaState, ServiceName, ServiceSpec};
 
-use crate::service::{PlannedReplica, ServicePlan};
+use crate::service_plan::{PlannedReplica, ServicePlan};
 
 /// The companions of a service: the services whose containers its own containers share namespaces or volumes with. Such
 /// containers must run on one node.

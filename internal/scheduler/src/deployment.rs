@@ -15,7 +15,8 @@ use crate::cluster::Cluster;
 use crate::data::{self, DataNodes, ReplicaData};
 use crate::dependencies;
 use crate::facts::{Facts, Need};
-use crate::service::{Change, ServiceInput, ServicePlan, plan_service};
+use crate::service::{ServiceInput, plan_service};
+use crate::service_plan::{Change, ServicePlan};
 use crate::status::{self, Judgement};
 
 /// The newest revisions of a deployment, which are kept whether or not anything refers to them.

@@ -42,6 +42,7 @@ mod placement;
 mod plan;
 mod replace_order;
 mod service;
+mod service_plan;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -17,10 +17,9 @@ use jaco_types::{
     ReplicaObserved, ServiceSpec, Subnet, UserError,
 };
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, may_move};
 use crate::data;
 use crate::facts::Facts;
-use crate::service::may_move;
 use crate::tombstone::replace_by_tombstone;
 
 #[cfg(test)]

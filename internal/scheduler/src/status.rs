@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jaco_types::{DeploymentStatus, ErrorCode, ReplicaState, ServiceName};
 
-use crate::service::{Obstacle, PlannedReplica, ServicePlan};
+use crate::service_plan::{Obstacle, PlannedReplica, ServicePlan};
 
 /// The status of a deployment, with its details.
 pub(crate) type Judgement = (DeploymentStatus, BTreeMap<String, String>);

@@ -28,7 +28,7 @@ use crate::view::audit::Event;
 use crate::view::cluster::Cluster;
 use crate::view::debug::{Debug, Node};
 use crate::view::node::Node as NodeView;
-use crate::view::replica;
+use crate::view::replica_detail;
 use crate::view::status::Status;
 
 /// Default deadline of the whole command.
@@ -246,7 +246,7 @@ async fn collect_cluster(
     let status = client.status(StatusRequest::default(), within(deadline, PER_STEP)).await;
     add_result(bundle, "cluster/status", status.and_then(Status::try_from))?;
     let replicas = client.get_replicas(GetReplicasRequest::default(), within(deadline, PER_STEP)).await;
-    add_result(bundle, "cluster/replicas", replicas.and_then(replica::List::try_from))?;
+    add_result(bundle, "cluster/replicas", replicas.and_then(replica_detail::List::try_from))?;
     add_result(bundle, "cluster/audit", events(client, within(deadline, PER_STEP)).await)
 }
 

@@ -9,7 +9,7 @@ use jaco_types::{ErrorCode, UserError};
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::view::{deployment, replica, route};
+use crate::view::{deployment, replica_detail, route};
 
 /// What to get.
 #[derive(Debug, Subcommand)]
@@ -87,11 +87,11 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 service: arguments.service.clone(),
                 id: String::new(),
             };
-            printer.show(&replica::List::try_from(client.get_replicas(request, deadline).await?)?)
+            printer.show(&replica_detail::List::try_from(client.get_replicas(request, deadline).await?)?)
         }
         Command::Replica { id } => {
             let request = GetReplicasRequest { id: id.clone(), ..GetReplicasRequest::default() };
-            let list = replica::List::try_from(client.get_replicas(request, deadline).await?)?;
+            let list = replica_detail::List::try_from(client.get_replicas(request, deadline).await?)?;
             match list.0.into_iter().next() {
                 Some(replica) => printer.show(&replica),
                 None => Err(UserError::new(ErrorCode::ReplicaNotFound, format!("there is no replica {id:?}")).into()),

@@ -6,7 +6,7 @@ use jaco_proto::v1::GetReplicasRequest;
 use super::{NORMAL, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::view::replica::List;
+use crate::view::replica_detail::List;
 
 /// Arguments of `ps`.
 #[derive(Debug, Args)]

@@ -165,7 +165,7 @@ fn get_replicas_and_replica() {
         state_history: vec![v1::StateChange { state: v1::ReplicaState::Pending.into(), code: None, at_ms: TIME }],
         ..failing("shop-web-1")
     };
-    let list = replica::List::try_from(v1::GetReplicasResponse { replicas: vec![wire] }).unwrap();
+    let list = replica_detail::List::try_from(v1::GetReplicasResponse { replicas: vec![wire] }).unwrap();
     assert_eq!(
         list.table(),
         "REPLICA_ID   DEPLOYMENT   SERVICE   STATE    HOST   RESTARTS   IMAGE\n\
@@ -189,7 +189,8 @@ fn get_replicas_and_replica() {
     ] {
         assert!(text.contains(line), "{line:?} is not in\n{text}");
     }
-    let global = replica::Detail::try_from(v1::Replica { index: "n1".into(), ..replica("shop-agent-n1") }).unwrap();
+    let global =
+        replica_detail::Detail::try_from(v1::Replica { index: "n1".into(), ..replica("shop-agent-n1") }).unwrap();
     assert_eq!(object(&global)["index"], "n1");
 }
 

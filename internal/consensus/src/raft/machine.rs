@@ -13,9 +13,9 @@ use super::convert::{
     RaftEntryId, RaftStoredMembership, log_id_from_raft, log_id_to_raft, membership_from_raft, membership_to_raft,
 };
 use super::types::{ElectedId, Peer, Proposal, Reply, Types};
+use crate::error::TooOld;
 use crate::fullness::Fullness;
 use crate::log::{LogId, Membership};
-use crate::replicated_store::TooOld;
 use crate::runtime::blocking;
 use crate::snapshot::{SnapshotMeta as StoredMeta, SnapshotStore, StoredSnapshot};
 

@@ -8,8 +8,9 @@ use jaco_state::{Command, Commit, Entry, Leadership, ProposeError, Stamp};
 use jaco_types::NodeId;
 use tokio::time::Instant;
 
+use super::append::{append, outcome};
 use super::batching::Arrival;
-use super::{Inner, propose, read};
+use super::{Inner, read};
 use crate::raft::Reply;
 use crate::runtime::Runtime;
 use crate::transport::{
@@ -19,8 +20,6 @@ use crate::transport::{
 
 /// How often a proposal is forwarded at most: to the leader, and from a leader that was just replaced to its successor.
 const MAX_HOPS: u32 = 2;
-/// How long a proposal or read waits for a leader, as a multiple of `election_max`: callers must not notice an ordinary election.
-pub(super) const PATIENCE: u32 = 4;
 
 /// Why one attempt to forward a proposal failed.
 enum AttemptError {
@@ -41,19 +40,17 @@ pub(super) async fn forward<R: Runtime>(
         return Err(ProposeError::NoLeader);
     }
     let stamp = Stamp { incarnation: inner.incarnation, time_ms: 0 };
-    let patience = deadline.min(Instant::now() + PATIENCE * inner.timing.election_max);
+    let patience = deadline.min(Instant::now() + inner.timing.wait_for_leader());
     loop {
         if inner.has_failed() {
             return Err(ProposeError::Stopped);
         }
         let mut change = inner.leader_change();
         let attempt = match inner.leadership() {
-            Leadership::Leader { term } => {
-                match propose::local(inner, &command, term, deadline, Arrival::Single).await {
-                    Err(ProposeError::NoLeader) => Err(AttemptError::NotWritten(ProposeError::NoLeader)),
-                    outcome => return propose::outcome(&command, outcome?),
-                }
-            }
+            Leadership::Leader { term } => match append(inner, &command, term, deadline, Arrival::Single).await {
+                Err(ProposeError::NoLeader) => Err(AttemptError::NotWritten(ProposeError::NoLeader)),
+                written => return outcome(&command, written?),
+            },
             Leadership::Follower { leader: _ } => match inner.other_leader() {
                 Some(leader) => {
                     let proposal = ProposalRequest { entry: command.encode_entry(stamp), hops: 1 };
@@ -64,7 +61,7 @@ pub(super) async fn forward<R: Runtime>(
         };
         let error = match attempt {
             Ok((index, reply)) => {
-                let commit = propose::outcome(&command, (index, reply))?;
+                let commit = outcome(&command, (index, reply))?;
                 return applied(inner, commit, deadline).await;
             }
             Err(AttemptError::Final(error)) => return Err(error),
@@ -170,7 +167,7 @@ pub(super) async fn receive<R: Runtime>(
     let written = match inner.leadership() {
         Leadership::Leader { term } => {
             judge(inner, from, &command, term, deadline).await?;
-            propose::local(inner, &command, term, deadline, arrival).await
+            append(inner, &command, term, deadline, arrival).await
         }
         Leadership::Follower { leader: _ } => match inner.other_leader() {
             // A command of a node is accepted only from that node, so it is not forwarded again: the node finds the next leader itself.

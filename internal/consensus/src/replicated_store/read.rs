@@ -8,7 +8,7 @@ use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
 use tokio::time::Instant;
 
-use super::{Inner, forward};
+use super::Inner;
 use crate::raft::Types;
 use crate::runtime::Runtime;
 use crate::transport::{PeerAnswer, PeerCall, ReadIndex, RefusalCode, TransportError};
@@ -20,7 +20,7 @@ pub(super) async fn linearizable<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<Vi
 
 /// Like [`linearizable`], for callers that need a quick answer: waits out an ordinary election, and fails soon without a majority.
 pub(super) async fn prompt<R: Runtime>(inner: &Arc<Inner<R>>) -> Result<View, ProposeError> {
-    retry_for(inner, forward::PATIENCE * inner.timing.election_max).await
+    retry_for(inner, inner.timing.wait_for_leader()).await
 }
 
 /// Starts new attempts for this long. A running attempt may take the whole deadline: a node that is far behind needs it to catch up.

@@ -12,8 +12,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
 use tokio::time::Instant;
 
+use super::append::{Reservation, reserve_bytes};
 use super::batching::Arrival;
-use super::propose::{Reservation, reserve_bytes};
 use super::{Inner, ReplicatedStore, forward, read};
 use crate::data_dir::is_disk_full;
 use crate::log::{Demand, LogEntry};

@@ -10,7 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{Error, RootCertStore};
 
-use super::verify::Refusal;
+use super::refusal::Refusal;
 use super::{ConfigError, provider, unix_time};
 use crate::certificate::Certificate;
 use crate::subject::Subject;

@@ -8,7 +8,7 @@ use rustls::client::verify_server_name;
 use rustls::pki_types::ServerName;
 use rustls::server::ParsedCertificate;
 
-use super::verify::Refusal;
+use super::refusal::Refusal;
 use crate::certificate::Facts;
 
 /// A host name or an IP address that a client knows a node by.

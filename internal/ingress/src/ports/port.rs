@@ -1,15 +1,18 @@
 //! Defines a published port, and the counts of connections and flows that all ports of a node share.
 
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jaco_types::Protocol;
+use tokio::net::UdpSocket;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::flows::FlowTable;
-use super::udp::Flow;
 use crate::client::admission::ClientCount;
 use crate::limits::Limits;
 use crate::shared::Shared;
+use crate::upstream::Upstream;
 
 /// Protocol and number.
 pub(super) type PortKey = (Protocol, u16);
@@ -42,4 +45,15 @@ impl Shares {
     pub(super) fn flows(&self) -> MutexGuard<'_, FlowTable<Arc<Flow>>> {
         self.flows.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The path between one UDP client and its replica.
+pub(super) struct Flow {
+    pub(super) socket: UdpSocket,
+    pub(super) upstream: Arc<Upstream>,
+    pub(super) used_ms: AtomicU64,
+    /// The replica has answered.
+    pub(super) answered: AtomicBool,
+    /// Notified when the flow must end: to make room for another one, or because its replica can no longer be used.
+    pub(super) ended: Notify,
 }

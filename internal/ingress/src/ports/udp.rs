@@ -11,22 +11,11 @@ use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 
 use super::flows::FlowKey;
-use super::port::Port;
+use super::port::{Flow, Port};
 use crate::upstream::{InFlight, Upstream, UpstreamSet};
 
 /// Enough for the largest datagram.
 const DATAGRAM_BYTES: usize = 65_536;
-
-/// The path between one client and its replica.
-pub(super) struct Flow {
-    socket: UdpSocket,
-    upstream: Arc<Upstream>,
-    used_ms: AtomicU64,
-    /// The replica has answered.
-    answered: AtomicBool,
-    /// Notified when the flow must end: to make room for another one, or because its replica can no longer be used.
-    ended: Notify,
-}
 
 pub(super) async fn serve(port: Port, listener: UdpSocket) {
     let closed = port.closed.clone();

@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::exchange::Exchange;
+use crate::upstream::body::{RequestBody, UploadError};
 use crate::worker::OWN_END;
 
 /// The progress of a request's body: whether reading it failed, and the task that sends it.
@@ -46,13 +47,7 @@ impl Drop for EndsUpload {
     }
 }
 
-/// A request's body on its way to an upstream.
-pub(crate) enum RequestBody {
-    Empty,
-    Streamed(Box<Streamed>),
-}
-
-pub(crate) struct Streamed {
+struct Streamed {
     incoming: Incoming,
     /// Bytes that may still come within the limit; `None`: there is no limit.
     left: Option<u64>,
@@ -60,52 +55,35 @@ pub(crate) struct Streamed {
     upload: Arc<Upload>,
 }
 
-/// Why a request's body ended early.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum UploadError {
-    /// The client's side broke off.
-    #[error("the client's body broke off")]
-    Client(#[from] hyper::Error),
-    /// More than the limit.
-    #[error("the client's body is over the limit")]
-    TooLarge,
-}
-
-impl RequestBody {
-    pub(crate) fn new(incoming: Incoming, limit: Option<u64>, exchange: &Arc<Exchange>) -> (Self, Option<Arc<Upload>>) {
-        if incoming.is_end_stream() {
-            return (RequestBody::Empty, None);
-        }
-        exchange.client.unread.upload_begins();
-        let upload = Arc::new(Upload::default());
-        let streamed = Streamed { incoming, left: limit, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
-        (RequestBody::Streamed(Box::new(streamed)), Some(upload))
+/// Prepares a client's body for an upstream. A request without a body has no upload.
+pub(crate) fn stream_body(
+    incoming: Incoming,
+    limit: Option<u64>,
+    exchange: &Arc<Exchange>,
+) -> (RequestBody, Option<Arc<Upload>>) {
+    if incoming.is_end_stream() {
+        return (RequestBody::Empty, None);
     }
+    exchange.client.unread.upload_begins();
+    let upload = Arc::new(Upload::default());
+    let streamed = Streamed { incoming, left: limit, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
+    (RequestBody::Streamed(Box::pin(streamed)), Some(upload))
 }
 
-impl Body for RequestBody {
+impl Body for Streamed {
     type Data = Bytes;
     type Error = UploadError;
 
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
-        match self.get_mut() {
-            RequestBody::Empty => Poll::Ready(None),
-            RequestBody::Streamed(body) => body.poll(cx),
-        }
+        self.get_mut().poll(cx)
     }
 
     fn is_end_stream(&self) -> bool {
-        match self {
-            RequestBody::Empty => true,
-            RequestBody::Streamed(body) => body.incoming.is_end_stream(),
-        }
+        self.incoming.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match self {
-            RequestBody::Empty => SizeHint::with_exact(0),
-            RequestBody::Streamed(body) => body.incoming.size_hint(),
-        }
+        self.incoming.size_hint()
     }
 }
 

@@ -9,8 +9,8 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
+use super::body::RequestBody;
 use crate::listen;
-use crate::proxy::request_body::RequestBody;
 use crate::upstream::{Http1Connection, Upstream};
 use crate::worker::{TrackedExecutor, Worker};
 

@@ -1,9 +1,10 @@
-//! Resolves `include`: adds the services, networks and volumes of other projects to a document.
+//! Merges the files of a project, and adds the services, networks and volumes of the projects that they `include`.
 
 use super::documents::{Location, Session, located};
-use super::{environment, paths, project};
+use super::{environment, extends, paths};
 use crate::interpolate::Variables;
-use crate::yaml::{Node, Position, Value, quote, same};
+use crate::merge;
+use crate::yaml::{self, Budget, Node, Position, Value, quote, same};
 
 /// Most files in a chain of includes. A project of several files counts with all of them.
 const CHAIN: usize = 16;
@@ -19,8 +20,42 @@ struct Reference {
     at: Position,
 }
 
+/// Documents merged into one.
+pub(super) struct Merged {
+    pub(super) tree: Node,
+    /// The text of a project of one file, and its tree before any step changed it.
+    pub(super) untouched: Option<(Vec<u8>, Node)>,
+}
+
+/// Reads the files of one project, and merges later files over earlier ones. Used for the project itself and for included projects.
+pub(super) fn merged(
+    session: &mut Session<'_>,
+    locations: &[Location],
+    variables: &Variables,
+    chain: &mut Vec<String>,
+    at: Option<(&Position, &str)>,
+) -> Option<Merged> {
+    let mut result: Option<Node> = None;
+    let mut untouched = None;
+    for location in locations {
+        let Some((mut document, text)) = session.document(location, variables, at) else { continue };
+        if locations.len() == 1 {
+            untouched = yaml::load(&location.path, &text, Budget::default()).ok().map(|tree| (text, tree));
+        }
+        // Before `include` and `extends` add values of documents whose paths start elsewhere.
+        paths::rebase(&mut document, &location.base);
+        apply(session, location, &mut document, variables, chain);
+        extends::apply(session, location, &mut document, variables);
+        result = Some(match result {
+            None => document,
+            Some(base) => merge::merge(base, document, &mut Vec::new(), &mut session.diagnostics),
+        });
+    }
+    Some(Merged { tree: result?, untouched })
+}
+
 /// Replaces `include` in a document with the included resources. `chain` has the files that led to this document.
-pub(super) fn apply(
+fn apply(
     session: &mut Session<'_>,
     location: &Location,
     document: &mut Node,
@@ -131,7 +166,7 @@ fn load(
     let variables = included_variables(session, from, reference, &base, variables);
     let depth = chain.len();
     chain.extend(locations.iter().map(|location| paths::normal(&location.path)));
-    let included = project::merged(session, &locations, &variables, chain, Some((&reference.at, field)));
+    let included = merged(session, &locations, &variables, chain, Some((&reference.at, field)));
     chain.truncate(depth);
     included.map(|included| included.tree)
 }

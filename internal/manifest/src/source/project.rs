@@ -4,11 +4,12 @@ use jaco_types::ErrorCode;
 
 use super::documents::{Location, Session, located};
 use super::files::Files;
-use super::{environment, extends, include, paths, profiles, render};
+use super::include::{Merged, merged};
+use super::{environment, paths, profiles, render};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::Variables;
 use crate::merge;
-use crate::yaml::{Budget, Node, Position, load, quote};
+use crate::yaml::{Budget, Node, load, quote};
 
 /// Default names of a compose file; the first existing file counts.
 pub const COMPOSE_NAMES: [&str; 4] = ["compose.yml", "compose.yaml", "docker-compose.yml", "docker-compose.yaml"];
@@ -189,40 +190,6 @@ fn own_variables(
         session.diagnostics.push(Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message));
     }
     environment::read_variables(session, &default, None, &none).unwrap_or_default()
-}
-
-/// Documents merged into one.
-pub(super) struct Merged {
-    pub(super) tree: Node,
-    /// The text of a project of one file, and its tree before any step changed it.
-    untouched: Option<(Vec<u8>, Node)>,
-}
-
-/// Reads the files of one project, and merges later files over earlier ones. Used for the project itself and for included projects.
-pub(super) fn merged(
-    session: &mut Session<'_>,
-    locations: &[Location],
-    variables: &Variables,
-    chain: &mut Vec<String>,
-    at: Option<(&Position, &str)>,
-) -> Option<Merged> {
-    let mut result: Option<Node> = None;
-    let mut untouched = None;
-    for location in locations {
-        let Some((mut document, text)) = session.document(location, variables, at) else { continue };
-        if locations.len() == 1 {
-            untouched = load(&location.path, &text, Budget::default()).ok().map(|tree| (text, tree));
-        }
-        // Before `include` and `extends` add values of documents whose paths start elsewhere.
-        paths::rebase(&mut document, &location.base);
-        include::apply(session, location, &mut document, variables, chain);
-        extends::apply(session, location, &mut document, variables);
-        result = Some(match result {
-            None => document,
-            Some(base) => merge::merge(base, document, &mut Vec::new(), &mut session.diagnostics),
-        });
-    }
-    Some(Merged { tree: result?, untouched })
 }
 
 /// Does the last steps on the merged tree: profiles, `env_file`, and writing the text.

@@ -27,7 +27,7 @@ use super::{
     OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
-use crate::usage::Counters;
+use crate::engine::Counters;
 use convert::Layers;
 
 /// Time limit of calls that only read or record something.

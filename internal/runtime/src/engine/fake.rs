@@ -21,7 +21,7 @@ use super::{
     Network, OutputChunk, OutputStream, ProcessState, ProgressSink, PullProgress, StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
-use crate::usage::Counters;
+use crate::engine::Counters;
 
 /// What a pull of an image does.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -8,17 +8,6 @@ use super::*;
 use crate::exclusive::{Assignment, MayStart};
 use crate::placement::Levelling;
 
-/// Whether a replica may move when its node is drained or down. A replica with data of its own stays with the data,
-/// unless the manifest or an operator allows the move.
-pub(crate) fn may_move(cluster: &Cluster<'_>, spec: &ServiceSpec, record: &ReplicaDesired) -> bool {
-    cluster.is_forced(record.node)
-        || match spec.reschedule {
-            Reschedule::Always => true,
-            Reschedule::Never => false,
-            Reschedule::Auto => !cluster.keeps_data(spec, record),
-        }
-}
-
 /// Whether the replica's node reports that the container of this record runs, and no earlier one beside it.
 fn runs_alone(view: &View, record: &ReplicaDesired) -> bool {
     observed(view, record)

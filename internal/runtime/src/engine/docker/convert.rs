@@ -15,11 +15,11 @@ use bollard::models::{
 use jaco_types::secret::hide_secrets;
 
 use crate::anonymous_volumes;
+use crate::engine::Counters;
 use crate::engine::{
     Container, ContainerEvent, EngineError, Health, Network, OutputChunk, OutputStream, ProcessState, PullProgress,
 };
 use crate::last_output;
-use crate::usage::Counters;
 
 /// The grace in whole seconds, as the engine takes it. Rounded up, so that a process does not get less time than its spec gives it.
 pub(super) fn whole_seconds(grace: Duration) -> i32 {

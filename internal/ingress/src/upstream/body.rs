@@ -1,0 +1,50 @@
+//! Defines the body that connections to upstreams send.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http_body::{Body, Frame, SizeHint};
+
+/// A request's body on its way to an upstream.
+pub(crate) enum RequestBody {
+    Empty,
+    Streamed(Pin<Box<dyn Body<Data = Bytes, Error = UploadError> + Send + Sync>>),
+}
+
+/// Why a request's body ended early.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UploadError {
+    /// The client's side broke off.
+    #[error("the client's body broke off")]
+    Client(#[from] hyper::Error),
+    /// More than the limit.
+    #[error("the client's body is over the limit")]
+    TooLarge,
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = UploadError;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
+        match self.get_mut() {
+            RequestBody::Empty => Poll::Ready(None),
+            RequestBody::Streamed(body) => body.as_mut().poll_frame(cx),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            RequestBody::Empty => true,
+            RequestBody::Streamed(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            RequestBody::Empty => SizeHint::with_exact(0),
+            RequestBody::Streamed(body) => body.size_hint(),
+        }
+    }
+}
