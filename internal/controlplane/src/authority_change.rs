@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use jaco_identity::{Authority as Signer, Certificate};
-use jaco_state::{Leadership, ProposeError, RequestId, Transaction, View};
+use jaco_state::{Leadership, RequestId, Transaction, View, commit};
 use jaco_types::{Actor, Authority, ErrorCode, JoinToken, NextAuthority, Node, NodeId, OperatorName, Token, UserError};
 
 use crate::enrolment::Enrolment;
@@ -192,11 +192,7 @@ impl Enrolment {
         let is_present = |node| !is_settled || node == sessions.own() || is_heard(&contacts, node, down_after);
         let Some(mut step) = next_step(&view, &sessions.peers(), is_present) else { return Ok(()) };
         step.check_term(term);
-        match self.store.propose(step).await {
-            // Refused: the record or the term has changed. The next pass looks at the new state.
-            Ok(_) | Err(ProposeError::Refused { .. }) => Ok(()),
-            Err(error) => Err(error.user_error()),
-        }
+        commit(&self.store, step).await.map(drop).map_err(|error| error.user_error())
     }
 }
 

@@ -36,8 +36,7 @@ pub use founding::JoiningMachine;
 pub use jaco_scheduler::intent::{NewToken, judge_exec};
 pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};
 pub use membership_loop::{
-    CommitError, LEADER_LOOPS, LeaderLoops, LivenessPass, MembershipPass, MembershipPassError, OperationsPass,
-    RaftMembership,
+    LEADER_LOOPS, LeaderLoops, LivenessPass, MembershipPass, MembershipPassError, OperationsPass, RaftMembership,
 };
 pub use move_aside::{finish_moving_aside, move_aside};
 pub use renewal::{CERTIFICATE, Renewal, Signers};

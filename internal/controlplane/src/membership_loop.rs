@@ -19,7 +19,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_state::{ProposeError, Store, Transaction};
+use jaco_state::Store;
 use jaco_task::{Backoff, LoopSpec, OnExit, Supervisor, Wake};
 use jaco_types::Part;
 
@@ -39,11 +39,6 @@ const MEMBERS_TICK: Duration = Duration::from_secs(1);
 const OPERATIONS_TICK: Duration = Duration::from_secs(5);
 /// Names of the tasks, in the order in which they stop.
 pub const LEADER_LOOPS: &[&str] = &["session-confirm", "liveness", "membership", "node-operations"];
-
-/// A transaction could not be committed.
-#[derive(Debug, thiserror::Error)]
-#[error("it could not be committed")]
-pub struct CommitError(#[source] pub(crate) ProposeError);
 
 /// The leader's loops for nodes, and the parts that they share. Cheap to clone.
 #[derive(Clone)]
@@ -90,19 +85,5 @@ impl LeaderLoops {
         let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Membership);
         supervisor.spawn_woken_loop(spec("membership", MEMBERS_TICK), self.members(), woken.clone());
         supervisor.spawn_woken_loop(spec("node-operations", OPERATIONS_TICK), self.operations(), woken);
-    }
-}
-
-/// Commits a transaction of a loop. Returns false after a refusal. That is no error: a newer state overtook the
-/// decision, and the next pass decides again.
-async fn commit(store: &Arc<dyn Store>, transaction: Transaction) -> Result<bool, CommitError> {
-    match store.propose(transaction).await {
-        Ok(_) => Ok(true),
-        Err(ProposeError::Refused { failed, index }) => {
-            tracing::debug!(%failed, index, "a decision was overtaken by a newer state");
-            store.reached(index).await.map_err(CommitError)?;
-            Ok(false)
-        }
-        Err(error) => Err(CommitError(error)),
     }
 }

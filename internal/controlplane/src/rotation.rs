@@ -9,7 +9,7 @@
 //! - A join and a new key exclude each other: both write the newest data key's record and check that it is unchanged.
 
 use jaco_identity::{DataKey, DataKeyCopy, SealPublicKey};
-use jaco_state::{Leadership, ProposeError, RequestId, Retry, Transaction, UpdateError, View, update};
+use jaco_state::{Leadership, RequestId, Retry, Transaction, UpdateError, View, commit, update};
 use jaco_types::{Actor, Authority, ErrorCode, Node, RecoveryRecipient, UserError};
 
 use crate::enrolment::Enrolment;
@@ -117,13 +117,7 @@ impl Enrolment {
             let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
             let Some(mut step) = plan_rotation(&self.store.view(), &self.sealing)? else { return Ok(()) };
             step.check_term(term);
-            let index = match self.store.propose(step).await {
-                Ok(commit) => commit.index,
-                // A newer state overtook the step. The next step is planned from that state.
-                Err(ProposeError::Refused { index, .. }) => index,
-                Err(error) => return Err(error.user_error()),
-            };
-            self.store.reached(index).await.map_err(|error| error.user_error())?;
+            commit(&self.store, step).await.map_err(|error| error.user_error())?;
         }
         Ok(())
     }

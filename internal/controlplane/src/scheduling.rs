@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use jaco_scheduler::{Facts, Plan, Planner};
-use jaco_state::{Leadership, ProposeError, Store, Transaction, View};
+use jaco_state::{Leadership, ProposeError, Store, Transaction, View, commit};
 use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
 use jaco_types::Part;
 use tokio::time::Instant;
@@ -89,19 +89,11 @@ impl Scheduling {
         {
             return Ok(());
         }
-        let proposed = self.store.propose(transaction).await;
-        self.settle(&taken, &proposed);
-        match proposed {
-            Ok(_) => {
-                self.counters.commits.fetch_add(1, Ordering::Relaxed);
-            }
-            Err(ProposeError::Refused { failed, index }) => {
-                tracing::debug!(%failed, index, "a plan was overtaken by a newer state");
-                self.counters.refusals.fetch_add(1, Ordering::Relaxed);
-                self.store.reached(index).await.map_err(SchedulingError)?;
-            }
-            Err(error) => return Err(SchedulingError(error)),
-        }
+        let committed = commit(&self.store, transaction).await;
+        self.settle(&taken, &committed);
+        let counter =
+            if committed.map_err(SchedulingError)? { &self.counters.commits } else { &self.counters.refusals };
+        counter.fetch_add(1, Ordering::Relaxed);
         Ok(())
     }
 

@@ -45,6 +45,6 @@ pub use store::{BoxFuture, Leadership, Store};
 pub use transaction::{
     AuditEvent, Check, Commit, Growth, MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WRITES, RequestId, Transaction, Write,
 };
-pub use update::{Retry, UpdateError, update};
+pub use update::{Retry, UpdateError, commit, update};
 pub use view::View;
 pub use watch::{Cursor, Event, Hub, HubLimits, HubStopped, TooManyWatchers, WatchFrom, Watcher};

@@ -14,7 +14,7 @@ use crate::view::View;
 /// How often, and how far apart, [`update`] tries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Retry {
-    /// Proposals at most, at least 1; 8 by default (design note, "The store").
+    /// Proposals at most, at least 1; 8 by default.
     pub attempts: u32,
     /// Upper bound of the pause before the second attempt; it doubles with each. 2 ms by default: about one commit.
     pub first_pause: Duration,
@@ -102,6 +102,18 @@ where
         tokio::time::sleep(retry.pause(attempt)).await;
         view = store.reached(index).await.map_err(UpdateError::Propose)?;
         attempt += 1;
+    }
+}
+
+/// Commits the decision of a loop, and returns whether it was applied.
+///
+/// A failed check is no error: a newer state has overtaken the decision. On return this node's view has that state, so the loop's
+/// next pass does not make the same decision again.
+pub async fn commit<S: Store + ?Sized>(store: &S, transaction: Transaction) -> Result<bool, ProposeError> {
+    match store.propose(transaction).await {
+        Ok(_) => Ok(true),
+        Err(ProposeError::Refused { index, .. }) => store.reached(index).await.map(|_view| false),
+        Err(error) => Err(error),
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes, serve_tls, serve_unix};
 use jaco_controlplane::{BootClock, KnownNodes, LeaderLoops, Renewal, SessionClient};
 use jaco_ingress::unavailable_ports_report;
-use jaco_state::{ProposeError, Store};
+use jaco_state::{Store, commit};
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 use tokio::net::{TcpListener, UnixListener};
 
@@ -178,11 +178,7 @@ impl Built {
                 unavailable_ports_report(&replicated_store.view(), replicated_store.node_id(), &conditions.borrow());
             async move {
                 let Some(transaction) = transaction else { return Ok(()) };
-                match replicated_store.propose(transaction).await {
-                    // A refusal means that the status was written meanwhile. The next pass writes what is still missing.
-                    Ok(_) | Err(ProposeError::Refused { .. }) => Ok(()),
-                    Err(error) => Err(error),
-                }
+                commit(&replicated_store, transaction).await.map(drop)
             }
         };
         self.supervisor.spawn_woken_loop(LoopSpec::new(PORTS, PORTS_TICK), pass, move |wake| {

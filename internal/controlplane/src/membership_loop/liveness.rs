@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use jaco_scheduler::judge;
-use jaco_state::{Store, View};
+use jaco_state::{ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::Node;
 
-use super::{CommitError, commit};
 use crate::sessions::{SessionTable, publish};
 
 /// The body of the liveness loop.
@@ -23,9 +22,9 @@ impl LivenessPass {
 }
 
 impl LoopBody for LivenessPass {
-    type Error = CommitError;
+    type Error = ProposeError;
 
-    async fn run(&mut self, context: &TaskContext) -> Result<(), CommitError> {
+    async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         let Some((term, sessions)) = self.table.sessions() else { return Ok(()) };
         let view: View = self.store.view();
         let mut transactions = judge(&view, term, self.table.own(), &sessions);

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_scheduler::{MembershipStep, membership_step, remove_unheard};
-use jaco_state::{Store, View};
+use jaco_state::{ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::{Node, NodeId};
 
-use super::{CommitError, RaftMembership, commit, decide, level};
+use super::{RaftMembership, decide, level};
 use crate::sessions::SessionTable;
 use jaco_consensus::{MembershipError, Status};
 
@@ -50,7 +50,7 @@ pub enum MembershipPassError {
     },
     /// A record could not be written.
     #[error(transparent)]
-    Commit(#[from] CommitError),
+    Commit(#[from] ProposeError),
 }
 
 /// The body of the membership loop.

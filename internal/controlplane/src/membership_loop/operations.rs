@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jaco_scheduler::NodeOperations;
-use jaco_state::Store;
+use jaco_state::{ProposeError, Store, commit};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_types::NodeOperation;
 
-use super::{CommitError, RaftMembership, commit};
+use super::RaftMembership;
 use crate::sessions::SessionTable;
 
 /// Most passes in a row: each one builds on the commits of the one before.
@@ -30,9 +30,9 @@ impl OperationsPass {
 }
 
 impl LoopBody for OperationsPass {
-    type Error = CommitError;
+    type Error = ProposeError;
 
-    async fn run(&mut self, context: &TaskContext) -> Result<(), CommitError> {
+    async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         for _ in 0..PASSES {
             let Some((term, _)) = self.table.peek() else { return Ok(()) };
             if self.term != term {
