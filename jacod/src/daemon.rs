@@ -28,15 +28,13 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
 use crate::consensus::ClusterConsensus;
-use crate::diagnostics::{NodeDiagnostics, SupervisedLoops};
-use crate::exec::ClusterCommands;
+use crate::containers::OwnContainers;
+use crate::diagnostics::NodeDiagnostics;
 use crate::listeners::Listeners;
 use crate::logging::Logging;
-use crate::logs::{ClusterLogs, RuntimeLogs};
 use crate::metrics::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources};
 use crate::other_nodes::OtherDaemons;
 use crate::own_node::own_record;
-use crate::runtime::RuntimeReplicas;
 use crate::sockets::{self, Inherited, KeptPorts};
 use crate::stop_order::STOP_ORDER;
 use crate::trust::Trust;
@@ -251,29 +249,17 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
             rebuild: rebuild.clone(),
         }),
         enrolment: enrolment.clone(),
-        loops: Arc::new(SupervisedLoops { supervisor: supervisor.clone(), clock: Arc::clone(&clock) }),
-        timings: Arc::new(applies),
-        log_levels: Arc::clone(&process.logging) as Arc<dyn jaco_api::LogLevels>,
         diagnostics: Arc::new(NodeDiagnostics {
             config: config.clone(),
             replicated_store: replicated_store.clone(),
             metrics: Arc::clone(&metrics),
-            recent: process.logging.recent().clone(),
+            applies,
+            logging: Arc::clone(&process.logging),
+            supervisor: supervisor.clone(),
+            clock: Arc::clone(&clock),
         }),
         other_nodes: Arc::new(OtherDaemons(node_client.clone())),
-        own_replicas: Arc::new(RuntimeReplicas(Arc::clone(&runtime))),
-        logs: Arc::new(ClusterLogs {
-            own: node,
-            local: Arc::new(RuntimeLogs(Arc::clone(&runtime))),
-            node_client: node_client.clone(),
-            store: Arc::new(replicated_store.clone()),
-        }),
-        commands: Arc::new(ClusterCommands {
-            own: node,
-            runtime: Arc::clone(&runtime),
-            node_client: node_client.clone(),
-            store: Arc::new(replicated_store.clone()),
-        }),
+        containers: Arc::new(OwnContainers(Arc::clone(&runtime))),
         limits: Limits::default(),
         reserved_ports: reserved_ports(&config),
         node,

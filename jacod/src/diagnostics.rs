@@ -8,20 +8,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_api::{Diagnostics, LoopStatus, Loops};
+use jaco_api::Diagnostics;
 use jaco_consensus::{ReplicatedStore, Status};
-use jaco_proto::v1::DiagnosticFile;
+use jaco_proto::v1::{DiagnosticFile, Loop};
 use jaco_runtime::engine::{Container, EngineVersion};
 use jaco_runtime::{DockerEngine, Engine, EngineError};
 use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_task::Supervisor;
-use jaco_types::{ClusterMeta, label};
+use jaco_types::{ClusterMeta, UserError, label};
 use serde_json::{Value, json};
 
 use crate::VERSION;
 use crate::config::Config;
-use crate::logging::Recent;
-use crate::metrics::Metrics;
+use crate::logging::Logging;
+use crate::metrics::{ApplyDuration, Metrics};
 
 /// Deadline for all questions to the engine.
 const ENGINE: Duration = Duration::from_secs(8);
@@ -41,15 +41,47 @@ const CONTAINERS: usize = 500;
 /// Most bytes of one file. The rest is cut off, with a note.
 const LARGEST: usize = 1 << 20;
 
-/// Makes the files.
+/// The parts whose state operators can see.
 pub(crate) struct NodeDiagnostics {
     pub(crate) config: Config,
     pub(crate) replicated_store: ReplicatedStore,
     pub(crate) metrics: Arc<Metrics>,
-    pub(crate) recent: Recent,
+    pub(crate) applies: ApplyDuration,
+    pub(crate) logging: Arc<Logging>,
+    pub(crate) supervisor: Supervisor,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl Diagnostics for NodeDiagnostics {
+    fn loops(&self) -> Vec<Loop> {
+        let now_ms = self.clock.now_ms();
+        self.supervisor
+            .status()
+            .into_iter()
+            .map(|task| Loop {
+                name: task.name,
+                state: task.state.as_str().to_owned(),
+                runs: task.runs,
+                errors_in_a_row: task.errors_in_a_row,
+                last_error: task.last_error,
+                last_run_at_ms: task.since_last_run.map(|since| now_ms.saturating_sub(millis(since))),
+                lag_ms: millis(task.lag),
+            })
+            .collect()
+    }
+
+    fn log_level(&self) -> String {
+        self.logging.level()
+    }
+
+    fn set_log_level(&self, level: &str) -> Result<(), UserError> {
+        self.logging.set_level(level)
+    }
+
+    fn apply_took(&self, took: Duration) {
+        self.applies.observe(took);
+    }
+
     fn collect(&self) -> BoxFuture<'_, Vec<DiagnosticFile>> {
         Box::pin(async {
             let view = self.replicated_store.view();
@@ -63,7 +95,7 @@ impl Diagnostics for NodeDiagnostics {
                 file("config.yaml", config.to_yaml().into_bytes()),
                 json_file("engine.json", &engine.unwrap_or_else(late)),
                 json_file("host.json", &host(&self.config.data_dir)),
-                file("log.jsonl", self.recent.text()),
+                file("log.jsonl", self.logging.recent().text()),
                 file("metrics.txt", metrics.into_bytes()),
                 json_file("raft.json", &raft(&self.replicated_store.status())),
                 json_file("store.json", &store(&view)),
@@ -211,32 +243,6 @@ fn host(data_dir: &Path) -> Value {
         "cgroup_v2": Path::new("/sys/fs/cgroup/cgroup.controllers").exists(),
         "data_disk": disk,
     })
-}
-
-/// Reports the state of the daemon's tasks.
-pub(crate) struct SupervisedLoops {
-    pub(crate) supervisor: Supervisor,
-    pub(crate) clock: Arc<dyn Clock>,
-}
-
-impl Loops for SupervisedLoops {
-    fn status(&self) -> Vec<LoopStatus> {
-        let now_ms = self.clock.now_ms();
-        let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
-        self.supervisor
-            .status()
-            .into_iter()
-            .map(|task| LoopStatus {
-                name: task.name,
-                state: task.state.as_str(),
-                runs: task.runs,
-                errors_in_a_row: task.errors_in_a_row,
-                last_error: task.last_error,
-                last_run_at_ms: task.since_last_run.map(|since| now_ms.saturating_sub(millis(since))),
-                lag_ms: millis(task.lag),
-            })
-            .collect()
-    }
 }
 
 #[cfg(test)]

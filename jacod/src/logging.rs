@@ -11,7 +11,6 @@ use std::io::IsTerminal;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use jaco_api::LogLevels;
 use jaco_types::{ErrorCode, UserError};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
@@ -103,12 +102,12 @@ fn filter(level: LogLevel) -> EnvFilter {
     EnvFilter::new(directives)
 }
 
-impl LogLevels for Logging {
-    fn level(&self) -> String {
+impl Logging {
+    pub(crate) fn level(&self) -> String {
         self.level.lock().unwrap_or_else(PoisonError::into_inner).as_str().to_owned()
     }
 
-    fn set_level(&self, text: &str) -> Result<(), UserError> {
+    pub(crate) fn set_level(&self, text: &str) -> Result<(), UserError> {
         let level = LogLevel::parse(text).ok_or_else(|| {
             UserError::new(
                 ErrorCode::ValidationFailed,

@@ -4,14 +4,13 @@
 
 mod config;
 mod consensus;
+mod containers;
 mod daemon;
 mod data_dir;
 mod diagnostics;
-mod exec;
 mod fencing;
 mod listeners;
 mod logging;
-mod logs;
 mod metrics;
 mod other_nodes;
 mod own_node;

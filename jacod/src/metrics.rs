@@ -10,7 +10,6 @@ use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use jaco_api::Timings;
 use jaco_consensus::{Observer, ReplicatedStore};
 use jaco_controlplane::Scheduling;
 use jaco_ingress::{DURATION_BUCKETS_MICROS, Ingress, Stats};
@@ -64,10 +63,8 @@ impl ApplyDuration {
         // 1 ms doubling to about 16 s.
         ApplyDuration(Histogram::new(exponential_buckets(0.001, 2.0, 15)))
     }
-}
 
-impl Timings for ApplyDuration {
-    fn apply_took(&self, took: Duration) {
+    pub(crate) fn observe(&self, took: Duration) {
         self.0.observe(took.as_secs_f64());
     }
 }

@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use jaco_api::OtherNodes;
+use futures_util::{StreamExt, stream};
+use jaco_api::{AnswerStream, ExecMessages, LogOptions, OtherNodes, ReplicaCommand, ReplicaLogLine};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{ErrorCode, Node, UserError};
+use tokio::sync::mpsc;
 
-/// The daemons of other nodes, on the port that is for nodes only.
+/// The client is absent until this node belongs to a cluster.
 pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);
 
 /// Deadlines: a node answers about itself from memory, or measures for a second or two; a diagnosis asks its engine.
@@ -62,9 +64,67 @@ impl OtherNodes for OtherDaemons {
             answer.map_err(|error| unreachable(&node, error))
         })
     }
+
+    fn logs(
+        &self,
+        node: Node,
+        container_id: String,
+        options: LogOptions,
+        lines: mpsc::Sender<ReplicaLogLine>,
+    ) -> BoxFuture<'_, Result<(), UserError>> {
+        Box::pin(async move {
+            let request = v1::NodeLogsRequest {
+                container_id,
+                replica_id: String::new(),
+                follow: options.follow,
+                since_ms: options.since_ms,
+                tail: options.tail,
+            };
+            let opened = self.client()?.logs(node.id, &node.cluster_address, request).await;
+            let mut stream = opened.map_err(|error| unreachable(&node, error))?;
+            loop {
+                let next = tokio::select! {
+                    () = lines.closed() => return Ok(()),
+                    next = stream.next() => next.transpose(),
+                };
+                let line = match next.map_err(|status| jaco_proto::from_status(&status))? {
+                    None => return Ok(()),
+                    Some(v1::LogsResponse { event: Some(v1::logs_response::Event::Line(line)) }) => line,
+                    Some(_) => continue,
+                };
+                let stream = if line.stream == "stderr" { "stderr" } else { "stdout" };
+                let line = ReplicaLogLine { stream, ts_ms: line.ts_ms, line: line.line };
+                if lines.send(line).await.is_err() {
+                    return Ok(());
+                }
+            }
+        })
+    }
+
+    fn exec(
+        &self,
+        node: Node,
+        command: ReplicaCommand,
+        messages: ExecMessages,
+    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+        Box::pin(async move {
+            use v1::node_exec_request::Message;
+
+            let start = v1::NodeExecStart {
+                replica_id: command.replica.to_string(),
+                identity: command.identity,
+                command: Some(command.start),
+            };
+            let further = messages.map(Message::Further);
+            let messages = stream::iter([Message::Start(start)]).chain(further);
+            let messages = messages.map(|message| v1::NodeExecRequest { message: Some(message) });
+            let answers = self.client()?.exec(node.id, &node.cluster_address, Box::pin(messages)).await;
+            answers.map_err(|error| unreachable(&node, error))
+        })
+    }
 }
 
-pub(crate) fn unreachable(node: &Node, error: NodeCallError) -> UserError {
+fn unreachable(node: &Node, error: NodeCallError) -> UserError {
     match error {
         NodeCallError::Answered(error) => error,
         NodeCallError::Unreachable { .. } | NodeCallError::Lost { .. } => UserError::new(

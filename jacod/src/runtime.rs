@@ -1,19 +1,14 @@
-//! Builds the runtime, and connects it with the ingress, the store and the API.
+//! Builds the runtime, and connects it with the ingress and the store.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_api::OwnReplicas;
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{HostSampler, Sealing};
 use jaco_ingress::Ingress;
-use jaco_proto::v1;
-use jaco_runtime::{
-    Counters, DockerEngine, LeaseHandle, Options as RuntimeOptions, ReplicaProgress, Runtime, SpecOpener, Traffic,
-    Usage,
-};
+use jaco_runtime::{Counters, DockerEngine, LeaseHandle, Options as RuntimeOptions, Runtime, SpecOpener, Traffic};
 use jaco_state::{BoxFuture, Store};
-use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec, ReplicaId};
+use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec};
 
 use crate::config::Config;
 
@@ -70,49 +65,6 @@ impl SpecOpener for StoredSpecs {
             .open_revision(&view, stored)
             .map(|clear| Arc::clone(&clear.spec))
             .map_err(|error| error.to_string())
-    }
-}
-
-/// Reports what the runtime knows about its replicas beyond their records.
-pub(crate) struct RuntimeReplicas(pub(crate) Arc<Runtime>);
-
-impl OwnReplicas for RuntimeReplicas {
-    fn reports(&self) -> Vec<v1::ReplicaReport> {
-        let report = |(id, soft): (&ReplicaId, &ReplicaProgress)| v1::ReplicaReport {
-            id: id.to_string(),
-            last_health_at_ms: soft.last_health_at_ms,
-            last_attempt_at_ms: soft.last_attempt_at_ms,
-            pull: soft.pull.map(|pull| v1::PullProgress {
-                bytes_done: pull.bytes_done,
-                bytes_total: pull.bytes_total,
-                layers_done: pull.layers_done,
-                layers_total: pull.layers_total,
-            }),
-        };
-        self.0.soft().all().iter().map(report).collect()
-    }
-
-    fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {
-        Box::pin(async move {
-            let usage = self.0.usage().await;
-            let processors = HostSampler::capacity().0 as f64 / 1e9;
-            let machine = usage.machine.as_ref().map(usage_to_wire);
-            v1::MeasureUsageResponse {
-                machine: machine.map(|usage| v1::Usage { processors_limit: processors, ..usage }),
-                replicas: usage.replicas.iter().map(|(id, usage)| (id.to_string(), usage_to_wire(usage))).collect(),
-            }
-        })
-    }
-}
-
-fn usage_to_wire(usage: &Usage) -> v1::Usage {
-    v1::Usage {
-        processors: usage.processors,
-        processors_limit: 0.0,
-        memory_bytes: usage.memory_bytes,
-        memory_limit_bytes: usage.memory_limit_bytes,
-        received_per_second: usage.received_per_second,
-        sent_per_second: usage.sent_per_second,
     }
 }
 

@@ -2,41 +2,17 @@
 
 use std::sync::Arc;
 
-use futures_util::StreamExt;
-use jaco_api::{AnswerStream, NodeCaller, SessionHost};
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{
-    HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SessionTable, SyncMeter,
-    reported_authorities,
+    HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, reported_authorities,
 };
 use jaco_identity::{LiveAuthorities, LiveCredential};
-use jaco_proto::v1;
 use jaco_runtime::{LeaseHandle, Runtime};
-use jaco_state::BoxFuture;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
 
 use crate::config::Config;
 use crate::own_node::own_record;
 use crate::trust::Trust;
-
-/// Serves the sessions of other nodes while this node leads.
-pub(crate) struct TableHost(pub(crate) SessionTable);
-
-impl SessionHost for TableHost {
-    fn session(
-        &self,
-        caller: NodeCaller,
-        messages: Streaming<v1::SessionRequest>,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::SessionResponse>, Status>> {
-        // A broken connection ends the messages, as a closed one does.
-        let messages = messages
-            .take_while(|message| std::future::ready(message.is_ok()))
-            .filter_map(|message| std::future::ready(message.ok()));
-        let answers = self.0.serve(caller.node, Box::pin(messages)).map(Ok);
-        Box::pin(async move { Ok(Box::pin(answers) as AnswerStream<_>) })
-    }
-}
 
 /// Collects the facts that this node reports.
 pub(crate) struct NodeFacts {

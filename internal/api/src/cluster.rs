@@ -7,8 +7,8 @@ use jaco_types::{Authority, Node, NodeId, NodeOperationKind, NodeState, NodeStat
 use tonic::{Request, Response, Status};
 
 use crate::caller::{Caller, caller, identity};
+use crate::daemon::ConsensusStatus;
 use crate::deploy::request_id;
-use crate::ports::ConsensusStatus;
 use crate::read::{check_service, find_deployment};
 use crate::{Api, membership, uninitialized};
 

@@ -25,7 +25,7 @@ impl Deploy for Api {
         let caller = operator(&request)?;
         let begin = Instant::now();
         let answer = self.apply_manifest(&caller, request.into_inner()).await;
-        self.parts().timings.apply_took(begin.elapsed());
+        self.parts().diagnostics.apply_took(begin.elapsed());
         answer.map(Response::new)
     }
 

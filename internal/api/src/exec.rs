@@ -15,47 +15,21 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
 use jaco_controlplane::judge_exec;
 use jaco_proto::{to_status, v1};
-use jaco_state::{BoxFuture, Transaction, View};
-use jaco_types::{ErrorCode, Node, NodeId, ReplicaId, ReplicaObserved, Requester, Rights, Token, UserError};
+use jaco_state::{Transaction, View};
+use jaco_types::{ErrorCode, Node, ReplicaObserved, Requester, Rights, Token, UserError};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tonic::{Status, Streaming};
 
 use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::{Identity, LOCAL};
+use crate::daemon::{ExecMessages, ReplicaCommand};
 use crate::limits::over_limit;
 use crate::limits::shares::Share;
+use crate::node::Target;
 
 /// Longest program name in the audit log, characters.
 const PROGRAM_LETTERS: usize = 200;
-
-/// The client's messages after the first one, which starts the command. The command's standard input ends with them.
-pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
-
-/// A command for the container of a replica.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ReplicaCommand {
-    /// The node that runs the replica.
-    pub node: NodeId,
-    /// The replica.
-    pub replica: ReplicaId,
-    /// Its container, by the engine's id.
-    pub container_id: String,
-    /// The operator who runs the command.
-    pub identity: String,
-    /// The command.
-    pub start: v1::ExecStart,
-}
-
-/// Runs commands in containers, on this node and on others.
-pub trait CommandRunner: Send + Sync + 'static {
-    /// Starts a command. The answers are its output and, last, its exit code. Dropping them ends the session.
-    fn run(
-        &self,
-        command: ReplicaCommand,
-        messages: ExecMessages,
-    ) -> BoxFuture<'static, Result<AnswerStream<v1::ExecResponse>, UserError>>;
-}
 
 impl Api {
     /// Starts a command for an operator.
@@ -64,7 +38,7 @@ impl Api {
         caller: &Identity,
         mut messages: Streaming<v1::ExecRequest>,
     ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
-        let places = self.take_places(caller).map_err(|error| to_status(&error))?;
+        let permits = self.take_permits(caller).map_err(|error| to_status(&error))?;
         let start = match messages.message().await?.and_then(|first| first.message) {
             Some(v1::exec_request::Message::Start(start)) => start,
             Some(v1::exec_request::Message::Input(_) | v1::exec_request::Message::Size(_)) | None => {
@@ -80,7 +54,7 @@ impl Api {
         let answers = self.run(prepared, messages.map(|message| message.map(Some)).boxed()).await?;
         let answers = futures_util::stream::iter([Ok(first)]).chain(answers);
         Ok(Box::pin(answers.map(move |answer| {
-            let _held_until_the_end = &places;
+            let _held_until_the_end = &permits;
             answer
         })))
     }
@@ -112,7 +86,7 @@ impl Api {
         self.run(prepared, further.boxed()).await
     }
 
-    fn take_places(&self, caller: &Identity) -> Result<(Share, OwnedSemaphorePermit), UserError> {
+    fn take_permits(&self, caller: &Identity) -> Result<(Share, OwnedSemaphorePermit), UserError> {
         let share = self.call_limits().exec_sessions.take(caller)?;
         let permit = self.inner.exec_sessions.clone().try_acquire_owned().map_err(|_| {
             let limit = self.parts().limits.exec_sessions;
@@ -145,7 +119,12 @@ impl Api {
         messages: BoxStream<'static, Result<Option<v1::ExecRequest>, Status>>,
     ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
         let (messages, failure) = split_failure(messages);
-        let answers = self.parts().commands.run(command, messages).await.map_err(|error| to_status(&error))?;
+        let answers = match self.target_by_id(command.node) {
+            Ok(Target::Own) => self.parts().containers.exec(command, messages).await,
+            Ok(Target::Other(node)) => self.parts().other_nodes.exec(*node, command, messages).await,
+            Err(error) => Err(error),
+        };
+        let answers = answers.map_err(|error| to_status(&error))?;
         Ok(Box::pin(Answers { answers, failure }))
     }
 }

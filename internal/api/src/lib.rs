@@ -1,6 +1,6 @@
 //! Serves the gRPC API: handlers check a request, call the control plane or read a view, and convert the result.
 //!
-//! - Handlers hold no policy. [`Api`] has what they need; the rest of the daemon comes in through the small traits of [`ports`].
+//! - Handlers hold no policy. [`Api`] has what they need; the rest of the daemon comes in through the traits of [`daemon`].
 //! - [`serve`] answers on a listener until it is stopped, then gives running calls some time to finish.
 //! - [`access::authorizer`] identifies and authorises every caller before a handler runs, by the table in [`access`].
 //! - Every error leaves as the same typed status ([`jaco_proto::to_status`]).
@@ -12,6 +12,7 @@ mod backup;
 mod caller;
 mod cluster;
 mod connections;
+mod daemon;
 mod deploy;
 mod exec;
 mod keys;
@@ -21,7 +22,6 @@ mod manifest;
 mod membership;
 mod node;
 mod peer_service;
-mod ports;
 mod read;
 mod redact;
 mod render;
@@ -50,13 +50,12 @@ use replica_reports::KeptReports;
 pub use access::authorizer::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
-pub use exec::{CommandRunner, ExecMessages, ReplicaCommand};
-pub use limits::{AnonymousLimits, IdentityLimits, Limits};
-pub use peer_service::{InternalApi, InternalParts, NodeCaller, NodeLogs, SessionHost, serve_nodes};
-pub use ports::{
-    Consensus, ConsensusStatus, Diagnostics, LogLevels, LogOptions, LogSource, LoopStatus, Loops, OtherNodes,
-    OwnReplicas, ReplicaLogLine, Timings,
+pub use daemon::{
+    Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, LogOptions, OtherNodes, ReplicaCommand,
+    ReplicaLogLine,
 };
+pub use limits::{AnonymousLimits, IdentityLimits, Limits};
+pub use peer_service::{InternalApi, InternalParts, serve_nodes};
 pub use serve::{ServeError, serve_tls, serve_unix};
 
 /// The state that all handlers share. Cheap to clone.
@@ -75,22 +74,12 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     /// Admits nodes and operators. Absent until the node belongs to a cluster.
     pub enrolment: Option<Enrolment>,
-    /// The daemon's loops.
-    pub loops: Arc<dyn Loops>,
-    /// Records how long applies take.
-    pub timings: Arc<dyn Timings>,
-    /// The daemon's log level.
-    pub log_levels: Arc<dyn LogLevels>,
-    /// Collects the files that show what is wrong with this node.
+    /// This daemon's loops, log and metrics.
     pub diagnostics: Arc<dyn Diagnostics>,
     /// The daemons of other nodes.
     pub other_nodes: Arc<dyn OtherNodes>,
-    /// Facts about this node's replicas that are never committed.
-    pub own_replicas: Arc<dyn OwnReplicas>,
-    /// Containers' logs.
-    pub logs: Arc<dyn LogSource>,
-    /// Commands in containers.
-    pub commands: Arc<dyn CommandRunner>,
+    /// The containers of this node.
+    pub containers: Arc<dyn Containers>,
     /// Limits on what clients may ask for.
     pub limits: Limits,
     /// Ports the daemon itself listens on; a manifest may not publish them.
@@ -123,9 +112,9 @@ struct Inner {
 impl Api {
     /// Builds the API from its parts.
     pub fn new(parts: Parts) -> Self {
-        let places = |most| Arc::new(tokio::sync::Semaphore::new(most));
-        let (log_streams, backups) = (places(parts.limits.log_streams), places(parts.limits.backups));
-        let exec_sessions = places(parts.limits.exec_sessions);
+        let permits = |most| Arc::new(tokio::sync::Semaphore::new(most));
+        let (log_streams, backups) = (permits(parts.limits.log_streams), permits(parts.limits.backups));
+        let exec_sessions = permits(parts.limits.exec_sessions);
         let call_limits = Arc::new(CallLimits::new(&parts.limits));
         let sessions = TaskTracker::new();
         Api {

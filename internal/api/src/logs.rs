@@ -4,6 +4,7 @@
 //! later are included.
 
 mod merge;
+mod source;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,9 +21,9 @@ use tonic::Status;
 
 use crate::Api;
 use crate::caller::Identity;
+use crate::daemon::{LogOptions, ReplicaLogLine};
 use crate::limits::over_limit;
 use crate::limits::shares::Share;
-use crate::ports::{LogOptions, LogSource, ReplicaLogLine};
 use crate::read::{check_service, find_deployment};
 
 /// How far back the lines reach when the client does not say.
@@ -260,7 +261,7 @@ impl Session {
                 node: replica.node,
                 container: container.clone(),
                 host: host.unwrap_or_else(|| replica.node.to_string()),
-                source: self.api.parts().logs.clone(),
+                api: self.api.clone(),
                 options,
                 pause,
                 after_ms: reading.last_ms,
@@ -279,7 +280,7 @@ struct Pump {
     node: NodeId,
     container: String,
     host: String,
-    source: Arc<dyn LogSource>,
+    api: Api,
     options: LogOptions,
     /// Time to wait before the stream is opened.
     pause: Duration,
@@ -294,7 +295,7 @@ impl Pump {
     async fn run(self) -> Ended {
         tokio::time::sleep(self.pause).await;
         let (lines, receiver) = mpsc::channel(LINES_WAITING);
-        let reading = self.source.read(self.node, self.container.clone(), self.options, lines);
+        let reading = self.api.read_log(self.node, self.container.clone(), self.options, lines);
         let (result, last_ms) = tokio::join!(reading, self.forward(receiver));
         if let Err(error) = &result
             && !(self.warned && last_ms.is_none())
@@ -316,13 +317,7 @@ impl Pump {
                 continue;
             }
             last_ms = Some(line.ts_ms);
-            let line = v1::LogLine {
-                replica_id: self.replica.to_string(),
-                host: self.host.clone(),
-                stream: line.stream.to_owned(),
-                ts_ms: line.ts_ms,
-                line: line.line,
-            };
+            let line = source::to_wire(line, self.replica.as_str(), &self.host);
             let bytes = line.line.len();
             if !self.outbox.send(v1::logs_response::Event::Line(line), bytes).await {
                 break;

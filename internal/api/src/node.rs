@@ -2,14 +2,14 @@
 
 use jaco_proto::v1::node_server::Node as NodeService;
 use jaco_proto::{to_status, v1};
-use jaco_types::{ErrorCode, Node, NodeState, NodeStatus, UserError};
+use jaco_types::{ErrorCode, Node, NodeId, NodeState, NodeStatus, UserError};
 use tonic::{Request, Response, Status};
 
 use crate::caller::identity;
 use crate::{Api, uninitialized};
 
 /// The daemon that a request is about.
-enum Target {
+pub(crate) enum Target {
     /// This node's.
     Own,
     /// Another node's.
@@ -43,12 +43,23 @@ impl Api {
         }
     }
 
+    /// Finds the node that runs a container.
+    pub(crate) fn target_by_id(&self, id: NodeId) -> Result<Target, UserError> {
+        if id == self.parts().node {
+            return Ok(Target::Own);
+        }
+        match self.parts().store.view().get::<Node>(&id.to_string()) {
+            Some(node) => Ok(Target::Other(Box::new(node.clone()))),
+            None => Err(UserError::new(ErrorCode::NodeNotFound, "the node that ran it was removed from the cluster")),
+        }
+    }
+
     /// The status of this daemon.
     pub(crate) fn own_status(&self) -> v1::NodeStatusResponse {
         let parts = self.parts();
         let view = parts.store.view();
         let status = view.get::<NodeStatus>(&parts.node.to_string());
-        let mut loops: Vec<v1::Loop> = parts.loops.status().into_iter().map(v1::Loop::from).collect();
+        let mut loops = parts.diagnostics.loops();
         loops.sort_by(|a, b| a.name.cmp(&b.name));
         v1::NodeStatusResponse {
             hostname: parts.hostname.to_string(),
@@ -56,7 +67,7 @@ impl Api {
             status: v1::NodeState::from(status.map_or(NodeState::Joining, |status| status.state)).into(),
             status_details: status.map(|status| status.details.clone()).unwrap_or_default(),
             loops,
-            log_level: parts.log_levels.level(),
+            log_level: parts.diagnostics.log_level(),
         }
     }
 
@@ -65,9 +76,9 @@ impl Api {
     /// Errors: `validation_failed` for a word that is no level.
     pub(crate) fn set_own_log_level(&self, level: &str, actor: &str) -> Result<v1::SetLogLevelResponse, UserError> {
         let parts = self.parts();
-        parts.log_levels.set_level(level)?;
+        parts.diagnostics.set_log_level(level)?;
         tracing::info!(%level, %actor, "log level changed");
-        Ok(v1::SetLogLevelResponse { level: parts.log_levels.level(), hostname: parts.hostname.to_string() })
+        Ok(v1::SetLogLevelResponse { level: parts.diagnostics.log_level(), hostname: parts.hostname.to_string() })
     }
 
     /// The files that show what is wrong with this node.

@@ -2,7 +2,7 @@
 //!
 //! The certificate of the connection proves which node calls. Every call checks again, by node id and public key, that this node belongs to
 //! the cluster. Consensus messages need more care, as a leader's entries are written at once: they are accepted only from nodes that this
-//! node's own copy of the store has, or that such a node has confirmed ([`NodeConfirmer`]).
+//! node's own copy of the store has, or that such a node has confirmed ([`KnownNodes`]).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use jaco_consensus::PeerService;
-use jaco_controlplane::KnownNodes;
+use jaco_controlplane::{KnownNodes, SessionTable};
 use jaco_identity::{Acceptor, PeerIdentity};
 use jaco_proto::v1::internal_server::{Internal, InternalServer};
 use jaco_proto::{MAX_MESSAGE_BYTES, to_status, v1};
-use jaco_state::{BoxFuture, Store, View};
+use jaco_state::{Store, View};
 use jaco_types::{ErrorCode, NodeId, UserError};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
@@ -39,48 +39,13 @@ const WAITING: usize = 16;
 /// The node that calls, as the certificate of its connection names it. Calls are served only for nodes of the cluster; a session may also
 /// come from a node that was removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeCaller {
+struct NodeCaller {
     /// The node's id.
-    pub node: NodeId,
+    node: NodeId,
     /// SHA-256 of the key that the node proved to hold, lower-case hex.
-    pub public_key: String,
+    public_key: String,
     /// The address that the node calls from.
-    pub address: IpAddr,
-}
-
-/// The leader's side of the nodes' sessions.
-pub trait SessionHost: Send + Sync + 'static {
-    /// Serves one session until either side ends it. The first message is a hello.
-    fn session(
-        &self,
-        caller: NodeCaller,
-        messages: Streaming<v1::SessionRequest>,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::SessionResponse>, Status>>;
-}
-
-/// Reads the logs of this node's containers for other nodes.
-pub trait NodeLogs: Send + Sync + 'static {
-    /// The lines, until the log ends or the stream is dropped.
-    fn logs(&self, request: v1::NodeLogsRequest) -> AnswerStream<v1::LogsResponse>;
-}
-
-/// Confirms nodes that are missing in this node's own copy of the store, which may be old.
-pub trait NodeConfirmer: Send + Sync + 'static {
-    /// Whether the caller belongs to the cluster: the answer to this node's join named it, or a node that this node knows confirms it.
-    fn confirm(&self, caller: NodeCaller) -> BoxFuture<'_, bool>;
-}
-
-impl NodeConfirmer for KnownNodes {
-    fn confirm(&self, caller: NodeCaller) -> BoxFuture<'_, bool> {
-        Box::pin(async move { KnownNodes::confirm(self, caller.node, &caller.public_key, caller.address).await })
-    }
-}
-
-/// Confirms no node.
-impl NodeConfirmer for () {
-    fn confirm(&self, _caller: NodeCaller) -> BoxFuture<'_, bool> {
-        Box::pin(std::future::ready(false))
-    }
+    address: IpAddr,
 }
 
 /// The parts that the service is built from.
@@ -90,19 +55,22 @@ pub struct InternalParts {
     /// Receives the messages of consensus.
     pub peers: Arc<dyn PeerService>,
     /// Confirms senders of consensus messages that the store does not have.
-    pub confirmer: Arc<dyn NodeConfirmer>,
-    /// Sessions.
-    pub sessions: Arc<dyn SessionHost>,
-    /// Logs.
-    pub logs: Arc<dyn NodeLogs>,
+    pub known_nodes: KnownNodes,
 }
 
 /// The service. Cheap to clone.
 #[derive(Clone)]
 pub struct InternalApi {
     parts: Arc<InternalParts>,
-    /// Answers the questions of other nodes about this daemon. Absent where a store runs without a daemon, as in benchmarks.
-    daemon: Option<Api>,
+    /// Absent where a store runs without a daemon, as in benchmarks.
+    daemon: Option<Daemon>,
+}
+
+/// The parts that serve all calls but those of consensus.
+#[derive(Clone)]
+struct Daemon {
+    api: Api,
+    sessions: SessionTable,
 }
 
 impl InternalApi {
@@ -111,13 +79,13 @@ impl InternalApi {
         InternalApi { parts: Arc::new(parts), daemon: None }
     }
 
-    /// The same service, which also answers the questions of other nodes about this daemon.
+    /// The same service, which also serves sessions, and answers the questions of other nodes about this daemon.
     #[must_use]
-    pub fn with_daemon(self, api: Api) -> Self {
-        InternalApi { daemon: Some(api), ..self }
+    pub fn with_daemon(self, api: Api, sessions: SessionTable) -> Self {
+        InternalApi { daemon: Some(Daemon { api, sessions }), ..self }
     }
 
-    fn daemon(&self) -> Result<&Api, Status> {
+    fn daemon(&self) -> Result<&Daemon, Status> {
         self.daemon.as_ref().ok_or_else(|| {
             to_status(&UserError::new(ErrorCode::NotSupportedYet, "this node has a store and nothing else"))
         })
@@ -148,7 +116,9 @@ impl InternalApi {
         let judged = judge(&self.parts.store.view(), &caller, incarnation);
         let confirmed = match &judged {
             Ok(()) => false,
-            Err(error) if error.code == ErrorCode::NodeUnknown => self.parts.confirmer.confirm(caller.clone()).await,
+            Err(error) if error.code == ErrorCode::NodeUnknown => {
+                self.parts.known_nodes.confirm(caller.node, &caller.public_key, caller.address).await
+            }
             Err(_) => false,
         };
         if !confirmed {
@@ -233,7 +203,9 @@ impl Internal for InternalApi {
             Err(error) if error.code == ErrorCode::NodeRemoved => {}
             Err(error) => return Err(to_status(&error)),
         }
-        Ok(Response::new(self.parts.sessions.session(caller, request.into_inner()).await?))
+        // A broken connection ends the messages, as a closed one does.
+        let messages = tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok);
+        Ok(Response::new(Box::pin(self.daemon()?.sessions.serve(caller.node, Box::pin(messages)).map(Ok))))
     }
 
     async fn sign_node_cert(
@@ -241,7 +213,7 @@ impl Internal for InternalApi {
         request: Request<v1::SignNodeCertRequest>,
     ) -> Result<Response<v1::SignNodeCertResponse>, Status> {
         let caller = self.caller(&request)?;
-        self.daemon()?.sign_node(caller.node, request.get_ref())
+        self.daemon()?.api.sign_node(caller.node, request.get_ref())
     }
 
     async fn confirm_node(
@@ -259,7 +231,7 @@ impl Internal for InternalApi {
 
     async fn logs(&self, request: Request<v1::NodeLogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
         self.caller(&request)?;
-        Ok(Response::new(self.parts.logs.logs(request.into_inner())))
+        Ok(Response::new(self.daemon()?.api.logs_for_node(request.into_inner())))
     }
 
     async fn node_status(
@@ -267,7 +239,7 @@ impl Internal for InternalApi {
         request: Request<v1::NodeStatusRequest>,
     ) -> Result<Response<v1::NodeStatusResponse>, Status> {
         self.caller(&request)?;
-        Ok(Response::new(self.daemon()?.own_status()))
+        Ok(Response::new(self.daemon()?.api.own_status()))
     }
 
     async fn set_log_level(
@@ -276,13 +248,13 @@ impl Internal for InternalApi {
     ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
         self.caller(&request)?;
         let v1::NodeLogLevelRequest { level, actor } = request.into_inner();
-        let answer = self.daemon()?.set_own_log_level(&level, &actor);
+        let answer = self.daemon()?.api.set_own_log_level(&level, &actor);
         answer.map(Response::new).map_err(|error| to_status(&error))
     }
 
     async fn diagnose(&self, request: Request<v1::DiagnoseRequest>) -> Result<Response<v1::DiagnoseResponse>, Status> {
         self.caller(&request)?;
-        Ok(Response::new(self.daemon()?.own_diagnosis().await))
+        Ok(Response::new(self.daemon()?.api.own_diagnosis().await))
     }
 
     async fn replicas(
@@ -290,7 +262,7 @@ impl Internal for InternalApi {
         request: Request<v1::NodeReplicasRequest>,
     ) -> Result<Response<v1::NodeReplicasResponse>, Status> {
         self.caller(&request)?;
-        let replicas = self.daemon()?.parts().own_replicas.reports();
+        let replicas = self.daemon()?.api.parts().containers.reports();
         Ok(Response::new(v1::NodeReplicasResponse { replicas }))
     }
 
@@ -299,7 +271,7 @@ impl Internal for InternalApi {
         request: Request<v1::MeasureUsageRequest>,
     ) -> Result<Response<v1::MeasureUsageResponse>, Status> {
         self.caller(&request)?;
-        Ok(Response::new(self.daemon()?.parts().own_replicas.measure().await))
+        Ok(Response::new(self.daemon()?.api.parts().containers.measure().await))
     }
 
     type ExecStream = AnswerStream<v1::ExecResponse>;
@@ -309,7 +281,7 @@ impl Internal for InternalApi {
         request: Request<Streaming<v1::NodeExecRequest>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
         self.caller(&request)?;
-        self.daemon()?.exec_for_node(request.into_inner()).await.map(Response::new)
+        self.daemon()?.api.exec_for_node(request.into_inner()).await.map(Response::new)
     }
 }
 

@@ -60,7 +60,7 @@ impl Api {
     pub(crate) async fn reports(&self, view: &View, nodes: BTreeSet<NodeId>) -> Reports {
         let reports = nodes.into_iter().filter(|node| !is_lost(view, *node)).map(|node| async move {
             let report = if node == self.parts().node {
-                by_id(self.parts().own_replicas.reports())
+                by_id(self.parts().containers.reports())
             } else {
                 self.report_of(view, node).await
             };

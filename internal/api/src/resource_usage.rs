@@ -13,7 +13,7 @@ impl Api {
     pub(crate) async fn resource_usage(&self, view: &View, request: &v1::UsageRequest) -> v1::UsageResponse {
         let answers = view.list::<Node>().map(|node| async move {
             if node.id == self.parts().node {
-                return (node, Some(self.parts().own_replicas.measure().await));
+                return (node, Some(self.parts().containers.measure().await));
             }
             let answer = match is_lost(view, node.id) {
                 true => None,

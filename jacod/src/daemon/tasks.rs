@@ -12,8 +12,7 @@ use tokio::net::{TcpListener, UnixListener};
 use super::{Built, Network, PORTS_TICK, SCHEDULER_TICK};
 use crate::config;
 use crate::listeners::refuse;
-use crate::logs::{OwnLogs, RuntimeLogs};
-use crate::sessions::{NodeFacts, SessionReceiver, TableHost};
+use crate::sessions::{NodeFacts, SessionReceiver};
 use crate::stop_order::{
     API, API_TLS, AUTHORITY, DATA_KEY, MEMBERS, METRICS, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
 };
@@ -41,7 +40,7 @@ impl Built {
             self.spawn_refusal(API_TLS, &self.listeners.api);
             return;
         };
-        self.spawn_members(network);
+        self.spawn_node_port(network);
         self.spawn_renewal(network);
         self.spawn_data_key(network);
         self.spawn_authority(network);
@@ -64,25 +63,18 @@ impl Built {
     }
 
     /// Serves the port for other nodes: consensus, sessions, certificates, logs.
-    fn spawn_members(&self, network: &Network) {
-        let logs = OwnLogs {
-            source: Arc::new(RuntimeLogs(Arc::clone(&self.runtime))),
-            node: self.replicated_store.node_id(),
-            host: self.config.hostname.to_string(),
-        };
+    fn spawn_node_port(&self, network: &Network) {
         let api = InternalApi::new(InternalParts {
             store: Arc::new(self.replicated_store.clone()),
             peers: Arc::new(self.replicated_store.clone()),
-            confirmer: Arc::new(KnownNodes::new(
+            known_nodes: KnownNodes::new(
                 self.replicated_store.node_id(),
                 Arc::new(self.replicated_store.clone()),
                 network.dialer.clone(),
                 network.trust.record.nodes.clone(),
-            )),
-            sessions: Arc::new(TableHost(network.sessions.clone())),
-            logs: Arc::new(logs),
+            ),
         })
-        .with_daemon(self.api.clone());
+        .with_daemon(self.api.clone(), network.sessions.clone());
         let acceptor = network.trust.nodes_acceptor().map_err(|error| error.to_string());
         let listener = self.listeners.nodes.try_clone();
         self.supervisor.spawn_service(MEMBERS, OnExit::StopNode, move |context| {

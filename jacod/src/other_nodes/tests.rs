@@ -8,14 +8,11 @@ use std::time::Duration;
 use jaco_api::{InternalApi, InternalParts, OtherNodes, PortLimits, serve_nodes};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_consensus::{Options, PeerTransport, RaftTarget, ReplicatedStore};
-use jaco_controlplane::{
-    BootClock, ClusterWrites, KnownNodes, NODE_CERTIFICATE_VALIDITY, SessionTable, SessionTableOptions, sign_node,
-};
+use jaco_controlplane::{ClusterWrites, KnownNodes, NODE_CERTIFICATE_VALIDITY, sign_node};
 use jaco_identity::{
     Acceptor, Authority, CertificateRequest, ClientOptions, Connector, Credential, LiveAuthorities, LiveCredential,
     PrivateKey, RequestNames, ServerOptions, SystemWallClock, Trust,
 };
-use jaco_scheduler::LeaseTerms;
 use jaco_state::{Leadership, ProposeError, Store, SystemClock, Transaction};
 use jaco_testkit::{CLUSTER_ID, INCARNATION, cluster_meta, ready_node};
 use jaco_types::{Claim, ClaimKind, ErrorCode, Node, NodeId};
@@ -23,8 +20,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::OtherDaemons;
-use crate::logs::OwnLogs;
-use crate::sessions::TableHost;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -36,20 +31,6 @@ struct RunningNode {
     stop: CancellationToken,
     tasks: TaskTracker,
     _disk: tempfile::TempDir,
-}
-
-struct NoLines;
-
-impl jaco_api::LogSource for NoLines {
-    fn read(
-        &self,
-        _node: NodeId,
-        _container_id: String,
-        _options: jaco_api::LogOptions,
-        _lines: tokio::sync::mpsc::Sender<jaco_api::ReplicaLogLine>,
-    ) -> jaco_state::BoxFuture<'static, Result<(), jaco_types::UserError>> {
-        Box::pin(async { Ok(()) })
-    }
 }
 
 /// A client that calls other nodes as `node`, with a certificate for `key` that the authority signed.
@@ -87,15 +68,7 @@ async fn start(authority: &Authority, number: u64) -> RunningNode {
     let api = InternalApi::new(InternalParts {
         store: Arc::new(store.clone()),
         peers: Arc::new(store.clone()),
-        confirmer: Arc::new(KnownNodes::new(node.id, Arc::new(store.clone()), node_client.clone(), Vec::new())),
-        sessions: Arc::new(TableHost(SessionTable::new(SessionTableOptions {
-            store: Arc::new(store.clone()),
-            predecessor: Arc::new(store.clone()),
-            own: node.id,
-            clock: Arc::new(BootClock),
-            terms: LeaseTerms::default(),
-        }))),
-        logs: Arc::new(OwnLogs { source: Arc::new(NoLines), node: node.id, host: node.hostname.to_string() }),
+        known_nodes: KnownNodes::new(node.id, Arc::new(store.clone()), node_client.clone(), Vec::new()),
     });
     let acceptor = Acceptor::nodes(ServerOptions {
         authorities: LiveAuthorities::new(&[authority.certificate().clone()]).unwrap(),

@@ -32,8 +32,8 @@ use crate::access::token_index::TokenIndex;
 use crate::access::{self, Credentials, Need, Rule};
 use crate::caller::{Caller, Peer};
 use crate::connections::tls_listener::TlsPeer;
+use crate::daemon::Consensus;
 use crate::limits::Limits;
-use crate::ports::Consensus;
 
 /// How long a node may have no contact with a majority before it counts as cut off: no election takes longer. Until then operators'
 /// streams go on, and no read is marked as old (contract: 5 s).

@@ -12,11 +12,11 @@ fn soon() -> Deadline {
     Deadline::after(Duration::from_secs(10))
 }
 
-/// Runs a command that echoes its input and exits with code 3, in every container but `broken`.
-impl CommandRunner for FakeDaemon {
-    fn run(
+impl FakeDaemon {
+    /// Runs a command that echoes its input and exits with code 3, in every container but `broken`.
+    pub(super) fn echo(
         &self,
-        command: ReplicaCommand,
+        command: &ReplicaCommand,
         messages: ExecMessages,
     ) -> BoxFuture<'static, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         if command.container_id == "broken" {

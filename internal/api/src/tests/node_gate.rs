@@ -9,7 +9,8 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use http_body::Frame;
-use jaco_consensus::{BoxStream, PeerRequest, PeerResponse, PeerService};
+use jaco_consensus::{BoxStream, PeerRequest, PeerResponse, PeerService, Predecessor};
+use jaco_controlplane::{KnownNodes, SessionTable, SessionTableOptions};
 use jaco_identity::{
     Acceptor, Authority, Connector, ExpectedNode, LiveAuthorities, LiveCredential, ServerOptions, SystemWallClock,
 };
@@ -48,19 +49,9 @@ impl PeerService for Unused {
     }
 }
 
-impl SessionHost for Unused {
-    fn session(
-        &self,
-        _: NodeCaller,
-        _: tonic::Streaming<v1::SessionRequest>,
-    ) -> BoxFuture<'_, Result<AnswerStream<v1::SessionResponse>, Status>> {
-        unreachable!()
-    }
-}
-
-impl NodeLogs for Unused {
-    fn logs(&self, _: v1::NodeLogsRequest) -> AnswerStream<v1::LogsResponse> {
-        unreachable!()
+impl Predecessor for Unused {
+    fn silence(&self) -> Option<(NodeId, Duration)> {
+        None
     }
 }
 
@@ -85,15 +76,21 @@ impl NodePort {
             handshake_timeout: Duration::from_secs(5),
         })
         .unwrap();
+        let client = jaco_client::NodeClient::new(connector(&authority, None));
+        let sessions = SessionTable::new(SessionTableOptions {
+            store: store.store.clone(),
+            predecessor: Arc::new(Unused),
+            own: NodeId(1),
+            clock: Arc::new(SystemClock::default()),
+            terms: Default::default(),
+        });
         let api = InternalApi::new(InternalParts {
             store: store.store.clone(),
             peers: Arc::new(Unused),
-            confirmer: Arc::new(()),
-            sessions: Arc::new(Unused),
-            logs: Arc::new(Unused),
+            known_nodes: KnownNodes::new(NodeId(1), store.store.clone(), client, Vec::new()),
         });
         let fake = Arc::new(FakeDaemon { store: Some(store.store.clone()), ..FakeDaemon::default() });
-        let api = api.with_daemon(Api::new(parts(&store.store, &fake, Limits::default())));
+        let api = api.with_daemon(Api::new(parts(&store.store, &fake, Limits::default())), sessions);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let stop = CancellationToken::new();

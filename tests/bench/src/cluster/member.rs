@@ -3,8 +3,6 @@
 //! Both are opened as the daemon opens them. `jaco-bench member <folder>` receives its orders as lines of JSON over `control.sock` in its
 //! folder.
 
-mod parts;
-
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -87,9 +85,7 @@ async fn serve(folder: &Path) -> anyhow::Result<()> {
     let api = InternalApi::new(InternalParts {
         store: Arc::new(store.clone()),
         peers: Arc::new(store.clone()),
-        confirmer: Arc::new(KnownNodes::new(node.id, Arc::new(store.clone()), members, Vec::new())),
-        sessions: Arc::new(parts::Nothing),
-        logs: Arc::new(parts::Nothing),
+        known_nodes: KnownNodes::new(node.id, Arc::new(store.clone()), members, Vec::new()),
     });
     let acceptor = Acceptor::nodes(ServerOptions {
         authorities: LiveAuthorities::new(&[authority])?,

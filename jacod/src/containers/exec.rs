@@ -1,72 +1,19 @@
-//! Runs commands in containers: on this node through the runtime, on other nodes through their daemons.
-
-use std::sync::Arc;
+//! Runs commands in the containers of this node, and converts their input and output for the API.
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
-use jaco_api::{AnswerStream, CommandRunner, ExecMessages, ReplicaCommand};
-use jaco_client::NodeClient;
+use jaco_api::{AnswerStream, ExecMessages, ReplicaCommand};
 use jaco_proto::{to_status, v1};
 use jaco_runtime::{
     EngineError, ExecCommand, ExecHandle, ExecInput, Execution, HangUp, OutputStream, Runtime, TerminalSize,
 };
-use jaco_state::Store;
-use jaco_types::{ErrorCode, Node, NodeId, UserError};
+use jaco_types::{ErrorCode, UserError};
 use tokio::io::AsyncWriteExt;
 use tonic::Status;
 
-use crate::other_nodes::unreachable;
-
-/// Runs each command on the node that has its container.
-pub(crate) struct ClusterCommands {
-    pub(crate) own: NodeId,
-    pub(crate) runtime: Arc<Runtime>,
-    pub(crate) node_client: Option<NodeClient>,
-    pub(crate) store: Arc<dyn Store>,
-}
-
-impl CommandRunner for ClusterCommands {
-    fn run(
-        &self,
-        command: ReplicaCommand,
-        messages: ExecMessages,
-    ) -> BoxFuture<'static, Result<AnswerStream<v1::ExecResponse>, UserError>> {
-        if command.node == self.own {
-            return Box::pin(run_here(Arc::clone(&self.runtime), command, messages));
-        }
-        let node = self.store.view().get::<Node>(&command.node.to_string()).cloned();
-        let node_client = self.node_client.clone();
-        Box::pin(async move {
-            let (Some(node), Some(node_client)) = (node, node_client) else {
-                return Err(UserError::new(ErrorCode::NodeNotFound, "the node that ran it is no member any more"));
-            };
-            run_there(&node, &node_client, command, messages).await
-        })
-    }
-}
-
-async fn run_there(
-    node: &Node,
-    node_client: &NodeClient,
-    command: ReplicaCommand,
-    messages: ExecMessages,
-) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
-    use v1::node_exec_request::Message;
-
-    let start = v1::NodeExecStart {
-        replica_id: command.replica.to_string(),
-        identity: command.identity,
-        command: Some(command.start),
-    };
-    let further = messages.map(Message::Further);
-    let messages = stream::iter([Message::Start(start)]).chain(further);
-    let messages = messages.map(|message| v1::NodeExecRequest { message: Some(message) });
-    let answers = node_client.exec(node.id, &node.cluster_address, Box::pin(messages)).await;
-    answers.map_err(|error| unreachable(node, error))
-}
-
-async fn run_here(
-    runtime: Arc<Runtime>,
+/// Starts a command. The answers are its output and, last, its exit code.
+pub(super) async fn start(
+    runtime: &Runtime,
     command: ReplicaCommand,
     messages: ExecMessages,
 ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {

@@ -1,12 +1,17 @@
-//! Defines the narrow traits through which handlers use the rest of the daemon. The daemon implements them.
+//! Defines the four traits through which handlers use the rest of the daemon.
+//!
+//! `jacod` implements them. Tests of the handlers replace them, and so need no engine and no second node.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::stream::BoxStream;
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
-use jaco_types::{Node, NodeId, StoreUsage, UserError};
+use jaco_types::{Node, NodeId, ReplicaId, StoreUsage, UserError};
 use tokio::sync::mpsc;
+
+use crate::answer_stream::AnswerStream;
 
 /// The state of consensus, as this node sees it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -46,70 +51,30 @@ pub trait Consensus: Send + Sync + 'static {
     fn since_majority(&self) -> Duration;
 }
 
-/// One of the daemon's loops.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LoopStatus {
-    /// The loop's name.
-    pub name: String,
-    /// `idle`, `running`, `backoff` or `stopped`.
-    pub state: &'static str,
-    /// Runs since the start.
-    pub runs: u64,
-    /// Failed runs since the last good one.
-    pub errors_in_a_row: u32,
-    /// The last failure.
-    pub last_error: Option<String>,
-    /// End of the last run, milliseconds since the Unix epoch.
-    pub last_run_at_ms: Option<u64>,
-    /// How long the loop has been woken without a run, milliseconds.
-    pub lag_ms: u64,
-}
+/// Shows operators how this daemon is doing.
+pub trait Diagnostics: Send + Sync + 'static {
+    /// The state of every loop.
+    fn loops(&self) -> Vec<v1::Loop>;
 
-impl From<LoopStatus> for v1::Loop {
-    fn from(status: LoopStatus) -> Self {
-        v1::Loop {
-            name: status.name,
-            state: status.state.to_owned(),
-            runs: status.runs,
-            errors_in_a_row: status.errors_in_a_row,
-            last_error: status.last_error,
-            last_run_at_ms: status.last_run_at_ms,
-            lag_ms: status.lag_ms,
-        }
-    }
-}
+    /// The log level in force.
+    fn log_level(&self) -> String;
 
-/// Reports the state of the daemon's loops to operators.
-pub trait Loops: Send + Sync + 'static {
-    /// Every loop, by name.
-    fn status(&self) -> Vec<LoopStatus>;
-}
+    /// Changes the log level until the next restart. Refuses a word that is no level.
+    fn set_log_level(&self, level: &str) -> Result<(), UserError>;
 
-/// Records durations for metrics.
-pub trait Timings: Send + Sync + 'static {
-    /// Records the duration of an apply, committed or refused.
+    /// Records the duration of an apply, committed or refused, for the metrics.
     fn apply_took(&self, took: Duration);
+
+    /// The files of a debug bundle, without any secret and a few MiB at most. If some information is not available, a file says so.
+    fn collect(&self) -> BoxFuture<'_, Vec<v1::DiagnosticFile>>;
 }
 
-/// The daemon's log level.
-pub trait LogLevels: Send + Sync + 'static {
-    /// The level in force.
-    fn level(&self) -> String;
-
-    /// Changes the level until the next restart. Refuses a word that is no level.
-    fn set_level(&self, level: &str) -> Result<(), UserError>;
-}
-
-/// Calls the daemons of other nodes.
+/// Calls the daemons of other nodes. Each call fails with `unreachable` when the node does not answer.
 pub trait OtherNodes: Send + Sync + 'static {
     /// The status of a daemon.
-    ///
-    /// Errors: `unreachable` when it does not answer.
     fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>>;
 
     /// Changes the log level of a daemon.
-    ///
-    /// Errors: as for `status`.
     fn set_log_level(
         &self,
         node: Node,
@@ -117,35 +82,55 @@ pub trait OtherNodes: Send + Sync + 'static {
     ) -> BoxFuture<'_, Result<v1::SetLogLevelResponse, UserError>>;
 
     /// Last health checks, attempts and pulls of the node's replicas. Waits only briefly for the answer.
-    ///
-    /// Errors: as for `status`.
     fn reports(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::ReplicaReport>, UserError>>;
 
     /// The processor time and memory that the node and its containers use now.
-    ///
-    /// Errors: as for `status`.
     fn measure(&self, node: Node) -> BoxFuture<'_, Result<v1::MeasureUsageResponse, UserError>>;
 
     /// The files that show what is wrong with the node.
-    ///
-    /// Errors: as for `status`.
     fn diagnose(&self, node: Node) -> BoxFuture<'_, Result<v1::DiagnoseResponse, UserError>>;
+
+    /// [`Containers::logs`] on that node.
+    fn logs(
+        &self,
+        node: Node,
+        container_id: String,
+        options: LogOptions,
+        lines: mpsc::Sender<ReplicaLogLine>,
+    ) -> BoxFuture<'_, Result<(), UserError>>;
+
+    /// [`Containers::exec`] on that node.
+    fn exec(
+        &self,
+        node: Node,
+        command: ReplicaCommand,
+        messages: ExecMessages,
+    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
 
-/// Collects files that show what is wrong with this node.
-pub trait Diagnostics: Send + Sync + 'static {
-    /// The files, without any secret and a few MiB at most. If some information is not available, a file says so.
-    fn collect(&self) -> BoxFuture<'_, Vec<v1::DiagnosticFile>>;
-}
-
-/// Reports facts about this node's replicas that are never committed.
-pub trait OwnReplicas: Send + Sync + 'static {
+/// Reaches the containers of this node, for everything about them that is not in the store.
+pub trait Containers: Send + Sync + 'static {
     /// Last health checks, attempts and pulls.
     fn reports(&self) -> Vec<v1::ReplicaReport>;
 
     /// The processor time and memory that the containers and the machine use now. Takes a second, unless there was a measurement shortly
     /// before.
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse>;
+
+    /// Sends the log of a container of this cluster into `lines`, until it ends or the receiver is dropped.
+    fn logs(
+        &self,
+        container_id: String,
+        options: LogOptions,
+        lines: mpsc::Sender<ReplicaLogLine>,
+    ) -> BoxFuture<'_, Result<(), UserError>>;
+
+    /// Starts a command. The answers are its output and, last, its exit code. Dropping them ends the command.
+    fn exec(
+        &self,
+        command: ReplicaCommand,
+        messages: ExecMessages,
+    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
 
 /// Selects lines of a container's log.
@@ -170,16 +155,20 @@ pub struct ReplicaLogLine {
     pub line: String,
 }
 
-/// Reads containers' logs, on this node and on others.
-pub trait LogSource: Send + Sync + 'static {
-    /// Sends the lines of a container into `lines`, until they end or the receiver is dropped.
-    ///
-    /// Errors: the engine or the connection to the node failed.
-    fn read(
-        &self,
-        node: NodeId,
-        container_id: String,
-        options: LogOptions,
-        lines: mpsc::Sender<ReplicaLogLine>,
-    ) -> BoxFuture<'static, Result<(), UserError>>;
+/// The client's messages after the first one, which starts the command. The command's standard input ends with them.
+pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
+
+/// A command for the container of a replica.
+#[derive(Debug, Clone, PartialEq)]
+pub struct ReplicaCommand {
+    /// The node that runs the replica.
+    pub node: NodeId,
+    /// The replica.
+    pub replica: ReplicaId,
+    /// Its container, by the engine's id.
+    pub container_id: String,
+    /// The operator who runs the command.
+    pub identity: String,
+    /// The command.
+    pub start: v1::ExecStart,
 }

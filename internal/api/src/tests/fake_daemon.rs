@@ -1,0 +1,218 @@
+//! Stands in for the rest of the daemon, with fixed answers.
+
+use super::*;
+
+#[derive(Default)]
+pub(super) struct FakeDaemon {
+    /// Gives the index of consensus, which is 7 without a store.
+    pub(super) store: Option<Arc<MemoryStore>>,
+    pub(super) level: Mutex<String>,
+    pub(super) applies: AtomicU64,
+    /// Readings of the log `twice`; in tests of commands, how many of these run.
+    pub(super) readings: Arc<AtomicU64>,
+    /// Time since the node was in contact with a majority.
+    pub(super) silence_ms: AtomicU64,
+    /// The requests to other nodes with their names; in tests of commands, the commands.
+    pub(super) requests: Mutex<Vec<String>>,
+}
+
+impl FakeDaemon {
+    /// Answers for any node but `away`.
+    fn ask<T>(&self, request: &str, node: &Node, answer: T) -> Result<T, UserError> {
+        if node.hostname.as_str() == "away" {
+            return Err(UserError::new(ErrorCode::Unreachable, "away does not answer"));
+        }
+        self.requests.lock().unwrap().push(format!("{request} {}", node.hostname));
+        Ok(answer)
+    }
+}
+
+impl OtherNodes for FakeDaemon {
+    fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>> {
+        let answer = v1::NodeStatusResponse { hostname: node.hostname.to_string(), ..Default::default() };
+        Box::pin(async move { self.ask("status", &node, answer) })
+    }
+
+    fn set_log_level(
+        &self,
+        node: Node,
+        request: v1::NodeLogLevelRequest,
+    ) -> BoxFuture<'_, Result<v1::SetLogLevelResponse, UserError>> {
+        let described = format!("{} by {}", request.level, request.actor);
+        let answer = v1::SetLogLevelResponse { level: request.level, hostname: node.hostname.to_string() };
+        Box::pin(async move { self.ask(&described, &node, answer) })
+    }
+
+    fn reports(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::ReplicaReport>, UserError>> {
+        Box::pin(async move { self.ask("reports", &node, report(1)) })
+    }
+
+    fn measure(&self, node: Node) -> BoxFuture<'_, Result<v1::MeasureUsageResponse, UserError>> {
+        Box::pin(async move { self.ask("measure", &node, measured(1)) })
+    }
+
+    fn diagnose(&self, node: Node) -> BoxFuture<'_, Result<v1::DiagnoseResponse, UserError>> {
+        let answer = v1::DiagnoseResponse { hostname: node.hostname.to_string(), files: Vec::new() };
+        Box::pin(async move { self.ask("diagnose", &node, answer) })
+    }
+
+    fn logs(
+        &self,
+        _: Node,
+        container_id: String,
+        options: LogOptions,
+        lines: mpsc::Sender<ReplicaLogLine>,
+    ) -> BoxFuture<'_, Result<(), UserError>> {
+        Containers::logs(self, container_id, options, lines)
+    }
+
+    fn exec(
+        &self,
+        _: Node,
+        command: ReplicaCommand,
+        messages: ExecMessages,
+    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+        self.echo(&command, messages)
+    }
+}
+
+impl Diagnostics for FakeDaemon {
+    fn loops(&self) -> Vec<v1::Loop> {
+        ["runtime", "api"]
+            .map(|name| v1::Loop {
+                name: name.to_owned(),
+                state: "idle".to_owned(),
+                runs: 3,
+                errors_in_a_row: 0,
+                last_error: None,
+                last_run_at_ms: Some(5),
+                lag_ms: 0,
+            })
+            .to_vec()
+    }
+
+    fn apply_took(&self, _: Duration) {
+        self.applies.fetch_add(1, Ordering::Relaxed);
+    }
+
+    fn log_level(&self) -> String {
+        self.level.lock().unwrap().clone()
+    }
+
+    fn set_log_level(&self, level: &str) -> Result<(), UserError> {
+        if level == "loud" {
+            return Err(UserError::new(ErrorCode::ValidationFailed, "no such level").with("field", "level"));
+        }
+        *self.level.lock().unwrap() = level.to_owned();
+        Ok(())
+    }
+
+    fn collect(&self) -> BoxFuture<'_, Vec<v1::DiagnosticFile>> {
+        Box::pin(async { vec![v1::DiagnosticFile { name: "raft.json".to_owned(), data: b"{}".to_vec() }] })
+    }
+}
+
+impl Consensus for FakeDaemon {
+    fn initialise<'a>(
+        &'a self,
+        request: v1::InitRequest,
+        _: &'a str,
+    ) -> BoxFuture<'a, Result<v1::InitResponse, UserError>> {
+        let cluster_name = if request.name.is_empty() { "id".to_owned() } else { request.name };
+        Box::pin(
+            async move { Ok(v1::InitResponse { cluster_id: "id".to_owned(), cluster_name, ..Default::default() }) },
+        )
+    }
+
+    fn join(&self, _: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>> {
+        Box::pin(async { Err(UserError::new(ErrorCode::Unreachable, "nobody is there")) })
+    }
+
+    fn since_majority(&self) -> Duration {
+        Duration::from_millis(self.silence_ms.load(Ordering::Relaxed))
+    }
+
+    fn status(&self) -> ConsensusStatus {
+        let index = self.store.as_ref().map_or(7, |store| store.view().index());
+        let bytes = self.store.as_ref().map_or(0, |store| store.view().record_bytes());
+        let store = jaco_types::StoreUsage { bytes, quota: 1 << 20 };
+        ConsensusStatus {
+            leader: Some(NodeId(1)),
+            index,
+            quorum: true,
+            voters: vec![NodeId(1)],
+            learners: vec![],
+            store,
+            last_seen_ms: [(NodeId(1), 5_000)].into(),
+        }
+    }
+}
+
+/// A node's report about its replica `shop-web-<number>`.
+fn report(number: u64) -> Vec<v1::ReplicaReport> {
+    vec![v1::ReplicaReport {
+        id: format!("shop-web-{number}"),
+        last_health_at_ms: Some(11 + number),
+        last_attempt_at_ms: None,
+        pull: Some(v1::PullProgress { bytes_done: 1, bytes_total: 2, layers_done: 3, layers_total: 4 }),
+    }]
+}
+
+/// The usage of a node and of this replica.
+fn measured(number: u64) -> v1::MeasureUsageResponse {
+    let used = v1::Usage { processors: 0.5, memory_bytes: number, ..v1::Usage::default() };
+    v1::MeasureUsageResponse { machine: Some(used), replicas: [(format!("shop-web-{number}"), used)].into() }
+}
+
+impl Containers for FakeDaemon {
+    fn reports(&self) -> Vec<v1::ReplicaReport> {
+        report(0)
+    }
+
+    fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {
+        Box::pin(async { measured(0) })
+    }
+
+    fn exec(
+        &self,
+        command: ReplicaCommand,
+        messages: ExecMessages,
+    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+        self.echo(&command, messages)
+    }
+
+    fn logs(
+        &self,
+        container_id: String,
+        options: LogOptions,
+        lines: mpsc::Sender<ReplicaLogLine>,
+    ) -> BoxFuture<'_, Result<(), UserError>> {
+        let readings = self.readings.clone();
+        Box::pin(async move {
+            if container_id.starts_with("broken") {
+                return Err(UserError::new(ErrorCode::DockerError, "no such container"));
+            }
+            if container_id == "endless" {
+                let line = ReplicaLogLine { stream: "stdout", ts_ms: 9, line: "again".to_owned() };
+                while lines.send(line.clone()).await.is_ok() {}
+                return Ok(());
+            }
+            if container_id == "twice" {
+                // Acts like a container that is started again and again: each reading has one more line than the last.
+                let starts = readings.fetch_add(1, Ordering::Relaxed) + 1;
+                for start in 1..=starts {
+                    let line = ReplicaLogLine { stream: "stdout", ts_ms: start, line: format!("life {start}") };
+                    let _ = lines.send(line).await;
+                }
+                return Ok(());
+            }
+            let line = ReplicaLogLine { stream: "stdout", ts_ms: 9, line: format!("from {container_id}") };
+            // A receiver that is gone ends the reading, as in the real source.
+            let _ = lines.send(line).await;
+            if options.follow {
+                lines.closed().await;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,73 @@
+//! Gives the API the containers of this node: their progress, usage and logs, and commands in them.
+
+mod exec;
+mod logs;
+
+use std::sync::Arc;
+
+use jaco_api::{AnswerStream, Containers, ExecMessages, LogOptions, ReplicaCommand, ReplicaLogLine};
+use jaco_controlplane::HostSampler;
+use jaco_proto::v1;
+use jaco_runtime::{ReplicaProgress, Runtime, Usage};
+use jaco_state::BoxFuture;
+use jaco_types::{ReplicaId, UserError};
+use tokio::sync::mpsc;
+
+pub(crate) struct OwnContainers(pub(crate) Arc<Runtime>);
+
+impl Containers for OwnContainers {
+    fn reports(&self) -> Vec<v1::ReplicaReport> {
+        let report = |(id, soft): (&ReplicaId, &ReplicaProgress)| v1::ReplicaReport {
+            id: id.to_string(),
+            last_health_at_ms: soft.last_health_at_ms,
+            last_attempt_at_ms: soft.last_attempt_at_ms,
+            pull: soft.pull.map(|pull| v1::PullProgress {
+                bytes_done: pull.bytes_done,
+                bytes_total: pull.bytes_total,
+                layers_done: pull.layers_done,
+                layers_total: pull.layers_total,
+            }),
+        };
+        self.0.soft().all().iter().map(report).collect()
+    }
+
+    fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {
+        Box::pin(async move {
+            let usage = self.0.usage().await;
+            let processors = HostSampler::capacity().0 as f64 / 1e9;
+            let machine = usage.machine.as_ref().map(usage_to_wire);
+            v1::MeasureUsageResponse {
+                machine: machine.map(|usage| v1::Usage { processors_limit: processors, ..usage }),
+                replicas: usage.replicas.iter().map(|(id, usage)| (id.to_string(), usage_to_wire(usage))).collect(),
+            }
+        })
+    }
+
+    fn logs(
+        &self,
+        container_id: String,
+        options: LogOptions,
+        lines: mpsc::Sender<ReplicaLogLine>,
+    ) -> BoxFuture<'_, Result<(), UserError>> {
+        Box::pin(logs::read(&self.0, container_id, options, lines))
+    }
+
+    fn exec(
+        &self,
+        command: ReplicaCommand,
+        messages: ExecMessages,
+    ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
+        Box::pin(exec::start(&self.0, command, messages))
+    }
+}
+
+fn usage_to_wire(usage: &Usage) -> v1::Usage {
+    v1::Usage {
+        processors: usage.processors,
+        processors_limit: 0.0,
+        memory_bytes: usage.memory_bytes,
+        memory_limit_bytes: usage.memory_limit_bytes,
+        received_per_second: usage.received_per_second,
+        sent_per_second: usage.sent_per_second,
+    }
+}
