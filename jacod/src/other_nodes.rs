@@ -16,6 +16,8 @@ pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);
 /// Deadlines: a node answers about itself from memory, or measures for a second or two; a diagnosis asks its engine.
 const QUESTION: Duration = Duration::from_secs(5);
 const DIAGNOSIS: Duration = Duration::from_secs(15);
+/// Deadline of a join at the leader. The joining node waits long enough for several attempts.
+const JOIN: Duration = Duration::from_secs(10);
 /// Deadline of another node's health checks and pulls; `jaco status` is answered without them.
 const REPORTS: Duration = Duration::from_millis(500);
 
@@ -26,6 +28,13 @@ impl OtherDaemons {
 }
 
 impl OtherNodes for OtherDaemons {
+    fn admit(&self, leader: Node, request: v1::JoinRequest) -> BoxFuture<'_, Result<v1::JoinResponse, UserError>> {
+        Box::pin(async move {
+            let answer = self.client()?.admit(leader.id, &leader.cluster_address, request, JOIN).await;
+            answer.map_err(|error| unreachable(&leader, error))
+        })
+    }
+
     fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>> {
         Box::pin(async move {
             let answer = self.client()?.node_status(node.id, &node.cluster_address, QUESTION).await;

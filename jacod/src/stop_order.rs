@@ -1,6 +1,6 @@
 //! Names the daemon's tasks, and defines the order in which they stop.
 
-use jaco_controlplane::CERTIFICATE;
+use jaco_controlplane::{CERTIFICATE, DATA_KEY};
 
 /// Task that keeps desired replicas in line with deployments.
 pub(crate) const SCHEDULER: &str = "scheduler";
@@ -12,8 +12,6 @@ pub(crate) const METRICS: &str = "metrics";
 pub(crate) const REVOCATIONS: &str = "revocation-times";
 pub(crate) const MEMBERS: &str = "members";
 pub(crate) const API_TLS: &str = "api-tls";
-/// Task that replaces the cluster's data key after a node was removed.
-pub(crate) const DATA_KEY: &str = "data-key";
 /// Task that carries on a replacement of the cluster's certificate authority.
 pub(crate) const AUTHORITY: &str = "certificate-authority";
 pub(crate) const SESSION: &str = "session";

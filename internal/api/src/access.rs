@@ -71,6 +71,7 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Deploy/Rollback", Rule::Deploy),
     ("/jaco.v1.Deploy/Status", Rule::Read),
     ("/jaco.v1.Deploy/WatchStatus", Rule::Read),
+    ("/jaco.v1.Internal/Admit", Rule::Nobody),
     ("/jaco.v1.Internal/ConfirmNode", Rule::Nobody),
     ("/jaco.v1.Internal/Diagnose", Rule::Nobody),
     ("/jaco.v1.Internal/Exec", Rule::Nobody),

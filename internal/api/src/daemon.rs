@@ -71,6 +71,9 @@ pub trait Diagnostics: Send + Sync + 'static {
 
 /// Calls the daemons of other nodes. Each call fails with `unreachable` when the node does not answer.
 pub trait OtherNodes: Send + Sync + 'static {
+    /// Has the leader admit a joining node.
+    fn admit(&self, leader: Node, request: v1::JoinRequest) -> BoxFuture<'_, Result<v1::JoinResponse, UserError>>;
+
     /// The status of a daemon.
     fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>>;
 

@@ -6,13 +6,16 @@ use std::time::Duration;
 use jaco_controlplane::JoinRequest;
 use jaco_identity::{Certificate, CertificateRequest, JoinSecret, JoinedNode, SealPublicKey};
 use jaco_proto::v1;
-use jaco_state::{RequestId, View};
+use jaco_state::{Leadership, RequestId, View};
 use jaco_types::{
     ErrorCode, Hostname, InvalidName, JoinToken, Node, NodeId, NodeOperation, NodeOperationKind, NodeState, NodeStatus,
     NodeText, PublicName, ReplicaDesired, ReplicaObserved, UserError,
 };
 
 use crate::Api;
+
+/// How often a join is passed on at most, when leaders change or do not answer.
+const JOIN_ATTEMPTS: usize = 3;
 
 fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, format!("{field}: {reason}")).with("field", field)
@@ -70,7 +73,33 @@ pub(crate) fn hostname(text: &str) -> Result<Hostname, UserError> {
 }
 
 impl Api {
+    /// Serves a join on any node. A follower checks the token first, so that requests of anonymous callers do not reach the leader.
+    /// A join is safe to repeat, and each attempt begins with a read that waits out an election.
     pub(crate) async fn join_node(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, UserError> {
+        let mut attempts = 0;
+        loop {
+            let leader = match self.admit(request.clone()).await {
+                Err(error) if error.code == ErrorCode::NoLeader => self.other_leader().ok_or(error)?,
+                answer => return answer,
+            };
+            attempts += 1;
+            match self.parts().other_nodes.admit(leader, request.clone()).await {
+                Err(error)
+                    if attempts < JOIN_ATTEMPTS
+                        && matches!(error.code, ErrorCode::NoLeader | ErrorCode::Unreachable) => {}
+                answer => return answer,
+            }
+        }
+    }
+
+    fn other_leader(&self) -> Option<Node> {
+        let store = &self.parts().store;
+        let Leadership::Follower { leader: Some(leader) } = store.leadership() else { return None };
+        store.view().get::<Node>(&leader.to_string()).cloned()
+    }
+
+    /// Admits a node, if this node leads.
+    pub(crate) async fn admit(&self, request: v1::JoinRequest) -> Result<v1::JoinResponse, UserError> {
         let joined = self.parts().enrolment()?.join(join_request(request)?).await?;
         Ok(v1::JoinResponse {
             cluster_id: joined.cluster_id,

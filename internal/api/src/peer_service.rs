@@ -208,6 +208,11 @@ impl Internal for InternalApi {
         Ok(Response::new(Box::pin(self.daemon()?.sessions.serve(caller.node, Box::pin(messages)).map(Ok))))
     }
 
+    async fn admit(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
+        self.caller(&request)?;
+        self.daemon()?.api.admit(request.into_inner()).await.map(Response::new).map_err(|error| to_status(&error))
+    }
+
     async fn sign_node_cert(
         &self,
         request: Request<v1::SignNodeCertRequest>,

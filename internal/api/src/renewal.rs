@@ -62,6 +62,10 @@ impl Internal for Renewal {
         not_here()
     }
 
+    async fn admit(&self, _: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
+        not_here()
+    }
+
     async fn sign_node_cert(
         &self,
         request: Request<v1::SignNodeCertRequest>,

@@ -355,6 +355,10 @@ fn failure(address: &str, status: &Status) -> NodeCallError {
         }
         cause = error.source();
     }
+    if status.details().is_empty() && status.code() == tonic::Code::Unimplemented {
+        let text = format!("the node at {address} runs an older jacod that does not know this call: upgrade it first");
+        return NodeCallError::Answered(UserError::new(ErrorCode::VersionIncompatible, text));
+    }
     if status.details().is_empty() {
         return NodeCallError::Lost { address: address.to_owned(), reason: status.message().to_owned() };
     }

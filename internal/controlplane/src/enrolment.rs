@@ -12,7 +12,7 @@ use jaco_identity::{
     Authority, Certificate, CertificateRequest, Facts, JoinedNode, NodeGrant, OperatorGrant, SealPublicKey, SignError,
 };
 use jaco_scheduler::intent::{self, Admission, Joining, NewToken};
-use jaco_state::{Clock, RequestId, Retry, Store, Transaction, View, update};
+use jaco_state::{Clock, Leadership, ProposeError, RequestId, Retry, Store, Transaction, View, update};
 use jaco_types::{ErrorCode, Hostname, JoinToken, Node, NodeId, NodeOperationKind, PublicName, Requester, UserError};
 
 use crate::feature_level::PUBLIC_NAMES_LEVEL;
@@ -86,7 +86,8 @@ impl Enrolment {
     ///
     /// # Errors
     /// `version_incompatible` for a node that supports a lower feature level than the cluster has, those of
-    /// [`intent::admit`], `csr_invalid`, and those of the write path.
+    /// [`intent::admit`], `csr_invalid`, and those of the write path. Only the leader writes a join: a follower makes the same
+    /// checks, and then returns `no_leader`.
     pub async fn join(&self, mut join: JoinRequest) -> Result<Joined, UserError> {
         let public_key = join.request.public_key().to_string();
         join.node.public_keys = vec![public_key];
@@ -106,9 +107,14 @@ impl Enrolment {
                     Ok(None)
                 }
                 Admission::New => {
+                    let Leadership::Leader { term } = self.store.leadership() else {
+                        return Err(ProposeError::NoLeader.user_error());
+                    };
                     certificate = self.sign_certificate(view, &join.request, &join.node)?.to_pem();
                     let copies = self.sealing.copies_for(view, join.node.id, &join.seal_key)?;
-                    Ok(Some(intent::join(view, &joining, certificate.clone(), copies)))
+                    let mut transaction = intent::join(view, &joining, certificate.clone(), copies);
+                    transaction.check_term(term);
+                    Ok(Some(transaction))
                 }
             }
         };

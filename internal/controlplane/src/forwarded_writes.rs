@@ -1,8 +1,9 @@
 //! Authorises the writes that other nodes forward to this leader. Pure.
 //!
 //! The node that received a request has checked it by its own view. That view may be behind, and the node may be faulty or
-//! compromised. So the leader checks again. In its own name a node may write only its observations, and the few records
-//! that nodes write for each other. Any other write needs an identity that is active now and has the necessary role.
+//! compromised. So the leader checks again. In its own name a node may write only its observations. Any other write needs an
+//! identity that is active now and has the necessary role. Joins and the sealing with a new key have no identity, so they run on the
+//! leader and are never forwarded as writes.
 //!
 //! Invariant: a command that passes unchecked (see [`is_overtaken`]) is always refused when it is applied.
 
@@ -14,9 +15,8 @@ use jaco_consensus::ForwardedWrites;
 use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
-    Actor, Authority, Claim, ClaimKind, DataKey, Deployment, DeploymentRevision, Entity, ExclusiveSlot, JoinToken,
-    Kind, Node, NodeId, NodeSchedulability, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet,
-    Token, Tombstone,
+    Actor, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, Node, NodeId, ReplicaDesired,
+    ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -82,7 +82,7 @@ fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), String>
     let changes: Vec<Change<'_>> = command.written().map(|written| Change::read(command, written)).collect();
     if maker.is_node() {
         let Some(foreign) = changes.iter().find(|change| !is_own(view, from, change, &changes)) else { return Ok(()) };
-        if maker == Actor::System && is_for_another_node(view, &changes) {
+        if maker == Actor::System && is_new_key_of_old_node(view, &changes) {
             return Ok(());
         }
         // These actors are reserved names. An operator cannot have one, so no rights allow the write.
@@ -221,11 +221,6 @@ fn is_own_range(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_
     if change.is_delete { freed } else { taken && change.put::<Claim>().is_some() }
 }
 
-/// Whether one node writes this for another: it admits a node with a token, or seals values again.
-fn is_for_another_node(view: &View, changes: &[Change<'_>]) -> bool {
-    is_join(view, changes) || is_sealing(view, changes) || is_new_key_of_old_node(view, changes)
-}
-
 /// A node below feature level 2 renews its certificate with a new key, and writes the key into its record. It must be
 /// able to do so during a long upgrade.
 fn is_new_key_of_old_node(view: &View, changes: &[Change<'_>]) -> bool {
@@ -233,65 +228,4 @@ fn is_new_key_of_old_node(view: &View, changes: &[Change<'_>]) -> bool {
     let is_old = view.cluster().is_some_and(|cluster| cluster.feature_level < 2);
     let Some((node, known)) = change.put::<Node>().zip(view.get::<Node>(change.key)) else { return false };
     is_old && *known == Node { public_keys: known.public_keys.clone(), ..node.clone() }
-}
-
-fn is_join(view: &View, changes: &[Change<'_>]) -> bool {
-    let tokens: Vec<&JoinToken> = changes.iter().filter_map(Change::put).collect();
-    let [token] = tokens.as_slice() else { return false };
-    let Some(joiner) = &token.used_by else { return false };
-    let unused = JoinToken { used_by: None, ..(*token).clone() };
-    if view.get::<JoinToken>(&token.hash) != Some(&unused) {
-        return false;
-    }
-    let joining = joiner.node.to_string();
-    // A node that joined and never reported may be replaced by a new one with its name.
-    let replaced = |key: &str| view.get::<Node>(key).is_some() && view.get::<NodeSchedulability>(key).is_none();
-    let is_known = view.get::<Node>(&joining).is_some() || view.get::<Tombstone>(&joining).is_some();
-    !is_known
-        && changes.iter().all(|change| match change.kind {
-            Some(Kind::JoinToken) => change.put::<JoinToken>().is_some(),
-            Some(Kind::Node | Kind::NodeStatus) if change.record.is_some() => change.key == joining,
-            Some(Kind::Node | Kind::NodeStatus | Kind::NodeSchedulability | Kind::NodeOperation) => {
-                change.is_delete && replaced(change.key)
-            }
-            Some(Kind::Tombstone) => change.put::<Tombstone>().is_some() && replaced(change.key),
-            Some(Kind::DataKey) => change.put::<DataKey>().is_some_and(|key| adds_copy(view, key, &joining)),
-            Some(_) | None => false,
-        })
-}
-
-/// Whether the record is the data key as it is, with a copy for the joining node.
-fn adds_copy(view: &View, key: &DataKey, joining: &str) -> bool {
-    view.get::<DataKey>(&key.key()).is_some_and(|known| {
-        let mut copies = key.copies.clone();
-        copies.remove(joining);
-        copies == known.copies && key.recovery == known.recovery
-    })
-}
-
-fn is_same_but_sealed_anew(known: &Authority, authority: &Authority) -> bool {
-    let next = |authority: &Authority| authority.next.as_ref().map(|next| next.certificate.clone());
-    next(known) == next(authority)
-        && *known == Authority { key: known.key.clone(), next: known.next.clone(), ..authority.clone() }
-}
-
-/// Whether these changes only seal values again and delete data keys. A new data key cannot come from a node alone.
-fn is_sealing(view: &View, changes: &[Change<'_>]) -> bool {
-    !changes.is_empty()
-        && changes.iter().all(|change| {
-            change.deletes(Kind::DataKey)
-                || change.put::<DeploymentRevision>().is_some_and(|sealed| is_sealed_form(view, change.key, sealed))
-                || change.put::<Authority>().is_some_and(|authority| {
-                    let known = view.get::<Authority>(change.key);
-                    known.is_some_and(|known| is_same_but_sealed_anew(known, authority))
-                })
-        })
-}
-
-/// Whether a revision is the stored one, sealed, with nothing else changed.
-fn is_sealed_form(view: &View, key: &str, sealed: &DeploymentRevision) -> bool {
-    let Some(mut known) = view.get::<DeploymentRevision>(key).cloned() else { return false };
-    known.take_texts();
-    known.sealed.clone_from(&sealed.sealed);
-    sealed.sealed.is_some() && known == *sealed
 }

@@ -41,7 +41,7 @@ pub use membership_loop::{
 pub use move_aside::{finish_moving_aside, move_aside};
 pub use renewal::{CERTIFICATE, Renewal, Signers};
 pub use restore::{Recovered, Recovery, Restore, Staging, open_with_recovery_key};
-pub use rotation::{plan_rotation, rotate, rotation_due};
+pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};
 pub use sealing::{AUTHORITY_KEY, Sealing, first_data_key};
 pub use sessions::{

@@ -8,18 +8,30 @@
 //! - A data key is deleted only when no value is sealed with it.
 //! - A join and a new key exclude each other: both write the newest data key's record and check that it is unchanged.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use jaco_identity::{DataKey, DataKeyCopy, SealPublicKey};
-use jaco_state::{Leadership, RequestId, Retry, Transaction, UpdateError, View, commit, update};
-use jaco_types::{Actor, Authority, ErrorCode, Node, RecoveryRecipient, UserError};
+use jaco_state::{Leadership, RequestId, Transaction, View, commit};
+use jaco_task::{LoopSpec, Supervisor};
+use jaco_types::{Actor, Authority, ErrorCode, Node, Part, RecoveryRecipient, UserError};
+use tokio::time::Instant;
 
 use crate::enrolment::Enrolment;
+use crate::follow::wake_on_changes;
 use crate::sealed_records::{oldest_in_use, seal_again};
 use crate::sealed_revisions::seal_clear;
 use crate::sealing::Sealing;
 
 type Record = jaco_types::DataKey;
 
-/// Most steps of a pass: each one follows from the commit of the one before.
+/// Name of the loop that replaces the data key.
+pub const DATA_KEY: &str = "data-key";
+/// A new leader continues a rotation after this time at the latest.
+const TICK: Duration = Duration::from_secs(5);
+/// How long an operator's request waits for the end of the rotation: a little less than the client waits for the answer.
+const FINISHED_WITHIN: Duration = Duration::from_secs(55);
+/// Most steps of a pass. The commits of these steps wake the loop for the next pass.
 const PASSES: usize = 16;
 
 fn failed(reason: impl std::fmt::Display) -> UserError {
@@ -112,7 +124,7 @@ impl Enrolment {
     ///
     /// # Errors
     /// Those of [`plan_rotation`], and of the write path.
-    pub async fn keep_key(&self) -> Result<(), UserError> {
+    pub(crate) async fn keep_key(&self) -> Result<(), UserError> {
         for _ in 0..PASSES {
             let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
             let Some(mut step) = plan_rotation(&self.store.view(), &self.sealing)? else { return Ok(()) };
@@ -122,31 +134,41 @@ impl Enrolment {
         Ok(())
     }
 
-    /// Makes a new data key, seals all values with it and deletes the old keys. Returns the epoch of the new key. After
-    /// a failure the leader's loop continues. A repeated request makes no further key.
+    /// Starts the leader's loop for the data key. Must be called inside a tokio runtime.
+    pub fn spawn_rotation(&self, supervisor: &Supervisor) {
+        let (enrolment, store) = (self.clone(), Arc::clone(&self.store));
+        let pass = move |_context| {
+            let enrolment = enrolment.clone();
+            async move { enrolment.keep_key().await }
+        };
+        supervisor.spawn_woken_loop(LoopSpec::new(DATA_KEY, TICK), pass, move |wake| {
+            wake_on_changes(Arc::clone(&store), wake, Part::Rotation)
+        });
+    }
+
+    /// Makes a new data key, and waits until the leader's loop has sealed all values with it and deleted the old keys. Returns the
+    /// epoch of the new key. A repeated request makes no further key.
     ///
     /// # Errors
-    /// Those of [`rotate`], and of the write path.
+    /// Those of [`rotate`], and of the write path; `outcome_unknown` when the leader has not finished in time.
     pub async fn rotate_key(&self, actor: &str, request_id: Option<RequestId>) -> Result<u64, UserError> {
-        let plan = |view: &View| {
-            if request_id.as_ref().is_some_and(|id| view.commit_of(id).is_some()) {
-                return Ok(None);
-            }
-            let mut transaction = rotate(view, &self.sealing, actor)?;
-            if let Some(id) = request_id {
-                transaction.request_id(id);
-            }
-            Ok(Some(transaction))
-        };
-        update(&*self.store, Retry::default(), plan).await.map_err(UpdateError::<UserError>::into_user_error)?;
-        let follow = |view: &View| plan_rotation(view, &self.sealing);
-        while update(&*self.store, Retry::default(), follow)
-            .await
-            .map_err(UpdateError::<UserError>::into_user_error)?
-            .is_some()
-        {}
-        newest(&self.store.view()).map(|record| record.epoch).ok_or_else(|| failed("the new key was not stored"))
+        self.commit(request_id, |view| rotate(view, &self.sealing, actor).map(Some)).await?;
+        let mut view = self.store.view();
+        let epoch = newest(&view).ok_or_else(|| failed("the new key was not stored"))?.epoch;
+        let deadline = Instant::now() + FINISHED_WITHIN;
+        while view.list::<Record>().any(|key| key.epoch < epoch) {
+            let next = tokio::time::timeout_at(deadline, self.store.reached(view.index() + 1)).await;
+            view = next.map_err(|_elapsed| unfinished(epoch))?.map_err(|error| error.user_error())?;
+        }
+        Ok(epoch)
     }
+}
+
+fn unfinished(epoch: u64) -> UserError {
+    let text = format!(
+        "data key {epoch} was made, but the old one is still in use; the leader goes on, and `jaco node status` there shows its loop {DATA_KEY}"
+    );
+    UserError::new(ErrorCode::OutcomeUnknown, text)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ pub enum Actor {
     Operator(String),
     /// Any user of a node's control socket.
     Local,
-    /// The leader's loops, and nodes that write records for each other.
+    /// The control plane: the leader's loops, and joins.
     System,
     /// The part of a node that runs containers.
     Runtime,

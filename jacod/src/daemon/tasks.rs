@@ -14,11 +14,9 @@ use crate::config;
 use crate::listeners::refuse;
 use crate::sessions::{NodeFacts, SessionReceiver};
 use crate::stop_order::{
-    API, API_TLS, AUTHORITY, DATA_KEY, MEMBERS, METRICS, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
+    API, API_TLS, AUTHORITY, MEMBERS, METRICS, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
 };
 
-/// The data key is replaced at most this long after a node was removed.
-const DATA_KEY_TICK: std::time::Duration = std::time::Duration::from_secs(5);
 /// Longest time between a node's report that it is ready and the next step of the authority's replacement.
 const AUTHORITY_TICK: std::time::Duration = std::time::Duration::from_secs(5);
 
@@ -42,7 +40,7 @@ impl Built {
         };
         self.spawn_node_port(network);
         self.spawn_renewal(network);
-        self.spawn_data_key(network);
+        network.enrolment.spawn_rotation(&self.supervisor);
         self.spawn_authority(network);
         self.spawn_session(network);
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
@@ -243,15 +241,6 @@ impl Built {
             clock: Arc::clone(&self.clock),
         };
         renewal.spawn(&self.supervisor);
-    }
-
-    /// Replaces the cluster's data key when a removed node has a copy of it, while this node leads.
-    fn spawn_data_key(&self, network: &Network) {
-        let enrolment = network.enrolment.clone();
-        self.supervisor.spawn_loop(LoopSpec::new(DATA_KEY, DATA_KEY_TICK), Wake::new(), move |_context| {
-            let enrolment = enrolment.clone();
-            async move { enrolment.keep_key().await }
-        });
     }
 
     /// Carries on a replacement of the cluster's certificate authority, while this node leads. It has its own loop, so

@@ -40,7 +40,10 @@ async fn use_token(world: Arc<World>, random: Random, hash: String, id: NodeId) 
                 key.copies.insert(id.to_string(), format!("for {id}"));
                 key
             });
-            Ok(Some(intent::join(view, &joining, format!("certificate of {id}"), copies.collect())))
+            let mut join = intent::join(view, &joining, format!("certificate of {id}"), copies.collect());
+            // As in the daemon, only the leader writes a join: an attempt on a follower fails, and is repeated on another node.
+            join.check_term(view.term());
+            Ok(Some(join))
         }
     };
     persist(&world, &random, &format!("lets node {id} join"), plan).await;

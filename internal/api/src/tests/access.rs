@@ -47,6 +47,7 @@ Deploy/Logs             yes    yes    yes      yes   -    -        -
 Deploy/Rollback         yes    -      yes      yes   -    -        -
 Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
+Internal/Admit          -      -      -        -     -    -        -
 Internal/ConfirmNode    -      -      -        -     -    -        -
 Internal/Diagnose       -      -      -        -     -    -        -
 Internal/Exec           -      -      -        -     -    -        -

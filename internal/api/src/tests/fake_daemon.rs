@@ -28,6 +28,12 @@ impl FakeDaemon {
 }
 
 impl OtherNodes for FakeDaemon {
+    fn admit(&self, leader: Node, request: v1::JoinRequest) -> BoxFuture<'_, Result<v1::JoinResponse, UserError>> {
+        Box::pin(
+            async move { self.ask(&format!("admit {} at", request.hostname), &leader, v1::JoinResponse::default()) },
+        )
+    }
+
     fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>> {
         let answer = v1::NodeStatusResponse { hostname: node.hostname.to_string(), ..Default::default() };
         Box::pin(async move { self.ask("status", &node, answer) })

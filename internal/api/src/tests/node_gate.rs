@@ -168,7 +168,7 @@ async fn calls_of_unknown_and_removed_nodes_are_refused_before_their_body_is_tak
         })
         .unwrap();
     let methods =
-        ["Peer", "PeerStream", "SignNodeCert", "ConfirmNode", "Logs", "NodeStatus", "SetLogLevel", "Diagnose"];
+        ["Peer", "PeerStream", "Admit", "SignNodeCert", "ConfirmNode", "Logs", "NodeStatus", "SetLogLevel", "Diagnose"];
     for (node, expected) in [(&unknown, ErrorCode::NodeUnknown), (&removed, ErrorCode::NodeRemoved)] {
         for method in methods {
             let (refusal, sent) = call(node, method).await;

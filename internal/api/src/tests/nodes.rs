@@ -116,10 +116,9 @@ async fn a_node_is_drained_when_its_last_container_is_removed() {
     server.end().await;
 }
 
-#[test]
-fn the_addresses_and_the_version_of_a_joining_node_are_checked() {
+fn good_join() -> v1::JoinRequest {
     let (key, names) = (jaco_identity::PrivateKey::generate().unwrap(), jaco_identity::RequestNames::default());
-    let good = v1::JoinRequest {
+    v1::JoinRequest {
         secret: "a".repeat(64),
         certificate_request: jaco_identity::CertificateRequest::new(&key, &names).unwrap().der().to_vec(),
         hostname: "node-b".into(),
@@ -131,7 +130,43 @@ fn the_addresses_and_the_version_of_a_joining_node_are_checked() {
         feature_level: 1,
         seal_key: jaco_identity::SealSecretKey::generate().unwrap().public().to_string(),
         public_names: vec!["node.example.org".into()],
+    }
+}
+
+#[tokio::test]
+async fn a_follower_passes_only_joins_with_a_valid_token_on_to_the_leader() {
+    let server = secured::Secured::cluster().await;
+    let join = v1::JoinRequest { feature_level: jaco_consensus::FEATURE_LEVEL, ..good_join() };
+    let hash = jaco_identity::JoinSecret::parse(&join.secret).unwrap().hash().to_string();
+    server
+        .api
+        .parts()
+        .enrolment()
+        .unwrap()
+        .issue_join_token(&hash, Duration::from_secs(600), "local", None)
+        .await
+        .unwrap();
+    server.store.write(|all| _ = all.put(ready_node(7, "leader").node).put(ready_node(8, "away").node)).unwrap();
+    let follow = |leader: Option<u64>| {
+        server.store.store.set_leadership(jaco_state::Leadership::Follower { leader: leader.map(NodeId) })
     };
+    let mut joiner = ClusterClient::new(server.anonymous().await);
+
+    follow(Some(7));
+    let guessed = v1::JoinRequest { secret: "b".repeat(64), ..join.clone() };
+    assert_eq!(code(joiner.join(guessed).await), ErrorCode::JoinTokenInvalid);
+    joiner.join(join.clone()).await.unwrap();
+    assert_eq!(*server.fake.requests.lock().unwrap(), ["admit node-b at leader"]);
+    follow(Some(8));
+    assert_eq!(code(joiner.join(join.clone()).await), ErrorCode::Unreachable);
+    follow(None);
+    assert_eq!(code(joiner.join(join).await), ErrorCode::NoLeader);
+    server.end().await;
+}
+
+#[test]
+fn the_addresses_and_the_version_of_a_joining_node_are_checked() {
+    let good = good_join();
     crate::membership::join_request(good.clone()).unwrap();
     let long = "1".repeat(60_000);
     for (field, bad) in [

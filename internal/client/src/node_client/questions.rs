@@ -76,6 +76,18 @@ impl NodeClient {
         within(address, deadline, client.sign_node_cert(request)).await
     }
 
+    /// Asks the leader to admit a joining node.
+    pub async fn admit(
+        &self,
+        leader: NodeId,
+        address: &str,
+        request: v1::JoinRequest,
+        deadline: Duration,
+    ) -> Result<v1::JoinResponse, NodeCallError> {
+        let mut client = self.client(leader, address)?;
+        within(address, deadline, client.admit(request)).await
+    }
+
     /// Asks a node whether a third node belongs to the cluster.
     pub async fn confirm_node(
         &self,

@@ -80,6 +80,8 @@ async fn a_replacement_goes_on_without_a_node_only_when_an_operator_says_so() {
 async fn a_change_of_the_data_key_seals_both_authorities() {
     let (_founded, store, enrolment) = cluster();
     enrolment.change_authority(false, "local", None).await.unwrap();
+    let supervisor = jaco_task::Supervisor::new();
+    enrolment.spawn_rotation(&supervisor);
     enrolment.rotate_key("local", None).await.unwrap();
     let view = store.view();
     let record = record(&view).unwrap();

@@ -5,7 +5,10 @@ use jaco_testkit::{
     TestStore, claim, cluster_store, deployed, deployment_name, deployment_spec, ready_node, replica_desired,
     replica_observed, route, service,
 };
-use jaco_types::{ClusterMeta, Joiner, NetworkName, NodeState, NodeStatus, OperatorName, ReplicaState, SealedValue};
+use jaco_types::{
+    Authority, ClusterMeta, DataKey, JoinToken, Joiner, NetworkName, NodeSchedulability, NodeState, NodeStatus,
+    OperatorName, ReplicaState, SealedValue,
+};
 
 use super::*;
 
@@ -217,63 +220,30 @@ fn a_forwarded_token_may_have_no_more_rights_than_its_issuer() {
 }
 
 #[test]
-fn nodes_write_for_each_other_only_the_records_that_joins_and_keys_need() {
+fn a_follower_writes_neither_a_join_nor_a_step_of_a_rotation() {
     let scene = scene();
     let joiner = ready_node(9, "new");
     let join = |t: &mut Transaction| {
         t.put(join_token(Some(NodeId(9)))).put(joiner.node.clone()).put(joiner.status.clone());
         t.put(data_key(&[1, 2, 3, 9]));
     };
-    assert_eq!(judged(&scene, "system", join), Ok(()));
-    let refused = |what: &str, fill: &dyn Fn(&mut Transaction)| {
-        assert!(judged(&scene, "system", fill).is_err(), "{what}");
-    };
-    refused("a node without a token", &|t| done(t.put(joiner.node.clone())));
-    refused("another node than the joiner", &|t| {
-        join(t);
-        t.put(ready_node(10, "more").node);
-    });
-    refused("a joiner that is a member", &|t| {
-        t.put(join_token(Some(OTHER))).put(ready_node(OTHER.0, "c").node);
-    });
-    refused("other copies of the key", &|t| {
-        t.put(join_token(Some(NodeId(9)))).put(joiner.node.clone()).put(data_key(&[9]));
-    });
-    refused("a member that was heard of gives way", &|t| {
-        join(t);
-        t.delete::<Node>(OTHER.to_string());
-    });
-    let replacing = |t: &mut Transaction| {
-        join(t);
-        t.delete::<Node>(NodeId(7).to_string()).delete::<NodeStatus>(NodeId(7).to_string());
-    };
-    assert_eq!(judged(&scene, "system", replacing), Ok(()));
-    assert!(judged(&scene, "runtime", join).is_err());
+    assert!(judged(&scene, "system", join).is_err());
+    assert!(judged(&scene, "system", |t| done(t.put(authority("CA", 2)))).is_err());
+    assert!(judged(&scene, "system", |t| done(t.delete::<DataKey>(DataKey::key_of(1)))).is_err());
+}
 
-    let member = scene.store.view().get::<Node>(&OTHER.to_string()).unwrap().clone();
-    let new_key = Node { public_keys: vec!["new".to_owned()], ..member.clone() };
+#[test]
+fn the_key_of_a_node_is_replaced_only_below_feature_level_2() {
+    let scene = scene();
+    let node = scene.store.view().get::<Node>(&OTHER.to_string()).unwrap().clone();
+    let new_key = Node { public_keys: vec!["new".to_owned()], ..node.clone() };
     let renewed = |t: &mut Transaction| done(t.put(new_key.clone()));
     assert_eq!(judged(&scene, "system", renewed), Ok(()), "an old version renews with a new key");
+    let moved = Node { address: "192.0.2.99".to_owned(), ..node };
+    assert!(judged(&scene, "system", |t| done(t.put(moved))).is_err());
     let cluster = scene.store.view().cluster().unwrap().clone();
     scene.store.write(|t| done(t.put(ClusterMeta { feature_level: 2, ..cluster.clone() }))).unwrap();
-    refused("another key of a node", &renewed);
-    let moved = Node { address: "192.0.2.99".to_owned(), ..member };
-    refused("another's address", &|t| done(t.put(moved.clone())));
-
-    assert_eq!(judged(&scene, "system", |t| done(t.put(authority("CA", 2)))), Ok(()));
-    refused("another authority", &|t| done(t.put(authority("mine", 2))));
-    refused("a data key", &|t| done(t.put(data_key(&[2]))));
-
-    let stored = scene.store.view().list::<DeploymentRevision>().next().unwrap().clone();
-    let sealed = |mut revision: DeploymentRevision| {
-        revision.take_texts();
-        revision.sealed = Some(SealedValue { epoch: 2, bytes: "sealed".to_owned() });
-        revision
-    };
-    assert_eq!(judged(&scene, "system", |t| done(t.put(sealed(stored.clone())))), Ok(()));
-    refused("a revision in clear", &|t| done(t.put(stored.clone())));
-    let another = || DeploymentRevision { identity: "mine".to_owned(), ..stored.clone() };
-    refused("another revision", &|t| done(t.put(sealed(another()))));
+    assert!(judged(&scene, "system", renewed).is_err());
 }
 
 #[test]

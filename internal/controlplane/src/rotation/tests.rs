@@ -105,19 +105,24 @@ fn a_node_without_a_copy_makes_no_key_that_it_could_not_seal_with() {
     assert_eq!(rotate(&founded.view(), &stranger, "alice").unwrap_err().code, ErrorCode::Internal);
 }
 
-#[tokio::test]
-async fn the_same_request_makes_one_key() {
+#[tokio::test(start_paused = true)]
+async fn the_same_request_makes_one_key_and_waits_for_the_loop_of_the_leader() {
     let founded = Founded::new(1, "a");
     let clock = Arc::new(ManualClock::new(NOW_MS));
     let machine: StateMachine = founded.machine.clone();
     let store = Arc::new(MemoryStore::with_state(clock.clone(), machine, HubLimits::default()));
     let enrolment = Enrolment::new(store.clone(), clock, founded.sealing());
     let id = RequestId { base_index: 0, token: [7; 16] };
+    assert_eq!(enrolment.rotate_key("alice", Some(id)).await.unwrap_err(), unfinished(2), "no loop runs");
+    let supervisor = jaco_task::Supervisor::new();
+    enrolment.spawn_rotation(&supervisor);
+    let begun = Instant::now();
     for _ in 0..2 {
         assert_eq!(enrolment.rotate_key("alice", Some(id)).await.unwrap(), 2);
     }
     assert_eq!(epochs(&store.view()), [2]);
     assert_eq!(enrolment.rotate_key("alice", None).await.unwrap(), 3);
+    assert!(begun.elapsed() < TICK / 2, "a new key wakes the loop");
     let rotated = store.view().audit().filter(|event| event.event == "key_rotated").count();
     assert_eq!(rotated, 2);
 }

@@ -17,6 +17,8 @@ pub enum Part {
     Access,
     /// The certificate of each node.
     Certificate,
+    /// The leader's loop that replaces the data key.
+    Rotation,
 }
 
 /// The clients that may read records of a kind as they are.
@@ -44,7 +46,7 @@ pub struct KindRules {
 impl Kind {
     /// The rules for records of this kind. A new kind gets its row here.
     pub const fn rules(self) -> KindRules {
-        use Part::{Access, Certificate, Ingress, Membership, Scheduler};
+        use Part::{Access, Certificate, Ingress, Membership, Rotation, Scheduler};
         use Role::{Admin, Deployer};
         use Visibility::{ControlSocket, Hidden, Shown};
 
@@ -56,7 +58,7 @@ impl Kind {
             Kind::NodeOperation => (Admin, Shown, &[Scheduler, Membership]),
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
             Kind::Deployment => (Deployer, Shown, &[Scheduler, Ingress]),
-            Kind::DeploymentRevision => (Deployer, ControlSocket, &[Scheduler, Ingress]),
+            Kind::DeploymentRevision => (Deployer, ControlSocket, &[Scheduler, Ingress, Rotation]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
             Kind::Route => (Deployer, Shown, &[Ingress]),
             Kind::PortRoute => (Deployer, Shown, &[Ingress]),
@@ -67,8 +69,8 @@ impl Kind {
             Kind::Subnet => (Admin, Shown, &[]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
-            Kind::Authority => (Admin, Hidden, &[]),
-            Kind::DataKey => (Admin, Hidden, &[]),
+            Kind::Authority => (Admin, Hidden, &[Rotation]),
+            Kind::DataKey => (Admin, Hidden, &[Rotation]),
             Kind::RecoveryRecipient => (Admin, Hidden, &[]),
         };
         KindRules { changed_by, visibility, wakes }
