@@ -3,7 +3,7 @@ use std::sync::Mutex;
 
 use jaco_proto::v1;
 use jaco_scheduler::Sessions;
-use jaco_state::{BoxFuture, MemoryStore};
+use jaco_state::{BoxFuture, MemoryStore, Transaction};
 use jaco_task::{LoopBody, TaskContext};
 use jaco_testkit::ManualClock;
 use jaco_types::{ClusterMeta, Node, NodeId, NodeSchedulability, NodeState, NodeStatus};
