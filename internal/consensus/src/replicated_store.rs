@@ -243,7 +243,7 @@ impl<R: Runtime> ReplicatedStore<R> {
 
     /// Notes that a leader has answered this node, after a majority had confirmed it.
     pub fn note_majority(&self) {
-        self.inner.majority.note();
+        self.inner.majority.note(self.inner.leadership());
     }
 
     /// Numbers for status and metrics.

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 /// This node's last contact with a majority.
 ///
-/// Three events prove such a contact: this node leads, because its lease comes from a majority; an answer to a heartbeat, because a leader
+/// Three events prove such a contact: this node leads, because a majority confirms that; an answer to a heartbeat, because a leader
 /// answers only after a majority has confirmed it; and a new leader, because a majority has elected it. A known leader proves nothing: it
 /// may be cut off as well, and a node that is cut off still names the leader that it last followed.
 #[derive(Debug)]
@@ -42,9 +42,13 @@ impl MajorityContact {
         last.at.elapsed()
     }
 
-    /// Notes a contact at this moment.
-    pub(super) fn note(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).at = Instant::now();
+    /// Notes a contact at this moment. The present leader is not new after it, even if [`MajorityContact::age`] has never seen it.
+    pub(super) fn note(&self, leadership: Leadership) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.at = Instant::now();
+        if let Leadership::Follower { leader: Some(leader) } = leadership {
+            last.leader = Some(leader);
+        }
     }
 }
 
@@ -65,8 +69,16 @@ mod tests {
         assert_eq!(contact.age(Leadership::Follower { leader: None }), 60 * second);
         assert_eq!(contact.age(following(2)), Duration::ZERO, "a majority has elected another leader");
         tokio::time::advance(60 * second).await;
-        contact.note();
+        contact.note(following(2));
         assert_eq!(contact.age(following(2)), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_question_after_a_cut_does_not_make_the_leader_new() {
+        let (contact, hour) = (MajorityContact::default(), Duration::from_secs(3600));
+        contact.note(following(1));
+        tokio::time::advance(hour).await;
+        assert_eq!(contact.age(following(1)), hour);
     }
 
     #[tokio::test(start_paused = true)]
