@@ -18,21 +18,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// # Errors
 /// Files that cannot be moved. A failure of the engine is only logged: its containers stay.
 pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyhow::Result<()> {
-    let engine = DockerEngine::new(config.docker_socket.display().to_string());
-    let mut fails_since = None;
-    while let Err(error) = jaco_runtime::leave(&engine, cluster_id).await {
-        tracing::warn!(%error, "containers of the cluster that this node left are not all gone yet");
-        if fails_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
-            tracing::error!(
-                cluster_id,
-                "containers of the cluster that this node left are still there: remove those with this label by hand"
-            );
-            break;
-        }
-        tokio::time::sleep(RETRY).await;
-    }
-    // The guard has no containers to watch any more.
-    if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardOrders::default()) {
+    // The guard keeps its orders while an exclusive container may be left.
+    if remove_containers(config, cluster_id).await
+        && let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardOrders::default())
+    {
         tracing::warn!(%error, "the guard still has its orders");
     }
     let data_dir = config.data_dir.clone();
@@ -42,4 +31,22 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
         tracing::warn!(path = %path.display(), "the state of the cluster that this node left is kept here for 7 days");
     }
     Ok(())
+}
+
+/// Returns whether all containers are gone. A stop signal waits for this: a daemon that is never started again would leave them running.
+async fn remove_containers(config: &Config, cluster_id: &str) -> bool {
+    let engine = DockerEngine::new(config.docker_socket.display().to_string());
+    let mut fails_since = None;
+    while let Err(error) = jaco_runtime::leave(&engine, cluster_id).await {
+        tracing::warn!(%error, "containers of the cluster that this node left are not all gone yet");
+        if fails_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
+            tracing::error!(
+                cluster_id,
+                "containers of the cluster that this node left are still there: remove those with this label by hand"
+            );
+            return false;
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+    true
 }

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::os::fd::OwnedFd;
 
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::io::Errno;
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
 /// Finds and kills containers' processes.
 pub trait Processes {
@@ -46,18 +48,27 @@ impl Processes for ControlGroups {
         let own = i32::try_from(std::process::id()).unwrap_or_default();
         let found = ControlGroups::find(containers);
         for (pid, container) in found.iter().filter(|(pid, _)| **pid != own) {
-            let Some(process) = Pid::from_raw(*pid).and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()) else {
-                continue;
-            };
+            let Some(id) = Pid::from_raw(*pid) else { continue };
+            let opened = pidfd_open(id, PidfdFlags::empty());
             // The process id may belong to a new process by now, so the groups are checked again after the process was opened.
             let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
             if is_in(&groups, container)
-                && let Err(error) = pidfd_send_signal(&process, Signal::KILL)
+                && let Err(error) = kill(id, opened)
             {
                 crate::journal::log(&format!("process {pid} of container {container} cannot be killed: {error}"));
             }
         }
         found.len()
+    }
+}
+
+/// Kills a process through its descriptor. An old kernel or a filter of system calls may refuse that descriptor: the process must
+/// end all the same, so it is killed by its id then.
+fn kill(id: Pid, opened: Result<OwnedFd, Errno>) -> Result<(), Errno> {
+    match opened {
+        Ok(process) => pidfd_send_signal(&process, Signal::KILL),
+        Err(Errno::SRCH) => Ok(()),
+        Err(_) => kill_process(id, Signal::KILL),
     }
 }
 

@@ -18,3 +18,12 @@ fn a_containers_group_is_known_in_every_form_and_nothing_else_is() {
     assert!(!is_in("0::/docker/", ""), "an empty id is nobody's");
     assert!(!is_in("0::/docker/abc", "abc"), "nor is a short one");
 }
+
+#[test]
+fn a_process_is_killed_also_where_the_kernel_gives_no_descriptor_for_it() {
+    use std::os::unix::process::ExitStatusExt;
+
+    let mut child = std::process::Command::new("sleep").arg("10").spawn().unwrap();
+    kill(Pid::from_child(&child), Err(Errno::NOSYS)).unwrap();
+    assert_eq!(child.wait().unwrap().signal(), Some(9));
+}
