@@ -36,7 +36,7 @@ use jaco_types::UserError;
 use crate::cli::Command;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::progress::Progress;
 use crate::view::change::Outcome;
 use crate::view::remark::Remark;
@@ -104,7 +104,7 @@ fn print_remarks(invocation: &Invocation<'_>, remarks: &[Remark]) {
 
 /// Waits for a change (`--wait`), prints its outcome, and returns the error of the wait. Nothing is printed when the
 /// outcome is unknown, such as after the connection was lost.
-async fn wait_and_show<V: View>(
+async fn wait_and_show<V: Printable>(
     client: &Client,
     target: &Target,
     deadline: Deadline,

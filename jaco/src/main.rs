@@ -25,7 +25,7 @@ mod progress;
 mod raw_terminal;
 mod resumable_stream;
 mod secret;
-mod snapshots;
+mod status_stream;
 mod systemd;
 mod table;
 mod terminal;

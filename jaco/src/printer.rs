@@ -24,7 +24,7 @@ pub enum Format {
 
 /// A result that a command prints. Its serialised form is the JSON and YAML output: fields keep the documented order, and
 /// maps are sorted.
-pub trait View: Serialize {
+pub trait Printable: Serialize {
     /// The text for a pipe or a file. Every line ends with a line break, and nothing is cut.
     fn table(&self) -> String;
 
@@ -86,7 +86,7 @@ impl<W: Write> Printer<W> {
     }
 
     /// Prints the result of a command.
-    pub fn show<V: View>(&mut self, view: &V) -> Result<(), Failure> {
+    pub fn show<V: Printable>(&mut self, view: &V) -> Result<(), Failure> {
         let stale = self.is_stale();
         let text = match self.format {
             Format::Table => self.text(view),
@@ -97,7 +97,7 @@ impl<W: Write> Printer<W> {
     }
 
     /// Prints one item of an endless list. Each item is a line of text or JSON; YAML documents are separated by `---`.
-    pub fn item<V: View>(&mut self, view: &V) -> Result<(), Failure> {
+    pub fn item<V: Printable>(&mut self, view: &V) -> Result<(), Failure> {
         self.is_stale();
         let text = match self.format {
             Format::Table => self.screen.as_ref().map_or_else(|| view.table(), |screen| view.on_screen(screen)),
@@ -109,7 +109,7 @@ impl<W: Write> Printer<W> {
     }
 
     /// Prints the next state of a watch. States are separated by `---`, except in JSON, where each is a line.
-    pub fn frame<V: View>(&mut self, view: &V) -> Result<(), Failure> {
+    pub fn frame<V: Printable>(&mut self, view: &V) -> Result<(), Failure> {
         let stale = self.is_stale();
         let text = match self.format {
             Format::Table => self.separated(&self.text(view)),
@@ -120,7 +120,7 @@ impl<W: Write> Printer<W> {
         self.write(&text)
     }
 
-    fn text<V: View>(&self, view: &V) -> String {
+    fn text<V: Printable>(&self, view: &V) -> String {
         match &self.screen {
             _ if self.quiet => view.quiet(),
             Some(screen) => view.on_screen(screen),
@@ -148,7 +148,7 @@ struct Marked<'a, V> {
 }
 
 /// Serialises a view, with the field `stale` if it is set. A list cannot have fields, and is written without it.
-fn with_stale<V: View, E: std::fmt::Display>(
+fn with_stale<V: Printable, E: std::fmt::Display>(
     view: &V,
     stale: bool,
     plain: impl Fn(&V) -> Result<String, E>,
@@ -165,15 +165,15 @@ fn with_stale<V: View, E: std::fmt::Display>(
     Ok(text)
 }
 
-fn json_pretty<V: View>(view: &V, stale: bool) -> Result<String, Failure> {
+fn json_pretty<V: Printable>(view: &V, stale: bool) -> Result<String, Failure> {
     with_stale(view, stale, |view| serde_json::to_string_pretty(view), |view| serde_json::to_string_pretty(view))
 }
 
-fn json_line<V: View>(view: &V, stale: bool) -> Result<String, Failure> {
+fn json_line<V: Printable>(view: &V, stale: bool) -> Result<String, Failure> {
     with_stale(view, stale, |view| serde_json::to_string(view), |view| serde_json::to_string(view))
 }
 
-fn yaml<V: View>(view: &V, stale: bool) -> Result<String, Failure> {
+fn yaml<V: Printable>(view: &V, stale: bool) -> Result<String, Failure> {
     with_stale(view, stale, |view| serde_saphyr::to_string(view), |view| serde_saphyr::to_string(view))
 }
 

@@ -10,7 +10,7 @@ use jaco_types::{DeploymentStatus, ErrorCode, ReplicaState, UserError};
 use tokio::time::Instant;
 
 use crate::progress::{Progress, Standing, Step};
-use crate::snapshots::Snapshots;
+use crate::status_stream::StatusStream;
 use crate::terminal::stderr_screen;
 use crate::text::{duration, natural};
 use crate::view::change::Outcome;
@@ -48,7 +48,7 @@ pub struct Target {
 
 /// What a snapshot says about a target.
 #[derive(Debug, Clone, PartialEq)]
-pub enum Verdict {
+pub enum WaitState {
     /// Every replica runs, and no other container is left.
     Reached,
     /// Every replica runs, but the containers of these former replicas are not removed yet.
@@ -62,22 +62,22 @@ pub enum Verdict {
 }
 
 /// Judges one snapshot, and describes the progress of each replica. Error: a state that this client does not know.
-pub fn judge(status: &StatusResponse, target: &Target) -> Result<(Verdict, Vec<Step>), UserError> {
+pub fn judge(status: &StatusResponse, target: &Target) -> Result<(WaitState, Vec<Step>), UserError> {
     let mut replicas: Vec<&Replica> = status.replicas.iter().filter(|r| r.deployment == target.deployment).collect();
     replicas.sort_by(|a, b| natural(&a.id, &b.id));
     let steps = replicas.iter().map(|replica| step(replica, target)).collect::<Result<Vec<_>, _>>()?;
     if status.index < target.index {
-        return Ok((Verdict::Waiting, steps));
+        return Ok((WaitState::Waiting, steps));
     }
     let Some(deployment) = status.deployments.iter().find(|d| d.name == target.deployment) else {
-        return Ok((Verdict::Aborted(aborted(target, "the deployment was deleted meanwhile")), steps));
+        return Ok((WaitState::Aborted(aborted(target, "the deployment was deleted meanwhile")), steps));
     };
     if deployment.attempt < target.attempt {
-        return Ok((Verdict::Waiting, steps));
+        return Ok((WaitState::Waiting, steps));
     }
     if deployment.applied_revision != target.revision {
         let message = format!("revision {} took its place", deployment.applied_revision);
-        return Ok((Verdict::Aborted(aborted(target, &message)), steps));
+        return Ok((WaitState::Aborted(aborted(target, &message)), steps));
     }
     let (leaving, missing) = leaving_and_missing(&replicas, target)?;
     if let Some(failure) = failure(&missing, target)? {
@@ -85,17 +85,17 @@ pub fn judge(status: &StatusResponse, target: &Target) -> Result<(Verdict, Vec<S
     }
     if deployment.status_details.values().any(|value| value == ErrorCode::RolloutAborted.as_str()) {
         let reason = deployment.status_details.get("reason").map_or("the rollout was aborted", String::as_str);
-        return Ok((Verdict::Aborted(aborted(target, reason)), steps));
+        return Ok((WaitState::Aborted(aborted(target, reason)), steps));
     }
     if let Some(error) = taken_port(deployment, target) {
-        return Ok((Verdict::Aborted(error), steps));
+        return Ok((WaitState::Aborted(error), steps));
     }
     let active = deployment_status(deployment.status)? == DeploymentStatus::Active;
     // The scheduler sets the deployment's status, which may be out of date. So the replicas are checked as well.
     let verdict = match (active && missing.is_empty(), leaving.is_empty()) {
-        (false, _) => Verdict::Waiting,
-        (true, false) => Verdict::Leaving(leaving.into_iter().cloned().collect()),
-        (true, true) => Verdict::Reached,
+        (false, _) => WaitState::Waiting,
+        (true, false) => WaitState::Leaving(leaving.into_iter().cloned().collect()),
+        (true, true) => WaitState::Reached,
     };
     Ok((verdict, steps))
 }
@@ -128,7 +128,7 @@ fn leaving_and_missing<'r>(
 
 /// The verdict that ends the wait, if every missing replica has a lasting cause. A replica that only waits for a
 /// dependency, or for its turn in a rolling change, does not count.
-fn failure(missing: &[&Replica], target: &Target) -> Result<Option<Verdict>, UserError> {
+fn failure(missing: &[&Replica], target: &Target) -> Result<Option<WaitState>, UserError> {
     let mut failed = None;
     let mut may_recover = false;
     for replica in missing {
@@ -148,7 +148,7 @@ fn failure(missing: &[&Replica], target: &Target) -> Result<Option<Verdict>, Use
         let why = format!("{} failed: {}", replica.id, reason_of(replica));
         let error = replica.details.iter().fold(aborted(target, &why), |error, (name, value)| error.with(name, value));
         let error = error.with("replica", &replica.id).with("cause", replica.code.as_deref().unwrap_or_default());
-        if may_recover { Verdict::Failing(error) } else { Verdict::Aborted(error) }
+        if may_recover { WaitState::Failing(error) } else { WaitState::Aborted(error) }
     }))
 }
 
@@ -235,52 +235,52 @@ pub async fn until_running(
     progress: &mut Progress,
 ) -> Result<(), UserError> {
     let request = StatusRequest { deployment: target.deployment.clone(), service: String::new() };
-    let mut snapshots = Snapshots::new(client, request);
+    let mut statuses = StatusStream::new(client, request);
     let mut steps: Vec<Step> = Vec::new();
     let mut last = StatusResponse::default();
     let mut tick = progress.is_live().then_some(LIVE_TICK);
     let mut failing_since = None;
     let begun = Instant::now();
     loop {
-        let Some(snapshot) = deadline.limit(snapshots.next(tick)).await else {
+        let Some(snapshot) = deadline.limit(statuses.next(tick)).await else {
             progress.say(&explanation(&last)?);
             return Err(timed_out(target, deadline, &steps));
         };
         last = snapshot?;
         let (verdict, new_steps) = judge(&last, target)?;
         steps = new_steps;
-        if snapshots.take_interruption() {
+        if statuses.take_interruption() {
             progress.keep_lines();
         }
         progress.update(&steps);
-        if !matches!(verdict, Verdict::Failing(_)) {
+        if !matches!(verdict, WaitState::Failing(_)) {
             failing_since = None;
         }
         match verdict {
-            Verdict::Reached => {
+            WaitState::Reached => {
                 if last.replicas.iter().all(|replica| replica.ports.is_empty()) || begun.elapsed() >= PORTS_TRIED {
                     return Ok(());
                 }
                 tick = tick.or(Some(LIVE_TICK));
             }
-            Verdict::Failing(error) => {
+            WaitState::Failing(error) => {
                 if failing_since.get_or_insert_with(Instant::now).elapsed() >= SECOND_CHANCE {
                     progress.say(&explanation(&last)?);
                     return Err(error);
                 }
                 tick = tick.or(Some(LIVE_TICK));
             }
-            Verdict::Aborted(error) => {
+            WaitState::Aborted(error) => {
                 progress.say(&explanation(&last)?);
                 return Err(error);
             }
-            Verdict::Leaving(left) => {
+            WaitState::Leaving(left) => {
                 if leaving::is_held_by_dead_nodes(client, &left, progress).await {
                     return Ok(());
                 }
                 tick = tick.or(Some(leaving::TICK));
             }
-            Verdict::Waiting => {}
+            WaitState::Waiting => {}
         }
     }
 }

@@ -19,7 +19,7 @@ use ipnet::Ipv4Net;
 use jaco_types::{Hostname, PublicName};
 
 pub(crate) use address::{Interface, choose_address, interfaces};
-pub(crate) use cluster::{Membership, keep};
+pub(crate) use cluster::{ClusterSettings, keep};
 pub(crate) use file::default_path;
 
 /// The level of the daemon's log.

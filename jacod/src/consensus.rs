@@ -98,7 +98,7 @@ impl Consensus for ClusterConsensus {
             voters: status.voters,
             learners: status.learners,
             store: status.store,
-            last_seen_ms: self.sessions.peers().iter().map(|(id, peer)| (*id, last_seen(peer.heard))).collect(),
+            last_seen_ms: self.sessions.reports().iter().map(|(id, report)| (*id, last_seen(report.heard))).collect(),
         }
     }
 }

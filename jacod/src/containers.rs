@@ -17,18 +17,18 @@ pub(crate) struct OwnContainers(pub(crate) Arc<Runtime>);
 
 impl Containers for OwnContainers {
     fn reports(&self) -> Vec<v1::ReplicaReport> {
-        let report = |(id, soft): (&ReplicaId, &ReplicaProgress)| v1::ReplicaReport {
+        let report = |(id, progress): (&ReplicaId, &ReplicaProgress)| v1::ReplicaReport {
             id: id.to_string(),
-            last_health_at_ms: soft.last_health_at_ms,
-            last_attempt_at_ms: soft.last_attempt_at_ms,
-            pull: soft.pull.map(|pull| v1::PullProgress {
+            last_health_at_ms: progress.last_health_at_ms,
+            last_attempt_at_ms: progress.last_attempt_at_ms,
+            pull: progress.pull.map(|pull| v1::PullProgress {
                 bytes_done: pull.bytes_done,
                 bytes_total: pull.bytes_total,
                 layers_done: pull.layers_done,
                 layers_total: pull.layers_total,
             }),
         };
-        self.0.soft().all().iter().map(report).collect()
+        self.0.progress().all().iter().map(report).collect()
     }
 
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {

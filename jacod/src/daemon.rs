@@ -13,8 +13,7 @@ use jaco_api::{Api, Limits, Parts};
 use jaco_client::NodeClient;
 use jaco_consensus::{DataDirLock, OpenError, Options as StoreOptions, PeerTransport, ReplicatedStore};
 use jaco_controlplane::{
-    BootClock, ClusterWrites, Deployments, Enrolment, LEADER_LOOPS, Scheduling, Sealing, SessionTable,
-    SessionTableOptions,
+    BootClock, ClusterWrites, Deployments, Enrolment, Scheduling, Sealing, SessionTable, SessionTableOptions,
 };
 use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions, UpstreamScope};
 use jaco_runtime::{LeaseHandle, Runtime};
@@ -45,13 +44,13 @@ use crate::{VERSION, data_dir, wipe};
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 /// Time for tasks to stop, and for requests in flight in the ingress to end.
-const DRAIN: Duration = Duration::from_secs(8);
-const INGRESS_DRAIN: Duration = Duration::from_secs(5);
+const STOP_DEADLINE: Duration = Duration::from_secs(8);
+const INGRESS_STOP_DEADLINE: Duration = Duration::from_secs(5);
 
 /// The scheduler makes a full pass this often, even if no change has woken it.
 const SCHEDULER_TICK: Duration = Duration::from_secs(30);
 
-/// A change of the ports that cannot be opened is reported at once; one that could not be written, after this time.
+/// Time until the next attempt, when the report of unavailable ports could not be committed.
 const PORTS_TICK: Duration = Duration::from_secs(5);
 
 /// The configuration and the log, which `main` sets up before the daemon runs.
@@ -93,7 +92,7 @@ enum End {
     /// The node was initialised, or has joined a cluster.
     Rebuild,
     /// The node was removed from its cluster.
-    Leave {
+    Removed {
         /// UUID of the cluster.
         cluster_id: String,
     },
@@ -115,11 +114,11 @@ struct Built {
     supervisor: Supervisor,
     ready: Arc<AtomicBool>,
     rebuild: CancellationToken,
-    network: Option<Network>,
+    cluster: Option<ClusterParts>,
 }
 
 /// The parts that only a node of a cluster has.
-struct Network {
+struct ClusterParts {
     trust: Trust,
     enrolment: Enrolment,
     /// Connects to other nodes.
@@ -140,13 +139,13 @@ pub(crate) async fn run(loaded: Loaded) -> anyhow::Result<()> {
         process.watchdog.watch(&built.supervisor);
         built.spawn();
         let outcome = built.serve(&mut process.signals).await;
-        let last = !matches!(outcome, Ok(End::Rebuild | End::Leave { .. }));
+        let last = !matches!(outcome, Ok(End::Rebuild | End::Removed { .. }));
         process.watchdog.rest();
-        built.drain(last).await;
+        built.stop(last).await;
         match outcome? {
             End::Stop => return Ok(()),
             End::Rebuild => tracing::info!("the node's place in the cluster has changed: every part starts anew"),
-            End::Leave { cluster_id } => {
+            End::Removed { cluster_id } => {
                 tracing::warn!(
                     cluster_id,
                     "this node was removed from its cluster: its containers go, its state is moved aside"
@@ -266,9 +265,9 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
         hostname: config.hostname.clone(),
         version: VERSION,
     });
-    let network = match (trust, enrolment, node_client) {
+    let cluster = match (trust, enrolment, node_client) {
         (Some(trust), Some(enrolment), Some(dialer)) => {
-            Some(Network { trust, enrolment, dialer, sessions, lease, removed: CancellationToken::new() })
+            Some(ClusterParts { trust, enrolment, dialer, sessions, lease, removed: CancellationToken::new() })
         }
         _ => None,
     };
@@ -287,7 +286,7 @@ async fn build(process: &mut Process) -> anyhow::Result<Built> {
         supervisor,
         ready,
         rebuild,
-        network,
+        cluster,
     })
 }
 
@@ -309,7 +308,7 @@ async fn open_store(
 ) -> Result<ReplicatedStore, OpenError> {
     let (Some(trust), Some(node_client)) = (trust, node_client) else { return ReplicatedStore::open(options).await };
     options.transport = Arc::new(PeerTransport(node_client.clone()));
-    ReplicatedStore::open_member(options, &trust.record).await
+    ReplicatedStore::open_joined(options, &trust.record).await
 }
 
 /// Ports of the daemon itself: no deployment may publish them.
@@ -365,8 +364,8 @@ impl Built {
             Err(_elapsed) => tracing::warn!(after = ?CATCH_UP, "serving before this node has caught up"),
         }
         self.spawn_api();
-        if let Some(network) = &self.network {
-            self.spawn_api_tls(network);
+        if let Some(cluster) = &self.cluster {
+            self.spawn_api_tls(cluster);
         }
         self.ready.store(true, Ordering::Release);
         sockets::notify(&[NotifyState::Ready, NotifyState::Status("serving")]);
@@ -381,10 +380,10 @@ impl Built {
 
     /// Completes with the cluster's id when the leader has reported that this node was removed.
     async fn removed(&self) -> String {
-        match &self.network {
-            Some(network) => {
-                network.removed.cancelled().await;
-                network.trust.record.cluster_id.clone()
+        match &self.cluster {
+            Some(cluster) => {
+                cluster.removed.cancelled().await;
+                cluster.trust.record.cluster_id.clone()
             }
             None => std::future::pending().await,
         }
@@ -396,27 +395,25 @@ impl Built {
             _ = signals.terminate.recv() => tracing::info!("stopping: SIGTERM"),
             _ = signals.interrupt.recv() => tracing::info!("stopping: SIGINT"),
             () = self.rebuild.cancelled() => return Ok(End::Rebuild),
-            cluster_id = self.removed() => return Ok(End::Leave { cluster_id }),
+            cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
             fatal = self.supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
         Ok(End::Stop)
     }
 
     /// Stops all parts in order. Containers keep running, and the service manager keeps the sockets of the ingress open.
-    async fn drain(self, last: bool) {
+    async fn stop(self, last: bool) {
         if last {
             sockets::notify(&[NotifyState::Stopping]);
         }
         self.ready.store(false, Ordering::Release);
         // Leadership is handed over first: this node learns of the new leader by its requests, and their port closes below.
         self.replicated_store.hand_over().await;
-        // The leader's loops write to the store, so they stop first.
-        let order: Vec<&str> = LEADER_LOOPS.iter().chain(STOP_ORDER).copied().collect();
-        let report = self.supervisor.drain(&order, DRAIN).await;
+        let report = self.supervisor.stop(&STOP_ORDER.concat(), STOP_DEADLINE).await;
         if !report.aborted.is_empty() {
             tracing::warn!(tasks = ?report.aborted, "tasks did not stop in time");
         }
-        self.ingress.stop(INGRESS_DRAIN).await;
+        self.ingress.stop(INGRESS_STOP_DEADLINE).await;
         self.replicated_store.shutdown().await;
         tracing::info!(
             tasks = report.joined.len(),

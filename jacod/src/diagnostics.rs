@@ -36,9 +36,9 @@ const LABELS: [&str; 8] = [
     label::SPEC_HASH,
     label::EPOCH,
 ];
-/// Most containers that are described.
+/// Maximum number of containers that are described.
 const CONTAINERS: usize = 500;
-/// Most bytes of one file. The rest is cut off, with a note.
+/// Maximum number of bytes of one file. The rest is cut off, with a note.
 const LARGEST: usize = 1 << 20;
 
 /// The parts whose state operators can see.

@@ -36,7 +36,7 @@ use jaco_consensus::FEATURE_LEVEL;
 use jaco_types::UserError;
 use sd_notify::NotifyState;
 
-use crate::config::{Config, Membership, Surroundings, interfaces};
+use crate::config::{ClusterSettings, Config, Surroundings, interfaces};
 use crate::daemon::Loaded;
 use crate::logging::Logging;
 
@@ -47,7 +47,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The daemon's version.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Most bytes of a reason for the service manager, which takes messages of 4 KiB.
+/// Maximum number of bytes of a reason for the service manager, which takes messages of 4 KiB.
 const LONGEST_STATUS: usize = 2048;
 
 /// One JACO node.
@@ -138,7 +138,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
 
 /// The file's values, and the cluster's where it has fixed them.
 fn in_force(config: &Config) -> String {
-    match Membership::read(&config.data_dir) {
+    match ClusterSettings::read(&config.data_dir) {
         Ok(Some(membership)) => config.to_yaml_in_force(&membership),
         Ok(None) => config.to_yaml(),
         Err(error) => {

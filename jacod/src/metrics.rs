@@ -34,7 +34,7 @@ mod tests;
 
 pub(crate) use revocations::Revocations;
 
-/// Most connections at once: enough for some scrapers and a person.
+/// Maximum number of connections at once: enough for some scrapers and a person.
 const CONNECTIONS: usize = 32;
 
 /// Measures commits, from the proposal until this node has applied it.

@@ -1,6 +1,6 @@
 //! Names the daemon's tasks, and defines the order in which they stop.
 
-use jaco_controlplane::{CERTIFICATE, DATA_KEY};
+use jaco_controlplane::{CERTIFICATE, DATA_KEY, LEADER_LOOPS};
 
 /// Task that keeps desired replicas in line with deployments.
 pub(crate) const SCHEDULER: &str = "scheduler";
@@ -10,27 +10,20 @@ pub(crate) const PORTS: &str = "ingress-ports";
 pub(crate) const API: &str = "api";
 pub(crate) const METRICS: &str = "metrics";
 pub(crate) const REVOCATIONS: &str = "revocation-times";
-pub(crate) const MEMBERS: &str = "members";
+pub(crate) const NODE_PORT: &str = "members";
 pub(crate) const API_TLS: &str = "api-tls";
 /// Task that carries on a replacement of the cluster's certificate authority.
 pub(crate) const AUTHORITY: &str = "certificate-authority";
 pub(crate) const SESSION: &str = "session";
 pub(crate) const STORE: &str = "store";
 
-/// The order in which tasks stop: first those that take requests, then those that carry them out.
-pub(crate) const STOP_ORDER: &[&str] = &[
-    API,
-    API_TLS,
-    SCHEDULER,
-    RUNTIME,
-    ROUTES,
-    PORTS,
-    METRICS,
-    REVOCATIONS,
-    CERTIFICATE,
-    DATA_KEY,
-    AUTHORITY,
-    SESSION,
-    MEMBERS,
-    STORE,
+/// The order in which tasks stop.
+pub(crate) const STOP_ORDER: &[&[&str]] = &[
+    // The leader's loops for nodes must not judge other nodes while this one stops hearing them.
+    LEADER_LOOPS,
+    // Tasks that take requests stop before those that carry them out.
+    &[API, API_TLS],
+    &[SCHEDULER, RUNTIME, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
+    // All others need the connections between nodes, and the store.
+    &[SESSION, NODE_PORT, STORE],
 ];

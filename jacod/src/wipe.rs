@@ -37,7 +37,7 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
 async fn remove_containers(config: &Config, cluster_id: &str) -> bool {
     let engine = DockerEngine::new(config.docker_socket.display().to_string());
     let mut fails_since = None;
-    while let Err(error) = jaco_runtime::leave(&engine, cluster_id).await {
+    while let Err(error) = jaco_runtime::wipe(&engine, cluster_id).await {
         tracing::warn!(%error, "containers of the cluster that this node left are not all gone yet");
         if fails_since.get_or_insert_with(Instant::now).elapsed() >= PATIENCE {
             tracing::error!(

@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 
 use crate::v1::ErrorDetail;
 
-/// Most bytes that are sent of a message, and of all details together. A status travels in HTTP/2 headers, and both sides
+/// Maximum number of bytes that are sent of a message, and of all details together. A status travels in HTTP/2 headers, and both sides
 /// refuse a header list of more than 16 KiB: a longer error would arrive as a broken connection.
 const TEXT_BYTES: usize = 2048;
 const DETAILS_BYTES: usize = 4096;
@@ -31,7 +31,7 @@ pub fn to_status(error: &UserError) -> Status {
     Status::with_details(grpc_code(error.code), cut(&error.message, STATUS_BYTES), detail.encode_to_vec().into())
 }
 
-/// Most bytes of the message for other gRPC clients. Each byte may take three in the header.
+/// Maximum number of bytes of the message for other gRPC clients. Each byte may take three in the header.
 const STATUS_BYTES: usize = 512;
 
 /// Cuts a text to at most `bytes`. A text that was cut ends in `…`.

@@ -38,7 +38,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("jaco-runtime", &["jaco-state", "jaco-task", "jaco-types"]),
-    ("jaco-ingress", &["jaco-identity", "jaco-state", "jaco-task", "jaco-types"]),
+    ("jaco-ingress", &["jaco-state", "jaco-types"]),
     (
         "jaco-api",
         &[

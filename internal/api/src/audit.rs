@@ -15,7 +15,7 @@ use crate::Api;
 use crate::caller::operator;
 use crate::limits::shares::Share;
 
-/// Most events in one message, so that it stays far below the size limit.
+/// Maximum number of events in one message, so that it stays far below the size limit.
 const CHUNK: usize = 64;
 
 #[tonic::async_trait]

@@ -21,7 +21,7 @@ use crate::limits::over_limit;
 
 /// Size of a piece, bytes: far below the largest message.
 const PIECE: usize = 64 * 1024;
-/// Most pieces that wait to be sent to one client.
+/// Maximum number of pieces that wait to be sent to one client.
 const PIECES_IN_FLIGHT: usize = 4;
 
 type Answer = Result<v1::BackupResponse, Status>;

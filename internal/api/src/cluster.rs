@@ -77,7 +77,7 @@ impl Cluster for Api {
         identity(&request)?;
         let view = self.view()?;
         let consensus = self.parts().consensus.status();
-        let mut nodes: Vec<v1::NodeInfo> = view.list::<Node>().map(|node| member(&view, &consensus, node)).collect();
+        let mut nodes: Vec<v1::NodeInfo> = view.list::<Node>().map(|node| node_info(&view, &consensus, node)).collect();
         nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
         Ok(Response::new(v1::NodeListResponse { nodes }))
     }
@@ -148,7 +148,7 @@ impl Cluster for Api {
 fn cluster_status(view: &View, consensus: &ConsensusStatus) -> Option<v1::ClusterStatusResponse> {
     let cluster = view.cluster()?;
     let leader = consensus.leader.and_then(|id| view.get::<Node>(&id.to_string()));
-    let mut nodes: Vec<v1::NodeInfo> = view.list::<Node>().map(|node| member(view, consensus, node)).collect();
+    let mut nodes: Vec<v1::NodeInfo> = view.list::<Node>().map(|node| node_info(view, consensus, node)).collect();
     nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
     Some(v1::ClusterStatusResponse {
         initialized: true,
@@ -179,7 +179,7 @@ fn authority_waits_for(view: &View) -> Vec<String> {
     view.list::<Node>().filter(is_absent).map(|node| node.hostname.to_string()).collect()
 }
 
-fn member(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeInfo {
+fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeInfo {
     let status = view.get::<NodeStatus>(&node.id.to_string());
     v1::NodeInfo {
         hostname: node.hostname.to_string(),

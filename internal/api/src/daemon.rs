@@ -47,7 +47,7 @@ pub trait Consensus: Send + Sync + 'static {
     /// The present state of consensus.
     fn status(&self) -> ConsensusStatus;
 
-    /// Time since this node was last in contact with a majority; zero on a leader whose lease holds.
+    /// Time since this node was last in contact with a majority; zero on a leader that a majority still confirms.
     fn since_majority(&self) -> Duration;
 }
 

@@ -16,7 +16,7 @@ use jaco_types::{ErrorCode, UserError};
 pub struct Limits {
     /// Largest text of one manifest, bytes.
     pub manifest_bytes: usize,
-    /// Most replicas of one deployment.
+    /// Maximum number of replicas of one deployment.
     pub deployment_replicas: u64,
     /// Connections to the control socket at once.
     pub sessions: usize,

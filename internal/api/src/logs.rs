@@ -29,10 +29,10 @@ use crate::read::{check_service, find_deployment};
 /// How far back the lines reach when the client does not say.
 const DEFAULT_SINCE: Duration = Duration::from_secs(300);
 
-/// Most lines that wait to be sent to one client, and most bytes. A client that does not read delays its own streams only.
+/// Maximum number of lines that wait to be sent to one client, and of bytes. A client that does not read delays its own streams only.
 const LINES_IN_FLIGHT: usize = 256;
 const BYTES_IN_FLIGHT: usize = 1024 * 1024;
-/// Most lines of one container that wait to be passed on.
+/// Maximum number of lines of one container that wait to be passed on.
 const LINES_WAITING: usize = 4;
 
 /// Pause before a stream that ended is opened again: a container that just stopped is still reported as running for a moment.
@@ -104,7 +104,7 @@ impl Api {
             None
         };
         let (outbox, taken) = Outbox::new(LINES_IN_FLIGHT);
-        let session = Session {
+        let session = LogStream {
             api: self.clone(),
             deployment: deployment.name.clone(),
             service: request.service.clone(),
@@ -123,7 +123,7 @@ impl Api {
 }
 
 /// One client's log stream.
-struct Session {
+struct LogStream {
     api: Api,
     deployment: DeploymentName,
     /// Empty for all services.
@@ -163,7 +163,7 @@ struct Ended {
     failed: bool,
 }
 
-impl Session {
+impl LogStream {
     async fn run(mut self, view: View, watcher: Option<Watcher>) {
         self.open(&view, self.options);
         let answers = self.outbox.answers.clone();

@@ -28,10 +28,10 @@ use crate::access::judge_node;
 use crate::access::node_gate::NodeGate;
 use crate::answer_stream::AnswerStream;
 use crate::connections::closing::ClosingConnection;
-use crate::connections::tls_listener::{PortLimits, Session, TlsPeer, accept};
+use crate::connections::tls_listener::{PortLimits, TlsConnection, TlsPeer, accept};
 use crate::serve::ServeError;
 
-/// Most calls at once on one connection, streams included. Another node reads all logs of this node over one connection.
+/// Maximum number of calls at once on one connection, streams included. Another node reads all logs of this node over one connection.
 const CALLS_PER_CONNECTION: u32 = 1024;
 /// Connections that wait to be served.
 const WAITING: usize = 16;
@@ -305,7 +305,7 @@ pub async fn serve_nodes(
     let closed = CancellationToken::new();
     let _closes = closed.clone().drop_guard();
     let accept = accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
-    let closing = |session: std::io::Result<Session>| {
+    let closing = |session: std::io::Result<TlsConnection>| {
         session.map(|session| {
             let end = session.usage.permit().end.clone();
             ClosingConnection::new(session, &end)

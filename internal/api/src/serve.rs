@@ -34,7 +34,7 @@ use crate::renewal::Renewal;
 const WAITING: usize = 16;
 /// Calls at once on one connection; further ones wait for their turn.
 const CALLS_PER_CONNECTION: u32 = 256;
-/// Most bytes of headers in one call: they hold a bearer token and little else.
+/// Maximum number of bytes of headers in one call: they hold a bearer token and little else.
 const HEADER_BYTES: u32 = 8 * 1024;
 /// Bytes that a connection may send before the server has read them.
 const WINDOW_BYTES: u32 = 128 * 1024;
@@ -63,7 +63,9 @@ pub async fn serve_unix(api: Api, listener: UnixListener, stop: CancellationToke
     let closed = CancellationToken::new();
     let _closes = closed.clone().drop_guard();
     let accept = accept(listener, api.parts().limits.sessions, connections, stop.clone());
-    let closing = move |session: io::Result<Session>| session.map(|session| ClosingConnection::new(session, &closed));
+    let closing = move |connection: io::Result<ControlConnection>| {
+        connection.map(|connection| ClosingConnection::new(connection, &closed))
+    };
     Box::pin(serve(api, ReceiverStream::new(incoming).map(closing), accept, stop)).await
 }
 
@@ -86,10 +88,10 @@ pub async fn serve_tls(
     let _closes = closed.clone().drop_guard();
     let accept = tls_listener::accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
     let accept = async { accept.await.map_err(ServeError::Accept) };
-    let closing = |session: io::Result<tls_listener::Session>| {
-        session.map(|session| {
-            let usage = session.usage.clone();
-            ClosingConnection::new(session, &usage.permit().end).while_used(usage)
+    let closing = |connection: io::Result<tls_listener::TlsConnection>| {
+        connection.map(|connection| {
+            let usage = connection.usage.clone();
+            ClosingConnection::new(connection, &usage.permit().end).while_used(usage)
         })
     };
     Box::pin(serve(api, ReceiverStream::new(incoming).map(closing), accept, stop)).await
@@ -146,14 +148,14 @@ where
     }
 }
 
-/// Most connections over the limit that are open at once, so that their calls can be refused. More wait in the kernel's queue.
+/// Maximum number of connections over the limit that are open at once, so that their calls can be refused. More wait in the kernel's queue.
 const REFUSALS: usize = 64;
 
 /// Accepts connections. Those over the limit are accepted, too, so that their calls are refused with a reason.
 async fn accept(
     listener: UnixListener,
     limit: usize,
-    connections: mpsc::Sender<Result<Session, std::io::Error>>,
+    connections: mpsc::Sender<Result<ControlConnection, std::io::Error>>,
     stop: CancellationToken,
 ) -> Result<(), ServeError> {
     let sessions = Arc::new(Semaphore::new(limit));
@@ -166,15 +168,15 @@ async fn accept(
                 Ok(permit) => (permit, None),
                 Err(_) => (refusal, Some(limit)),
             };
-            Ok::<_, std::io::Error>(Session { stream, over_limit, _permit: permit })
+            Ok::<_, std::io::Error>(ControlConnection { stream, over_limit, _permit: permit })
         };
-        let session = tokio::select! {
+        let connection = tokio::select! {
             () = stop.cancelled() => return Ok(()),
-            session = next => session,
+            connection = next => connection,
         };
-        match session {
-            Ok(session) => {
-                if connections.send(Ok(session)).await.is_err() {
+        match connection {
+            Ok(connection) => {
+                if connections.send(Ok(connection)).await.is_err() {
                     return Ok(());
                 }
             }
@@ -194,13 +196,13 @@ const ENFILE: i32 = 23;
 
 /// A connection that counts against the limit until it is closed.
 #[derive(Debug)]
-struct Session {
+struct ControlConnection {
     stream: UnixStream,
     over_limit: Option<usize>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Connected for Session {
+impl Connected for ControlConnection {
     type ConnectInfo = Peer;
 
     fn connect_info(&self) -> Peer {
@@ -217,15 +219,15 @@ mod stream {
 
     use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-    use super::Session;
+    use super::ControlConnection;
 
-    impl AsyncRead for Session {
+    impl AsyncRead for ControlConnection {
         fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
             Pin::new(&mut self.stream).poll_read(cx, buf)
         }
     }
 
-    impl AsyncWrite for Session {
+    impl AsyncWrite for ControlConnection {
         fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
             Pin::new(&mut self.stream).poll_write(cx, buf)
         }

@@ -15,7 +15,7 @@ use crate::Api;
 use crate::caller::operator;
 use crate::limits::shares::Share;
 
-/// Most records in one message of a resync, and most bytes of their bodies.
+/// Maximum number of records in one message of a resync, and of bytes of their bodies.
 const RESYNC_ENTITIES: usize = 256;
 const RESYNC_BYTES: usize = 256 * 1024;
 

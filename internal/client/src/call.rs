@@ -69,7 +69,7 @@ impl Client {
 
     fn final_error(&self, repeat: Repeat, error: UserError) -> UserError {
         match (repeat, error.code) {
-            (Repeat::Identified | Repeat::Once, ErrorCode::Unreachable) => UserError::new(
+            (Repeat::Deduplicated | Repeat::NotIdempotent, ErrorCode::Unreachable) => UserError::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
                     "the connection to {} broke before the answer: the change may or may not have been made; look with jaco status or jaco history",
@@ -92,7 +92,7 @@ impl Client {
                 ErrorCode::Unreachable,
                 format!("no answer from {} within {seconds}s; --timeout sets a longer deadline", self.endpoint),
             ),
-            Repeat::Identified | Repeat::Once => UserError::new(
+            Repeat::Deduplicated | Repeat::NotIdempotent => UserError::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
                     "no answer from {} within {seconds}s: the change may or may not have been made; look with jaco status or jaco history",

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use crate::retry::Repeat;
 use crate::{Client, Deadline, Events};
 
-/// Most messages of input that wait for the network.
+/// Maximum number of messages of input that wait for the network.
 const QUEUED_INPUT: usize = 4;
 
 impl Client {

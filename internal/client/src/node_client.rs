@@ -33,7 +33,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Most logs that may be read from one node at once. The node accepts a few more calls on one connection.
+/// Maximum number of logs that may be read from one node at once. The node accepts a few more calls on one connection.
 const LOGS: usize = 1000;
 
 /// Flow control and keepalive of a connection.

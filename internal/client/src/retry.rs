@@ -15,17 +15,19 @@ pub(crate) enum Repeat {
     /// It changes nothing. The answer is a stream, and only its beginning has a deadline.
     Stream,
     /// The call has a request id, so the change happens once.
-    Identified,
+    Deduplicated,
     /// The change may happen twice, or fail because it has already happened.
-    Once,
+    NotIdempotent,
 }
 
 /// Whether a call that failed with `code` may be sent again, within [`PATIENCE`].
 pub(crate) fn is_worth_repeating(repeat: Repeat, code: ErrorCode) -> bool {
     match repeat {
         // The daemon answers no_leader before it does anything.
-        Repeat::Read | Repeat::Stream | Repeat::Once => code == ErrorCode::NoLeader,
-        Repeat::Identified => matches!(code, ErrorCode::NoLeader | ErrorCode::Unreachable | ErrorCode::OutcomeUnknown),
+        Repeat::Read | Repeat::Stream | Repeat::NotIdempotent => code == ErrorCode::NoLeader,
+        Repeat::Deduplicated => {
+            matches!(code, ErrorCode::NoLeader | ErrorCode::Unreachable | ErrorCode::OutcomeUnknown)
+        }
     }
 }
 
@@ -42,10 +44,10 @@ mod tests {
 
     #[test]
     fn only_a_change_with_an_id_is_sent_again_when_its_outcome_is_unknown() {
-        assert!(is_worth_repeating(Repeat::Identified, ErrorCode::OutcomeUnknown));
-        assert!(!is_worth_repeating(Repeat::Once, ErrorCode::OutcomeUnknown));
-        assert!(!is_worth_repeating(Repeat::Once, ErrorCode::Unreachable));
-        for repeat in [Repeat::Read, Repeat::Stream, Repeat::Identified, Repeat::Once] {
+        assert!(is_worth_repeating(Repeat::Deduplicated, ErrorCode::OutcomeUnknown));
+        assert!(!is_worth_repeating(Repeat::NotIdempotent, ErrorCode::OutcomeUnknown));
+        assert!(!is_worth_repeating(Repeat::NotIdempotent, ErrorCode::Unreachable));
+        for repeat in [Repeat::Read, Repeat::Stream, Repeat::Deduplicated, Repeat::NotIdempotent] {
             assert!(is_worth_repeating(repeat, ErrorCode::NoLeader));
             assert!(!is_worth_repeating(repeat, ErrorCode::ValidationFailed));
             assert!(!is_worth_repeating(repeat, ErrorCode::QuorumLost));

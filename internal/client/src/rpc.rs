@@ -33,27 +33,27 @@ macro_rules! calls {
 
 calls! {
     /// Makes the node the first node of a new cluster.
-    pub cluster_init = ClusterClient.init(InitRequest) -> InitResponse, Once;
+    pub cluster_init = ClusterClient.init(InitRequest) -> InitResponse, NotIdempotent;
     /// The status of the cluster. A node that belongs to none answers as well.
     pub cluster_status = ClusterClient.status(ClusterStatusRequest) -> ClusterStatusResponse, Read;
     /// Makes the node join the cluster of another node.
-    pub node_join = ClusterClient.node_join(NodeJoinRequest) -> NodeJoinResponse, Once;
+    pub node_join = ClusterClient.node_join(NodeJoinRequest) -> NodeJoinResponse, NotIdempotent;
     /// The nodes of the cluster.
     pub node_list = ClusterClient.node_list(NodeListRequest) -> NodeListResponse, Read;
     /// The progress of an operation on a node.
     pub node_progress = ClusterClient.node_progress(NodeProgressRequest) -> NodeProgressResponse, Read;
-    pub(crate) issue_join_token_with_id = ClusterClient.issue_join_token(IssueJoinTokenRequest) -> IssueJoinTokenResponse, Identified;
-    pub(crate) node_drain_with_id = ClusterClient.node_drain(NodeDrainRequest) -> NodeOperationResponse, Identified;
-    pub(crate) node_uncordon_with_id = ClusterClient.node_uncordon(NodeUncordonRequest) -> NodeOperationResponse, Identified;
-    pub(crate) node_remove_with_id = ClusterClient.node_remove(NodeRemoveRequest) -> NodeOperationResponse, Identified;
-    pub(crate) token_issue_with_id = TokensClient.issue(IssueTokenRequest) -> IssueTokenResponse, Identified;
-    pub(crate) token_revoke_with_id = TokensClient.revoke(RevokeTokenRequest) -> RevokeTokenResponse, Identified;
+    pub(crate) issue_join_token_with_id = ClusterClient.issue_join_token(IssueJoinTokenRequest) -> IssueJoinTokenResponse, Deduplicated;
+    pub(crate) node_drain_with_id = ClusterClient.node_drain(NodeDrainRequest) -> NodeOperationResponse, Deduplicated;
+    pub(crate) node_uncordon_with_id = ClusterClient.node_uncordon(NodeUncordonRequest) -> NodeOperationResponse, Deduplicated;
+    pub(crate) node_remove_with_id = ClusterClient.node_remove(NodeRemoveRequest) -> NodeOperationResponse, Deduplicated;
+    pub(crate) token_issue_with_id = TokensClient.issue(IssueTokenRequest) -> IssueTokenResponse, Deduplicated;
+    pub(crate) token_revoke_with_id = TokensClient.revoke(RevokeTokenRequest) -> RevokeTokenResponse, Deduplicated;
     /// The tokens of all operators, including revoked ones, without their secrets.
     pub token_list = TokensClient.list(ListTokensRequest) -> ListTokensResponse, Read;
-    pub(crate) apply_with_id = DeployClient.apply(ApplyRequest) -> ApplyResponse, Identified;
-    pub(crate) rollback_with_id = DeployClient.rollback(RollbackRequest) -> RollbackResponse, Identified;
-    pub(crate) change_services_with_id = DeployClient.change_services(ChangeServicesRequest) -> ApplyResponse, Identified;
-    pub(crate) delete_with_id = DeployClient.delete(DeleteRequest) -> DeleteResponse, Identified;
+    pub(crate) apply_with_id = DeployClient.apply(ApplyRequest) -> ApplyResponse, Deduplicated;
+    pub(crate) rollback_with_id = DeployClient.rollback(RollbackRequest) -> RollbackResponse, Deduplicated;
+    pub(crate) change_services_with_id = DeployClient.change_services(ChangeServicesRequest) -> ApplyResponse, Deduplicated;
+    pub(crate) delete_with_id = DeployClient.delete(DeleteRequest) -> DeleteResponse, Deduplicated;
     pub(crate) apply_dry_run = DeployClient.apply(ApplyRequest) -> ApplyResponse, Read;
     pub(crate) rollback_dry_run = DeployClient.rollback(RollbackRequest) -> RollbackResponse, Read;
     /// Deployments, replicas and routes.
@@ -79,8 +79,8 @@ calls! {
     /// Sets the log level of the daemon until its next start.
     pub set_log_level = NodeClient.set_log_level(SetLogLevelRequest) -> SetLogLevelResponse, Read;
     pub(crate) open_backup = ClusterClient.backup(BackupRequest) -> tonic::Streaming<BackupResponse>, Stream;
-    pub(crate) rotate_ca_with_id = ClusterClient.rotate_ca(RotateCaRequest) -> RotateCaResponse, Identified;
-    pub(crate) rotate_key_with_id = ClusterClient.rotate_key(RotateKeyRequest) -> RotateKeyResponse, Identified;
+    pub(crate) rotate_ca_with_id = ClusterClient.rotate_ca(RotateCaRequest) -> RotateCaResponse, Deduplicated;
+    pub(crate) rotate_key_with_id = ClusterClient.rotate_key(RotateKeyRequest) -> RotateKeyResponse, Deduplicated;
     pub(crate) open_status_watch = DeployClient.watch_status(StatusRequest) -> tonic::Streaming<StatusResponse>, Stream;
     pub(crate) open_logs = DeployClient.logs(LogsRequest) -> tonic::Streaming<LogsResponse>, Stream;
     pub(crate) open_audit = AuditClient.query(AuditQueryRequest) -> tonic::Streaming<AuditQueryResponse>, Stream;

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use jaco_state::{ProposeError, View};
 use jaco_types::{ErrorCode, UserError};
 
-use crate::identity::IdentityError;
 use crate::log::LogOpenError;
+use crate::owner::OwnerError;
 use crate::snapshot::SnapshotOpenError;
 
 /// Why the store of a data directory could not be opened. Nothing on disk was changed.
@@ -23,7 +23,7 @@ pub enum OpenError {
     },
     /// The directory belongs to another node or incarnation, or its identity file cannot be read.
     #[error(transparent)]
-    Identity(#[from] IdentityError),
+    Owner(#[from] OwnerError),
     /// The log could not be opened.
     #[error(transparent)]
     Log(#[from] LogOpenError),

@@ -16,10 +16,10 @@
 pub mod data_dir;
 mod error;
 mod fullness;
-mod identity;
 mod log;
 mod offline;
 mod options;
+mod owner;
 mod raft;
 mod replicated_store;
 mod runtime;
@@ -29,7 +29,6 @@ mod transport;
 
 pub use data_dir::{DataDirLock, LockError};
 pub use error::{Fatal, InitialiseError, OpenError, TooOld};
-pub use identity::IdentityError;
 pub use log::{
     Completion, Demand, FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogState, LogStorage, LogUsage,
     LogWrite, Member, Membership, MemoryLog, Payload, Room, Vote, VoterSet,
@@ -39,6 +38,7 @@ pub use options::{
     FEATURE_LEVEL, ForwardedWrites, Limits, NoForwardedWrites, NoObserver, Observer, Options, Randomness,
     SystemRandomness, Timing,
 };
+pub use owner::OwnerError;
 pub use replicated_store::{MemberStatus, MembershipError, Phase, Predecessor, ReplicatedStore, Status};
 pub use runtime::{Runtime, SeededRuntime, TaskRandomness, TokioRuntime};
 pub use snapshot::{MemorySnapshots, SnapshotOpenError, SnapshotStorage};

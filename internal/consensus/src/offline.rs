@@ -11,11 +11,11 @@ use jaco_types::NodeId;
 
 use crate::data_dir::create_directory;
 use crate::error::OpenError;
-use crate::identity::{IdentityError, Incarnation, open_identity};
 use crate::log::{
     FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogStorage, LogWrite, Member, Membership, Payload, Vote,
     VoterSet,
 };
+use crate::owner::{Incarnation, OwnerError, open_owner};
 use crate::snapshot::{SnapshotMeta, SnapshotOpenError, SnapshotStore};
 
 /// Entries are read from the log in pieces of about this size, bytes.
@@ -43,7 +43,7 @@ pub fn read_state(data_dir: &Path, node: NodeId) -> Result<Option<OfflineState>,
     if !exists(&directory.join("identity"))? {
         return Ok(None);
     }
-    let incarnation = open_identity(&directory, node, Incarnation::Fresh(0))?;
+    let incarnation = open_owner(&directory, node, Incarnation::Fresh(0))?;
     let snapshots = SnapshotStore::new(SnapshotStore::directory(directory.join("snapshots"))?, incarnation);
     let log = FileLog::open(FileLogOptions::new(directory.join("log"), incarnation))?;
     let purged = log.state().purged.map(|purged| purged.index);
@@ -97,7 +97,7 @@ pub enum WriteStateError {
     Io(#[from] io::Error),
     /// The identity file could not be written.
     #[error(transparent)]
-    Identity(#[from] IdentityError),
+    Owner(#[from] OwnerError),
     /// The directory of the snapshots could not be opened.
     #[error(transparent)]
     Snapshot(#[from] SnapshotOpenError),
@@ -121,7 +121,7 @@ pub fn write_state(
     let view = machine.view();
     let incarnation = view.incarnation();
     create_directory(&directory, 0o700)?;
-    open_identity(&directory, node, Incarnation::Required(incarnation))?;
+    open_owner(&directory, node, Incarnation::Required(incarnation))?;
     let last = LogId { term: view.term(), index: view.index() };
     let meta = SnapshotMeta {
         last: Some(last),

@@ -6,9 +6,9 @@ mod compaction;
 mod forward;
 mod leader;
 mod majority;
-mod member;
 mod membership;
 mod open;
+mod open_joined;
 mod predecessor;
 mod propose;
 mod read;
@@ -35,7 +35,7 @@ pub use status::{MemberStatus, Status};
 use crate::error::{Fatal, InitialiseError, OpenError, TooOld};
 use crate::log::LogStorage;
 use crate::options::{ForwardedWrites, Limits, Observer, Options, Timing};
-use crate::raft::{Machine, MachineShared, Peer, PeerNetwork, Types};
+use crate::raft::{Machine, MachineShared, PeerNetwork, RaftNode, Types};
 use crate::runtime::{Runtime, TokioRuntime, blocking};
 use crate::time::ClusterTime;
 
@@ -109,8 +109,8 @@ impl ReplicatedStore {
     /// # Errors
     /// Those of [`ReplicatedStore::open`]; [`OpenError::OtherIncarnation`] when the directory holds a cluster of another incarnation. Nothing was
     /// changed then.
-    pub async fn open_member(options: Options, record: &JoinRecord) -> Result<ReplicatedStore, OpenError> {
-        member::open_member(options, record).await
+    pub async fn open_joined(options: Options, record: &JoinRecord) -> Result<ReplicatedStore, OpenError> {
+        open_joined::open_joined(options, record).await
     }
 }
 
@@ -164,7 +164,7 @@ impl<R: Runtime> ReplicatedStore<R> {
         }
         let initialised = self.inner.raft.is_initialized().await.map_err(|_| ProposeError::Stopped)?;
         if !initialised {
-            let peer = Peer { address: self.inner.address.clone() };
+            let peer = RaftNode { address: self.inner.address.clone() };
             let members = BTreeMap::from([(self.inner.node_id.0, peer)]);
             match self.inner.raft.initialize(members).await {
                 Ok(()) => {}

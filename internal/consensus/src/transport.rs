@@ -4,8 +4,8 @@
 //! carries them without knowing their meaning. The receiving node passes them to [`PeerService`], which
 //! [`ReplicatedStore`](crate::ReplicatedStore) implements. On the network they travel as encoded bytes, in single calls and in streams.
 
-mod members;
 mod message;
+mod peer_transport;
 mod proposal;
 mod refusal;
 
@@ -17,13 +17,13 @@ use futures_util::Stream;
 use jaco_state::BoxFuture;
 use jaco_types::NodeId;
 
-pub use members::PeerTransport;
 pub(crate) use message::{
     AppendAnswer, AppendRequest, ChunkAnswer, Flushed, MissingLog, OtherVote, PeerAnswer, PeerCall, ReadIndex,
     ReadIndexAnswer, SnapshotChunk, SnapshotId, TransferAnswer, TransferOutcome, TransferRequest, VoteAnswer,
     VoteRequest, append_answer,
 };
 pub use message::{MessageError, PEER_FORMAT, PeerRequest, PeerResponse};
+pub use peer_transport::PeerTransport;
 pub(crate) use proposal::{
     Committed, FailedPosition, ProposalAnswer, ProposalOutcome, ProposalRequest, ProposalsAnswer, ProposalsRequest,
 };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use jaco_consensus::{
-    DataDirLock, IdentityError, InitialiseError, LockError, MemoryLog, OpenError, Options, Phase, ReplicatedStore,
+    DataDirLock, InitialiseError, LockError, MemoryLog, OpenError, Options, OwnerError, Phase, ReplicatedStore,
 };
 use jaco_state::{Check, Event, Leadership, ProposeError, RequestId, Store, Transaction, WatchFrom};
 use jaco_types::{ClusterMeta, ErrorCode, NodeId, Stored};
@@ -340,7 +340,7 @@ fn a_directory_belongs_to_one_node_and_one_process() {
         store.shutdown().await;
         let other_node = Options { node_id: NodeId(8), ..options(&data_dir) };
         let error = ReplicatedStore::open(other_node).await.err().unwrap();
-        assert!(matches!(error, OpenError::Identity(IdentityError::OtherNode { .. })), "{error}");
+        assert!(matches!(error, OpenError::Owner(OwnerError::OtherNode { .. })), "{error}");
     });
     let mode = std::fs::metadata(data_dir.join("raft")).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o700);

@@ -17,7 +17,7 @@ use jaco_types::{Actor, Authority, ErrorCode, JoinToken, NextAuthority, Node, No
 use crate::enrolment::Enrolment;
 use crate::feature_level::AUTHORITY_CHANGE_LEVEL;
 use crate::sealing::AUTHORITY_KEY;
-use crate::sessions::{Peer, SessionTable, is_heard};
+use crate::sessions::{NodeReport, SessionTable, is_heard};
 
 /// Key of the authority's record, the only one of its kind.
 const KEY: &str = "authority";
@@ -56,13 +56,18 @@ impl EndsWithAuthority {
 
 /// The next step of the replacement under way; `None` without a replacement, or while it must wait for a node.
 ///
-/// `peers` holds the newest report of each node in this term. `is_present` says whether the leader hears a node now.
-fn next_step(view: &View, peers: &BTreeMap<NodeId, Peer>, is_present: impl Fn(NodeId) -> bool) -> Option<Transaction> {
+/// `reports` holds the newest report of each node in this term. `is_present` says whether the leader hears a node now.
+fn next_step(
+    view: &View,
+    reports: &BTreeMap<NodeId, NodeReport>,
+    is_present: impl Fn(NodeId) -> bool,
+) -> Option<Transaction> {
     let record = view.get::<Authority>(KEY)?;
     // The replacement waits for every node, unless an operator has allowed it to continue without absent nodes.
     let awaited = view.list::<Node>().map(|node| node.id).filter(|node| !record.drop_old || is_present(*node));
-    let reports: Vec<&[String]> =
-        awaited.map(|node| peers.get(&node).map(|peer| peer.authorities.as_slice()).unwrap_or_default()).collect();
+    let reports: Vec<&[String]> = awaited
+        .map(|node| reports.get(&node).map(|report| report.authorities.as_slice()).unwrap_or_default())
+        .collect();
     match (&record.next, &record.previous) {
         (Some(next), _) => sign_with_new(view, record, next, &reports),
         (None, Some(_)) => forget_old(view, record, &reports),
@@ -186,11 +191,11 @@ impl Enrolment {
         let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
         let view = self.store.view();
         let down_after = view.cluster().map(|cluster| cluster.node_down_after()).unwrap_or_default();
-        let Some((_, contacts)) = sessions.peek() else { return Ok(()) };
+        let Some((_, contacts)) = sessions.silences() else { return Ok(()) };
         // A leader that was just elected, or was paused, has not heard from any node yet. No node counts as absent for that.
         let is_settled = contacts.leading_for >= down_after;
         let is_present = |node| !is_settled || node == sessions.own() || is_heard(&contacts, node, down_after);
-        let Some(mut step) = next_step(&view, &sessions.peers(), is_present) else { return Ok(()) };
+        let Some(mut step) = next_step(&view, &sessions.reports(), is_present) else { return Ok(()) };
         step.check_term(term);
         commit(&self.store, step).await.map(drop).map_err(|error| error.user_error())
     }

@@ -50,7 +50,7 @@ pub struct ServicesCommand {
     pub deployment: String,
     /// The change.
     pub change: ServiceChange,
-    /// Most replicas that the deployment may have.
+    /// Maximum number of replicas that the deployment may have.
     pub max_replicas: u64,
     /// The identity that makes the change.
     pub by: Requester,

@@ -1,4 +1,4 @@
-//! Wakes a loop when a record changes that it decides by.
+//! Wakes a loop when a record that it depends on changes.
 
 use std::sync::Arc;
 

@@ -52,7 +52,7 @@ fn invalid(field: &str, reason: impl std::fmt::Display) -> UserError {
 }
 
 /// The cluster that this machine now belongs to.
-struct Membership {
+struct JoinedCluster {
     cluster_id: String,
     incarnation: u64,
     /// The nodes that joined before it.
@@ -132,7 +132,7 @@ impl JoiningMachine {
         };
         intent::found(&mut first, founding, now_ms);
         let cluster =
-            Membership { cluster_id: meta.cluster_id.clone(), incarnation: meta.incarnation, nodes: Vec::new() };
+            JoinedCluster { cluster_id: meta.cluster_id.clone(), incarnation: meta.incarnation, nodes: Vec::new() };
         self.install(&directory, &certificate, authority.certificate(), cluster)?;
         let answer = v1::InitResponse {
             cluster_id: meta.cluster_id.clone(),
@@ -179,7 +179,7 @@ impl JoiningMachine {
             address: node.cluster_address,
         });
         let nodes = nodes.collect();
-        let cluster = Membership { cluster_id: answer.cluster_id, incarnation: answer.incarnation, nodes };
+        let cluster = JoinedCluster { cluster_id: answer.cluster_id, incarnation: answer.incarnation, nodes };
         self.install(&self.directory()?, &certificate, authority, cluster)
     }
 
@@ -188,7 +188,7 @@ impl JoiningMachine {
         directory: &NodeDirectory,
         certificate: &Certificate,
         authority: &Certificate,
-        cluster: Membership,
+        cluster: JoinedCluster,
     ) -> Result<(), UserError> {
         let failed = |error| internal("the node's certificate cannot be kept", error);
         directory.install(certificate, authority).map_err(failed)?;

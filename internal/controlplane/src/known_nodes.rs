@@ -61,7 +61,7 @@ const QUESTION: Duration = Duration::from_secs(1);
 pub struct KnownNodes {
     own: NodeId,
     store: Arc<dyn Store>,
-    members: NodeClient,
+    client: NodeClient,
     /// The nodes that the answer to this node's join named. Empty on the first node, and after a join with an earlier version.
     joined: Vec<JoinedNode>,
     questions: Questions,
@@ -69,8 +69,8 @@ pub struct KnownNodes {
 
 impl KnownNodes {
     /// For the node `own` and its store. `joined` are the nodes that the answer to its join named.
-    pub fn new(own: NodeId, store: Arc<dyn Store>, members: NodeClient, joined: Vec<JoinedNode>) -> Self {
-        KnownNodes { own, store, members, joined, questions: Questions::default() }
+    pub fn new(own: NodeId, store: Arc<dyn Store>, client: NodeClient, joined: Vec<JoinedNode>) -> Self {
+        KnownNodes { own, store, client, joined, questions: Questions::default() }
     }
 
     /// Whether the node with this key belongs to the cluster. That is so when the answer to this node's join named it,
@@ -96,7 +96,7 @@ impl KnownNodes {
             .filter(|(known, _)| *known != self.own && *known != node)
             .map(|(known, address)| {
                 let request = v1::ConfirmNodeRequest { node_id: node.0, public_key: public_key.to_owned() };
-                async move { self.members.confirm_node(known, &address, request, QUESTION).await }
+                async move { self.client.confirm_node(known, &address, request, QUESTION).await }
             })
             .collect();
         while let Some(answer) = questions.next().await {

@@ -45,6 +45,7 @@ pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};
 pub use sealing::{AUTHORITY_KEY, Sealing, first_data_key};
 pub use sessions::{
-    BootClock, CLOCK_SKEW, DialError, HEARTBEAT, HostSampler, Lease, NodeSample, Peer, SessionClient, SessionDialer,
-    SessionEvents, SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions, SyncMeter,
+    BootClock, CLOCK_SKEW, DialError, HEARTBEAT, HostSampler, Lease, NodeReport, NodeSample, SessionClient,
+    SessionDialer, SessionEvents, SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions,
+    SyncMeter,
 };

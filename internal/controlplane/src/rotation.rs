@@ -31,7 +31,7 @@ pub const DATA_KEY: &str = "data-key";
 const TICK: Duration = Duration::from_secs(5);
 /// How long an operator's request waits for the end of the rotation: a little less than the client waits for the answer.
 const FINISHED_WITHIN: Duration = Duration::from_secs(55);
-/// Most steps of a pass. The commits of these steps wake the loop for the next pass.
+/// Maximum number of steps of a pass. The commits of these steps wake the loop for the next pass.
 const PASSES: usize = 16;
 
 fn failed(reason: impl std::fmt::Display) -> UserError {
@@ -82,8 +82,8 @@ pub fn rotate(view: &View, sealing: &Sealing, actor: impl Into<Actor>) -> Result
         let recipient: SealPublicKey = recipient.parse().map_err(failed)?;
         DataKeyCopy::seal(&key, &recipient, &cluster.cluster_id).map(|copy| copy.to_text()).map_err(failed)
     };
-    let members = view.list::<Node>().filter(|node| !node.seal_key.is_empty());
-    let copies = members.map(|node| Ok((node.id.to_string(), copy(&node.seal_key)?)));
+    let nodes = view.list::<Node>().filter(|node| !node.seal_key.is_empty());
+    let copies = nodes.map(|node| Ok((node.id.to_string(), copy(&node.seal_key)?)));
     let record = Record {
         epoch: key.epoch(),
         copies: copies.collect::<Result<_, UserError>>()?,

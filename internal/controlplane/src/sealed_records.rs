@@ -13,7 +13,7 @@ use jaco_types::{Actor, DataKey, Entity, UserError};
 
 use crate::sealing::{Sealing, cannot_open};
 
-/// Most records of one step, far below the limit of a transaction.
+/// Maximum number of records of one step, far below the limit of a transaction.
 const STEP_RECORDS: usize = 1_000;
 /// Bytes of the records of one step: half of what a transaction may have. A larger record is a step of its own.
 const STEP_BYTES: usize = 512 * 1024;

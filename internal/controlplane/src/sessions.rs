@@ -31,7 +31,7 @@ pub(crate) use lease_holdback::{Handover, handovers};
 pub use machine_load::{HostSampler, SyncMeter};
 pub use node::{Lease, NodeSample, SessionClient, SessionEvents, SessionIdentity, SessionSource};
 pub(crate) use publish::{is_heard, publish};
-pub use table::{Peer, SessionTable, SessionTableOptions};
+pub use table::{NodeReport, SessionTable, SessionTableOptions};
 
 use std::time::Duration;
 

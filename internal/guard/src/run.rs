@@ -178,7 +178,7 @@ impl<'a> Guard<'a> {
         }
     }
 
-    /// Reads the orders to act on. If they cannot be read, the last ones that could count, so that their containers end with the lease.
+    /// Reads the orders to act on. If they cannot be read, the last readable ones apply, so that their containers end with the lease.
     ///
     /// Errors: the orders are for a newer guard, or there are none to fall back on. This guard must release its lock then,
     /// since the daemon would rely on it.
@@ -187,7 +187,7 @@ impl<'a> Guard<'a> {
             (Ok(orders), _) => Ok(self.known.insert(orders.unwrap_or_default()).clone()),
             (Err(error @ OrdersError::Newer { .. }), _) | (Err(error), None) => Err(error.into()),
             (Err(error), Some(known)) => {
-                log(&format!("{error}: the orders before them count"));
+                log(&format!("{error}: the previous orders stay in force"));
                 Ok(known.clone())
             }
         }

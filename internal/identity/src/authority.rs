@@ -35,7 +35,7 @@ pub const BACK_DATING: Duration = Duration::from_secs(60 * 60);
 /// How long before it was made the authority becomes valid: the clock of the first node may have been ahead.
 const AUTHORITY_BACK_DATING: Duration = MAX_VALIDITY;
 
-/// Most addresses in one node's certificate, and most names.
+/// Maximum number of addresses in one node's certificate, and of names.
 const MAX_ADDRESSES: usize = 64;
 
 /// The year 2500. A clock beyond it is wrong, and dates could overflow.

@@ -18,7 +18,7 @@ use hyper::upgrade::OnUpgrade;
 use crate::client::ClientConnection;
 use crate::routes::path::Target;
 use crate::routes::table::UpstreamProtocol;
-use crate::upstream::InFlight;
+use crate::upstream::InFlightGuard;
 use crate::upstream::body::RequestBody;
 use crate::upstream::connect;
 use crate::worker::Worker;
@@ -180,7 +180,7 @@ impl Outbound {
     }
 
     /// Chooses the replica for this try; returns it with the path and query to send.
-    fn pick(&self, worker: &Worker) -> Result<(InFlight, PathAndQuery), Refusal> {
+    fn pick(&self, worker: &Worker) -> Result<(InFlightGuard, PathAndQuery), Refusal> {
         let table = worker.shared.table.load();
         let host = self.host.to_str().map_err(|_| Refusal::BadHost)?;
         let (found, path) = table.router.find_target(host, &self.target).ok_or(Refusal::NoRoute)?;
@@ -228,7 +228,7 @@ impl Outbound {
         &mut self,
         worker: &Worker,
         failure: Failure,
-        target: &InFlight,
+        target: &InFlightGuard,
     ) -> Result<Request<RequestBody>, Refusal> {
         if let Some(upload) = &self.upload {
             if upload.is_too_large() {
@@ -290,9 +290,14 @@ fn rebuild(method: Method, headers: HeaderMap) -> Request<RequestBody> {
     request
 }
 
-type Sent = Result<(Response<Incoming>, BorrowedConnection), (Failure, InFlight)>;
+type Sent = Result<(Response<Incoming>, BorrowedConnection), (Failure, InFlightGuard)>;
 
-async fn send_http1(worker: &Arc<Worker>, target: InFlight, request: Request<RequestBody>, fresh_only: bool) -> Sent {
+async fn send_http1(
+    worker: &Arc<Worker>,
+    target: InFlightGuard,
+    request: Request<RequestBody>,
+    fresh_only: bool,
+) -> Sent {
     let limits = &worker.shared.limits;
     let idle = if fresh_only { None } else { target.upstream().take_http1(worker.index, limits.upstream_idle_timeout) };
     let reused = idle.is_some();
@@ -326,7 +331,7 @@ async fn send_http1(worker: &Arc<Worker>, target: InFlight, request: Request<Req
     }
 }
 
-async fn send_http2(worker: &Arc<Worker>, target: InFlight, request: Request<RequestBody>) -> Sent {
+async fn send_http2(worker: &Arc<Worker>, target: InFlightGuard, request: Request<RequestBody>) -> Sent {
     let shared = target.upstream().shared_http2(worker.index);
     let reused = shared.is_some();
     let mut sender = match shared {

@@ -41,13 +41,13 @@ pub(crate) struct Upstream {
     withdrawn_flag: AtomicBool,
     /// Notified when the last guard of a withdrawn upstream is dropped.
     drained: Notify,
-    /// Idle connections, one slot per worker, so that workers never wait for each other.
-    slots: Box<[Slot]>,
+    /// Idle connections, one pool per worker, so that workers never wait for each other.
+    pools: Box<[IdlePool]>,
 }
 
 #[derive(Default)]
 #[repr(align(128))]
-struct Slot {
+struct IdlePool {
     http1: Mutex<Vec<IdleConnection>>,
     http2: Mutex<Option<http2::SendRequest<RequestBody>>>,
 }
@@ -77,7 +77,7 @@ impl Upstream {
             withdrawn: watch::Sender::new(false),
             withdrawn_flag: AtomicBool::new(false),
             drained: Notify::new(),
-            slots: (0..workers).map(|_| Slot::default()).collect(),
+            pools: (0..workers).map(|_| IdlePool::default()).collect(),
         }
     }
 
@@ -95,9 +95,9 @@ impl Upstream {
         self.withdrawn_flag.store(withdrawn, Ordering::SeqCst);
         self.withdrawn.send_replace(withdrawn);
         if withdrawn {
-            for slot in &self.slots {
-                lock(&slot.http1).clear();
-                *lock(&slot.http2) = None;
+            for pool in &self.pools {
+                lock(&pool.http1).clear();
+                *lock(&pool.http2) = None;
             }
         }
     }
@@ -132,7 +132,7 @@ impl Upstream {
 
     /// An idle HTTP/1 connection of this worker that can take a request now.
     pub(crate) fn take_http1(&self, worker: usize, max_idle: Duration) -> Option<Http1Connection> {
-        let mut idle = lock(&self.slots.get(worker)?.http1);
+        let mut idle = lock(&self.pools.get(worker)?.http1);
         let mut position = idle.len();
         while position > 0 {
             position -= 1;
@@ -155,8 +155,8 @@ impl Upstream {
         if connection.sender.is_closed() {
             return;
         }
-        if let Some(slot) = self.slots.get(worker) {
-            let mut idle = lock(&slot.http1);
+        if let Some(pool) = self.pools.get(worker) {
+            let mut idle = lock(&pool.http1);
             // Checked under the lock: a withdrawal sets the flag first, and then takes the lock to close the idle connections.
             if idle.len() < bound && !self.is_withdrawn() {
                 idle.push(IdleConnection { connection, since });
@@ -165,7 +165,7 @@ impl Upstream {
     }
 
     pub(crate) fn shared_http2(&self, worker: usize) -> Option<http2::SendRequest<RequestBody>> {
-        let mut shared = lock(&self.slots.get(worker)?.http2);
+        let mut shared = lock(&self.pools.get(worker)?.http2);
         if shared.as_ref().is_some_and(http2::SendRequest::is_closed) {
             *shared = None;
         }
@@ -173,17 +173,17 @@ impl Upstream {
     }
 
     pub(crate) fn share_http2(&self, worker: usize, sender: http2::SendRequest<RequestBody>) {
-        if let Some(slot) = self.slots.get(worker) {
-            let mut shared = lock(&slot.http2);
+        if let Some(pool) = self.pools.get(worker) {
+            let mut shared = lock(&pool.http2);
             *shared = (!self.is_withdrawn()).then_some(sender);
         }
     }
 
     /// Closes the connections of this worker that were idle for too long.
     pub(crate) fn sweep(&self, worker: usize, max_idle: Duration) {
-        let Some(slot) = self.slots.get(worker) else { return };
-        lock(&slot.http1).retain(|idle| !idle.connection.sender.is_closed() && idle.since.elapsed() < max_idle);
-        let mut shared = lock(&slot.http2);
+        let Some(pool) = self.pools.get(worker) else { return };
+        lock(&pool.http1).retain(|idle| !idle.connection.sender.is_closed() && idle.since.elapsed() < max_idle);
+        let mut shared = lock(&pool.http2);
         if shared.as_ref().is_some_and(|sender| sender.is_closed() || self.active() == 0) {
             *shared = None;
         }
@@ -191,13 +191,13 @@ impl Upstream {
 }
 
 /// Keeps an upstream counted as in use.
-pub(crate) struct InFlight(Arc<Upstream>);
+pub(crate) struct InFlightGuard(Arc<Upstream>);
 
-impl InFlight {
+impl InFlightGuard {
     /// Takes a guard unless the upstream is withdrawn.
     pub(crate) fn take(upstream: &Arc<Upstream>) -> Option<Self> {
         upstream.active.fetch_add(1, Ordering::SeqCst);
-        let guard = InFlight(Arc::clone(upstream));
+        let guard = InFlightGuard(Arc::clone(upstream));
         (!upstream.is_withdrawn()).then_some(guard)
     }
 
@@ -206,7 +206,7 @@ impl InFlight {
     }
 }
 
-impl Drop for InFlight {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         if self.0.active.fetch_sub(1, Ordering::SeqCst) == 1 && self.0.is_withdrawn() {
             self.0.drained.notify_waiters();
@@ -231,10 +231,10 @@ impl UpstreamSet {
 
     /// Chooses the less loaded of two random upstreams that are usable and not in `tried`. If no upstream is usable, chooses the least
     /// loaded of those that were ejected: otherwise a short failure would become an outage.
-    pub(crate) fn choose(&self, random: u64, now_ms: u64, tried: &[SocketAddr]) -> Option<InFlight> {
+    pub(crate) fn choose(&self, random: u64, now_ms: u64, tried: &[SocketAddr]) -> Option<InFlightGuard> {
         let usable = |upstream: &&Arc<Upstream>| upstream.is_usable(now_ms) && !tried.contains(&upstream.key.address);
         if let [only] = &*self.upstreams {
-            return if tried.contains(&only.key.address) { None } else { InFlight::take(only) };
+            return if tried.contains(&only.key.address) { None } else { InFlightGuard::take(only) };
         }
         let count = self.upstreams.len().max(1);
         // Both halves of the number are used, so that the two choices are independent.
@@ -252,7 +252,7 @@ impl UpstreamSet {
             })?;
         let mut untried = self.upstreams.iter().filter(|upstream| !tried.contains(&upstream.key.address));
         // The chosen upstream may have been withdrawn just now.
-        InFlight::take(chosen).or_else(|| untried.find_map(InFlight::take))
+        InFlightGuard::take(chosen).or_else(|| untried.find_map(InFlightGuard::take))
     }
 
     /// All upstreams that may be tried, beginning with the next in turn; ejected ones come last.

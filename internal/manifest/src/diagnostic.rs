@@ -18,10 +18,10 @@ pub enum Severity {
     Error,
 }
 
-/// Most bytes of a dotted path.
+/// Maximum number of bytes of a dotted path.
 const MAX_FIELD: usize = 256;
 
-/// Most problems that one step of reading keeps: a hostile file must not fill memory with them, and nobody reads more.
+/// Maximum number of problems that one step of reading keeps: a hostile file must not fill memory with them, and nobody reads more.
 pub(crate) const MAX_PROBLEMS: usize = 1_000;
 
 /// One remark about a manifest.

@@ -46,7 +46,7 @@ pub struct EnvFile {
     pub unset: Vec<(String, usize)>,
 }
 
-/// Most bytes of a file. The expanded values of its lines with references have the same limit, all together.
+/// Maximum number of bytes of a file. The expanded values of its lines with references have the same limit, all together.
 pub const LIMIT_BYTES: usize = 1 << 20;
 
 /// Reads a file. References are looked up with `outer` first, then among the variables above in the same file.

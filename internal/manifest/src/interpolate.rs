@@ -22,7 +22,7 @@ use crate::yaml::{Node, Position, Value, quote};
 /// The variables of a project, by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// Most bytes that all expansions of one project may produce together: a short text can name a long value many times.
+/// Maximum number of bytes that all expansions of one project may produce together: a short text can name a long value many times.
 pub const EXPANSION_BYTES: usize = 8 << 20;
 
 /// Expands the documents of one project.

@@ -8,8 +8,6 @@
 
 mod diagnostic;
 pub mod diff;
-#[cfg(test)]
-mod effort;
 pub mod envfile;
 pub mod interpolate;
 pub mod jaco_yaml;
@@ -18,6 +16,8 @@ pub mod model;
 pub mod reading;
 mod resolve;
 mod source;
+#[cfg(test)]
+mod test_cpu_time;
 pub mod yaml;
 
 pub use diagnostic::{Diagnostic, Diagnostics, Severity};

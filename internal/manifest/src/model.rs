@@ -30,15 +30,15 @@ use crate::reading::report::{Field, FieldPosition, Report};
 use crate::{Diagnostics, Node};
 use draft::Draft;
 
-/// Most services of a deployment.
+/// Maximum number of services of a deployment.
 pub const MAX_SERVICES: usize = 1_000;
-/// Most replicas of a deployment, global services counted once.
+/// Maximum number of replicas of a deployment, global services counted once.
 pub const MAX_REPLICAS: usize = 10_000;
-/// Most routes of a deployment.
+/// Maximum number of routes of a deployment.
 pub const MAX_ROUTES: usize = 1_000;
-/// Most networks of a deployment.
+/// Maximum number of networks of a deployment.
 pub const MAX_NETWORKS: usize = 256;
-/// Most named volumes of a deployment.
+/// Maximum number of named volumes of a deployment.
 pub const MAX_VOLUMES: usize = 1_000;
 
 /// Settings of the cluster that the two files do not have.

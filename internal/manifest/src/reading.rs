@@ -10,5 +10,5 @@ pub(crate) mod report;
 pub(crate) mod scalar;
 mod spelling;
 
-/// Most published host ports of a deployment.
+/// Maximum number of published host ports of a deployment.
 pub const MAX_PORTS: usize = 1_000;

@@ -22,7 +22,7 @@ use crate::last_output;
 use crate::lease::{StartDenied, StartRight};
 use crate::network::{NetworkError, Networks, WantedNetwork};
 use crate::plan::{Problem, Step};
-use crate::progress::{SoftState, Stats, count};
+use crate::progress::{ProgressTable, Stats, count};
 use crate::specs::SpecOpener;
 use crate::traffic::Traffic;
 
@@ -108,7 +108,7 @@ pub(crate) struct StepRunner {
     pub(crate) withdraw_limit: Duration,
     /// Limits how many containers are created or started at a time: more would only compete for the disk.
     pub(crate) starts: Semaphore,
-    pub(crate) soft: SoftState,
+    pub(crate) progress: ProgressTable,
     pub(crate) stats: Arc<Stats>,
     /// Number of the next inspection or listing.
     pub(crate) sequence: AtomicU64,

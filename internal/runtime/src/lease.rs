@@ -105,7 +105,7 @@ pub struct Exclusive {
 
 /// The node's right to run exclusive replicas, as of one pass. Times are milliseconds of [`Now::mono_ms`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Rights {
+pub struct ExclusivePermits {
     /// End of the lease; `None` without one.
     pub lease_until: Option<u64>,
     /// Every exclusive container must be stopped within this time after the lease's end.
@@ -118,7 +118,7 @@ pub struct Rights {
     pub unguarded: Option<String>,
 }
 
-impl Rights {
+impl ExclusivePermits {
     /// The rights that a node has by its lease and by the slots in the view. `boot` is the time of the pass on the boot-time clock.
     pub(crate) fn new(
         view: &View,
@@ -132,7 +132,7 @@ impl Rights {
             now.mono_ms.saturating_add(millis(at.saturating_sub(boot))).saturating_sub(millis(boot.saturating_sub(at)))
         };
         let slots = view.on_node::<ExclusiveSlot>(node).filter(|slot| !slot.released);
-        Rights {
+        ExclusivePermits {
             lease_until: lease.map(|lease| mono(lease.until)),
             stop_within: lease.map(|lease| lease.stop_within).unwrap_or_default(),
             epochs: slots.map(|slot| (slot.replica.clone(), slot.epoch)).collect(),

@@ -11,7 +11,7 @@
 //! - observations are written only when they change, at most five transactions a second: an idle node writes nothing;
 //! - a container is out of routing, and that is committed, before it gets its stop signal. Exceptions: the store takes longer than 5 s,
 //!   or the lease of an exclusive container is over;
-//! - an exclusive container is stopped when the node's lease ends or its slot belongs to another node ([`Rights`]).
+//! - an exclusive container is stopped when the node's lease ends or its slot belongs to another node ([`ExclusivePermits`]).
 //!
 //! All tasks are owned by [`Runtime::run`] and end with it. Dropping it never stops a container.
 
@@ -22,7 +22,6 @@ pub mod engine;
 mod labels;
 mod last_output;
 mod lease;
-mod leave;
 mod logs;
 mod network;
 mod now;
@@ -36,18 +35,19 @@ pub mod subnet;
 mod testing;
 mod traffic;
 mod usage;
+mod wipe;
 
 pub use engine::{
     Counters, DockerEngine, Engine, EngineError, ExecCommand, ExecInput, LogOptions, OutputStream, PullProgress,
     TerminalSize,
 };
-pub use lease::{Exclusive, Guard, GuardOrders, Lease, LeaseHandle, Rights};
-pub use leave::leave;
+pub use lease::{Exclusive, ExclusivePermits, Guard, GuardOrders, Lease, LeaseHandle};
 pub use logs::LogLine;
 pub use now::Now;
 pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan};
-pub use progress::{ReplicaProgress, SoftState, Stats, StatsSnapshot};
+pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};
 pub use runtime::{ExecHandle, Execution, HangUp, Options, Runtime, RuntimeError};
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Machine, NodeUsage, Usage};
+pub use wipe::wipe;

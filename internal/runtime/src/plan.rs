@@ -133,7 +133,7 @@ enum Next {
 
 /// Whether the replica is exclusive and this node may not start it now.
 fn lacks_right(world: &World<'_>, wanted: &Wanted<'_>) -> bool {
-    wanted.service.exclusive && !world.facts.rights.may_start(&wanted.desired.id, world.facts.now)
+    wanted.service.exclusive && !world.facts.permits.may_start(&wanted.desired.id, world.facts.now)
 }
 
 fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
@@ -142,12 +142,12 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
     let split = split(world, id);
     let mut all = split.current.iter().copied().chain(split.outgoing.iter().copied());
     if let Some(container) =
-        all.find(|container| container.is_up() && !world.facts.rights.allow(container, world.facts.now))
+        all.find(|container| container.is_up() && !world.facts.permits.allow(container, world.facts.now))
     {
         if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms && memory.failed_steps > 0) {
             return Next::At(at);
         }
-        let grace = world.facts.rights.grace(container.stop_grace, world.facts.now);
+        let grace = world.facts.permits.grace(container.stop_grace, world.facts.now);
         return Next::Step(Step::Fence { container: container.id.clone(), grace });
     }
     match (world.records.wanted.get(id), split.current) {

@@ -21,9 +21,9 @@ pub struct ReplicaProgress {
 
 /// Handle on the soft state of this node's replicas; clones share it.
 #[derive(Debug, Clone, Default)]
-pub struct SoftState(Arc<Mutex<BTreeMap<ReplicaId, ReplicaProgress>>>);
+pub struct ProgressTable(Arc<Mutex<BTreeMap<ReplicaId, ReplicaProgress>>>);
 
-impl SoftState {
+impl ProgressTable {
     /// One replica's soft state; the default for an unknown one.
     pub fn get(&self, id: &ReplicaId) -> ReplicaProgress {
         self.lock().get(id).copied().unwrap_or_default()

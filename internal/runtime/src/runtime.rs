@@ -27,7 +27,7 @@ use crate::engine::{Engine, EngineError, LogOptions};
 use crate::lease::{Exclusive, StartRight};
 use crate::logs::{self, LogLine};
 use crate::network::Networks;
-use crate::progress::{SoftState, Stats};
+use crate::progress::{ProgressTable, Stats};
 use crate::pull::Pulls;
 use crate::specs::{NothingSealed, SpecOpener};
 use crate::traffic::{NoTraffic, Traffic};
@@ -145,7 +145,7 @@ impl Runtime {
             traffic: options.traffic,
             withdraw_limit: options.withdraw_limit,
             starts: Semaphore::new(options.starts_at_once.max(1)),
-            soft: SoftState::default(),
+            progress: ProgressTable::default(),
             stats: Arc::new(Stats::default()),
             sequence: AtomicU64::new(1),
             allowed_binds: options.allowed_binds,
@@ -180,8 +180,8 @@ impl Runtime {
     }
 
     /// State of the replicas on this node that is shown but never committed.
-    pub fn soft(&self) -> SoftState {
-        self.shared.runner.soft.clone()
+    pub fn progress(&self) -> ProgressTable {
+        self.shared.runner.progress.clone()
     }
 
     /// Counters for metrics.

@@ -1,4 +1,4 @@
-//! Chooses one node for the services of a deployment that only work together.
+//! Chooses the node for services of a deployment that must run together.
 //!
 //! A volume is on one node, so services that mount the same volume must share that node. A running replica is never
 //! moved for that: the choice counts only for replicas that need a node anyway.

@@ -10,7 +10,7 @@ use jaco_types::{Actor, Deployment, DeploymentName, RevisionCounter};
 /// How long a counter outlives its deployment, milliseconds. A deployment that is created again within this time
 /// continues the old revision numbers.
 pub(crate) const KEPT_MS: u64 = 30 * 24 * 3600 * 1000;
-/// Most counters that one transaction writes; the next pass writes the rest.
+/// Maximum number of counters that one transaction writes; the next pass writes the rest.
 const AT_ONCE: usize = 500;
 
 /// The revision counters without a deployment. Kept up to date from view to view, so that a pass need not search all

@@ -18,7 +18,7 @@ use crate::service_plan::ServicePlan;
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
 
-/// Most pairs of volume and replica that are remembered of a deployment. Each apply writes them all, with some 50 bytes
+/// Maximum number of pairs of volume and replica that are remembered of a deployment. Each apply writes them all, with some 50 bytes
 /// for each.
 const REMEMBERED: usize = 1024;
 

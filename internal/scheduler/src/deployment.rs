@@ -22,7 +22,7 @@ use crate::status::{self, Judgement};
 /// The newest revisions of a deployment, which are kept whether or not anything refers to them.
 const REVISIONS_KEPT: usize = 10;
 
-/// Most changes in one transaction, by weight. A replica's record and checks stay below 2 KiB even with the longest
+/// Maximum number of changes in one transaction, by weight. A replica's record and checks stay below 2 KiB even with the longest
 /// names, so this many stay well within the store's limit of 1 MiB.
 const CHANGES_PER_TRANSACTION: usize = 400;
 

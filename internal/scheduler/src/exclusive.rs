@@ -36,8 +36,8 @@ pub(crate) fn free_from(slot: &ExclusiveSlot, facts: &Facts) -> MayStart {
     let Some(leases) = facts.leases.as_ref().filter(|_| slot.owner != ExclusiveSlot::OLD_INCARNATION) else {
         return MayStart::WhenReleased;
     };
-    let answered = leases.answered.get(&slot.owner).copied();
-    let until = answered
+    let leased_at = leases.leased_at.get(&slot.owner).copied();
+    let until = leased_at
         .map_or(leases.elected, |at| at.max(leases.elected))
         .saturating_add(leases.terms.wait(slot.stop_within));
     if facts.now >= until { MayStart::Now } else { MayStart::NotBefore(until) }

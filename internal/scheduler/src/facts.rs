@@ -35,7 +35,7 @@ pub struct Leases {
     pub elected: Duration,
     /// When this leader last gave a lease, by node. It must have every node that got one in this term, also removed
     /// nodes.
-    pub answered: BTreeMap<NodeId, Duration>,
+    pub leased_at: BTreeMap<NodeId, Duration>,
     /// The cluster's values.
     pub terms: LeaseTerms,
 }

@@ -18,8 +18,8 @@ mod growth;
 mod host_access;
 mod init;
 mod membership;
-mod resolved;
 mod rollback;
+mod routes;
 
 pub use access::{Founding, NewToken, found, issue_token, revoke_token};
 pub use apply::{Applied, ApplyRequest, apply};

@@ -28,9 +28,9 @@ mod tests;
 /// How long a drain or removal may go on without a move. After that it has timed out, and the node stays in the
 /// cluster.
 pub const MOVE_LIMIT: Duration = Duration::from_secs(300);
-/// Most records of one kind that a transaction deletes: far below the store's limit.
+/// Maximum number of records of one kind that a transaction deletes: far below the store's limit.
 const AT_ONCE: usize = 400;
-/// Most replicas that a message names.
+/// Maximum number of replicas that a message names.
 const NAMED: usize = 20;
 
 /// Refuses to drain a node that has replicas which cannot move, unless `force` accepts that.

@@ -42,7 +42,7 @@ pub(crate) struct Shortage {
 
 /// The next step to level out a service, so that its nodes have about equally many replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Levelling {
+pub(crate) enum Rebalancing {
     /// None is needed: the nodes differ by at most one replica.
     Even,
     /// None is possible: no node with fewer replicas can take one.
@@ -106,18 +106,18 @@ impl<'a> Placer<'a> {
     /// The move that levels out the eligible nodes when two of them differ by two replicas or more. It goes from the
     /// node with the most replicas of the service (then the most loaded, then the last by host name) to the one with
     /// the fewest that can take a replica.
-    pub(crate) fn levelling(&self, cluster: &Cluster<'_>) -> Levelling {
+    pub(crate) fn rebalancing(&self, cluster: &Cluster<'_>) -> Rebalancing {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
         let fullest =
             cluster.eligible().max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
-        let Some(from) = fullest.map(|node| node.id) else { return Levelling::Even };
+        let Some(from) = fullest.map(|node| node.id) else { return Rebalancing::Even };
         let emptier = || cluster.eligible().filter(|node| count(node.id) + 2 <= count(from));
         let to =
             emptier().filter(|node| node.can_take(self.need)).min_by_key(|node| (count(node.id), node.load.replicas));
         match to {
-            Some(to) => Levelling::Move { from, to: to.id },
-            None if emptier().next().is_some() => Levelling::Full,
-            None => Levelling::Even,
+            Some(to) => Rebalancing::Move { from, to: to.id },
+            None if emptier().next().is_some() => Rebalancing::Full,
+            None => Rebalancing::Even,
         }
     }
 

@@ -87,7 +87,7 @@ pub(crate) fn plan_service<'a>(
         Placement::Global => None,
         Placement::Spread | Placement::Pack | Placement::Hosts(_) => Some(input.spec.replicas),
     };
-    let mut planner = Planner {
+    let mut planner = ServicePlanner {
         input,
         hash: input.spec.hash(),
         order: replace_order(input.spec),
@@ -119,7 +119,7 @@ pub(crate) fn plan_service<'a>(
     let mut placer = Placer::new(input.spec, cluster, kept);
     let created = planner.create_missing(cluster, &mut placer, &places);
     let replaced = planner.choose_replacements(&places, !created.is_empty());
-    let levelled = planner.level(cluster, &placer, &places, created.is_empty() && replaced.is_empty());
+    let rebalanced = planner.rebalance(cluster, &placer, &places, created.is_empty() && replaced.is_empty());
     let mut unplaced = places.iter().filter(|place| place.replica.is_none()).count() - created.len() - planner.waiting;
     let is_unplaced =
         |(position, place): &(usize, &Place<'_>)| place.replica.is_none() && !created.contains_key(position);
@@ -132,7 +132,7 @@ pub(crate) fn plan_service<'a>(
             (Some(replica), _) if replaced.contains(&position) => {
                 unplaced += usize::from(!planner.replace(cluster, &mut placer, &place, replica));
             }
-            (Some(replica), _) => match levelled {
+            (Some(replica), _) => match rebalanced {
                 Some((moved, node)) if moved == position => {
                     cluster.add_load(node, planner.need);
                     planner.move_to(cluster, replica, node);
@@ -149,7 +149,7 @@ pub(crate) fn plan_service<'a>(
     planner.plan
 }
 
-struct Planner<'a, 'i, 'p> {
+struct ServicePlanner<'a, 'i, 'p> {
     input: &'i ServiceInput<'a, 'p>,
     hash: SpecHash,
     order: ReplaceOrder,
@@ -162,7 +162,7 @@ struct Planner<'a, 'i, 'p> {
     moving: BTreeSet<u32>,
 }
 
-impl<'a> Planner<'a, '_, '_> {
+impl<'a> ServicePlanner<'a, '_, '_> {
     /// The places that the service should have, with their existing replicas, and the existing replicas without a
     /// place.
     fn places(

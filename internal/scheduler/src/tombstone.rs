@@ -3,7 +3,7 @@
 use jaco_state::Transaction;
 use jaco_types::{Node, NodeOperation, NodeSchedulability, NodeStatus, Tombstone};
 
-/// Most keys in a tombstone, the newest ones. A node has one key, but an old record may have two.
+/// Maximum number of keys in a tombstone, the newest ones. A node has one key, but an old record may have two.
 const BURIED_KEYS: usize = 2;
 
 /// Replaces the records of a node by its tombstone.

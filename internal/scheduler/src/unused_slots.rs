@@ -9,7 +9,7 @@ use jaco_types::{Actor, ExclusiveSlot, ReplicaDesired, ReplicaId};
 use crate::exclusive::{MayStart, free_from};
 use crate::facts::Facts;
 
-/// Most slots that one transaction deletes; the next pass deletes the rest.
+/// Maximum number of slots that one transaction deletes; the next pass deletes the rest.
 const AT_ONCE: usize = 500;
 
 /// The slots without a replica. Kept up to date from view to view, so that a pass need not search all slots.

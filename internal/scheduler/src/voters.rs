@@ -56,8 +56,8 @@ pub enum MembershipStep {
 }
 
 /// The number of voters for a cluster of so many nodes, from 1.
-pub fn voters_for(members: usize) -> usize {
-    match members {
+pub fn voters_for(nodes: usize) -> usize {
+    match nodes {
         0..=2 => 1,
         3..=4 => 3,
         5..=6 => 5,
@@ -69,28 +69,28 @@ pub fn voters_for(members: usize) -> usize {
 ///
 /// `removed` are nodes that are in raft's membership and have no record any more.
 pub fn membership_step(
-    members: &[NodeRaftState],
+    nodes: &[NodeRaftState],
     removed: &[(NodeId, Suffrage)],
     leader: NodeId,
 ) -> Option<MembershipStep> {
-    let mut members: Vec<&NodeRaftState> = members.iter().collect();
-    members.sort_by(|a, b| (&a.hostname, a.id).cmp(&(&b.hostname, b.id)));
-    let joining = members.iter().find(|member| !member.leaving && member.suffrage == Suffrage::None);
-    if let Some(member) = joining {
-        return Some(MembershipStep::AddLearner(member.id));
+    let mut nodes: Vec<&NodeRaftState> = nodes.iter().collect();
+    nodes.sort_by(|a, b| (&a.hostname, a.id).cmp(&(&b.hostname, b.id)));
+    let joining = nodes.iter().find(|node| !node.leaving && node.suffrage == Suffrage::None);
+    if let Some(node) = joining {
+        return Some(MembershipStep::AddLearner(node.id));
     }
-    let staying: Vec<&NodeRaftState> = members.iter().copied().filter(|member| !member.leaving).collect();
-    removal(&members, &staying, removed, leader).or_else(|| balance(&staying, leader))
+    let staying: Vec<&NodeRaftState> = nodes.iter().copied().filter(|node| !node.leaving).collect();
+    removal(&nodes, &staying, removed, leader).or_else(|| balance(&staying, leader))
 }
 
 /// The next step to take removed nodes, and those that are being removed, out of the membership.
 fn removal(
-    members: &[&NodeRaftState],
+    nodes: &[&NodeRaftState],
     staying: &[&NodeRaftState],
     removed: &[(NodeId, Suffrage)],
     leader: NodeId,
 ) -> Option<MembershipStep> {
-    let leaving = members.iter().filter(|member| member.leaving).map(|member| (member.id, member.suffrage));
+    let leaving = nodes.iter().filter(|node| node.leaving).map(|node| (node.id, node.suffrage));
     let mut removed: Vec<(NodeId, Suffrage)> = leaving.chain(removed.iter().copied()).collect();
     removed.sort_unstable();
     let learner = removed.iter().find(|(_, suffrage)| *suffrage == Suffrage::Learner);
@@ -101,7 +101,7 @@ fn removal(
         removed.into_iter().filter(|(_, suffrage)| *suffrage == Suffrage::Voter).map(|(id, _)| id).collect();
     let first = voters.first()?;
     // A live voter must remain. So in a cluster of two nodes with one voter, the other node is promoted first.
-    if !staying.iter().any(|member| member.suffrage == Suffrage::Voter && member.live) {
+    if !staying.iter().any(|node| node.suffrage == Suffrage::Voter && node.live) {
         return promotion(staying);
     }
     // The leader comes last, as it cannot demote itself.
@@ -109,21 +109,21 @@ fn removal(
         Some(voter) => Some(MembershipStep::Demote(*voter)),
         None => staying
             .iter()
-            .find(|member| member.suffrage == Suffrage::Voter && member.live && member.id != *first)
-            .map(|member| MembershipStep::TransferLeadership(member.id)),
+            .find(|node| node.suffrage == Suffrage::Voter && node.live && node.id != *first)
+            .map(|node| MembershipStep::TransferLeadership(node.id)),
     }
 }
 
 /// The next step towards the right number of live voters.
 fn balance(staying: &[&NodeRaftState], leader: NodeId) -> Option<MembershipStep> {
-    let voters: Vec<&&NodeRaftState> = staying.iter().filter(|member| member.suffrage == Suffrage::Voter).collect();
+    let voters: Vec<&&NodeRaftState> = staying.iter().filter(|node| node.suffrage == Suffrage::Voter).collect();
     let wanted = voters_for(staying.len());
     if voters.len() > wanted {
-        let candidates = || voters.iter().rev().filter(|member| member.id != leader);
-        let last = candidates().find(|member| !member.live).or_else(|| candidates().next());
-        return last.map(|member| MembershipStep::Demote(member.id));
+        let candidates = || voters.iter().rev().filter(|node| node.id != leader);
+        let last = candidates().find(|node| !node.live).or_else(|| candidates().next());
+        return last.map(|node| MembershipStep::Demote(node.id));
     }
-    let dead = voters.iter().any(|member| !member.live);
+    let dead = voters.iter().any(|node| !node.live);
     // With a dead voter there is one voter too many for a moment: the next step demotes the dead one.
     if voters.len() < wanted || dead { promotion(staying) } else { None }
 }
@@ -132,6 +132,6 @@ fn balance(staying: &[&NodeRaftState], leader: NodeId) -> Option<MembershipStep>
 fn promotion(staying: &[&NodeRaftState]) -> Option<MembershipStep> {
     staying
         .iter()
-        .find(|member| member.suffrage == Suffrage::Learner && member.live && member.caught_up)
-        .map(|member| MembershipStep::Promote(member.id))
+        .find(|node| node.suffrage == Suffrage::Learner && node.live && node.caught_up)
+        .map(|node| MembershipStep::Promote(node.id))
 }

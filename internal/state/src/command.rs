@@ -16,7 +16,7 @@ use prost::Message;
 use crate::propose::ProposeError;
 use crate::record::size_of_record;
 use crate::stored::{
-    CheckVariant, StoredAuditEvent, StoredCheck, StoredPlace, StoredPut, StoredRequestId, StoredTransaction,
+    CheckVariant, StoredAuditEvent, StoredCheck, StoredKey, StoredPut, StoredRequestId, StoredTransaction,
     StoredVersion, StoredWrite, WriteVariant, token,
 };
 use crate::transaction::{
@@ -204,7 +204,7 @@ impl Command {
 
 fn stored_check(check: Check) -> StoredCheck {
     let variant = match check {
-        Check::Absent { kind, key } => CheckVariant::Absent(StoredPlace { kind: kind as u32, key }),
+        Check::Absent { kind, key } => CheckVariant::Absent(StoredKey { kind: kind as u32, key }),
         Check::Version { kind, key, version } => {
             CheckVariant::Version(StoredVersion { kind: kind as u32, key, version })
         }
@@ -222,7 +222,7 @@ fn stored_write(write: Write) -> Result<StoredWrite, ProposeError> {
                 Err(error) => return Err(ProposeError::Unencodable { kind, key, reason: error.to_string() }),
             }
         }
-        Write::Delete { kind, key } => WriteVariant::Delete(StoredPlace { kind: kind as u32, key }),
+        Write::Delete { kind, key } => WriteVariant::Delete(StoredKey { kind: kind as u32, key }),
     };
     Ok(StoredWrite { variant: Some(variant) })
 }

@@ -39,7 +39,7 @@ pub(crate) struct StoredRequestId {
 
 /// Kind and key of a record.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct StoredPlace {
+pub(crate) struct StoredKey {
     #[prost(uint32, tag = "1")]
     pub(crate) kind: u32,
     #[prost(string, tag = "2")]
@@ -55,7 +55,7 @@ pub(crate) struct StoredCheck {
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub(crate) enum CheckVariant {
     #[prost(message, tag = "1")]
-    Absent(StoredPlace),
+    Absent(StoredKey),
     #[prost(message, tag = "2")]
     Version(StoredVersion),
     #[prost(uint64, tag = "3")]
@@ -83,7 +83,7 @@ pub(crate) enum WriteVariant {
     #[prost(message, tag = "1")]
     Put(StoredPut),
     #[prost(message, tag = "2")]
-    Delete(StoredPlace),
+    Delete(StoredKey),
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -8,7 +8,7 @@ use jaco_types::{Actor, Entity, Kind, Stored};
 
 /// Largest encoded transaction, bytes.
 pub const MAX_TRANSACTION_BYTES: usize = 1024 * 1024;
-/// Most writes in one transaction.
+/// Maximum number of writes in one transaction.
 pub const MAX_TRANSACTION_WRITES: usize = 10_000;
 
 /// A condition that must hold when the transaction is applied.

@@ -12,26 +12,26 @@
 //! - a wake-up that arrives while the body runs leads to another run;
 //! - [`Supervisor::stalled`] lists the tasks that hang, and not those that merely wait;
 //! - a stop does not interrupt a body: its [`CancellationToken`] asks it to end, and it is aborted only if it still runs after its share
-//!   of the drain's deadline;
+//!   of the stop's deadline;
 //! - dropping the last `Supervisor` aborts all tasks that still run.
 //!
 //! Time comes from tokio and jitter is a parameter, so that a simulation can control both.
 
 mod backoff;
-mod drain;
 mod repeat;
 mod run;
 mod status;
+mod stop;
 mod supervisor;
 #[cfg(test)]
 mod tests;
 mod wake;
 
 pub use backoff::Backoff;
-pub use drain::DrainReport;
 pub use repeat::{FailureLog, FailureReport};
 pub use run::{LoopBody, LoopSpec, OnExit, TaskContext};
 pub use status::{Pulse, TaskState, TaskStatus};
+pub use stop::StopReport;
 pub use supervisor::{FatalExit, Supervisor};
 pub use tokio_util::sync::CancellationToken;
 pub use wake::Wake;

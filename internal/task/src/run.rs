@@ -114,7 +114,7 @@ pub trait LoopBody: Send + 'static {
     /// Makes one full, idempotent pass.
     ///
     /// It must end soon after `context.shutdown` is cancelled. If it does not, it is dropped in the middle when its share
-    /// of the drain's deadline is over.
+    /// of the stop's deadline is over.
     fn run(&mut self, context: &TaskContext) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 

@@ -10,9 +10,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::backoff::Jitter;
-use crate::drain::{self, DrainReport};
 use crate::run::{self, LoopBody, LoopSpec, OnExit, TaskContext};
 use crate::status::{EndMark, TaskRecord, TaskStatus};
+use crate::stop::{self, StopReport};
 use crate::wake::Wake;
 
 /// The end of a service that the node needs to go on.
@@ -178,13 +178,13 @@ impl Supervisor {
     /// The tasks of an entry are asked to stop. Those that still run after half of the remaining time (for the last
     /// entry: all of it) are aborted. From now on no task can be spawned. If the returned future is dropped, call it
     /// again to finish the stop.
-    pub async fn drain(&self, order: &[&str], deadline: Duration) -> DrainReport {
+    pub async fn stop(&self, order: &[&str], deadline: Duration) -> StopReport {
         let deadline = Instant::now() + deadline;
-        let stages = drain::stages(self.begin_drain(), order);
-        let mut report = DrainReport::default();
+        let stages = stop::stages(self.begin_stop(), order);
+        let mut report = StopReport::default();
         let count = stages.len();
         for (number, stage) in stages.into_iter().enumerate() {
-            let late = drain::stop(&stage, drain::stage_deadline(deadline, number + 1 == count)).await;
+            let late = stop::stop(&stage, stop::stage_deadline(deadline, number + 1 == count)).await;
             for task in stage {
                 if late.iter().any(|late| Arc::ptr_eq(late, &task)) {
                     tracing::warn!(task = %task.name, "task did not stop in time and is aborted");
@@ -199,7 +199,7 @@ impl Supervisor {
         report
     }
 
-    fn begin_drain(&self) -> Vec<Arc<TaskRecord>> {
+    fn begin_stop(&self) -> Vec<Arc<TaskRecord>> {
         let mut tasks = self.tasks();
         tasks.draining = true;
         tasks.records.clone()
@@ -207,7 +207,7 @@ impl Supervisor {
 
     async fn join_all(&self) {
         let mut set = std::mem::take(&mut self.tasks().set);
-        let joined = timeout(drain::ABORT_WAIT, async { while set.join_next().await.is_some() {} }).await;
+        let joined = timeout(stop::ABORT_WAIT, async { while set.join_next().await.is_some() {} }).await;
         if joined.is_err() {
             tracing::warn!(tasks = set.len(), "aborted tasks are blocked and are left behind");
         }

@@ -85,7 +85,7 @@ async fn a_loop_is_woken_by_the_future_beside_it_also_after_that_has_panicked() 
     assert!(!wakes(13).await);
     sleep(ms(1000)).await;
     assert!(wakes(2).await);
-    assert_eq!(supervisor.drain(&[], TICK).await.joined, ["followed"]);
+    assert_eq!(supervisor.stop(&[], TICK).await.joined, ["followed"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -272,7 +272,7 @@ async fn a_drain_follows_its_order_and_counts_every_task() {
     let (sender, _runs) = mpsc::unbounded_channel();
     supervisor.spawn_loop(LoopSpec::new("replica_loop", TICK), Wake::new(), reporting(sender));
     sleep(ms(1)).await;
-    let report = supervisor.drain(&["ingress-*", "replica_loop", "store"], Duration::from_secs(5)).await;
+    let report = supervisor.stop(&["ingress-*", "replica_loop", "store"], Duration::from_secs(5)).await;
     assert_eq!(*stopped.lock().unwrap(), ["ingress-2", "ingress-1", "store", "unnamed"]);
     assert_eq!(report.joined, ["ingress-2", "ingress-1", "replica_loop", "store", "unnamed"]);
     assert!(report.aborted.is_empty());
@@ -288,8 +288,8 @@ async fn a_task_that_hangs_is_aborted_and_leaves_time_for_the_others() {
     spawn_stopping(&supervisor, "store", ms(500), &stopped);
     sleep(ms(1)).await;
     let began = Instant::now();
-    let report = supervisor.drain(&["stuck", "store"], Duration::from_secs(4)).await;
-    assert_eq!(report, DrainReport { joined: vec!["store".into()], aborted: vec!["stuck".into()] });
+    let report = supervisor.stop(&["stuck", "store"], Duration::from_secs(4)).await;
+    assert_eq!(report, StopReport { joined: vec!["store".into()], aborted: vec!["stuck".into()] });
     assert_eq!(began.elapsed(), Duration::from_secs(2) + ms(500));
     assert!(supervisor.status().iter().all(|status| status.state == TaskState::Stopped));
 }
@@ -308,14 +308,14 @@ async fn a_run_under_way_is_finished_before_the_loop_stops() {
         }
     });
     sleep(ms(100)).await;
-    let report = supervisor.drain(&[], Duration::from_secs(5)).await;
+    let report = supervisor.stop(&[], Duration::from_secs(5)).await;
     assert_eq!((report.joined.len(), finished.load(Ordering::SeqCst)), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]
 async fn nothing_starts_once_the_drain_has_begun() {
     let supervisor = supervisor();
-    supervisor.drain(&[], Duration::from_secs(1)).await;
+    supervisor.stop(&[], Duration::from_secs(1)).await;
     let (sender, mut runs) = mpsc::unbounded_channel();
     supervisor.spawn_loop(LoopSpec::new("late", TICK), Wake::new(), reporting(sender));
     assert_eq!(runs.recv().await, None);
@@ -397,6 +397,6 @@ async fn hanging_tasks_are_stalled_and_waiting_ones_are_not() {
     assert_eq!(supervisor.stalled(TICK * 2), Vec::<String>::new());
     sleep(TICK * 3).await;
     assert_eq!(supervisor.stalled(TICK * 2), ["hanging", "stopped beating"]);
-    supervisor.drain(&[], ms(100)).await;
+    supervisor.stop(&[], ms(100)).await;
     assert_eq!(supervisor.stalled(TICK * 2), Vec::<String>::new());
 }

@@ -23,7 +23,7 @@ pub use rules::{is_time_zone_path, node_path};
 /// Ports below this one belong to the host's own services, such as SSH on port 22.
 const FIRST_FREE_PORT: u16 = 1024;
 
-/// Most paths that a node may allow every deployment to mount.
+/// Maximum number of paths that a node may allow every deployment to mount.
 pub const MAX_ALLOWED_BINDS: usize = 64;
 
 /// Settings by their key in the compose file, each with the values that reach the host.

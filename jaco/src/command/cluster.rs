@@ -21,7 +21,7 @@ use crate::wait::daemon_ready;
 pub enum Command {
     /// Make this node the first of a new cluster.
     Init(InitArguments),
-    /// Leader, log and members.
+    /// Leader, log and nodes.
     Status,
     /// Make this node the only member of its cluster, whose majority is lost for good; jacod is stopped meanwhile.
     Recover(super::recover::Arguments),

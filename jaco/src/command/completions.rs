@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::names::VARIABLE;
-use crate::printer::View;
+use crate::printer::Printable;
 
 /// Arguments of `completions`.
 #[derive(Debug, Args)]
@@ -35,7 +35,7 @@ struct Script {
     script: String,
 }
 
-impl View for Script {
+impl Printable for Script {
     fn table(&self) -> String {
         self.script.clone()
     }

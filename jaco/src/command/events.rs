@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::live;
 use crate::resumable_stream::is_lost;
-use crate::snapshots::Snapshots;
+use crate::status_stream::StatusStream;
 use crate::text::parse_duration;
 use crate::view::event::{Event, List};
 
@@ -61,11 +61,11 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         return invocation.printer().show(&List(log.new_events(&replicas, deadline).await?));
     }
     let deadline = invocation.deadline_if_given();
-    let mut snapshots = Snapshots::new(&client, status);
+    let mut statuses = StatusStream::new(&client, status);
     let mut printer = invocation.printer();
     loop {
-        let Some(snapshot) = deadline.limit(snapshots.next(Some(TICK))).await else {
-            return Err(live::timed_out(deadline.length(), snapshots.is_connected()).into());
+        let Some(snapshot) = deadline.limit(statuses.next(Some(TICK))).await else {
+            return Err(live::timed_out(deadline.length(), statuses.is_connected()).into());
         };
         match log.new_events(&snapshot?.replicas, Deadline::after(CALL)).await {
             Ok(news) => news.iter().try_for_each(|event| printer.item(event))?,

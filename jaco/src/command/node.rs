@@ -16,7 +16,7 @@ use crate::invocation::Invocation;
 use crate::systemd;
 use crate::text::parse_duration;
 use crate::view::node::{LogLevel, Node};
-use crate::view::node_list::{Drained, JoinToken, Joined, Members, Removed, Uncordoned};
+use crate::view::node_list::{Drained, JoinToken, Joined, NodeList, Removed, Uncordoned};
 use crate::view::node_state;
 use crate::wait::daemon_ready;
 use crate::wait::node::{Goal, until_done};
@@ -35,7 +35,7 @@ pub enum Command {
     },
     /// Have this node join a cluster; its join token is in --token-file or JACO_JOIN_TOKEN, or it is --token.
     Join(JoinArguments),
-    /// The members.
+    /// The nodes.
     List,
     /// Move everything off a node, and keep it empty.
     Drain {
@@ -84,7 +84,7 @@ pub enum Command {
 /// Flags of `node join`.
 #[derive(Debug, Args)]
 pub struct JoinArguments {
-    /// Any member's API.
+    /// Any node's API.
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_peer)]
     peer: String,
     /// Do not make systemd start jacod at boot.
@@ -139,7 +139,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Join(arguments) => join(arguments, invocation).await,
         Command::List => {
             let answer = invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?;
-            invocation.printer().show(&Members::try_from(answer)?)
+            invocation.printer().show(&NodeList::try_from(answer)?)
         }
         Command::Drain { hostname, no_wait } => drain(hostname, *no_wait, invocation).await,
         Command::Uncordon { hostname, no_wait: _ } => {
@@ -182,8 +182,8 @@ async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<
     let answer = client.node_join(request, deadline).await?;
     let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
     let status = daemon_ready::until_initialized(invocation, deadline).await?;
-    let own = status.nodes.iter().find(|member| member.hostname == answer.hostname);
-    let state = own.map(|member| node_state(member.status)).transpose()?;
+    let own = status.nodes.iter().find(|node| node.hostname == answer.hostname);
+    let state = own.map(|node| node_state(node.status)).transpose()?;
     let view = Joined {
         cluster_id: answer.cluster_id,
         hostname: answer.hostname,

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::view::backup::Restored;
 
 /// The daemon's program.
@@ -65,7 +65,7 @@ struct OutputError {
 }
 
 /// Runs `jacod` with these arguments, and prints its result. `jacod` writes to the standard error of this program.
-pub(super) async fn show<T: View + DeserializeOwned>(
+pub(super) async fn show<T: Printable + DeserializeOwned>(
     mut words: Vec<OsString>,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::live::timed_out;
 use crate::printer::Format;
-use crate::snapshots::Snapshots;
+use crate::status_stream::StatusStream;
 use crate::terminal;
 use crate::view::status::Status;
 
@@ -38,11 +38,11 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     };
     let client = invocation.connect().await?;
     if arguments.watch {
-        let snapshots = Snapshots::new(&client, request);
+        let statuses = StatusStream::new(&client, request);
         let is_live = terminal::stdout_screen().is_some_and(|screen| screen.replaces)
             && invocation.format() == Format::Table
             && !invocation.is_quiet();
-        return if is_live { live::watch(invocation, snapshots).await } else { watch(invocation, snapshots).await };
+        return if is_live { live::watch(invocation, statuses).await } else { watch(invocation, statuses).await };
     }
     let status = Status::try_from(client.status(request, invocation.deadline(NORMAL)).await?)?;
     invocation.printer().show(&status)?;
@@ -51,13 +51,13 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 }
 
 /// Prints each new state below the previous one.
-async fn watch(invocation: &Invocation<'_>, mut snapshots: Snapshots<'_>) -> Result<(), Failure> {
+async fn watch(invocation: &Invocation<'_>, mut statuses: StatusStream<'_>) -> Result<(), Failure> {
     let deadline = invocation.deadline_if_given();
     let mut printer = invocation.printer();
     let mut shown: Option<Status> = None;
     loop {
-        let Some(snapshot) = deadline.limit(snapshots.next(None)).await else {
-            return Err(timed_out(deadline.length(), snapshots.is_connected()).into());
+        let Some(snapshot) = deadline.limit(statuses.next(None)).await else {
+            return Err(timed_out(deadline.length(), statuses.is_connected()).into());
         };
         let status = Status::try_from(snapshot?)?;
         if shown.as_ref() == Some(&status) {

@@ -13,7 +13,7 @@ use super::{NORMAL, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::live;
-use crate::printer::{Format, View};
+use crate::printer::{Format, Printable};
 use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
 use crate::terminal::{self, Screen};
 use crate::view::usage::Usage;

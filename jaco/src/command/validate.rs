@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::files::manifest::{read, read_compose};
 use crate::files::project::Selection;
 use crate::invocation::Invocation;
-use crate::printer::{Format, View};
+use crate::printer::{Format, Printable};
 use crate::view::remark::Remark;
 
 /// Arguments of `validate`.
@@ -53,7 +53,7 @@ struct Validation {
     notes: Vec<Finding>,
 }
 
-impl View for Validation {
+impl Printable for Validation {
     /// Empty: errors and remarks go to standard error.
     fn table(&self) -> String {
         String::new()

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::printer::View;
+use crate::printer::Printable;
 
 /// The version, without the commit.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -22,7 +22,7 @@ struct Version {
     built_at: &'static str,
 }
 
-impl View for Version {
+impl Printable for Version {
     fn table(&self) -> String {
         format!("{}\n", self.version)
     }

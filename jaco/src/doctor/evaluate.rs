@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::facts::{AppArmor, Cgroup, Clock, Config, Engine, Facts, Holder, Listener, LiveRestore, Port, Space, Sync};
 use super::pool;
-use super::report::{Check, Verdict};
+use super::report::{Check, Severity};
 use crate::text::bytes;
 
 /// The oldest engine API that the runtime supports: that of engine 20.10.
@@ -32,10 +32,10 @@ pub fn evaluate(facts: &Facts) -> Vec<Check> {
 }
 
 fn ok(name: &str, details: impl Into<String>) -> Check {
-    Check { name: name.to_owned(), result: Verdict::Ok, details: details.into(), fix: None }
+    Check { name: name.to_owned(), result: Severity::Ok, details: details.into(), fix: None }
 }
 
-fn bad(name: &str, result: Verdict, details: impl Into<String>, fix: impl Into<String>) -> Check {
+fn bad(name: &str, result: Severity, details: impl Into<String>, fix: impl Into<String>) -> Check {
     Check { name: name.to_owned(), result, details: details.into(), fix: Some(fix.into()) }
 }
 
@@ -44,7 +44,7 @@ fn config(config: &Config) -> Check {
     match &config.file {
         Ok(true) => ok(name, path.to_string()),
         Ok(false) => ok(name, format!("there is no {path}: the defaults are in force")),
-        Err(reason) => bad(name, Verdict::Missing, format!("jacod does not start with {path}"), reason.as_str()),
+        Err(reason) => bad(name, Severity::Missing, format!("jacod does not start with {path}"), reason.as_str()),
     }
 }
 
@@ -53,17 +53,17 @@ fn engine(engine: &Engine) -> Check {
     let start = "install and start the Docker engine: apt-get install docker.io && systemctl start docker";
     match engine {
         Engine::NoSocket(path) => {
-            bad(name, Verdict::Missing, format!("there is no engine socket at {}", path.display()), start)
+            bad(name, Severity::Missing, format!("there is no engine socket at {}", path.display()), start)
         }
         Engine::Denied(path) => bad(
             name,
-            Verdict::Missing,
+            Severity::Missing,
             format!("no permission to open {}", path.display()),
             "run doctor as root or as a member of group docker",
         ),
         Engine::NoAnswer(path, reason) => bad(
             name,
-            Verdict::Missing,
+            Severity::Missing,
             format!("{} does not answer: {reason}", path.display()),
             "look at: systemctl status docker",
         ),
@@ -71,12 +71,12 @@ fn engine(engine: &Engine) -> Check {
             Some(found) if found >= OLDEST_API => ok(name, format!("engine {version}, API {api}")),
             Some(_) => bad(
                 name,
-                Verdict::Missing,
+                Severity::Missing,
                 format!("engine {version} speaks API {api}; {}.{} is needed", OLDEST_API.0, OLDEST_API.1),
                 "upgrade the engine to 20.10 or newer",
             ),
             None => {
-                bad(name, Verdict::Missing, format!("API version {api:?} makes no sense"), "is this a Docker engine?")
+                bad(name, Severity::Missing, format!("API version {api:?} makes no sense"), "is this a Docker engine?")
             }
         },
     }
@@ -90,7 +90,7 @@ fn live_restore_check(found: LiveRestore) -> Option<Check> {
         LiveRestore::Swarm => Some(ok(name, "off, as Docker's Swarm mode does not work with it")),
         LiveRestore::Off => Some(bad(
             name,
-            Verdict::Warning,
+            Severity::Warning,
             "containers stop whenever the engine restarts, such as for an upgrade",
             "write { \"live-restore\": true } into /etc/docker/daemon.json, then: systemctl reload docker",
         )),
@@ -110,7 +110,7 @@ fn apparmor(apparmor: AppArmor) -> Check {
         (true, true) => ok(name, "in the kernel, apparmor_parser is there"),
         (true, false) => bad(
             name,
-            Verdict::Missing,
+            Severity::Missing,
             "the kernel enforces AppArmor and apparmor_parser is missing: the engine starts no container",
             "apt-get install apparmor",
         ),
@@ -125,7 +125,7 @@ fn cgroup(cgroup: Cgroup) -> Check {
         Cgroup::Hybrid => ok(name, "version 1 with version 2 beside it"),
         Cgroup::Absent => bad(
             name,
-            Verdict::Missing,
+            Severity::Missing,
             "no control groups are mounted: limits cannot be kept",
             "mount them: mount -t cgroup2 none /sys/fs/cgroup",
         ),
@@ -135,8 +135,8 @@ fn cgroup(cgroup: Cgroup) -> Check {
 fn port(port: &Port, config: &Config) -> Check {
     let name = format!("port {}", port.number);
     let result = match port.listener {
-        Listener::Http => Verdict::Missing,
-        Listener::Https | Listener::Api | Listener::Cluster | Listener::Metrics => Verdict::Warning,
+        Listener::Http => Severity::Missing,
+        Listener::Https | Listener::Api | Listener::Cluster | Listener::Metrics => Severity::Warning,
     };
     let (key, purpose) = (port.listener.key(), port.listener.purpose());
     let fix = format!("stop what holds it, or set {key} in {} ({purpose})", config.path.display());
@@ -153,7 +153,7 @@ fn port(port: &Port, config: &Config) -> Check {
         Holder::Processes(names) => bad(&name, result, format!("held by {}", names.join(" and ")), fix),
         Holder::Somebody => bad(
             &name,
-            Verdict::Warning,
+            Severity::Warning,
             "held by a process that only root can see",
             "run doctor as root to see whether it is jacod",
         ),
@@ -176,12 +176,12 @@ fn sync(sync: &Result<Sync, String>) -> Check {
             }
             bad(
                 name,
-                Verdict::Warning,
+                Severity::Warning,
                 details,
                 "put data_dir on a disk of its own or on an SSD: every change waits for one sync",
             )
         }
-        Err(reason) => bad(name, Verdict::Warning, format!("could not be measured: {reason}"), "run doctor as root"),
+        Err(reason) => bad(name, Severity::Warning, format!("could not be measured: {reason}"), "run doctor as root"),
     }
 }
 
@@ -189,12 +189,12 @@ fn clock(clock: Clock) -> Check {
     let name = "clock";
     let fix = "apt-get install chrony, or: timedatectl set-ntp true";
     match (clock.before_build, clock.synchronized) {
-        (true, _) => bad(name, Verdict::Warning, "before this program was built: certainly wrong", fix),
+        (true, _) => bad(name, Severity::Warning, "before this program was built: certainly wrong", fix),
         (false, Some(true)) => ok(name, "kept by a time service"),
         (false, Some(false)) => {
-            bad(name, Verdict::Warning, "not kept by a time service; nodes must agree within 2 s", fix)
+            bad(name, Severity::Warning, "not kept by a time service; nodes must agree within 2 s", fix)
         }
-        (false, None) => bad(name, Verdict::Warning, "nobody can tell whether a time service keeps it", fix),
+        (false, None) => bad(name, Severity::Warning, "nobody can tell whether a time service keeps it", fix),
     }
 }
 
@@ -210,14 +210,14 @@ fn space(space: &Result<Space, String>) -> Check {
             );
             let fix = "make room, for example: docker system prune";
             if space.available < LEAST_SPACE {
-                return bad(name, Verdict::Missing, details, fix);
+                return bad(name, Severity::Missing, details, fix);
             }
             if space.available < LITTLE_SPACE {
-                return bad(name, Verdict::Warning, details, fix);
+                return bad(name, Severity::Warning, details, fix);
             }
             ok(name, details)
         }
-        Err(reason) => bad(name, Verdict::Warning, format!("could not be read: {reason}"), "look at: df /var/lib"),
+        Err(reason) => bad(name, Severity::Warning, format!("could not be read: {reason}"), "look at: df /var/lib"),
     }
 }
 
@@ -228,7 +228,7 @@ fn tun(present: bool) -> Check {
     }
     bad(
         name,
-        Verdict::Warning,
+        Severity::Warning,
         "/dev/net/tun is missing: the mesh between nodes needs it where the kernel has no WireGuard",
         "modprobe tun",
     )
@@ -241,7 +241,7 @@ fn nft(present: bool) -> Check {
     }
     bad(
         name,
-        Verdict::Warning,
+        Severity::Warning,
         "nft is missing: the rules that keep networks apart cannot be looked at",
         "apt-get install nftables",
     )

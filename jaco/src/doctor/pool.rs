@@ -3,7 +3,7 @@
 use ipnet::Ipv4Net;
 
 use super::facts::{Addresses, Config, Taken, User};
-use super::report::{Check, Verdict};
+use super::report::{Check, Severity};
 
 /// How many overlapping networks are named; the others are only counted.
 const MAX_NAMES: usize = 5;
@@ -13,12 +13,12 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
     let Some(pool) = addresses.pool else {
         let details = "not looked at: the configuration names no network".to_owned();
         let fix = Some("see the check of the configuration".to_owned());
-        return Check { name, result: Verdict::Warning, details, fix };
+        return Check { name, result: Severity::Warning, details, fix };
     };
     let overlapping: Vec<String> =
         foreign(&addresses.taken).filter(|taken| overlap(pool, taken.network)).map(describe).collect();
     if overlapping.is_empty() {
-        return Check { name, result: Verdict::Ok, details: format!("{pool} is free"), fix: None };
+        return Check { name, result: Severity::Ok, details: format!("{pool} is free"), fix: None };
     }
     let more = overlapping.len().saturating_sub(MAX_NAMES);
     let mut listed = overlapping.iter().take(MAX_NAMES).cloned().collect::<Vec<_>>().join(", ");
@@ -32,7 +32,7 @@ pub fn check(addresses: &Addresses, config: &Config) -> Check {
     let fix = format!(
         "before jaco cluster init: {another}. In a cluster the pool stays as it is: remove what overlaps (docker network rm)"
     );
-    Check { name, result: Verdict::Warning, details: format!("{pool} is also used by {listed}"), fix: Some(fix) }
+    Check { name, result: Severity::Warning, details: format!("{pool} is also used by {listed}"), fix: Some(fix) }
 }
 
 /// Leaves out the routes of Docker's and JACO's networks. Docker's networks are listed by name anyway, and JACO's belong
@@ -80,11 +80,11 @@ mod tests {
         let route = |name: &str| User::Route(name.to_owned());
         assert_eq!(
             checked(&[("172.17.0.0/16", docker("bridge")), ("192.168.1.0/24", route("eth0"))]).result,
-            Verdict::Ok
+            Severity::Ok
         );
 
         let found = checked(&[("10.244.3.0/24", docker("shop")), ("10.245.0.0/20", route("wg0"))]);
-        assert_eq!(found.result, Verdict::Warning);
+        assert_eq!(found.result, Severity::Warning);
         assert_eq!(found.details, "10.244.0.0/16 is also used by Docker network shop (10.244.3.0/24)");
         assert!(found.fix.unwrap().contains("`ipam_pool: 10.246.0.0/16`"));
 
@@ -98,7 +98,7 @@ mod tests {
         let route = |name: &str| User::Route(name.to_owned());
         assert_eq!(
             checked(&[("10.244.0.0/26", route("br-1a2b")), ("10.244.1.0/26", route("jaco0"))]).result,
-            Verdict::Ok
+            Severity::Ok
         );
     }
 }

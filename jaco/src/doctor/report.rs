@@ -2,13 +2,13 @@
 
 use serde::Serialize;
 
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::Table;
 
 /// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Verdict {
+pub enum Severity {
     Ok,
     /// A node works without it, but not as well, or not with all features.
     Warning,
@@ -16,12 +16,12 @@ pub enum Verdict {
     Missing,
 }
 
-impl Verdict {
+impl Severity {
     fn upper(self) -> &'static str {
         match self {
-            Verdict::Ok => "OK",
-            Verdict::Warning => "WARNING",
-            Verdict::Missing => "MISSING",
+            Severity::Ok => "OK",
+            Severity::Warning => "WARNING",
+            Severity::Missing => "MISSING",
         }
     }
 }
@@ -29,7 +29,7 @@ impl Verdict {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Check {
     pub name: String,
-    pub result: Verdict,
+    pub result: Severity,
     /// What was found.
     pub details: String,
     /// How to fix the problem.
@@ -47,11 +47,11 @@ pub struct Report {
 
 impl Report {
     pub fn new(checks: Vec<Check>) -> Self {
-        Report { healthy: checks.iter().all(|check| check.result != Verdict::Missing), checks }
+        Report { healthy: checks.iter().all(|check| check.result != Severity::Missing), checks }
     }
 }
 
-impl View for Report {
+impl Printable for Report {
     fn table(&self) -> String {
         let mut table = Table::new(&["CHECK", "RESULT", "DETAILS"]);
         for check in &self.checks {
@@ -71,6 +71,6 @@ impl View for Report {
     }
 
     fn quiet(&self) -> String {
-        self.checks.iter().filter(|c| c.result == Verdict::Missing).map(|c| format!("{}\n", c.name)).collect()
+        self.checks.iter().filter(|c| c.result == Severity::Missing).map(|c| format!("{}\n", c.name)).collect()
     }
 }

@@ -1,7 +1,7 @@
 use super::super::facts::Addresses;
 use super::super::report::Report;
 use super::*;
-use crate::printer::View;
+use crate::printer::Printable;
 
 fn engine(api: &str, live_restore: LiveRestore) -> Engine {
     Engine::Answers { version: "20.10.24".into(), api: api.into(), live_restore }
@@ -36,13 +36,13 @@ fn healthy() -> Facts {
 }
 
 /// Changes the facts and returns the result of the check `name`. Every other check must stay OK.
-fn verdict(name: &str, change: impl FnOnce(&mut Facts)) -> Verdict {
+fn verdict(name: &str, change: impl FnOnce(&mut Facts)) -> Severity {
     let mut facts = healthy();
     change(&mut facts);
     let checks = evaluate(&facts);
     for check in &checks {
-        assert!(check.name == name || check.result == Verdict::Ok, "{check:?}");
-        assert_eq!(check.result == Verdict::Ok, check.fix.is_none(), "{check:?}");
+        assert!(check.name == name || check.result == Severity::Ok, "{check:?}");
+        assert_eq!(check.result == Severity::Ok, check.fix.is_none(), "{check:?}");
     }
     checks.iter().find(|check| check.name == name).unwrap().result
 }
@@ -50,7 +50,7 @@ fn verdict(name: &str, change: impl FnOnce(&mut Facts)) -> Verdict {
 #[test]
 fn a_healthy_machine_is_all_ok() {
     let report = Report::new(evaluate(&healthy()));
-    assert!(report.healthy && report.checks.iter().all(|check| check.result == Verdict::Ok));
+    assert!(report.healthy && report.checks.iter().all(|check| check.result == Severity::Ok));
     assert_eq!(
         report.table().lines().take(2).collect::<Vec<_>>(),
         ["CHECK          RESULT   DETAILS", "config         OK       /etc/jaco/jacod.yaml"]
@@ -68,16 +68,16 @@ fn without_a_fitting_engine_nothing_works() {
         engine("x", LiveRestore::On),
     ];
     for engine in engines {
-        assert_eq!(verdict("engine", |facts| facts.engine = engine), Verdict::Missing);
+        assert_eq!(verdict("engine", |facts| facts.engine = engine), Severity::Missing);
     }
-    assert_eq!(verdict("engine", |facts| facts.engine = engine("1.52", LiveRestore::On)), Verdict::Ok);
+    assert_eq!(verdict("engine", |facts| facts.engine = engine("1.52", LiveRestore::On)), Severity::Ok);
 }
 
 #[test]
 fn an_engine_whose_restart_stops_containers_is_a_warning() {
     let set = |found| move |facts: &mut Facts| facts.engine = engine("1.41", found);
-    assert_eq!(verdict("live-restore", set(LiveRestore::Off)), Verdict::Warning);
-    assert_eq!(verdict("live-restore", set(LiveRestore::Swarm)), Verdict::Ok, "the engine would not start with it");
+    assert_eq!(verdict("live-restore", set(LiveRestore::Off)), Severity::Warning);
+    assert_eq!(verdict("live-restore", set(LiveRestore::Swarm)), Severity::Ok, "the engine would not start with it");
     let mut facts = healthy();
     set(LiveRestore::Unknown)(&mut facts);
     assert!(evaluate(&facts).iter().all(|check| check.name != "live-restore"));
@@ -95,16 +95,16 @@ fn the_daemons_message_about_an_invalid_file_is_printed_whole() {
 #[test]
 fn apparmor_needs_its_parser_only_where_the_kernel_has_it() {
     let set = |in_kernel, has_parser| move |facts: &mut Facts| facts.apparmor = AppArmor { in_kernel, has_parser };
-    assert_eq!(verdict("apparmor", set(true, false)), Verdict::Missing);
-    assert_eq!(verdict("apparmor", set(true, true)), Verdict::Ok);
+    assert_eq!(verdict("apparmor", set(true, false)), Severity::Missing);
+    assert_eq!(verdict("apparmor", set(true, true)), Severity::Ok);
 }
 
 #[test]
 fn every_kind_of_cgroup_will_do() {
     for cgroup in [Cgroup::V1, Cgroup::V2, Cgroup::Hybrid] {
-        assert_eq!(verdict("cgroup", |facts| facts.cgroup = cgroup), Verdict::Ok);
+        assert_eq!(verdict("cgroup", |facts| facts.cgroup = cgroup), Severity::Ok);
     }
-    assert_eq!(verdict("cgroup", |facts| facts.cgroup = Cgroup::Absent), Verdict::Missing);
+    assert_eq!(verdict("cgroup", |facts| facts.cgroup = Cgroup::Absent), Severity::Missing);
 }
 
 #[test]
@@ -113,12 +113,12 @@ fn ports_are_free_or_our_own() {
         let holder = Holder::Processes(name.split(' ').map(str::to_owned).collect());
         move |facts: &mut Facts| facts.ports[index].holder = holder
     };
-    assert_eq!(verdict("port 80", held(0, "jacod")), Verdict::Ok);
-    assert_eq!(verdict("port 80", held(0, "jacod systemd")), Verdict::Ok, "systemd keeps it for the next start");
-    assert_eq!(verdict("port 80", held(0, "systemd")), Verdict::Missing);
-    assert_eq!(verdict("port 80", held(0, "nginx")), Verdict::Missing);
-    assert_eq!(verdict("port 443", held(1, "nginx")), Verdict::Warning);
-    assert_eq!(verdict("port 7001", |facts| facts.ports[3].holder = Holder::Somebody), Verdict::Warning);
+    assert_eq!(verdict("port 80", held(0, "jacod")), Severity::Ok);
+    assert_eq!(verdict("port 80", held(0, "jacod systemd")), Severity::Ok, "systemd keeps it for the next start");
+    assert_eq!(verdict("port 80", held(0, "systemd")), Severity::Missing);
+    assert_eq!(verdict("port 80", held(0, "nginx")), Severity::Missing);
+    assert_eq!(verdict("port 443", held(1, "nginx")), Severity::Warning);
+    assert_eq!(verdict("port 7001", |facts| facts.ports[3].holder = Holder::Somebody), Severity::Warning);
 }
 
 #[test]
@@ -127,32 +127,32 @@ fn a_port_is_judged_by_what_it_is_for_and_not_by_its_number() {
         facts.ports[0].number = 8080;
         facts.ports[0].holder = Holder::Processes(vec!["nginx".to_owned()]);
     };
-    assert_eq!(verdict("port 8080", moved), Verdict::Missing);
-    assert_eq!(verdict("config", |facts| facts.config.file = Err("no".into())), Verdict::Missing);
-    assert_eq!(verdict("config", |facts| facts.config.file = Ok(false)), Verdict::Ok);
+    assert_eq!(verdict("port 8080", moved), Severity::Missing);
+    assert_eq!(verdict("config", |facts| facts.config.file = Err("no".into())), Severity::Missing);
+    assert_eq!(verdict("config", |facts| facts.config.file = Ok(false)), Severity::Ok);
 }
 
 #[test]
 fn slow_or_small_disks_are_reported() {
     let slow = Sync { directory: "/d".into(), median: Duration::from_millis(30), worst: Duration::from_millis(90) };
-    assert_eq!(verdict("fsync", |facts| facts.sync = Ok(slow)), Verdict::Warning);
-    assert_eq!(verdict("fsync", |facts| facts.sync = Err("denied".into())), Verdict::Warning);
+    assert_eq!(verdict("fsync", |facts| facts.sync = Ok(slow)), Severity::Warning);
+    assert_eq!(verdict("fsync", |facts| facts.sync = Err("denied".into())), Severity::Warning);
     let space = |available| {
         move |facts: &mut Facts| facts.space = Ok(Space { directory: "/d".into(), available, total: 1 << 40 })
     };
-    assert_eq!(verdict("disk space", space(1 << 20)), Verdict::Missing);
-    assert_eq!(verdict("disk space", space(1 << 30)), Verdict::Warning);
+    assert_eq!(verdict("disk space", space(1 << 20)), Severity::Missing);
+    assert_eq!(verdict("disk space", space(1 << 30)), Severity::Warning);
 }
 
 #[test]
 fn clock_tun_and_nft_are_warnings() {
     let clock =
         |synchronized, before_build| move |facts: &mut Facts| facts.clock = Clock { synchronized, before_build };
-    assert_eq!(verdict("clock", clock(Some(false), false)), Verdict::Warning);
-    assert_eq!(verdict("clock", clock(None, false)), Verdict::Warning);
-    assert_eq!(verdict("clock", clock(Some(true), true)), Verdict::Warning);
-    assert_eq!(verdict("tun", |facts| facts.tun = false), Verdict::Warning);
-    assert_eq!(verdict("nft", |facts| facts.nft = false), Verdict::Warning);
+    assert_eq!(verdict("clock", clock(Some(false), false)), Severity::Warning);
+    assert_eq!(verdict("clock", clock(None, false)), Severity::Warning);
+    assert_eq!(verdict("clock", clock(Some(true), true)), Severity::Warning);
+    assert_eq!(verdict("tun", |facts| facts.tun = false), Severity::Warning);
+    assert_eq!(verdict("nft", |facts| facts.nft = false), Severity::Warning);
 }
 
 #[test]

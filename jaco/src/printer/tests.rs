@@ -11,7 +11,7 @@ struct Sample {
     map: BTreeMap<&'static str, &'static str>,
 }
 
-impl View for Sample {
+impl Printable for Sample {
     fn table(&self) -> String {
         format!("NAME\n{}\n", self.name)
     }
@@ -71,7 +71,7 @@ fn a_terminal_gets_a_text_of_its_own() {
 #[derive(Serialize)]
 struct Secret;
 
-impl View for Secret {
+impl Printable for Secret {
     fn table(&self) -> String {
         format!("token: {}\n", "0".repeat(200))
     }

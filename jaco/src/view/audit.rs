@@ -6,7 +6,7 @@ use jaco_proto::v1;
 use serde::Serialize;
 
 use super::{pairs, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::Screen;
 use crate::text::{one_line, timestamp, timestamp_seconds};
@@ -52,7 +52,7 @@ impl Event {
 }
 
 /// One line of a followed log. The columns have a fixed width, as the next lines are not known yet.
-impl View for Event {
+impl Printable for Event {
     fn table(&self) -> String {
         let [time, kind, identity, index, payload] = self.cells().map(|cell| one_line(&cell));
         format!("{}\n", format!("{time}   {kind:<28}   {identity:<10}   {index:<10}   {payload}").trim_end())
@@ -78,7 +78,7 @@ impl List {
     }
 }
 
-impl View for List {
+impl Printable for List {
     fn table(&self) -> String {
         self.layout().render()
     }
@@ -88,6 +88,6 @@ impl View for List {
     }
 
     fn quiet(&self) -> String {
-        self.0.iter().map(View::quiet).collect()
+        self.0.iter().map(Printable::quiet).collect()
     }
 }

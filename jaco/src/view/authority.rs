@@ -3,7 +3,7 @@
 use jaco_proto::v1::RotateCaResponse;
 use serde::Serialize;
 
-use crate::printer::View;
+use crate::printer::Printable;
 
 /// The tokens and certificates that become invalid together with the old authority.
 #[derive(Debug, Clone, Serialize)]
@@ -47,7 +47,7 @@ impl RotatedCa {
     }
 }
 
-impl View for RotatedCa {
+impl Printable for RotatedCa {
     fn table(&self) -> String {
         format!(
             "New certificate authority: {}\n{}\nThe nodes take it over by themselves; `jaco cluster status` shows which one is waited for.\nNote: {}.\nFor a new client certificate revoke the operator's token, then `jaco token issue --certificate`. For a new join token: `jaco node issue-join-token`.\n",

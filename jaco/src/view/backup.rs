@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::printer::View;
+use crate::printer::Printable;
 
 /// A backup that was written.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -15,7 +15,7 @@ pub struct Backup {
     pub sha256: String,
 }
 
-impl View for Backup {
+impl Printable for Backup {
     fn table(&self) -> String {
         format!("Wrote {} bytes to {}\n", self.bytes, self.path)
     }
@@ -37,7 +37,7 @@ pub struct Restored {
     pub configured_hostname: Option<String>,
 }
 
-impl View for Restored {
+impl Printable for Restored {
     fn table(&self) -> String {
         let Restored { data_dir, cluster_id, snapshot_index, hostname, configured_hostname } = self;
         let mut text = format!("Restored cluster {cluster_id} at index {snapshot_index} into {data_dir}.\n");
@@ -63,7 +63,7 @@ pub struct Recovered {
     pub old_nodes: Vec<String>,
 }
 
-impl View for Recovered {
+impl Printable for Recovered {
     fn table(&self) -> String {
         let Recovered { data_dir, cluster_id, state_index, hostname, old_nodes } = self;
         let mut text = format!(
@@ -86,7 +86,7 @@ pub struct RotatedKey {
     pub epoch: u64,
 }
 
-impl View for RotatedKey {
+impl Printable for RotatedKey {
     fn table(&self) -> String {
         format!("Everything is sealed with data key {}\n", self.epoch)
     }

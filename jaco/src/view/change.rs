@@ -5,7 +5,7 @@ use jaco_types::UserError;
 use serde::Serialize;
 
 use super::remark::{Remark, remarks};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::text::one_line;
 
 /// An object that is added or removed.
@@ -123,7 +123,7 @@ impl Applied {
     }
 }
 
-impl View for Applied {
+impl Printable for Applied {
     fn table(&self) -> String {
         format!("Applied revision: {}\n", self.applied_revision)
     }
@@ -162,7 +162,7 @@ impl RolledBack {
     }
 }
 
-impl View for RolledBack {
+impl Printable for RolledBack {
     fn table(&self) -> String {
         format!("Rolled back to revision: {}\n", self.revision)
     }
@@ -207,7 +207,7 @@ impl DryRun {
     }
 }
 
-impl View for DryRun {
+impl Printable for DryRun {
     fn table(&self) -> String {
         if self.changed && !self.diff.is_empty() { self.diff.lines() } else { "No changes\n".to_owned() }
     }
@@ -224,7 +224,7 @@ pub struct Deleted {
     pub deleted: bool,
 }
 
-impl View for Deleted {
+impl Printable for Deleted {
     fn table(&self) -> String {
         format!("Deleted deployment: {}\n", self.deployment)
     }

@@ -7,7 +7,7 @@ use jaco_types::{NodeState, StoreUsage, UserError};
 use serde::Serialize;
 
 use super::{node_state, out_of_range, pairs, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::text::{natural, timestamp};
 
 /// A node of the cluster.
@@ -43,10 +43,10 @@ impl TryFrom<v1::NodeInfo> for NodeView {
 }
 
 /// The nodes in the order in which people count: `n2` before `n10`.
-pub fn members(wire: Vec<v1::NodeInfo>) -> Result<Vec<NodeView>, UserError> {
-    let mut members = wire.into_iter().map(NodeView::try_from).collect::<Result<Vec<_>, _>>()?;
-    members.sort_by(|a, b| natural(&a.hostname, &b.hostname));
-    Ok(members)
+pub fn nodes(wire: Vec<v1::NodeInfo>) -> Result<Vec<NodeView>, UserError> {
+    let mut nodes = wire.into_iter().map(NodeView::try_from).collect::<Result<Vec<_>, _>>()?;
+    nodes.sort_by(|a, b| natural(&a.hostname, &b.hostname));
+    Ok(nodes)
 }
 
 /// The state of the cluster; `initialized` is false while there is none yet.
@@ -110,7 +110,7 @@ impl TryFrom<v1::ClusterStatusResponse> for Cluster {
             leader_addr: wire.leader_addr,
             raft_index: wire.raft_index,
             quorum: wire.quorum,
-            nodes: members(wire.nodes)?,
+            nodes: nodes(wire.nodes)?,
             feature_level: wire.feature_level,
             authority_changing: wire.authority_changing,
             authority_waits_for: wire.authority_waits_for,
@@ -129,7 +129,7 @@ fn suffrage(value: i32) -> Result<&'static str, UserError> {
     }
 }
 
-impl View for Cluster {
+impl Printable for Cluster {
     fn table(&self) -> String {
         if !self.initialized {
             return "Status:    uninitialized\n\nThis node belongs to no cluster yet. Make one with it:\n  sudo jaco cluster init\nor have it join one, with the line that `jaco node issue-join-token` prints on a member.\n"

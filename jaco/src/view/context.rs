@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::Serialize;
 
 use crate::contexts::Clusters;
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
 use crate::text::timestamp_seconds;
@@ -66,7 +66,7 @@ impl Contexts {
     }
 }
 
-impl View for Contexts {
+impl Printable for Contexts {
     fn table(&self) -> String {
         self.layout().render()
     }
@@ -86,7 +86,7 @@ pub struct InUse {
     pub current_context: String,
 }
 
-impl View for InUse {
+impl Printable for InUse {
     fn table(&self) -> String {
         format!("Using context {}\n", self.current_context)
     }
@@ -105,7 +105,7 @@ pub struct Imported {
     pub clusters_file: PathBuf,
 }
 
-impl View for Imported {
+impl Printable for Imported {
     fn table(&self) -> String {
         let text = format!("Imported context {} into {}\n", self.name, self.clusters_file.display());
         if self.current { text } else { format!("{text}Use it with: jaco context use {}\n", self.name) }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::text::one_line;
 
 /// A node, and whether the bundle has its diagnostics.
@@ -23,7 +23,7 @@ pub struct Debug {
     pub nodes: Vec<Node>,
 }
 
-impl View for Debug {
+impl Printable for Debug {
     fn table(&self) -> String {
         let collected: Vec<String> =
             self.nodes.iter().filter(|node| node.collected).map(|node| one_line(&node.hostname)).collect();

@@ -7,7 +7,7 @@ use jaco_types::{DeploymentStatus, UserError};
 use serde::Serialize;
 
 use super::{deployment_status, pairs, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::{Screen, Tone};
 use crate::text::natural;
@@ -112,7 +112,7 @@ impl List {
     }
 }
 
-impl View for List {
+impl Printable for List {
     fn table(&self) -> String {
         self.layout().render()
     }
@@ -233,7 +233,7 @@ impl Detail {
     }
 }
 
-impl View for Detail {
+impl Printable for Detail {
     fn table(&self) -> String {
         self.text("Services:", &self.services().render())
     }

@@ -8,7 +8,7 @@ use jaco_types::UserError;
 use serde::Serialize;
 
 use super::{pairs, replica_state, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
 use crate::text::{age, one_line, timestamp, timestamp_seconds};
@@ -67,7 +67,7 @@ impl From<v1::AuditEvent> for Event {
 }
 
 /// One line of followed events. The columns have a fixed width, as the next lines are not known yet.
-impl View for Event {
+impl Printable for Event {
     fn table(&self) -> String {
         let cells =
             [timestamp_seconds(self.ts_ms), one_line(&self.object), upper(&self.event), one_line(&self.details)];
@@ -96,7 +96,7 @@ impl List {
     }
 }
 
-impl View for List {
+impl Printable for List {
     fn table(&self) -> String {
         self.layout().render()
     }
@@ -113,6 +113,6 @@ impl View for List {
     }
 
     fn quiet(&self) -> String {
-        self.0.iter().map(View::quiet).collect()
+        self.0.iter().map(Printable::quiet).collect()
     }
 }

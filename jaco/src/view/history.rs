@@ -4,7 +4,7 @@ use jaco_proto::v1;
 use serde::Serialize;
 
 use super::upper;
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
 use crate::text::{timestamp, timestamp_seconds};
@@ -60,7 +60,7 @@ impl History {
     }
 }
 
-impl View for History {
+impl Printable for History {
     fn table(&self) -> String {
         self.layout().render()
     }

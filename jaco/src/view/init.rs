@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
-use crate::printer::View;
+use crate::printer::Printable;
 
 /// A new cluster, with the secrets that are shown only once.
 #[derive(Clone, PartialEq, Eq, Serialize)]
@@ -22,7 +22,7 @@ pub struct Initialized {
     pub unit: String,
 }
 
-impl View for Initialized {
+impl Printable for Initialized {
     fn table(&self) -> String {
         let mut text = format!(
             "cluster_id: {}\noperator_token: {}\nrecovery_key: {}\ncluster_name: {}\nca_fingerprint: {}\n",

@@ -3,7 +3,7 @@
 use jaco_proto::v1;
 use serde::Serialize;
 
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::text::timestamp;
 
 /// A line of a container's output.
@@ -32,7 +32,7 @@ impl From<v1::LogLine> for Line {
     }
 }
 
-impl View for Line {
+impl Printable for Line {
     fn table(&self) -> String {
         let origin = format!("[{}@{}]", self.replica_id, self.host);
         match self.colour {

@@ -8,7 +8,7 @@ use jaco_types::{NodeState, UserError};
 use serde::Serialize;
 
 use super::{node_state, pairs, replica::cell_time, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::{Screen, Tone};
 use crate::text::{duration, timestamp};
@@ -100,7 +100,7 @@ impl Node {
     }
 }
 
-impl View for Node {
+impl Printable for Node {
     fn table(&self) -> String {
         format!("{}\nLoops:\n{}", self.facts(), self.loops().render())
     }
@@ -122,7 +122,7 @@ pub struct LogLevel {
     pub level: String,
 }
 
-impl View for LogLevel {
+impl Printable for LogLevel {
     fn table(&self) -> String {
         if self.hostname.is_empty() {
             return format!("Log level: {}\n", self.level);

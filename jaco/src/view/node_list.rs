@@ -6,26 +6,26 @@ use serde::Serialize;
 
 use super::cluster::NodeView;
 use super::{explain, pairs, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
 use crate::text::{one_line, timestamp};
 
 /// The nodes of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Members {
+pub struct NodeList {
     pub nodes: Vec<NodeView>,
 }
 
-impl TryFrom<v1::NodeListResponse> for Members {
+impl TryFrom<v1::NodeListResponse> for NodeList {
     type Error = UserError;
 
     fn try_from(wire: v1::NodeListResponse) -> Result<Self, UserError> {
-        Ok(Members { nodes: super::cluster::members(wire.nodes)? })
+        Ok(NodeList { nodes: super::cluster::nodes(wire.nodes)? })
     }
 }
 
-impl View for Members {
+impl Printable for NodeList {
     fn table(&self) -> String {
         let row = |node: &NodeView| {
             let cells = [
@@ -85,7 +85,7 @@ impl JoinToken {
     }
 }
 
-impl View for JoinToken {
+impl Printable for JoinToken {
     fn table(&self) -> String {
         let peer = self.peer_addrs.first().map_or("<host:port of a member>", String::as_str);
         let text = format!(
@@ -115,7 +115,7 @@ pub struct Joined {
     pub unit: String,
 }
 
-impl View for Joined {
+impl Printable for Joined {
     fn table(&self) -> String {
         format!("Joined cluster.\n{}\n", self.unit)
     }
@@ -166,7 +166,7 @@ impl Removed {
     }
 }
 
-impl View for Removed {
+impl Printable for Removed {
     fn table(&self) -> String {
         let doing = if self.removed { "Removed" } else { "Removing" };
         format!("{doing} node {}\n{}", self.hostname, moved(&self.migrated, &self.dropped))
@@ -197,7 +197,7 @@ impl Drained {
     }
 }
 
-impl View for Drained {
+impl Printable for Drained {
     fn table(&self) -> String {
         let doing = if self.drained { "Drained" } else { "Draining" };
         format!("{doing} node {}\n{}", self.hostname, moved(&self.migrated, &self.dropped))
@@ -215,7 +215,7 @@ pub struct Uncordoned {
     pub schedulable: bool,
 }
 
-impl View for Uncordoned {
+impl Printable for Uncordoned {
     fn table(&self) -> String {
         format!("Node {} takes replicas again\n", self.hostname)
     }

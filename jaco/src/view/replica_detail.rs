@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::replica::{Pull, Urgency, reason};
 use super::{explain, pairs, replica_state, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::{Screen, Tone};
 use crate::text::{natural, timestamp};
@@ -165,7 +165,7 @@ impl Detail {
     }
 }
 
-impl View for Detail {
+impl Printable for Detail {
     fn table(&self) -> String {
         let tables = self.tables().map(|(heading, table)| format!("\n{heading}:\n{}", table.render()));
         std::iter::once(self.facts()).chain(tables).collect()
@@ -218,7 +218,7 @@ impl List {
     }
 }
 
-impl View for List {
+impl Printable for List {
     fn table(&self) -> String {
         self.layout().render()
     }

@@ -4,7 +4,7 @@ use jaco_proto::v1;
 use serde::Serialize;
 
 use super::upper;
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
 
@@ -82,7 +82,7 @@ impl List {
     }
 }
 
-impl View for List {
+impl Printable for List {
     fn table(&self) -> String {
         self.layout().render()
     }
@@ -156,7 +156,7 @@ impl Domain {
     }
 }
 
-impl View for Domain {
+impl Printable for Domain {
     fn table(&self) -> String {
         self.layout().render()
     }

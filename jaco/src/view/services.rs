@@ -5,7 +5,7 @@ use jaco_types::UserError;
 use serde::Serialize;
 
 use super::change::{Applied, Outcome};
-use crate::printer::View;
+use crate::printer::Printable;
 
 /// The changes of services.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,7 +40,7 @@ impl ServicesChanged {
     }
 }
 
-impl View for ServicesChanged {
+impl Printable for ServicesChanged {
     fn table(&self) -> String {
         let is_done = self.applied.result == Outcome::Active;
         let verb = match (self.verb, is_done) {

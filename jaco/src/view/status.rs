@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::remark::{Remark, remarks};
 use super::replica::{SCREEN_HEADINGS, Urgency, screen_row};
 use super::{deployment, explain, replica, route, upper};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::{Screen, Tone};
 use crate::text::natural;
@@ -108,7 +108,7 @@ impl Status {
     }
 }
 
-impl View for Status {
+impl Printable for Status {
     fn table(&self) -> String {
         let mut deployments = Table::new(&["DEPLOYMENT", "REVISION", "PREVIOUS", "STATUS", "DETAILS"]);
         for row in self.deployments_by_urgency() {

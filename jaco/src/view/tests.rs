@@ -3,11 +3,11 @@ use serde_json::{Value, json};
 
 use super::fixtures::*;
 use super::*;
-use crate::printer::View;
+use crate::printer::Printable;
 
 mod on_screen;
 
-fn object<V: View>(view: &V) -> Value {
+fn object<V: Printable>(view: &V) -> Value {
     serde_json::to_value(view).unwrap()
 }
 

@@ -7,7 +7,7 @@ use jaco_types::{Role, UserError};
 use serde::Serialize;
 
 use super::{newer_daemon, out_of_range};
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::Screen;
 use crate::text::{timestamp, timestamp_seconds};
@@ -32,7 +32,7 @@ pub struct Issued {
     pub context_file: Option<PathBuf>,
 }
 
-impl View for Issued {
+impl Printable for Issued {
     fn table(&self) -> String {
         let text = format!("Token for {} (save this; not recoverable): {}\n", self.identity, self.token);
         let certificate = self.certificate_dir.as_ref().map(|directory| {
@@ -56,7 +56,7 @@ pub struct Revoked {
     pub revoked_at: String,
 }
 
-impl View for Revoked {
+impl Printable for Revoked {
     fn table(&self) -> String {
         format!("Revoked token for {}\n", self.identity)
     }
@@ -121,7 +121,7 @@ impl Tokens {
     }
 }
 
-impl View for Tokens {
+impl Printable for Tokens {
     fn table(&self) -> String {
         self.layout().render()
     }

@@ -3,7 +3,7 @@
 use jaco_proto::v1;
 use serde::Serialize;
 
-use crate::printer::View;
+use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
 use crate::text::bytes;
@@ -144,7 +144,7 @@ fn no_answer() -> [String; 4] {
     ["no answer", "-", "-", "-"].map(str::to_owned)
 }
 
-impl View for Usage {
+impl Printable for Usage {
     fn table(&self) -> String {
         self.tables(Table::render)
     }

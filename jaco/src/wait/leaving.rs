@@ -9,7 +9,7 @@ use jaco_proto::v1::{NodeInfo, NodeListRequest, NodeState, Replica, StatusReques
 use jaco_types::{ErrorCode, UserError};
 
 use crate::progress::{Progress, Standing, Step};
-use crate::snapshots::Snapshots;
+use crate::status_stream::StatusStream;
 use crate::text::duration;
 
 /// How often the nodes are checked while old containers are left. A node that goes down causes no event of the deployment.
@@ -19,27 +19,27 @@ pub const TICK: Duration = Duration::from_secs(2);
 const CALL: Duration = Duration::from_secs(10);
 
 /// The nodes of the cluster; `None` when the request fails.
-async fn members(client: &Client) -> Option<Vec<NodeInfo>> {
+async fn nodes(client: &Client) -> Option<Vec<NodeInfo>> {
     client.node_list(NodeListRequest {}, Deadline::after(CALL)).await.ok().map(|answer| answer.nodes)
 }
 
 /// Whether a node cannot remove its containers: it is down, or does not belong to the cluster any more.
-fn is_dead(host: &str, members: &[NodeInfo]) -> bool {
-    members.iter().find(|member| member.hostname == host).is_none_or(|member| member.status() == NodeState::Down)
+fn is_dead(host: &str, nodes: &[NodeInfo]) -> bool {
+    nodes.iter().find(|node| node.hostname == host).is_none_or(|node| node.status() == NodeState::Down)
 }
 
 /// Notes for the user if all these replicas are on dead nodes. `None` if one of them is on another node.
-fn held_by_dead_nodes(left: &[Replica], members: &[NodeInfo]) -> Option<String> {
+fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
     let note = |replica: &Replica| {
         format!("Note: {} is on {}, which is down: the node removes it when it is back\n", replica.id, replica.host)
     };
-    left.iter().all(|replica| is_dead(&replica.host, members)).then(|| left.iter().map(note).collect())
+    left.iter().all(|replica| is_dead(&replica.host, nodes)).then(|| left.iter().map(note).collect())
 }
 
 /// Whether all these replicas are on dead nodes. If so, it prints a note about each.
 pub async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], progress: &mut Progress) -> bool {
-    let Some(members) = members(client).await else { return false };
-    let Some(note) = held_by_dead_nodes(left, &members) else { return false };
+    let Some(nodes) = nodes(client).await else { return false };
+    let Some(note) = held_by_dead_nodes(left, &nodes) else { return false };
     progress.say(&note);
     true
 }
@@ -61,10 +61,10 @@ pub async fn until_gone(
     progress: &mut Progress,
 ) -> Result<(), UserError> {
     let request = StatusRequest { deployment: deployment.to_owned(), ..StatusRequest::default() };
-    let mut snapshots = Snapshots::new(client, request);
+    let mut statuses = StatusStream::new(client, request);
     let mut left = Remains::default();
     loop {
-        let snapshot = match deadline.limit(snapshots.next(Some(TICK))).await {
+        let snapshot = match deadline.limit(statuses.next(Some(TICK))).await {
             None => return Err(timed_out(deployment, deadline, &left)),
             // A deleted deployment has a status until its last container is removed.
             Some(Err(error)) if error.code == ErrorCode::DeploymentNotFound => {
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
     use crate::view::fixtures::{deployment, replica};
 
-    fn member(hostname: &str, state: NodeState) -> NodeInfo {
+    fn node(hostname: &str, state: NodeState) -> NodeInfo {
         NodeInfo { hostname: hostname.into(), status: state.into(), ..NodeInfo::default() }
     }
 
@@ -126,12 +126,11 @@ mod tests {
 
     #[test]
     fn only_what_dead_nodes_have_is_not_waited_for() {
-        let members =
-            [member("n1", NodeState::Ready), member("n2", NodeState::Down), member("n3", NodeState::Unreachable)];
+        let nodes = [node("n1", NodeState::Ready), node("n2", NodeState::Down), node("n3", NodeState::Unreachable)];
         let (alive, dead, silent, removed) = (on("n1", "a"), on("n2", "b"), on("n3", "c"), on("n4", "d"));
-        assert_eq!(held_by_dead_nodes(&[alive, dead.clone()], &members), None);
-        assert_eq!(held_by_dead_nodes(&[silent], &members), None, "it may be back in a moment");
-        let note = held_by_dead_nodes(&[dead, removed], &members).unwrap();
+        assert_eq!(held_by_dead_nodes(&[alive, dead.clone()], &nodes), None);
+        assert_eq!(held_by_dead_nodes(&[silent], &nodes), None, "it may be back in a moment");
+        let note = held_by_dead_nodes(&[dead, removed], &nodes).unwrap();
         assert!(note.starts_with("Note: b is on n2, which is down: ") && note.lines().count() == 2, "{note}");
     }
 

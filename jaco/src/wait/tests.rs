@@ -15,13 +15,13 @@ fn pending(mut status: StatusResponse) -> StatusResponse {
     status
 }
 
-fn verdict(status: &StatusResponse) -> Verdict {
+fn verdict(status: &StatusResponse) -> WaitState {
     judge(status, &target()).unwrap().0
 }
 
 fn abort_message(status: &StatusResponse) -> String {
     match verdict(status) {
-        Verdict::Aborted(error) => {
+        WaitState::Aborted(error) => {
             assert_eq!(error.code, ErrorCode::RolloutAborted);
             error.message
         }
@@ -31,38 +31,38 @@ fn abort_message(status: &StatusResponse) -> String {
 
 #[test]
 fn reached_when_active_and_everything_runs() {
-    assert_eq!(verdict(&status(vec![replica("shop-web-0")])), Verdict::Reached);
-    assert_eq!(verdict(&status(Vec::new())), Verdict::Reached, "replicas: 0");
+    assert_eq!(verdict(&status(vec![replica("shop-web-0")])), WaitState::Reached);
+    assert_eq!(verdict(&status(Vec::new())), WaitState::Reached, "replicas: 0");
 }
 
 #[test]
 fn an_older_snapshot_says_nothing() {
     let mut old = status(vec![replica("shop-web-0")]);
     old.index = 89;
-    assert_eq!(verdict(&old), Verdict::Waiting);
+    assert_eq!(verdict(&old), WaitState::Waiting);
     old.deployments.clear();
-    assert_eq!(verdict(&old), Verdict::Waiting, "not there yet is not deleted");
+    assert_eq!(verdict(&old), WaitState::Waiting, "not there yet is not deleted");
     let mut attempt = status(vec![replica("shop-web-0")]);
     attempt.deployments[0].attempt = 6;
-    assert_eq!(verdict(&attempt), Verdict::Waiting);
+    assert_eq!(verdict(&attempt), WaitState::Waiting);
 }
 
 #[test]
 fn active_is_not_believed_while_a_replica_is_not_up_to_date() {
     let old_spec = v1::Replica { spec_current: false, ..replica("shop-web-0") };
-    assert_eq!(verdict(&status(vec![old_spec])), Verdict::Waiting);
+    assert_eq!(verdict(&status(vec![old_spec])), WaitState::Waiting);
     let starting = v1::Replica { state: v1::ReplicaState::Pending.into(), ..replica("shop-web-0") };
-    assert_eq!(verdict(&status(vec![starting])), Verdict::Waiting);
+    assert_eq!(verdict(&status(vec![starting])), WaitState::Waiting);
     let not_looked_at = v1::Replica { attempt: 6, ..replica("shop-web-0") };
-    assert_eq!(verdict(&status(vec![not_looked_at])), Verdict::Waiting, "it runs as it was before the change");
+    assert_eq!(verdict(&status(vec![not_looked_at])), WaitState::Waiting, "it runs as it was before the change");
 }
 
 #[test]
 fn containers_that_are_to_go_belong_to_the_change() {
     let going = v1::Replica { state: v1::ReplicaState::Stopped.into(), ..replica("shop-web-1") };
-    assert_eq!(verdict(&status(vec![going.clone()])), Verdict::Leaving(vec![going.clone()]), "replicas: 0");
-    assert_eq!(verdict(&status(vec![replica("shop-web-0"), going.clone()])), Verdict::Leaving(vec![going.clone()]));
-    assert_eq!(verdict(&pending(status(vec![going]))), Verdict::Waiting);
+    assert_eq!(verdict(&status(vec![going.clone()])), WaitState::Leaving(vec![going.clone()]), "replicas: 0");
+    assert_eq!(verdict(&status(vec![replica("shop-web-0"), going.clone()])), WaitState::Leaving(vec![going.clone()]));
+    assert_eq!(verdict(&pending(status(vec![going]))), WaitState::Waiting);
 }
 
 /// A replica that cannot start for this reason.
@@ -83,10 +83,10 @@ fn a_lasting_cause_ends_the_wait_when_every_missing_replica_has_one() {
     let message = abort_message(&pending(status(vec![replica("shop-web-0"), no_image(), depends(), old()])));
     assert!(message.contains("shop-web-1 failed: image_pull_failed: manifest unknown"), "{message}");
     let starting = v1::Replica { state: v1::ReplicaState::Pending.into(), ..replica("shop-db-0") };
-    assert_eq!(verdict(&pending(status(vec![no_image(), starting]))), Verdict::Waiting);
-    assert_eq!(verdict(&pending(status(vec![depends()]))), Verdict::Waiting);
+    assert_eq!(verdict(&pending(status(vec![no_image(), starting]))), WaitState::Waiting);
+    assert_eq!(verdict(&pending(status(vec![depends()]))), WaitState::Waiting);
     let registry_away = stuck("shop-web-0", "image_pull_failed", "no such host");
-    assert_eq!(verdict(&pending(status(vec![registry_away]))), Verdict::Waiting);
+    assert_eq!(verdict(&pending(status(vec![registry_away]))), WaitState::Waiting);
 }
 
 #[test]
@@ -103,17 +103,17 @@ fn an_exhausted_replica_that_depends_on_others_has_a_second_chance() {
     let needs_db = v1::DependsOn { service: "db".into(), satisfied: true, ..v1::DependsOn::default() };
     let worker = v1::Replica { depends_on: vec![needs_db], ..failing("shop-worker-0") };
     let verdict = verdict(&pending(status(vec![replica("shop-db-0"), worker])));
-    assert!(matches!(verdict, Verdict::Failing(_)), "{verdict:?}");
+    assert!(matches!(verdict, WaitState::Failing(_)), "{verdict:?}");
 }
 
 #[test]
 fn an_exhausted_replica_of_an_older_attempt_is_waited_for() {
     let before = v1::Replica { attempt: 6, ..failing("shop-web-1") };
-    assert_eq!(verdict(&pending(status(vec![before]))), Verdict::Waiting);
+    assert_eq!(verdict(&pending(status(vec![before]))), WaitState::Waiting);
     let other = v1::Replica { deployment: "other".into(), ..failing("other-web-0") };
-    assert_eq!(verdict(&pending(status(vec![other]))), Verdict::Waiting);
+    assert_eq!(verdict(&pending(status(vec![other]))), WaitState::Waiting);
     let once = v1::Replica { code: Some("container_exited".into()), ..failing("shop-web-1") };
-    assert_eq!(verdict(&pending(status(vec![once]))), Verdict::Waiting, "it is started again");
+    assert_eq!(verdict(&pending(status(vec![once]))), WaitState::Waiting, "it is started again");
 }
 
 #[test]

@@ -19,18 +19,18 @@ const JOIN: &str = "node/join.json";
 
 /// The name of this node in its cluster, and the cluster's record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Membership {
+pub(crate) struct ClusterSettings {
     hostname: Hostname,
     cluster: ClusterMeta,
 }
 
-impl Membership {
+impl ClusterSettings {
     /// Reads the files that the daemon has kept; `None` for a node that belongs to no cluster, or has not been started
     /// since it joined.
     ///
     /// # Errors
     /// Files that this user may not read, or that are damaged.
-    pub(crate) fn read(data_dir: &Path) -> io::Result<Option<Membership>> {
+    pub(crate) fn read(data_dir: &Path) -> io::Result<Option<ClusterSettings>> {
         let (Some(join), Some(cluster)) = (read(&data_dir.join(JOIN))?, read(&data_dir.join(COPY))?) else {
             return Ok(None);
         };
@@ -40,7 +40,7 @@ impl Membership {
             return Ok(None);
         }
         let hostname = Hostname::new(join["hostname"].as_str().unwrap_or_default()).map_err(io::Error::other)?;
-        Ok(Some(Membership { hostname, cluster }))
+        Ok(Some(ClusterSettings { hostname, cluster }))
     }
 }
 
@@ -52,7 +52,7 @@ fn read(path: &Path) -> io::Result<Option<Value>> {
     }
 }
 
-/// Keeps the cluster's record for [`Membership::read`].
+/// Keeps the cluster's record for [`ClusterSettings::read`].
 pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta) -> io::Result<()> {
     let path = data_dir.join(COPY);
     let next = path.with_extension("json.part");
@@ -89,8 +89,8 @@ impl Config {
 
     /// The configuration in force on a node of this cluster, as a file. Comments name the values that differ from the
     /// node's own file.
-    pub(crate) fn to_yaml_in_force(&self, membership: &Membership) -> String {
-        let Membership { hostname, cluster } = membership;
+    pub(crate) fn to_yaml_in_force(&self, membership: &ClusterSettings) -> String {
+        let ClusterSettings { hostname, cluster } = membership;
         let mut notes = self.disagreements(cluster);
         if *hostname != self.hostname {
             notes.push(format!("hostname: the node joined as {hostname}, and keeps that name"));

@@ -168,18 +168,18 @@ fn keys_of_the_file_that_disagree_with_the_cluster_are_named() {
 fn values_that_the_cluster_fixed_are_in_force() {
     let folder = tempfile::tempdir().unwrap();
     let config = Config::parse("http_addr: 127.0.0.1:8080", &surroundings()).unwrap();
-    assert_eq!(Membership::read(folder.path()).unwrap(), None, "no cluster yet");
+    assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "no cluster yet");
     std::fs::create_dir(folder.path().join("node")).unwrap();
     keep(folder.path(), &cluster(&config)).unwrap();
-    assert_eq!(Membership::read(folder.path()).unwrap(), None, "not joined");
+    assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "not joined");
     let join = |id: &str| {
         let text = format!(r#"{{"format":1,"cluster_id":"{id}","hostname":"first-name"}}"#);
         std::fs::write(folder.path().join("node/join.json"), text).unwrap();
     };
     join("another");
-    assert_eq!(Membership::read(folder.path()).unwrap(), None, "left over from another cluster");
+    assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "left over from another cluster");
     join("id");
-    let membership = Membership::read(folder.path()).unwrap().unwrap();
+    let membership = ClusterSettings::read(folder.path()).unwrap().unwrap();
     let text = config.to_yaml_in_force(&membership);
     assert!(text.starts_with("# node_down_after: the file says 10s, the cluster 30s\n# hostname: "), "{text}");
     let read = Config::parse(&text, &surroundings()).unwrap();

@@ -20,7 +20,7 @@ pub(super) async fn start(
     let started = runtime.exec(&command.container_id, engine_command(command.start)).await;
     let Execution { input, output, handle, hang_up } = started.map_err(|error| refused(&error))?;
     let feeding = Some(feed(input, messages, handle.clone()).boxed());
-    let session = Session { output, feeding, handle, hang_up };
+    let session = RunningCommand { output, feeding, handle, hang_up };
     Ok(Box::pin(stream::unfold(Some(session), |session| async move { Some(session?.next().await) })))
 }
 
@@ -64,7 +64,7 @@ async fn feed(mut input: ExecInput, mut messages: ExecMessages, handle: ExecHand
 }
 
 /// A running command. All work is done while its answers are polled, so it ends when their stream is dropped.
-struct Session {
+struct RunningCommand {
     output: stream::BoxStream<'static, Result<(OutputStream, bytes::Bytes), EngineError>>,
     /// Passes the caller's messages on; `None` when there are no more.
     feeding: Option<BoxFuture<'static, ()>>,
@@ -74,9 +74,9 @@ struct Session {
 
 type Answer = Result<v1::ExecResponse, Status>;
 
-impl Session {
+impl RunningCommand {
     /// The next answer, and the session when more is to come.
-    async fn next(mut self) -> (Answer, Option<Session>) {
+    async fn next(mut self) -> (Answer, Option<RunningCommand>) {
         use v1::exec_response::Event;
 
         let answer = |event| Ok(v1::ExecResponse { event: Some(event) });

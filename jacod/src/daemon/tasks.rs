@@ -9,12 +9,12 @@ use jaco_state::{Store, commit};
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 use tokio::net::{TcpListener, UnixListener};
 
-use super::{Built, Network, PORTS_TICK, SCHEDULER_TICK};
+use super::{Built, ClusterParts, PORTS_TICK, SCHEDULER_TICK};
 use crate::config;
 use crate::listeners::refuse;
 use crate::sessions::{NodeFacts, SessionReceiver};
 use crate::stop_order::{
-    API, API_TLS, AUTHORITY, MEMBERS, METRICS, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
+    API, API_TLS, AUTHORITY, METRICS, NODE_PORT, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
 };
 
 /// Longest time between a node's report that it is ready and the next step of the authority's replacement.
@@ -33,19 +33,19 @@ impl Built {
         self.spawn_unavailable_ports();
         self.spawn_metrics();
         self.spawn_revocation_times();
-        let Some(network) = &self.network else {
-            self.spawn_refusal(MEMBERS, &self.listeners.nodes);
+        let Some(cluster) = &self.cluster else {
+            self.spawn_refusal(NODE_PORT, &self.listeners.nodes);
             self.spawn_refusal(API_TLS, &self.listeners.api);
             return;
         };
-        self.spawn_node_port(network);
-        self.spawn_renewal(network);
-        network.enrolment.spawn_rotation(&self.supervisor);
-        self.spawn_authority(network);
-        self.spawn_session(network);
+        self.spawn_node_port(cluster);
+        self.spawn_renewal(cluster);
+        cluster.enrolment.spawn_rotation(&self.supervisor);
+        self.spawn_authority(cluster);
+        self.spawn_session(cluster);
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
         let raft = Arc::new(self.replicated_store.clone());
-        LeaderLoops::new(store, network.sessions.clone(), raft).spawn(&self.supervisor);
+        LeaderLoops::new(store, cluster.sessions.clone(), raft).spawn(&self.supervisor);
     }
 
     /// Closes connections to a port of the cluster while this node belongs to none.
@@ -61,21 +61,21 @@ impl Built {
     }
 
     /// Serves the port for other nodes: consensus, sessions, certificates, logs.
-    fn spawn_node_port(&self, network: &Network) {
+    fn spawn_node_port(&self, cluster: &ClusterParts) {
         let api = InternalApi::new(InternalParts {
             store: Arc::new(self.replicated_store.clone()),
             peers: Arc::new(self.replicated_store.clone()),
             known_nodes: KnownNodes::new(
                 self.replicated_store.node_id(),
                 Arc::new(self.replicated_store.clone()),
-                network.dialer.clone(),
-                network.trust.record.nodes.clone(),
+                cluster.dialer.clone(),
+                cluster.trust.record.nodes.clone(),
             ),
         })
-        .with_daemon(self.api.clone(), network.sessions.clone());
-        let acceptor = network.trust.nodes_acceptor().map_err(|error| error.to_string());
+        .with_daemon(self.api.clone(), cluster.sessions.clone());
+        let acceptor = cluster.trust.nodes_acceptor().map_err(|error| error.to_string());
         let listener = self.listeners.nodes.try_clone();
-        self.supervisor.spawn_service(MEMBERS, OnExit::StopNode, move |context| {
+        self.supervisor.spawn_service(NODE_PORT, OnExit::StopNode, move |context| {
             let (api, acceptor) = (api.clone(), acceptor.clone());
             let listener = duplicate(&listener, std::net::TcpListener::try_clone, TcpListener::from_std);
             async move {
@@ -205,22 +205,22 @@ impl Built {
     }
 
     /// Keeps this node's session with the leader.
-    fn spawn_session(&self, network: &Network) {
+    fn spawn_session(&self, cluster: &ClusterParts) {
         let client = Arc::new(SessionClient::new(
             Arc::new(self.replicated_store.clone()),
-            network.sessions.clone(),
+            cluster.sessions.clone(),
             Arc::new(BootClock),
-            Arc::new(network.dialer.clone()),
+            Arc::new(cluster.dialer.clone()),
             Arc::new(NodeFacts::new(
                 self.replicated_store.clone(),
                 Arc::clone(&self.runtime),
                 self.config.clone(),
-                &network.trust,
+                &cluster.trust,
             )),
             Arc::new(SessionReceiver {
-                lease: network.lease.clone(),
+                lease: cluster.lease.clone(),
                 replicated_store: self.replicated_store.clone(),
-                removed: network.removed.clone(),
+                removed: cluster.removed.clone(),
             }),
         ));
         self.supervisor.spawn_service(SESSION, OnExit::Restart(Backoff::default()), move |context| {
@@ -229,14 +229,14 @@ impl Built {
         });
     }
 
-    fn spawn_renewal(&self, network: &Network) {
+    fn spawn_renewal(&self, cluster: &ClusterParts) {
         let renewal = Renewal {
             node: self.replicated_store.node_id(),
             data_dir: self.config.data_dir.clone(),
-            credential: Arc::clone(&network.trust.credential),
-            authorities: Arc::clone(&network.trust.authorities),
-            enrolment: network.enrolment.clone(),
-            signers: Arc::new(network.dialer.clone()),
+            credential: Arc::clone(&cluster.trust.credential),
+            authorities: Arc::clone(&cluster.trust.authorities),
+            enrolment: cluster.enrolment.clone(),
+            signers: Arc::new(cluster.dialer.clone()),
             store: Arc::new(self.replicated_store.clone()),
             clock: Arc::clone(&self.clock),
         };
@@ -245,8 +245,8 @@ impl Built {
 
     /// Carries on a replacement of the cluster's certificate authority, while this node leads. It has its own loop, so
     /// that it continues when the data key cannot be replaced.
-    fn spawn_authority(&self, network: &Network) {
-        let (enrolment, sessions) = (network.enrolment.clone(), network.sessions.clone());
+    fn spawn_authority(&self, cluster: &ClusterParts) {
+        let (enrolment, sessions) = (cluster.enrolment.clone(), cluster.sessions.clone());
         self.supervisor.spawn_loop(LoopSpec::new(AUTHORITY, AUTHORITY_TICK), Wake::new(), move |_context| {
             let (enrolment, sessions) = (enrolment.clone(), sessions.clone());
             async move { enrolment.keep_authority(&sessions).await }
@@ -254,9 +254,9 @@ impl Built {
     }
 
     /// Serves the API over TLS, for operators and joining nodes.
-    pub(super) fn spawn_api_tls(&self, network: &Network) {
+    pub(super) fn spawn_api_tls(&self, cluster: &ClusterParts) {
         let api = self.api.clone();
-        let acceptor = network.trust.api_acceptor().map_err(|error| error.to_string());
+        let acceptor = cluster.trust.api_acceptor().map_err(|error| error.to_string());
         let listener = self.listeners.api.try_clone();
         self.supervisor.spawn_service(API_TLS, OnExit::StopNode, move |context| {
             let (api, acceptor) = (api.clone(), acceptor.clone());

@@ -14,7 +14,7 @@ use tracing_subscriber::layer::Context;
 /// The socket on which the journal takes entries.
 const SOCKET: &str = "/run/systemd/journal/socket";
 
-/// Most bytes of the text, and of each field. An entry has to fit into one datagram of some 200 KiB.
+/// Maximum number of bytes of the text, and of each field. An entry has to fit into one datagram of some 200 KiB.
 const LONGEST_TEXT: usize = 32 * 1024;
 const LONGEST_FIELD: usize = 4 * 1024;
 

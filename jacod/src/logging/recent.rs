@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tracing_subscriber::fmt::MakeWriter;
 
-/// Most bytes of lines that are kept.
+/// Maximum number of bytes of lines that are kept.
 const KEPT: usize = 1 << 20;
 
 /// The newest lines. Clones share them.

@@ -15,7 +15,7 @@ use tracing_subscriber::layer::Context;
 
 /// Time until a repeated warning is logged again.
 const AGAIN: Duration = Duration::from_secs(600);
-/// Most warnings that are remembered. Beyond that, the one that has not come for the longest time is forgotten.
+/// Maximum number of warnings that are remembered. Beyond that, the one that has not come for the longest time is forgotten.
 const REMEMBERED: usize = 256;
 /// A number with at most this many digits is ignored in a comparison, because it changes all the time: an index, a
 /// term, a port, a time. Node ids are longer.
@@ -23,7 +23,7 @@ const CHANGING: usize = 9;
 
 /// Whether a warning is logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+enum LogDecision {
     /// Logged.
     Pass {
         /// How many times the same warning was left out since it was last logged.
@@ -45,23 +45,23 @@ struct Known {
 struct Memory(HashMap<String, Known>);
 
 impl Memory {
-    fn judge(&mut self, text: &str, now: Instant) -> Verdict {
+    fn judge(&mut self, text: &str, now: Instant) -> LogDecision {
         let key = recognisable(text);
         if let Some(known) = self.0.get_mut(&key) {
             known.seen = now;
             if now.saturating_duration_since(known.passed) < AGAIN {
                 known.left_out += 1;
-                return Verdict::LeaveOut;
+                return LogDecision::LeaveOut;
             }
             known.passed = now;
-            return Verdict::Pass { left_out: std::mem::take(&mut known.left_out) };
+            return LogDecision::Pass { left_out: std::mem::take(&mut known.left_out) };
         }
         if self.0.len() >= REMEMBERED {
             let oldest = self.0.iter().min_by_key(|(_, known)| known.seen).map(|(key, _)| key.clone());
             oldest.and_then(|key| self.0.remove(&key));
         }
         self.0.insert(key, Known { passed: now, seen: now, left_out: 0 });
-        Verdict::Pass { left_out: 0 }
+        LogDecision::Pass { left_out: 0 }
     }
 }
 
@@ -99,9 +99,9 @@ impl<S: Subscriber> Layer<S> for Repeats {
         event.record(&mut text);
         let verdict = self.0.lock().unwrap_or_else(PoisonError::into_inner).judge(&text.0, Instant::now());
         match verdict {
-            Verdict::LeaveOut => false,
-            Verdict::Pass { left_out: 0 } => true,
-            Verdict::Pass { left_out } => {
+            LogDecision::LeaveOut => false,
+            LogDecision::Pass { left_out: 0 } => true,
+            LogDecision::Pass { left_out } => {
                 tracing::warn!(target: "jacod::logging", left_out, by = metadata.target(), "a message was repeated, and comes again");
                 true
             }
@@ -134,13 +134,13 @@ mod tests {
         let begin = Instant::now();
         let mut at = |seconds: u64, text: &str| memory.judge(text, begin + Duration::from_secs(seconds));
         let dead = |index: u64| format!("append to 12345678901234567890 at {index}: refused (os error 111)");
-        assert_eq!(at(0, &dead(1)), Verdict::Pass { left_out: 0 });
+        assert_eq!(at(0, &dead(1)), LogDecision::Pass { left_out: 0 });
         for second in 1..600 {
-            assert_eq!(at(second, &dead(second)), Verdict::LeaveOut, "{second}");
+            assert_eq!(at(second, &dead(second)), LogDecision::LeaveOut, "{second}");
         }
-        assert_eq!(at(600, &dead(600)), Verdict::Pass { left_out: 599 });
-        assert_eq!(at(601, &dead(601)), Verdict::LeaveOut);
-        assert_eq!(at(1200, &dead(602)), Verdict::Pass { left_out: 1 });
+        assert_eq!(at(600, &dead(600)), LogDecision::Pass { left_out: 599 });
+        assert_eq!(at(601, &dead(601)), LogDecision::LeaveOut);
+        assert_eq!(at(1200, &dead(602)), LogDecision::Pass { left_out: 1 });
     }
 
     #[test]
@@ -153,9 +153,9 @@ mod tests {
             "append to 12345678901234567890: timed out",
         ];
         for text in texts {
-            assert_eq!(memory.judge(text, now), Verdict::Pass { left_out: 0 }, "{text}");
+            assert_eq!(memory.judge(text, now), LogDecision::Pass { left_out: 0 }, "{text}");
         }
-        assert_eq!(memory.judge(texts[0], now), Verdict::LeaveOut);
+        assert_eq!(memory.judge(texts[0], now), LogDecision::LeaveOut);
     }
 
     #[test]
@@ -167,11 +167,11 @@ mod tests {
             memory.judge(&word(number), begin + Duration::from_millis(number as u64));
         }
         let later = begin + Duration::from_secs(1);
-        assert_eq!(memory.judge(&word(0), later), Verdict::LeaveOut, "it has just been heard again");
+        assert_eq!(memory.judge(&word(0), later), LogDecision::LeaveOut, "it has just been heard again");
         memory.judge("one more", later);
         assert_eq!(memory.0.len(), REMEMBERED);
-        assert_eq!(memory.judge(&word(0), later), Verdict::LeaveOut);
-        assert_eq!(memory.judge(&word(1), later), Verdict::Pass { left_out: 0 }, "it was forgotten");
+        assert_eq!(memory.judge(&word(0), later), LogDecision::LeaveOut);
+        assert_eq!(memory.judge(&word(1), later), LogDecision::Pass { left_out: 0 }, "it was forgotten");
     }
 
     /// Counts the events that arrive.

@@ -69,7 +69,7 @@ pub struct Unit {
     pub(crate) capabilities: Vec<String>,
     /// The file mode bits that new files do not get.
     pub(crate) umask: u32,
-    /// Most open files.
+    /// Maximum number of open files.
     pub(crate) files: u64,
     /// The directories that the daemon may write to, with their modes. Everything else is read-only.
     pub(crate) directories: Vec<(String, u32)>,

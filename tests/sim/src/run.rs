@@ -35,11 +35,11 @@ const STEP: Duration = Duration::from_millis(25);
 const TROUBLE: Duration = Duration::from_secs(30);
 /// Deadline for the cluster to form before the faults, and to recover after them.
 const SETTLED: Duration = Duration::from_secs(90);
-/// Most hosts at a time.
+/// Maximum number of hosts at a time.
 const MEMBERS: usize = 5;
 const CLIENTS: u64 = 4;
 const WATCHERS: usize = 3;
-/// Most steps of the search for an order of one register's history.
+/// Maximum number of steps of the search for an order of one register's history.
 const SEARCH: u64 = 400_000;
 
 /// Runs a seed on a new thread, so that no state of an earlier run is left.

@@ -80,7 +80,7 @@ impl Entry {
 
 /// Whether a new connection gets a permit, and which one.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum PermitDecision {
     Free,
     InsteadOf(u64),
     Full,
@@ -100,13 +100,13 @@ impl ConnectionPermits {
     pub(crate) fn take(&self, holder: Holder, server: &CancellationToken) -> Option<ConnectionPermit> {
         let mut taken = self.taken();
         match taken.judge(&self.limits, &holder) {
-            Verdict::Free => {}
-            Verdict::InsteadOf(id) => {
+            PermitDecision::Free => {}
+            PermitDecision::InsteadOf(id) => {
                 if let Some(entry) = taken.entries.remove(&id) {
                     entry.end.cancel();
                 }
             }
-            Verdict::Full => return None,
+            PermitDecision::Full => return None,
         }
         let id = taken.next;
         taken.next += 1;
@@ -118,14 +118,14 @@ impl ConnectionPermits {
 }
 
 impl Taken {
-    fn judge(&self, limits: &PermitLimits, holder: &Holder) -> Verdict {
+    fn judge(&self, limits: &PermitLimits, holder: &Holder) -> PermitDecision {
         let count = |counts: &dyn Fn(&Holder) -> bool| self.count(counts);
         let own = count(&|present| present == holder);
         let (most, is_uncertified) = match holder {
             Holder::Address(_) => (limits.per_address, true),
             Holder::Operator(_) => (limits.per_identity, false),
-            Holder::Node(_) if own < limits.per_identity => return Verdict::Free,
-            Holder::Node(_) => return Verdict::Full,
+            Holder::Node(_) if own < limits.per_identity => return PermitDecision::Free,
+            Holder::Node(_) => return PermitDecision::Full,
         };
         if own >= most {
             return self.oldest_borrowed(|present| present == holder);
@@ -135,16 +135,16 @@ impl Taken {
         if all >= limits.all || (is_uncertified && uncertified >= limits.uncertified) {
             return self.oldest_borrowed(|_| true);
         }
-        Verdict::Free
+        PermitDecision::Free
     }
 
     fn count(&self, counts: impl Fn(&Holder) -> bool) -> usize {
         self.entries.values().filter(|entry| counts(entry.holder())).count()
     }
 
-    fn oldest_borrowed(&self, counts: impl Fn(&Holder) -> bool) -> Verdict {
+    fn oldest_borrowed(&self, counts: impl Fn(&Holder) -> bool) -> PermitDecision {
         let oldest = self.entries.iter().find(|(_, entry)| entry.keeper.is_none() && counts(entry.holder()));
-        oldest.map_or(Verdict::Full, |(id, _)| Verdict::InsteadOf(*id))
+        oldest.map_or(PermitDecision::Full, |(id, _)| PermitDecision::InsteadOf(*id))
     }
 }
 

@@ -91,7 +91,7 @@ struct Reception {
     acceptor: Acceptor,
     limits: PortLimits,
     permits: ConnectionPermits,
-    connections: mpsc::Sender<Result<Session, io::Error>>,
+    connections: mpsc::Sender<Result<TlsConnection, io::Error>>,
     /// Ends every connection.
     closed: CancellationToken,
 }
@@ -104,7 +104,7 @@ struct Reception {
 pub(crate) async fn accept(
     listener: TcpListener,
     (acceptor, limits): (Acceptor, PortLimits),
-    connections: mpsc::Sender<Result<Session, io::Error>>,
+    connections: mpsc::Sender<Result<TlsConnection, io::Error>>,
     (stop, closed): (CancellationToken, CancellationToken),
 ) -> io::Result<()> {
     let handshakes = ConnectionPermits::new(limits.handshake_permits());
@@ -166,18 +166,18 @@ impl Reception {
         let usage = Arc::new(ConnectionUse::new(permit, timeouts));
         let peer = TlsPeer { identity, address, usage: Some(usage.clone()) };
         // Fails when the server has stopped, and the connection is then closed.
-        let _ = self.connections.send(Ok(Session { stream, peer, usage })).await;
+        let _ = self.connections.send(Ok(TlsConnection { stream, peer, usage })).await;
     }
 }
 
 /// A connection after its handshake. It keeps its permit until it is closed.
-pub(crate) struct Session {
+pub(crate) struct TlsConnection {
     stream: TlsStream<TcpStream>,
     peer: TlsPeer,
     pub(crate) usage: Arc<ConnectionUse>,
 }
 
-impl Connected for Session {
+impl Connected for TlsConnection {
     type ConnectInfo = TlsPeer;
 
     fn connect_info(&self) -> TlsPeer {
@@ -185,13 +185,13 @@ impl Connected for Session {
     }
 }
 
-impl AsyncRead for Session {
+impl AsyncRead for TlsConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl AsyncWrite for Session {
+impl AsyncWrite for TlsConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::limits::{AnonymousLimits, over_limit};
 
-/// Most addresses that are remembered. A caller with more addresses than these escapes the limit on calls.
+/// Maximum number of addresses that are remembered. A caller with more addresses than these escapes the limit on calls.
 const ADDRESSES: usize = 16_384;
 /// The first bytes of each request, which do not count: a small one such as a join finds room even when others send much.
 const FREE_BYTES: usize = 4096;

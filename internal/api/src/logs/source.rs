@@ -11,7 +11,7 @@ use crate::answer_stream::AnswerStream;
 use crate::daemon::{LogOptions, ReplicaLogLine};
 use crate::node::Target;
 
-/// Most lines of a log that wait for another node to take them.
+/// Maximum number of lines of a log that wait for another node to take them.
 const LINES_FOR_NODE: usize = 16;
 
 impl Api {

@@ -8,7 +8,7 @@ use jaco_types::{
     UnavailablePorts, read_unavailable_ports,
 };
 
-/// Most ports that a message names; a range may have thousands.
+/// Maximum number of ports that a message names; a range may have thousands.
 const NAMED: usize = 5;
 
 /// Adds to a deployment's status details which of its ports are taken, and where. If no node that could serve a port has it open, that

@@ -17,7 +17,7 @@ pub(crate) struct Location {
 }
 
 #[derive(Debug)]
-struct Slot {
+struct IndexedEntry {
     id: LogId,
     location: Option<Location>,
     entry: Option<LogEntry>,
@@ -36,7 +36,7 @@ pub(crate) enum Found {
 #[derive(Debug, Default)]
 pub(crate) struct Index {
     first: u64,
-    slots: VecDeque<Slot>,
+    slots: VecDeque<IndexedEntry>,
     purged: Option<LogId>,
     cached_bytes: u64,
     /// Entries before this index are no longer in the cache.
@@ -62,7 +62,7 @@ impl Index {
     /// Adds an entry. False when its index does not follow the last one.
     pub(crate) fn append(&mut self, entry: LogEntry) -> bool {
         let weight = entry.weight();
-        let added = self.push(Slot { id: entry.id, location: None, entry: Some(entry) });
+        let added = self.push(IndexedEntry { id: entry.id, location: None, entry: Some(entry) });
         if added {
             self.cached_bytes += weight;
         }
@@ -71,10 +71,10 @@ impl Index {
 
     /// Adds an entry that is on disk only. False when its index does not follow the last one.
     pub(crate) fn append_stored(&mut self, id: LogId, location: Location) -> bool {
-        self.push(Slot { id, location: Some(location), entry: None })
+        self.push(IndexedEntry { id, location: Some(location), entry: None })
     }
 
-    fn push(&mut self, slot: Slot) -> bool {
+    fn push(&mut self, slot: IndexedEntry) -> bool {
         match self.last() {
             Some(last) if slot.id.index != last.index + 1 => return false,
             // An empty log may begin anywhere: the entries before came in a snapshot.
@@ -133,7 +133,7 @@ impl Index {
         self.uncached_before = at;
     }
 
-    fn slot_mut(&mut self, index: u64) -> Option<&mut Slot> {
+    fn slot_mut(&mut self, index: u64) -> Option<&mut IndexedEntry> {
         let at = index.checked_sub(self.first)?;
         self.slots.get_mut(usize::try_from(at).ok()?)
     }

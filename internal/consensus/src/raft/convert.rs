@@ -6,14 +6,14 @@ use std::io;
 use openraft::impls::{EntryPayload, LogId as RaftLogId};
 use openraft::{Entry, StoredMembership, Vote as RaftVote};
 
-use super::types::{ElectedId, LeaderId, Peer, Proposal};
+use super::types::{ElectedId, LeaderId, Proposal, RaftNode};
 use crate::log::{LogEntry, LogId, Member, Membership, Payload, Vote, VoterSet};
 
 pub(crate) type RaftEntryId = RaftLogId<ElectedId>;
-pub(crate) type RaftMembership = openraft::Membership<u64, Peer>;
+pub(crate) type RaftMembership = openraft::Membership<u64, RaftNode>;
 pub(crate) type RaftMembershipError = openraft::errors::ChangeMembershipError<ElectedId, u64>;
-pub(crate) type RaftStoredMembership = StoredMembership<ElectedId, u64, Peer>;
-pub(crate) type RaftPayload = EntryPayload<Proposal, u64, Peer>;
+pub(crate) type RaftStoredMembership = StoredMembership<ElectedId, u64, RaftNode>;
+pub(crate) type RaftPayload = EntryPayload<Proposal, u64, RaftNode>;
 pub(crate) type RaftLogEntry = Entry<ElectedId, RaftPayload>;
 
 pub(crate) fn log_id_from_raft(id: &RaftEntryId) -> LogId {
@@ -46,8 +46,8 @@ pub(crate) fn membership_from_raft(membership: &RaftMembership) -> Membership {
 pub(crate) fn membership_to_raft(membership: Membership) -> io::Result<RaftMembership> {
     let voter_sets: Vec<BTreeSet<u64>> =
         membership.voter_sets.into_iter().map(|set| set.node_ids.into_iter().collect()).collect();
-    let members: BTreeMap<u64, Peer> =
-        membership.members.into_iter().map(|member| (member.node_id, Peer { address: member.address })).collect();
+    let members: BTreeMap<u64, RaftNode> =
+        membership.members.into_iter().map(|member| (member.node_id, RaftNode { address: member.address })).collect();
     if voter_sets.is_empty() && members.is_empty() {
         return Ok(RaftMembership::default());
     }

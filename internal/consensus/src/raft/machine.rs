@@ -12,7 +12,7 @@ use openraft::{AsyncRuntime, EntryPayload, OptionalSend, RaftSnapshotBuilder, Sn
 use super::convert::{
     RaftEntryId, RaftStoredMembership, log_id_from_raft, log_id_to_raft, membership_from_raft, membership_to_raft,
 };
-use super::types::{ElectedId, Peer, Proposal, Reply, Types};
+use super::types::{ElectedId, Proposal, RaftNode, Reply, Types};
 use crate::error::TooOld;
 use crate::fullness::Fullness;
 use crate::log::{LogId, Membership};
@@ -22,7 +22,7 @@ use crate::snapshot::{SnapshotMeta as StoredMeta, SnapshotStore, StoredSnapshot}
 /// The number of entries that are applied before the view is published and their proposers are answered.
 const APPLY_BATCH: usize = 512;
 
-pub(crate) type RaftSnapshot = Snapshot<ElectedId, u64, Peer, StoredSnapshot>;
+pub(crate) type RaftSnapshot = Snapshot<ElectedId, u64, RaftNode, StoredSnapshot>;
 
 /// The state at one index, with raft's data for a snapshot of it.
 #[derive(Debug, Clone)]
@@ -169,7 +169,7 @@ impl<R> Machine<R> {
     fn apply_entry(
         &mut self,
         id: &RaftEntryId,
-        payload: EntryPayload<Proposal, u64, Peer>,
+        payload: EntryPayload<Proposal, u64, RaftNode>,
     ) -> io::Result<(Reply, Option<Batch>)> {
         let id = log_id_from_raft(id);
         let applied = match payload {
@@ -248,7 +248,7 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
 
     async fn install_snapshot(
         &mut self,
-        _meta: &SnapshotMeta<ElectedId, u64, Peer>,
+        _meta: &SnapshotMeta<ElectedId, u64, RaftNode>,
         snapshot: StoredSnapshot,
     ) -> Result<(), io::Error> {
         let shared = self.shared.clone();

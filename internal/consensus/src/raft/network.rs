@@ -22,7 +22,7 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use super::answer_deadline::AnswerDeadline;
 use super::convert::{vote_from_raft, vote_to_raft};
 use super::revocable_stream::lend;
-use super::types::{ElectedId, LeaderId, Peer, Types};
+use super::types::{ElectedId, LeaderId, RaftNode, Types};
 use super::wire::{
     AppendShape, append_from_raft, append_response_to_raft, appended_to_raft, transfer_from_raft, transferred_to_raft,
     vote_answer_to_raft, vote_request_from_raft,
@@ -169,7 +169,7 @@ impl PeerNetwork {
 impl<R: Runtime> RaftNetworkFactory<Types<R>> for PeerNetwork {
     type Network = Link<R>;
 
-    async fn new_client(&mut self, target: u64, node: &Peer) -> Link<R> {
+    async fn new_client(&mut self, target: u64, node: &RaftNode) -> Link<R> {
         let target = RaftTarget { node_id: NodeId(target), address: node.address.clone() };
         self.address_from_membership(&target);
         Link { network: self.clone(), node: target.node_id, runtime: PhantomData }
@@ -289,7 +289,7 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
     async fn full_snapshot(
         &mut self,
         vote: openraft::Vote<LeaderId>,
-        snapshot: openraft::Snapshot<ElectedId, u64, Peer, StoredSnapshot>,
+        snapshot: openraft::Snapshot<ElectedId, u64, RaftNode, StoredSnapshot>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {

@@ -9,25 +9,25 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::{Stream, StreamExt};
 
-struct Slot<S> {
+struct SharedStream<S> {
     stream: Option<S>,
     /// Wakes the borrower, when it waits for an item.
     waiting: Option<Waker>,
 }
 
 /// The owner's side. Dropping it drops the stream, and the borrower's side ends.
-pub(crate) struct Lender<S>(Arc<Mutex<Slot<S>>>);
+pub(crate) struct Lender<S>(Arc<Mutex<SharedStream<S>>>);
 
 /// The borrower's side.
-pub(crate) struct Lent<S>(Arc<Mutex<Slot<S>>>);
+pub(crate) struct Lent<S>(Arc<Mutex<SharedStream<S>>>);
 
 /// Lends a stream.
 pub(crate) fn lend<S>(stream: S) -> (Lender<S>, Lent<S>) {
-    let slot = Arc::new(Mutex::new(Slot { stream: Some(stream), waiting: None }));
+    let slot = Arc::new(Mutex::new(SharedStream { stream: Some(stream), waiting: None }));
     (Lender(slot.clone()), Lent(slot))
 }
 
-fn lock<S>(slot: &Mutex<Slot<S>>) -> MutexGuard<'_, Slot<S>> {
+fn lock<S>(slot: &Mutex<SharedStream<S>>) -> MutexGuard<'_, SharedStream<S>> {
     slot.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

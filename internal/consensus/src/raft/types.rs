@@ -49,7 +49,7 @@ impl From<Outcome> for Reply {
 
 /// Raft's data about a node, beside its id.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Peer {
+pub(crate) struct RaftNode {
     /// Where other nodes reach it, `host:port`. May be empty in a cluster of one node.
     pub address: String,
 }
@@ -66,11 +66,11 @@ impl<R: AsyncRuntime> RaftTypeConfig for Types<R> {
     type D = Proposal;
     type R = Reply;
     type NodeId = u64;
-    type Node = Peer;
+    type Node = RaftNode;
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote<LeaderId>;
-    type Payload = EntryPayload<Proposal, u64, Peer>;
+    type Payload = EntryPayload<Proposal, u64, RaftNode>;
     type Entry = Entry<ElectedId, Self::Payload>;
     type AsyncRuntime = R;
     type Responder<T>

@@ -18,7 +18,7 @@ use super::Inner;
 use crate::raft::{Proposal, Reply, Types};
 use crate::runtime::Runtime;
 
-/// Most proposals in a batch, and most that wait for one.
+/// Maximum number of proposals in a batch, and of those that wait for one.
 const MAX_PROPOSALS: usize = 1024;
 /// How often other tasks may run before a batch leaves, as long as the batch grows each time.
 const GATHER_ROUNDS: usize = 8;

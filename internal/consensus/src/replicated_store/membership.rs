@@ -14,7 +14,7 @@ use openraft::raft::ClientWriteResponse;
 use tokio::time::Instant;
 
 use super::{Inner, ReplicatedStore};
-use crate::raft::{Peer, RaftMembershipError, Types};
+use crate::raft::{RaftMembershipError, RaftNode, Types};
 use crate::runtime::Runtime;
 use crate::transport::RaftTarget;
 
@@ -73,7 +73,7 @@ impl<R: Runtime> ReplicatedStore<R> {
     pub async fn add_learner(&self, target: RaftTarget) -> Result<u64, MembershipError> {
         // Before the commit, since the node that has moved may be needed for the majority.
         self.inner.network.address_from_membership(&target);
-        let nodes = BTreeMap::from([(target.node_id.0, Peer { address: target.address })]);
+        let nodes = BTreeMap::from([(target.node_id.0, RaftNode { address: target.address })]);
         self.inner.change(ChangeMembers::SetNodes(nodes)).await
     }
 
@@ -131,7 +131,7 @@ impl<R: Runtime> Inner<R> {
         }
     }
 
-    async fn change(self: &Arc<Self>, change: ChangeMembers<u64, Peer>) -> Result<u64, MembershipError> {
+    async fn change(self: &Arc<Self>, change: ChangeMembers<u64, RaftNode>) -> Result<u64, MembershipError> {
         self.leading()?;
         let deadline = Instant::now() + self.limits.deadline;
         let written = tokio::time::timeout_at(deadline, self.raft.change_membership(change, true));

@@ -15,9 +15,9 @@ use super::predecessor::LastLeader;
 use super::{Inner, OpenError, RaftHandle, ReplicatedStore, TooOld, batching, compaction, forward};
 use crate::data_dir::create_directory;
 use crate::fullness::Fullness;
-use crate::identity::{Incarnation, open_identity};
 use crate::log::{FileLog, FileLogOptions, LogStorage};
 use crate::options::{Limits, Options, Timing};
+use crate::owner::{Incarnation, open_owner};
 use crate::raft::{LogAdapter, Machine, MachineShared, PeerNetwork, SnapshotAfter};
 use crate::runtime::Runtime;
 use crate::snapshot::{SnapshotStorage, SnapshotStore, StoredSnapshot};
@@ -107,7 +107,7 @@ fn load(options: &Options) -> Result<Loaded, OpenError> {
         return finish_load(&directory, incarnation, log, snapshots);
     }
     create_directory(&directory, 0o700).map_err(|source| OpenError::Directory { path: directory.clone(), source })?;
-    let incarnation = open_identity(&directory, options.node_id, incarnation)?;
+    let incarnation = open_owner(&directory, options.node_id, incarnation)?;
     let snapshots: Arc<dyn SnapshotStorage> = match &options.snapshots {
         Some(snapshots) => snapshots.clone(),
         None => SnapshotStore::directory(directory.join("snapshots"))?,

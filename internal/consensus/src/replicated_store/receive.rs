@@ -31,7 +31,7 @@ use crate::transport::{
 /// Several chunks of a snapshot are under way at once, and may arrive out of order. A chunk that is at most this many bytes early waits for
 /// the missing ones.
 const EARLY_BYTES: u64 = 4 << 20;
-/// Most messages of proposals from one node that are handled at the same time.
+/// Maximum number of messages of proposals from one node that are handled at the same time.
 const CONCURRENT_MESSAGES: usize = 8;
 
 impl<R: Runtime> PeerService for ReplicatedStore<R> {

@@ -21,8 +21,8 @@ fn cluster() -> (Founded, Arc<MemoryStore>, Enrolment) {
     (founded, store, enrolment)
 }
 
-fn peers(authorities: &[(u64, &[&str])]) -> BTreeMap<NodeId, Peer> {
-    let peer = |known: &[&str]| Peer {
+fn reports(authorities: &[(u64, &[&str])]) -> BTreeMap<NodeId, NodeReport> {
+    let report = |known: &[&str]| NodeReport {
         hello: Default::default(),
         heard: Default::default(),
         clock_offset_ms: 0,
@@ -34,7 +34,7 @@ fn peers(authorities: &[(u64, &[&str])]) -> BTreeMap<NodeId, Peer> {
         disk_full: false,
         authorities: known.iter().map(|known| (*known).to_owned()).collect(),
     };
-    authorities.iter().map(|(id, known)| (NodeId(*id), peer(known))).collect()
+    authorities.iter().map(|(id, known)| (NodeId(*id), report(known))).collect()
 }
 
 #[tokio::test]
@@ -47,7 +47,7 @@ async fn the_new_authority_signs_when_all_nodes_trust_it_and_the_old_one_ends_wh
     assert_eq!((current().certificate, current().trusted().count()), (old.certificate.clone(), 2));
     let (old_print, new_print) = (fingerprint(&old.certificate).unwrap(), fingerprint(&new).unwrap());
     let (o, n) = (old_print.as_str(), new_print.as_str());
-    let step = |known: &[(u64, &[&str])]| next_step(&store.view(), &peers(known), |_| true);
+    let step = |known: &[(u64, &[&str])]| next_step(&store.view(), &reports(known), |_| true);
     assert_eq!(step(&[(1, &[o, n]), (2, &[o, n])]), None, "one is off");
     assert_eq!(step(&[(1, &[o, n]), (2, &[o, n]), (3, &[o])]), None, "one has not heard of it");
 
@@ -68,7 +68,7 @@ async fn a_replacement_goes_on_without_a_node_only_when_an_operator_says_so() {
     let old = fingerprint(&record(&store.view()).unwrap().certificate).unwrap();
     let new = fingerprint(&enrolment.change_authority(false, "local", None).await.unwrap()).unwrap();
     let known: [(u64, &[&str]); 2] = [(1, &[&old, &new]), (2, &[&old, &new])];
-    let step = |here: u64| next_step(&store.view(), &peers(&known), |node| node.0 <= here);
+    let step = |here: u64| next_step(&store.view(), &reports(&known), |node| node.0 <= here);
     assert_eq!(step(2), None);
     enrolment.change_authority(true, "local", None).await.unwrap();
     assert_eq!(step(3), None, "one that is there is waited for");

@@ -10,9 +10,9 @@ use sha2::{Digest, Sha256};
 
 use super::{BACKUP_SCHEMA, BackupMeta, Hex, META_NAME, SNAPSHOT_NAME};
 
-/// Most bytes of `meta.json`. A real one is far smaller; more means damage.
+/// Maximum number of bytes of `meta.json`. A real one is far smaller; more means damage.
 const MAX_META: u64 = 64 * 1024;
-/// Most bytes after the last file of a tar: its end mark, and the padding that some programs add.
+/// Maximum number of bytes after the last file of a tar: its end mark, and the padding that some programs add.
 const MAX_TAIL: u64 = 64 * 1024;
 
 /// The version that reads a backup. A backup of a newer version is refused.

@@ -12,12 +12,12 @@ use std::time::Duration;
 use jaco_types::{NodeId, client_network};
 use tokio::time::Instant;
 
-/// Most questions under way at a time.
+/// Maximum number of questions under way at a time.
 const MAX_QUESTIONS: usize = 64;
-/// Most questions under way about nodes that call from the same address. A real node has few calls under way, and
+/// Maximum number of questions under way about nodes that call from the same address. A real node has few calls under way, and
 /// repeats a refused one.
 const QUESTIONS_PER_ADDRESS: usize = 4;
-/// Most answers that are remembered. Confirmations are always remembered: there are at most as many as the cluster has nodes.
+/// Maximum number of answers that are remembered. Confirmations are always remembered: there are at most as many as the cluster has nodes.
 const MAX_ANSWERS: usize = 64;
 /// How long an answer is remembered. That is short without a confirmation, as the node may have joined a moment ago.
 const CONFIRMED: Duration = Duration::from_secs(60);

@@ -7,11 +7,11 @@ use jaco_scheduler::{NodeRaftState, Sessions, Suffrage, has_vacated};
 use jaco_state::View;
 use jaco_types::{Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus};
 
-use crate::sessions::{Peer, is_heard};
+use crate::sessions::{NodeReport, is_heard};
 use jaco_consensus::RaftTarget;
 use jaco_consensus::Status;
 
-/// Most log entries that a learner may lack when it becomes a voter. Its lag decides, not the time since it joined.
+/// Maximum number of log entries that a learner may lack when it becomes a voter. Its lag decides, not the time since it joined.
 pub(super) const CAUGHT_UP: u64 = 100;
 /// The leader does not wait for a voter that has not answered for this long.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
@@ -95,18 +95,18 @@ pub(super) fn is_slow(syncs: &VecDeque<Duration>) -> bool {
 
 /// The node that should lead instead of this one, when this node's disk is slow or full: a voter that answers, has
 /// nearly all of the log, and whose disk is neither slow nor full.
-pub(super) fn healthier(status: &Status, peers: &BTreeMap<NodeId, Peer>, own: NodeId) -> Option<NodeId> {
-    let slow = peers.get(&own).is_some_and(|peer| is_slow(&peer.syncs));
+pub(super) fn healthier(status: &Status, reports: &BTreeMap<NodeId, NodeReport>, own: NodeId) -> Option<NodeId> {
+    let slow = reports.get(&own).is_some_and(|report| is_slow(&report.syncs));
     if !slow && !status.log.disk_full {
         return None;
     }
     let others = status.members.iter().filter(|member| member.voter && member.node_id != own);
     let fit = others.filter(|member| {
-        let peer = peers.get(&member.node_id);
+        let report = reports.get(&member.node_id);
         let answers = member.heard.is_some_and(|heard| heard < Duration::from_secs(1));
         answers
             && member.lag.is_some_and(|lag| lag <= CAUGHT_UP)
-            && peer.is_some_and(|peer| !peer.disk_full && peer.syncs.iter().all(|sync| *sync <= SLOW_SYNC))
+            && report.is_some_and(|report| !report.disk_full && report.syncs.iter().all(|sync| *sync <= SLOW_SYNC))
     });
     fit.max_by_key(|member| member.matched).map(|member| member.node_id)
 }

@@ -8,16 +8,16 @@ use std::collections::BTreeMap;
 use jaco_state::{Transaction, View};
 use jaco_types::{Actor, ClusterMeta, DataKey, Node, NodeId, Stored};
 
-use crate::sessions::Peer;
+use crate::sessions::NodeReport;
 
 /// The transaction that raises the level, when every node has reported in this term that it supports a higher one.
 /// `None` until all nodes have reported.
 ///
 /// No node can join at the same time: every join writes the data keys and checks the record of the cluster. This
 /// transaction checks the data keys and writes the record of the cluster.
-pub(super) fn raise(view: &View, term: u64, peers: &BTreeMap<NodeId, Peer>) -> Option<Transaction> {
+pub(super) fn raise(view: &View, term: u64, reports: &BTreeMap<NodeId, NodeReport>) -> Option<Transaction> {
     let cluster = view.cluster()?;
-    let levels = view.list::<Node>().map(|node| peers.get(&node.id).map(|peer| peer.hello.feature_level));
+    let levels = view.list::<Node>().map(|node| reports.get(&node.id).map(|report| report.hello.feature_level));
     let level = levels.collect::<Option<Vec<u32>>>()?.into_iter().min()?;
     if level <= cluster.feature_level {
         return None;

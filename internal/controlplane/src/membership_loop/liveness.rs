@@ -25,13 +25,13 @@ impl LoopBody for LivenessPass {
     type Error = ProposeError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
-        let Some((term, sessions)) = self.table.sessions() else { return Ok(()) };
+        let Some((term, sessions)) = self.table.tick() else { return Ok(()) };
         let view: View = self.store.view();
         let mut transactions = judge(&view, term, self.table.own(), &sessions);
-        let peers = self.table.peers();
-        let reported = peers.iter().filter_map(|(node, peer)| {
+        let reports = self.table.reports();
+        let reported = reports.iter().filter_map(|(node, report)| {
             let node = view.get::<Node>(&node.to_string())?;
-            publish(&view, term, node, peer)
+            publish(&view, term, node, report)
         });
         transactions.extend(reported);
         for transaction in transactions {

@@ -15,7 +15,7 @@ use super::{RaftMembership, decide, level};
 use crate::sessions::SessionTable;
 use jaco_consensus::{MembershipError, Status};
 
-/// Most steps of one pass; the next pass follows soon.
+/// Maximum number of steps of one pass; the next pass follows soon.
 const STEPS: usize = 32;
 /// A node that joined and never reported is removed after this time.
 const UNHEARD: Duration = Duration::from_secs(600);
@@ -88,9 +88,9 @@ impl MembershipPass {
     /// Removes nodes that joined long ago and never reported.
     async fn remove_unheard(&mut self, view: &View, term: u64) -> Result<(), MembershipPassError> {
         let now = self.table.now();
-        let peers = self.table.peers();
+        let reports = self.table.reports();
         let mut awaited_since = BTreeMap::new();
-        for node in view.list::<Node>().filter(|node| !peers.contains_key(&node.id) && node.id != self.table.own()) {
+        for node in view.list::<Node>().filter(|node| !reports.contains_key(&node.id) && node.id != self.table.own()) {
             let Some(transaction) = remove_unheard(view, term, node) else { continue };
             let since = self.awaited_since.get(&node.id).copied().unwrap_or(now);
             awaited_since.insert(node.id, since);
@@ -108,7 +108,7 @@ impl LoopBody for MembershipPass {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), MembershipPassError> {
         for _ in 0..STEPS {
-            let Some((term, sessions)) = self.table.peek() else { return Ok(()) };
+            let Some((term, sessions)) = self.table.silences() else { return Ok(()) };
             let (view, status) = (self.store.view(), self.raft.status());
             if let Some(voters) = &status.pending_voters {
                 // An earlier leader was lost in the middle of the change. Only the present leader can finish it.
@@ -125,13 +125,13 @@ impl LoopBody for MembershipPass {
             }
             self.remove_unheard(&view, term).await?;
             let own = self.table.own();
-            if let Some(to) = decide::healthier(&status, &self.table.peers(), own) {
+            if let Some(to) = decide::healthier(&status, &self.table.reports(), own) {
                 let full = status.log.disk_full;
                 tracing::warn!(%to, full, "the disk of this node is slow or full: it hands leadership over");
                 let step = MembershipStep::TransferLeadership(to);
                 return self.carry_out(&view, &status, step).await;
             }
-            if let Some(raise) = level::raise(&view, term, &self.table.peers()) {
+            if let Some(raise) = level::raise(&view, term, &self.table.reports()) {
                 if commit(&self.store, raise).await? {
                     tracing::info!("every node supports more: the cluster's feature level was raised");
                 }

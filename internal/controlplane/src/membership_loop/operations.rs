@@ -11,7 +11,7 @@ use jaco_types::NodeOperation;
 use super::RaftMembership;
 use crate::sessions::SessionTable;
 
-/// Most passes in a row: each one builds on the commits of the one before.
+/// Maximum number of passes in a row: each one builds on the commits of the one before.
 const PASSES: usize = 16;
 
 /// The body of the loop for drains and removals. It remembers only times: the requests and their progress are records.
@@ -34,7 +34,7 @@ impl LoopBody for OperationsPass {
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
         for _ in 0..PASSES {
-            let Some((term, _)) = self.table.peek() else { return Ok(()) };
+            let Some((term, _)) = self.table.silences() else { return Ok(()) };
             if self.term != term {
                 self.departures.forget();
                 self.term = term;

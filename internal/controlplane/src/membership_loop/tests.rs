@@ -9,7 +9,7 @@ use jaco_testkit::ManualClock;
 use jaco_types::{ClusterMeta, Node, NodeId, NodeSchedulability, NodeState, NodeStatus};
 
 use super::*;
-use crate::sessions::{Peer, SessionTableOptions};
+use crate::sessions::{NodeReport, SessionTableOptions};
 use jaco_consensus::LogUsage;
 use jaco_consensus::RaftTarget;
 use jaco_consensus::{MemberStatus, MembershipError, Status};
@@ -43,8 +43,8 @@ fn status(members: Vec<MemberStatus>) -> Status {
     }
 }
 
-fn peer(syncs_ms: &[u64]) -> Peer {
-    Peer {
+fn report(syncs_ms: &[u64]) -> NodeReport {
+    NodeReport {
         hello: v1::SessionHello::default(),
         heard: Duration::ZERO,
         clock_offset_ms: 0,
@@ -60,7 +60,7 @@ fn peer(syncs_ms: &[u64]) -> Peer {
 
 #[test]
 fn a_disk_is_slow_when_three_of_the_last_five_syncs_are() {
-    let is_slow = |syncs: &[u64]| decide::is_slow(&peer(syncs).syncs);
+    let is_slow = |syncs: &[u64]| decide::is_slow(&report(syncs).syncs);
     assert!(!is_slow(&[]));
     assert!(!is_slow(&[900, 900, 1, 1, 1]));
     assert!(!is_slow(&[500, 500, 500, 500, 500]));
@@ -70,9 +70,9 @@ fn a_disk_is_slow_when_three_of_the_last_five_syncs_are() {
 #[test]
 fn a_leader_with_a_slow_disk_hands_over_to_a_live_voter_with_a_fast_one_or_stays() {
     let slow: &[u64] = &[700, 700, 700];
-    let healthier = |members: Vec<MemberStatus>, peers: &[(u64, &[u64])]| {
-        let peers = peers.iter().map(|(id, syncs)| (NodeId(*id), peer(syncs))).collect::<BTreeMap<_, _>>();
-        decide::healthier(&status(members), &peers, OWN)
+    let healthier = |members: Vec<MemberStatus>, reports: &[(u64, &[u64])]| {
+        let reports = reports.iter().map(|(id, syncs)| (NodeId(*id), report(syncs))).collect::<BTreeMap<_, _>>();
+        decide::healthier(&status(members), &reports, OWN)
     };
     let three = || vec![member(1, true, 0), member(2, true, 50), member(3, true, 10)];
     assert_eq!(healthier(three(), &[(1, &[1, 1]), (2, &[1]), (3, &[1])]), None, "nothing is wrong");
@@ -221,8 +221,8 @@ async fn a_change_of_members_that_is_under_way_is_left_alone() {
 fn a_leader_whose_disk_is_full_hands_over_to_a_voter_whose_disk_has_room() {
     let mut full = status(vec![member(1, true, 0), member(2, true, 0), member(3, true, 10)]);
     let healthier = |status: &Status, full_too: &[u64]| {
-        let peer = |id: u64| (NodeId(id), Peer { disk_full: full_too.contains(&id), ..peer(&[1]) });
-        decide::healthier(status, &[peer(1), peer(2), peer(3)].into(), OWN)
+        let report = |id: u64| (NodeId(id), NodeReport { disk_full: full_too.contains(&id), ..report(&[1]) });
+        decide::healthier(status, &[report(1), report(2), report(3)].into(), OWN)
     };
     assert_eq!(healthier(&full, &[]), None);
     full.log.disk_full = true;
@@ -237,7 +237,7 @@ fn the_feature_level_is_the_highest_that_every_node_supports_and_waits_for_all_r
     let raise = |levels: &[u32]| {
         let reports = levels.iter().enumerate().map(|(at, level)| {
             let hello = v1::SessionHello { feature_level: *level, ..Default::default() };
-            (NodeId(at as u64 + 1), Peer { hello, ..peer(&[]) })
+            (NodeId(at as u64 + 1), NodeReport { hello, ..report(&[]) })
         });
         level::raise(&store.view(), 1, &reports.collect())
     };
@@ -257,7 +257,7 @@ fn the_feature_level_is_the_highest_that_every_node_supports_and_waits_for_all_r
 fn a_join_at_the_same_time_keeps_the_level_where_it_was() {
     let store = cluster_of(1, 1);
     let hello = v1::SessionHello { feature_level: 2, ..Default::default() };
-    let raise = level::raise(&store.view(), 1, &[(OWN, Peer { hello, ..peer(&[]) })].into()).unwrap();
+    let raise = level::raise(&store.view(), 1, &[(OWN, NodeReport { hello, ..report(&[]) })].into()).unwrap();
     // Every join writes the data keys.
     let mut join = Transaction::new("test");
     join.put(jaco_testkit::data_key([NodeId(2)]));

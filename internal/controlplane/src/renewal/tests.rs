@@ -309,7 +309,7 @@ async fn the_certificate_follows_a_move_at_once() {
     moved.put(Node { address: address(9).to_string(), grpc_address: "10.0.0.9:7000".to_owned(), ..fixture.record() });
     fixture.store.commit(moved).unwrap();
     soon(|| fixture.renewal.credential.current().certificate().facts().addresses.contains(&address(9))).await;
-    supervisor.drain(&[CERTIFICATE], Duration::from_secs(5)).await;
+    supervisor.stop(&[CERTIFICATE], Duration::from_secs(5)).await;
 }
 
 #[tokio::test]

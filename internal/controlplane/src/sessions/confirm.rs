@@ -36,7 +36,7 @@ impl SessionTable {
 
     /// The term in which a majority confirms that this node leads, by a read that begins now.
     async fn confirm_now(&self) -> Option<u64> {
-        let term = self.lead()?;
+        let term = self.leading_term()?;
         let read = tokio::time::timeout(LIMIT, self.inner.store.linearizable_view()).await;
         read.ok()?.ok()?;
         // Another leader may have answered the read. Then this node no longer leads in its term.

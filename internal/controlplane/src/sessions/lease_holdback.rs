@@ -47,9 +47,9 @@ impl SessionTable {
     /// leader gives a lease before it has applied everything of this term.
     pub(crate) fn withhold(&self, handovers: &[Handover], decided: &Leases) -> bool {
         let mut state = self.state();
-        let answered = |owner: &NodeId| state.answered.get(owner) == decided.answered.get(owner);
+        let leased_at = |owner: &NodeId| state.leased_at.get(owner) == decided.leased_at.get(owner);
         // In another term it is not known which leases were given in the term of the decision.
-        let is_void = state.elected != decided.elected || !handovers.iter().all(|handover| answered(&handover.owner));
+        let is_void = state.elected != decided.elected || !handovers.iter().all(|handover| leased_at(&handover.owner));
         if !is_void {
             for handover in handovers.iter().filter(|handover| !state.withheld.contains(handover)).collect::<Vec<_>>() {
                 state.withheld.push(handover.clone());

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::dial::{DialError, SessionDialer, SessionStream};
 use super::{HEARTBEAT, SessionTable, request};
 
-/// Most heartbeats that wait for the network. Further ones would arrive too late to be of use.
+/// Maximum number of heartbeats that wait for the network. Further ones would arrive too late to be of use.
 const QUEUE: usize = 4;
 /// How often this node looks for a leader while it knows none.
 const NO_LEADER: Duration = Duration::from_millis(100);

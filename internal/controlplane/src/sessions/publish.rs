@@ -10,7 +10,7 @@ use jaco_state::{Transaction, View};
 use jaco_types::{Actor, MAX_ALLOWED_BINDS, Node, NodeStatus, PublicName};
 
 use super::CLOCK_SKEW;
-use super::table::Peer;
+use super::table::NodeReport;
 use crate::feature_level::{ALLOWED_BINDS_LEVEL, PUBLIC_NAMES_LEVEL};
 
 /// Keys of the conditions in [`NodeStatus::details`].
@@ -21,12 +21,12 @@ pub(crate) const DISK_FULL_CONDITION: &str = "disk_full";
 const DISK_FULL: &str = "the disk of the data directory has no room for the raft log; free some";
 
 /// The transaction that brings a node's records in line with its newest report; `None` when they already are.
-pub(crate) fn publish(view: &View, term: u64, node: &Node, peer: &Peer) -> Option<Transaction> {
+pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) -> Option<Transaction> {
     let key = node.id.to_string();
     let mut transaction = Transaction::new(Actor::System);
     transaction.check_term(term);
     let newest = |reported: &String, known: &String| if reported.is_empty() { known.clone() } else { reported.clone() };
-    let hello = &peer.hello;
+    let hello = &report.hello;
     let now = Node {
         address: newest(&hello.address, &node.address),
         grpc_address: newest(&hello.grpc_address, &node.grpc_address),
@@ -42,8 +42,8 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, peer: &Peer) -> Optio
     if let Some(known) = view.get::<NodeStatus>(&key) {
         let mut status = known.clone();
         let changes = [
-            (CLOCK_SKEW_CONDITION, skew(known, peer.clock_offset_ms)),
-            (DISK_FULL_CONDITION, full(known, peer.disk_full)),
+            (CLOCK_SKEW_CONDITION, skew(known, report.clock_offset_ms)),
+            (DISK_FULL_CONDITION, full(known, report.disk_full)),
         ];
         for (condition, change) in changes {
             match change {

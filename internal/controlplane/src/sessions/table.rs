@@ -18,20 +18,20 @@ use super::dial::SessionStream;
 use super::lease_holdback::{Handover, is_withheld};
 use super::{HEARTBEAT, millis, response};
 
-/// Most heartbeats without an acknowledged answer. With more of them, a node counts as not receiving the leader's answers.
+/// Maximum number of heartbeats without an acknowledged answer. With more of them, a node counts as not receiving the leader's answers.
 const UNACKED: u64 = 3;
 /// Number of sync times that are kept for each node.
 const SYNCS: usize = 5;
-/// Most answers that wait for a node to take them.
+/// Maximum number of answers that wait for a node to take them.
 const ANSWERS: usize = 8;
 /// A session without a heartbeat for this long is ended: its node has opened another one, or is gone.
 const IDLE: Duration = Duration::from_secs(10);
-/// Most certificate authorities that a node can trust at a time.
+/// Maximum number of certificate authorities that a node can trust at a time.
 const MAX_AUTHORITIES: usize = 4;
-/// Most sessions of one node at a time. A node needs one, but earlier ones may not have ended yet.
+/// Maximum number of sessions of one node at a time. A node needs one, but earlier ones may not have ended yet.
 const SESSIONS_PER_NODE: usize = 16;
-/// Most nodes with sessions at a time, far more than a cluster has.
-const MAX_SESSIONS: usize = 4_096;
+/// Maximum number of nodes with sessions at a time, far more than a cluster has.
+const MAX_NODES: usize = 4_096;
 
 /// The parts of a table.
 pub struct SessionTableOptions {
@@ -72,8 +72,8 @@ pub(super) struct State {
     since: Duration,
     pub(super) elected: Duration,
     ticked: Option<Duration>,
-    peers: BTreeMap<NodeId, Peer>,
-    pub(super) answered: BTreeMap<NodeId, Duration>,
+    reports: BTreeMap<NodeId, NodeReport>,
+    pub(super) leased_at: BTreeMap<NodeId, Duration>,
     pub(super) waiting: Vec<Waiting>,
     /// Slots that are being taken from nodes, see [`super::lease_holdback`].
     pub(super) withheld: Vec<Handover>,
@@ -93,7 +93,7 @@ pub(super) struct Waiting {
 
 /// The newest report of a node in this term.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Peer {
+pub struct NodeReport {
     /// Its hello.
     pub hello: v1::SessionHello,
     /// Time of its last heartbeat that showed that it receives the leader's answers, on the table's clock.
@@ -148,7 +148,7 @@ impl SessionTable {
 
     /// The term in which this node leads with a majority; `None` when it does not. In a new term it first forgets the
     /// state of the earlier one.
-    pub(super) fn lead(&self) -> Option<u64> {
+    pub(super) fn leading_term(&self) -> Option<u64> {
         let Leadership::Leader { term } = self.inner.store.leadership() else { return None };
         let now = self.now();
         let mut state = self.state();
@@ -216,12 +216,12 @@ impl SessionTable {
     }
 
     fn greet(&self, node: NodeId, hello: &v1::SessionHello) -> Result<v1::SessionResponse, v1::SessionResponse> {
-        let Some(term) = self.lead() else { return Err(self.not_leader()) };
+        let Some(term) = self.leading_term() else { return Err(self.not_leader()) };
         if let Some(refused) = refusal(&self.inner.store.view(), term, node, hello) {
             return Err(response(Response::Refused(refused)));
         }
-        if self.state().sessions.len() > MAX_SESSIONS {
-            let message = format!("this node serves {MAX_SESSIONS} sessions already");
+        if self.state().sessions.len() > MAX_NODES {
+            let message = format!("this node serves sessions of {MAX_NODES} nodes already");
             return Err(response(Response::Refused(refused(ErrorCode::RequestTooLarge, message))));
         }
         Ok(response(Response::Welcome(v1::SessionWelcome { term })))
@@ -239,7 +239,7 @@ impl SessionTable {
     }
 
     fn heartbeat(&self, session: &Session, heartbeat: &v1::Heartbeat) -> Result<(), v1::SessionResponse> {
-        let Some(term) = self.lead() else { return Err(self.not_leader()) };
+        let Some(term) = self.leading_term() else { return Err(self.not_leader()) };
         if let Some(refused) = refusal(&self.inner.store.view(), term, session.node, &session.hello) {
             return Err(response(Response::Refused(refused)));
         }
@@ -248,15 +248,15 @@ impl SessionTable {
         let offset = i128::from(heartbeat.now_ms) - i128::from(self.inner.clock.now_ms());
         let offset_ms = i64::try_from(offset).unwrap_or(i64::MAX);
         let mut state = self.state();
-        let before = state.peers.remove(&session.node);
+        let before = state.reports.remove(&session.node);
         let (heard, pressure, mut syncs) =
-            before.map_or((None, None, VecDeque::new()), |peer| (Some(peer.heard), peer.pressure, peer.syncs));
+            before.map_or((None, None, VecDeque::new()), |report| (Some(report.heard), report.pressure, report.syncs));
         syncs.push_back(Duration::from_micros(heartbeat.fsync_us));
         if syncs.len() > SYNCS {
             syncs.pop_front();
         }
         let sample = heartbeat.cpu.zip(heartbeat.memory).map(|(cpu, memory)| (share(cpu), share(memory), now));
-        let peer = Peer {
+        let report = NodeReport {
             hello: session.hello.clone(),
             // A node that has never received an answer counts as silent since the term began.
             heard: if receives_answers { now } else { heard.unwrap_or(state.since) },
@@ -269,7 +269,7 @@ impl SessionTable {
             disk_full: heartbeat.disk_full,
             authorities: heartbeat.authorities.iter().take(MAX_AUTHORITIES).cloned().collect(),
         };
-        state.peers.insert(session.node, peer);
+        state.reports.insert(session.node, report);
         let (node, sequence, answers) = (session.node, heartbeat.sequence, session.answers.clone());
         state.waiting.push(Waiting { node, sequence, receives_answers, offset_ms, answers });
         drop(state);
@@ -292,7 +292,7 @@ impl SessionTable {
                     let gets_lease = waiting.receives_answers && !is_withheld(&mut state.withheld, &view, waiting.node);
                     // Recorded before the answer is sent, so that the table knows of every lease.
                     if gets_lease {
-                        state.answered.insert(waiting.node, self.now());
+                        state.leased_at.insert(waiting.node, self.now());
                     }
                     drop(state);
                     let terms = &self.inner.terms;
@@ -313,8 +313,8 @@ impl SessionTable {
     /// How long nodes have been silent, for [`jaco_scheduler::judge`], with the term; `None` on a node that does not
     /// lead. Must be called regularly: a long gap between two calls shows that this node was paused. Then every node
     /// gets its full time again, because the leader could not hear any.
-    pub fn sessions(&self) -> Option<(u64, Sessions)> {
-        self.lead()?;
+    pub fn tick(&self) -> Option<(u64, Sessions)> {
+        self.leading_term()?;
         let now = self.now();
         let mut state = self.state();
         let slept = state.ticked.is_some_and(|ticked| now.saturating_sub(ticked) > 2 * HEARTBEAT);
@@ -323,18 +323,18 @@ impl SessionTable {
             state.since = now;
         }
         drop(state);
-        self.peek()
+        self.silences()
     }
 
     /// The same for callers that do not call regularly: it does not look for a pause.
-    pub(crate) fn peek(&self) -> Option<(u64, Sessions)> {
-        let term = self.lead()?;
+    pub(crate) fn silences(&self) -> Option<(u64, Sessions)> {
+        let term = self.leading_term()?;
         let now = self.now();
         let state = self.state();
         let since = state.since;
-        let silent = |peer: &Peer| now.saturating_sub(peer.heard.max(since));
-        let heard_since = state.peers.iter().filter(|(_, peer)| peer.heard >= since);
-        let silent_for = heard_since.map(|(node, peer)| (*node, silent(peer))).collect();
+        let silent = |report: &NodeReport| now.saturating_sub(report.heard.max(since));
+        let heard_since = state.reports.iter().filter(|(_, report)| report.heard >= since);
+        let silent_for = heard_since.map(|(node, report)| (*node, silent(report))).collect();
         drop(state);
         let predecessor = self.inner.predecessor.silence();
         Some((term, Sessions { leading_for: now.saturating_sub(since), silent_for, predecessor }))
@@ -343,26 +343,30 @@ impl SessionTable {
     /// The facts that the scheduler needs besides the view.
     pub fn facts(&self) -> Facts {
         let now = self.now();
-        if self.lead().is_none() {
+        if self.leading_term().is_none() {
             return Facts { now, ..Facts::default() };
         }
         let state = self.state();
-        let capacity = |peer: &Peer| {
-            let (nano_cpus, memory) = (peer.hello.nano_cpus, peer.hello.memory_bytes);
+        let capacity = |report: &NodeReport| {
+            let (nano_cpus, memory) = (report.hello.nano_cpus, report.hello.memory_bytes);
             let or_all = |value: u64| if value == 0 { u64::MAX } else { value };
             Capacity { nano_cpus: or_all(nano_cpus), memory: or_all(memory) }
         };
         Facts {
             now,
-            capacity: state.peers.iter().map(|(node, peer)| (*node, capacity(peer))).collect(),
-            leases: Some(Leases { elected: state.elected, answered: state.answered.clone(), terms: self.inner.terms }),
+            capacity: state.reports.iter().map(|(node, report)| (*node, capacity(report))).collect(),
+            leases: Some(Leases {
+                elected: state.elected,
+                leased_at: state.leased_at.clone(),
+                terms: self.inner.terms,
+            }),
         }
     }
 
     /// The newest report of each node in this term.
-    pub fn peers(&self) -> BTreeMap<NodeId, Peer> {
-        match self.lead() {
-            Some(_) => self.state().peers.clone(),
+    pub fn reports(&self) -> BTreeMap<NodeId, NodeReport> {
+        match self.leading_term() {
+            Some(_) => self.state().reports.clone(),
             None => BTreeMap::new(),
         }
     }

@@ -125,11 +125,11 @@ async fn heartbeats_are_answered_after_their_confirmation_and_not_before() {
     wire.send_heartbeat(1, 0).await;
     wire.send_heartbeat(2, 0).await;
     assert_eq!(wire.received(), None);
-    assert!(table.facts().leases.unwrap().answered.is_empty());
+    assert!(table.facts().leases.unwrap().leased_at.is_empty());
     clock.advance(Duration::from_millis(40));
     let waiting = std::mem::take(&mut table.state().waiting);
     table.answer(waiting, Some(TERM));
-    assert_eq!(table.facts().leases.unwrap().answered, BTreeMap::from([(OTHER, Duration::from_millis(40))]));
+    assert_eq!(table.facts().leases.unwrap().leased_at, BTreeMap::from([(OTHER, Duration::from_millis(40))]));
     for sequence in [1, 2] {
         let Some(Response::Answer(answer)) = wire.received() else { panic!("no answer to {sequence}") };
         assert_eq!((answer.sequence, answer.lease_ms, answer.stop_ms), (sequence, 6_000, 30_000));
@@ -169,14 +169,14 @@ async fn a_node_that_receives_no_answers_gets_no_lease_and_counts_as_silent() {
         table.answer(waiting, Some(TERM));
         let Some(Response::Answer(answer)) = wire.received() else { panic!("no answer") };
         leases.push(answer.lease_ms > 0);
-        let _ticks = table.sessions();
+        let _ticks = table.tick();
     }
     assert_eq!(leases, [true, true, true, false, false, false, false, false]);
-    let (_, sessions) = table.sessions().unwrap();
+    let (_, sessions) = table.tick().unwrap();
     assert_eq!(sessions.silent_for[&OTHER], 5 * HEARTBEAT);
     wire.send_heartbeat(9, 8).await;
     wire.received();
-    assert_eq!(table.sessions().unwrap().1.silent_for[&OTHER], Duration::ZERO);
+    assert_eq!(table.tick().unwrap().1.silent_for[&OTHER], Duration::ZERO);
 }
 
 #[tokio::test]
@@ -187,9 +187,9 @@ async fn a_leader_that_was_paused_does_not_count_its_pause_as_silence_of_nodes()
     wire.received();
     wire.send_heartbeat(1, 0).await;
     wire.received();
-    table.sessions();
+    table.tick();
     clock.advance(Duration::from_secs(60));
-    let (_, sessions) = table.sessions().unwrap();
+    let (_, sessions) = table.tick().unwrap();
     assert_eq!((sessions.leading_for, sessions.silent_for.len()), (Duration::ZERO, 0));
 }
 
@@ -237,8 +237,8 @@ async fn only_a_leader_of_the_same_incarnation_reports_a_removal() {
     assert_eq!((answer.leader, answer.address.as_str()), (Some(OWN.0), "192.0.2.1:7001"), "where the leader is");
 }
 
-fn peer(clock_offset_ms: i64) -> Peer {
-    Peer {
+fn report(clock_offset_ms: i64) -> NodeReport {
+    NodeReport {
         hello: hello(),
         heard: Duration::ZERO,
         clock_offset_ms,
@@ -255,26 +255,26 @@ fn peer(clock_offset_ms: i64) -> Peer {
 #[tokio::test]
 async fn only_changes_are_published() {
     let (_table, store, _clock) = table();
-    let published = |peer: &Peer| publish(&store.view(), TERM, &node(OTHER), peer);
-    assert_eq!(published(&peer(0)), None);
-    assert_eq!(published(&peer(1_999)), None);
-    let mut moved = peer(0);
+    let published = |report: &NodeReport| publish(&store.view(), TERM, &node(OTHER), report);
+    assert_eq!(published(&report(0)), None);
+    assert_eq!(published(&report(1_999)), None);
+    let mut moved = report(0);
     moved.hello.cluster_address = "192.0.2.9:7001".to_owned();
     let transaction = published(&moved).unwrap();
     assert_eq!(transaction.writes.len(), 1);
     store.commit(transaction).unwrap();
     assert_eq!(store.view().get::<Node>(&OTHER.to_string()).unwrap().cluster_address, "192.0.2.9:7001");
     for offset in [-2_001, 86_400_000, i64::MIN] {
-        assert!(published(&peer(offset)).is_some(), "{offset}");
+        assert!(published(&report(offset)).is_some(), "{offset}");
     }
-    store.commit(published(&peer(5_000)).unwrap()).unwrap();
+    store.commit(published(&report(5_000)).unwrap()).unwrap();
     let status = store.view().get::<NodeStatus>(&OTHER.to_string()).cloned().unwrap();
     assert_eq!(status.details["clock_skew"], "its clock is about 5 s ahead of the leader's");
     let again = |offset| {
         let known = store.view().get::<Node>(&OTHER.to_string()).cloned().unwrap();
-        let mut peer = peer(offset);
-        peer.hello.cluster_address.clone_from(&known.cluster_address);
-        publish(&store.view(), TERM, &known, &peer)
+        let mut report = report(offset);
+        report.hello.cluster_address.clone_from(&known.cluster_address);
+        publish(&store.view(), TERM, &known, &report)
     };
     assert_eq!(again(7_000), None, "not with every tick");
     assert_eq!(again(1_500), None, "just about there");
@@ -286,8 +286,8 @@ async fn only_changes_are_published() {
 async fn a_node_has_the_condition_of_a_full_disk_until_the_disk_has_room() {
     let (_table, store, _clock) = table();
     let published = |disk_full: bool| {
-        let peer = Peer { disk_full, ..peer(0) };
-        publish(&store.view(), TERM, &node(OTHER), &peer)
+        let report = NodeReport { disk_full, ..report(0) };
+        publish(&store.view(), TERM, &node(OTHER), &report)
     };
     let conditions = || store.view().get::<NodeStatus>(&OTHER.to_string()).unwrap().details.clone();
     assert_eq!(published(false), None);

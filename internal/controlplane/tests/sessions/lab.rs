@@ -312,7 +312,7 @@ impl Lab {
             if Instant::now() >= deadline {
                 let tasks: Vec<_> = self.hosts.values().map(|host| host.supervisor.status()).collect();
                 let statuses: Vec<_> = self.hosts.values().map(|host| host.store.status()).collect();
-                let peers: Vec<_> = self.hosts.values().map(|host| host.table.peers()).collect();
+                let peers: Vec<_> = self.hosts.values().map(|host| host.table.reports()).collect();
                 panic!("not within two minutes: {what}\n{tasks:#?}\n{statuses:#?}\n{peers:#?}");
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -321,7 +321,7 @@ impl Lab {
 
     pub(crate) async fn end(&mut self) {
         for host in std::mem::take(&mut self.hosts).into_values() {
-            host.supervisor.drain(&[], Duration::from_secs(5)).await;
+            host.supervisor.stop(&[], Duration::from_secs(5)).await;
         }
         let nodes: Vec<NodeId> = self.cluster.stores().map(|(node, _)| node).collect();
         for node in nodes {

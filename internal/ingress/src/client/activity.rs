@@ -39,7 +39,7 @@ pub(crate) struct Activity {
 }
 
 /// The decision about a connection or stream when its timer has run out.
-pub(crate) enum Verdict {
+pub(crate) enum TimerDecision {
     /// Check again at this time.
     Until(Instant),
     /// Close it: the client is too slow or was idle for too long, or the replica does not take the request.
@@ -130,7 +130,7 @@ impl Activity {
     }
 
     /// Decides at `now` whether the connection may stay open.
-    pub(crate) fn verdict(&self, now: Instant) -> Verdict {
+    pub(crate) fn decision(&self, now: Instant) -> TimerDecision {
         let limits = &self.limits;
         let mut next = now + limits.stall_timeout.min(limits.idle_timeout).min(limits.header_timeout);
         let idle = self.in_flight.load(Relaxed) == 0;
@@ -149,12 +149,12 @@ impl Activity {
             if applies && since != 0 {
                 let end = self.clock.instant(since) + bound;
                 if end <= now {
-                    return Verdict::Close;
+                    return TimerDecision::Close;
                 }
                 next = next.min(end);
             }
         }
-        Verdict::Until(next)
+        TimerDecision::Until(next)
     }
 }
 

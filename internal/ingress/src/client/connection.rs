@@ -18,7 +18,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use crate::client::ClientConnection;
-use crate::client::activity::{Activity, ClientStream, Verdict};
+use crate::client::activity::{Activity, ClientStream, TimerDecision};
 use crate::client::admission::ClientGuard;
 use crate::client::unread_frames::{FrameReader, UnreadFrames};
 use crate::listen;
@@ -116,9 +116,9 @@ async fn drive<C: ServedConnection>(worker: &Worker, connection: C, activity: &A
             return Poll::Ready(());
         }
         while timer.as_mut().poll(cx).is_ready() {
-            match activity.verdict(Instant::now()) {
-                Verdict::Until(next) => timer.as_mut().reset(next.into()),
-                Verdict::Close => return Poll::Ready(()),
+            match activity.decision(Instant::now()) {
+                TimerDecision::Until(next) => timer.as_mut().reset(next.into()),
+                TimerDecision::Close => return Poll::Ready(()),
             }
         }
         // After its first poll, `lingered` wakes this task by itself, so it need not be polled again with every request.

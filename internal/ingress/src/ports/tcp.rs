@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::port::Port;
 use crate::clock::Clock;
 use crate::listen::prepare;
-use crate::upstream::InFlight;
+use crate::upstream::InFlightGuard;
 
 /// Pause after the system had no descriptor or memory for a new connection.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
@@ -128,10 +128,10 @@ impl AsyncWrite for TimedStream<'_> {
     }
 }
 
-async fn connect(port: &Port) -> Option<(TcpStream, InFlight)> {
+async fn connect(port: &Port) -> Option<(TcpStream, InFlightGuard)> {
     let set = port.shared.table.load().ports.get(&port.key).cloned()?;
     for upstream in set.in_turn(port.shared.clock.now_ms()) {
-        let Some(in_flight) = InFlight::take(&upstream) else { continue };
+        let Some(in_flight) = InFlightGuard::take(&upstream) else { continue };
         match timeout(port.shared.limits.connect_timeout, TcpStream::connect(upstream.key.address)).await {
             Ok(Ok(stream)) => return Some((stream, in_flight)),
             Ok(Err(_)) | Err(_) => upstream.eject(port.shared.clock.now_ms(), port.shared.limits.eject_for),

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::flows::FlowKey;
 use super::port::{Flow, Port};
-use crate::upstream::{InFlight, Upstream, UpstreamSet};
+use crate::upstream::{InFlightGuard, Upstream, UpstreamSet};
 
 /// Enough for the largest datagram.
 const DATAGRAM_BYTES: usize = 65_536;
@@ -84,7 +84,7 @@ impl Listener {
     fn open(self: &Arc<Self>, client: SocketAddr, set: &UpstreamSet, answers: &mut JoinSet<()>) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
         let upstream = set.in_turn(now_ms).into_iter().next()?;
-        let in_flight = InFlight::take(&upstream)?;
+        let in_flight = InFlightGuard::take(&upstream)?;
         let flow = Arc::new(Flow {
             socket: connected(upstream.key.address).ok()?,
             upstream,
@@ -127,7 +127,7 @@ struct ReturnPath {
     listener: Arc<Listener>,
     key: FlowKey,
     flow: Arc<Flow>,
-    in_flight: InFlight,
+    in_flight: InFlightGuard,
 }
 
 impl ReturnPath {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 
 use crate::client::ClientConnection;
-use crate::client::activity::{Verdict, mark};
+use crate::client::activity::{TimerDecision, mark};
 
 /// The state of one request and its answer, shared by their bodies, the piece on its way, and the timer of the stream. Times are
 /// microseconds of the ingress' clock; 0 means that there is nothing to wait for.
@@ -131,7 +131,7 @@ impl Exchange {
     }
 
     /// Decides at `now` whether this stream may go on.
-    pub(crate) fn verdict(&self, now: Instant) -> Verdict {
+    pub(crate) fn decision(&self, now: Instant) -> TimerDecision {
         let shared = &self.client.worker.shared;
         let patience = shared.limits.stall_timeout;
         let waited = |since: &AtomicU64| match since.load(Relaxed) {
@@ -146,11 +146,11 @@ impl Exchange {
         let answer = waited(&self.piece_since);
         let taken = self.client.activity.bytes_taken().saturating_sub(self.taken_before_piece.load(Relaxed));
         if upload >= patience || (answer >= patience && !shared.limits.is_slow_network(answer, taken)) {
-            return Verdict::Close;
+            return TimerDecision::Close;
         }
         // A piece that a slow network delays is checked again after another full `patience`.
         let longest = if answer < patience { upload.max(answer) } else { upload };
-        Verdict::Until(now + patience - longest)
+        TimerDecision::Until(now + patience - longest)
     }
 
     /// Makes the answer's body end with an error when it is polled next.

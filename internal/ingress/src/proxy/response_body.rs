@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use crate::client::ClientConnection;
 use crate::proxy::exchange::{Exchange, NotTaken, Piece};
 use crate::proxy::request_body::EndsUpload;
-use crate::upstream::{Http1Connection, InFlight};
+use crate::upstream::{Http1Connection, InFlightGuard};
 use crate::worker::Worker;
 
 /// Counts a request when this is dropped, at the end of its answer.
@@ -43,7 +43,7 @@ impl Drop for Tally {
 /// A connection to an upstream while one request uses it.
 pub(crate) struct BorrowedConnection {
     pub(crate) worker: Arc<Worker>,
-    pub(crate) target: InFlight,
+    pub(crate) target: InFlightGuard,
     /// `None` for HTTP/2, whose connections are shared.
     pub(crate) connection: Option<Http1Connection>,
     /// `None` for a request without a body.

@@ -11,7 +11,7 @@ use std::time::Instant;
 use hyper::rt::Executor;
 
 use crate::client::ClientConnection;
-use crate::client::activity::Verdict;
+use crate::client::activity::TimerDecision;
 use crate::proxy::exchange::Exchange;
 
 tokio::task_local! {
@@ -52,9 +52,9 @@ async fn watch(exchange: Arc<Exchange>, stream: impl Future<Output = ()>) {
                 return Poll::Ready(());
             }
             ready!(timer.as_mut().poll(cx));
-            match exchange.verdict(Instant::now()) {
-                Verdict::Until(next) => timer.as_mut().reset(next.into()),
-                Verdict::Close => exchange.give_up(),
+            match exchange.decision(Instant::now()) {
+                TimerDecision::Until(next) => timer.as_mut().reset(next.into()),
+                TimerDecision::Close => exchange.give_up(),
             }
         }
     })

@@ -12,7 +12,7 @@ use tokio::io::copy_bidirectional;
 use crate::client::ClientConnection;
 use crate::proxy::headers;
 use crate::proxy::response_body::ResponseBody;
-use crate::upstream::InFlight;
+use crate::upstream::InFlightGuard;
 
 /// Passes on that the upstream agrees to switch, and joins the two connections once both have switched. The tunnel counts as in flight
 /// for its upstream, and as a connection of its client, until it ends.
@@ -20,7 +20,7 @@ pub(crate) fn switch(
     client: &Arc<ClientConnection>,
     client_side: OnUpgrade,
     mut answer: Response<Incoming>,
-    target: InFlight,
+    target: InFlightGuard,
 ) -> Response<ResponseBody> {
     let upstream_side = hyper::upgrade::on(&mut answer);
     let protocol = answer.headers_mut().remove(UPGRADE);

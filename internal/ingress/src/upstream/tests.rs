@@ -1,7 +1,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{InFlight, Upstream, UpstreamKey, UpstreamSet};
+use super::{InFlightGuard, Upstream, UpstreamKey, UpstreamSet};
 use crate::routes::table::UpstreamProtocol;
 
 fn upstream(port: u16) -> Arc<Upstream> {
@@ -26,7 +26,7 @@ fn an_empty_set_has_no_choice() {
 #[test]
 fn the_less_loaded_of_two_is_chosen() {
     let set = set(2);
-    let _busy = InFlight::take(&set.upstreams[0]).unwrap();
+    let _busy = InFlightGuard::take(&set.upstreams[0]).unwrap();
     for random in 0..50_u64 {
         assert_eq!(
             set.choose(random.wrapping_mul(0x9E37_79B9_7F4A_7C15), 0, &[]).unwrap().upstream().key.address.port(),
@@ -92,7 +92,7 @@ fn a_withdrawn_upstream_is_never_chosen() {
     set.upstreams[1].set_withdrawn(true);
     assert!(set.choose(1, 0, &[]).is_none());
     assert!(set.in_turn(0).is_empty());
-    assert!(InFlight::take(&set.upstreams[0]).is_none());
+    assert!(InFlightGuard::take(&set.upstreams[0]).is_none());
     assert_eq!(set.upstreams[0].active(), 0);
 }
 

@@ -126,7 +126,7 @@ fn doubling_references_are_stopped() {
     for i in 1..64 {
         text.push_str(&format!("A{i}=$A{}$A{}\n", i - 1, i - 1));
     }
-    let begin = crate::effort::Effort::begin();
+    let begin = crate::test_cpu_time::Effort::begin();
     let problems = parse("x", text.as_bytes(), Format::Dotenv, &|_| None).unwrap_err();
     assert_eq!(problems[0].code, ErrorCode::RequestTooLarge);
     assert!(begin.spent() < Duration::from_secs(2));
@@ -140,7 +140,7 @@ fn doubling_references_are_stopped() {
 fn a_mebibyte_is_read_in_linear_time() {
     for unit in ["A=1\n", "A='\n", "A=\"\\\n", "\n", "#", "A=$A\n", "=\n", "A='x' y\n", "export ", "'", "A=${B:-"] {
         let text = unit.repeat(LIMIT_BYTES / unit.len());
-        let begin = crate::effort::Effort::begin();
+        let begin = crate::test_cpu_time::Effort::begin();
         let _result = parse("x", text.as_bytes(), Format::Dotenv, &|_| None);
         assert!(begin.spent() < Duration::from_secs(5), "{unit:?}: {:?}", begin.spent());
     }

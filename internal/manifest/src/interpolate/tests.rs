@@ -174,7 +174,7 @@ fn a_short_text_cannot_become_a_huge_one() {
     variables.insert("A".to_owned(), "x".repeat(1 << 20));
     let mut node = load("x", format!("a: {}", "$A".repeat(200_000)).as_bytes(), Budget::default()).unwrap();
     let mut diagnostics = Diagnostics::default();
-    let begin = crate::effort::Effort::begin();
+    let begin = crate::test_cpu_time::Effort::begin();
     Interpolator::default().apply(&mut node, &variables, &mut diagnostics);
     assert_eq!(diagnostics.into_vec()[0].code, ErrorCode::RequestTooLarge);
     assert!(begin.spent() < Duration::from_secs(2));
@@ -184,7 +184,7 @@ fn a_short_text_cannot_become_a_huge_one() {
 fn long_texts_are_read_in_linear_time() {
     for unit in ["{", "}", "$", "${A:-", "${A:-{", "${A}", "$A", "${UNSET:-x}"] {
         let text = unit.repeat((1 << 20) / unit.len());
-        let begin = crate::effort::Effort::begin();
+        let begin = crate::test_cpu_time::Effort::begin();
         let _result = expand(&text);
         assert!(begin.spent() < Duration::from_secs(5), "{unit}: {:?}", begin.spent());
     }

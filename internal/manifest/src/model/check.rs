@@ -47,9 +47,9 @@ fn dependencies(report: &mut Report<'_>, services: &BTreeMap<ServiceName, Servic
     report.set_service(None);
 }
 
-/// Most cycles that are reported.
+/// Maximum number of cycles that are reported.
 const MAX_CYCLES: usize = 10;
-/// Most services of a cycle that its message names.
+/// Maximum number of services of a cycle that its message names.
 const MAX_NAMES: usize = 20;
 
 /// The state of a service in the search for cycles.

@@ -10,13 +10,13 @@ use crate::{Diagnostic, Diagnostics, Entry, Severity, Value};
 
 pub(crate) use super::located::{Field, FieldPosition, Located};
 
-/// Most errors, and most warnings, that are kept: a hostile file must not fill memory with them, and nobody reads more.
+/// Maximum number of errors, and of warnings, that are kept: a hostile file must not fill memory with them, and nobody reads more.
 const MAX_REMARKS: usize = 1_000;
 
-/// Most misspelt words for which the nearest one is looked for.
+/// Maximum number of misspelt words for which the nearest one is looked for.
 const MAX_HINTS: usize = 100;
 
-/// Most items of one list.
+/// Maximum number of items of one list.
 pub(crate) const MAX_ITEMS: usize = 2_000;
 
 /// Collects diagnostics, and adds the service and feature they concern.

@@ -8,11 +8,11 @@ use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::{Interpolator, Variables};
 use crate::yaml::{Budget, Node, Position, Value, load, quote};
 
-/// Most files of a project, files of variables included.
+/// Maximum number of files of a project, files of variables included.
 const FILES: usize = 256;
 
 /// The state while one project is read.
-pub(super) struct Session<'a> {
+pub(super) struct ProjectReader<'a> {
     pub(super) files: &'a dyn Files,
     /// The directory of the first compose file, as the user would write it. The project's relative paths start there.
     pub(super) project_directory: String,
@@ -32,9 +32,9 @@ pub(super) struct Location {
     pub(super) base: String,
 }
 
-impl<'a> Session<'a> {
-    pub(super) fn new(files: &'a dyn Files, project_directory: String) -> Session<'a> {
-        Session {
+impl<'a> ProjectReader<'a> {
+    pub(super) fn new(files: &'a dyn Files, project_directory: String) -> ProjectReader<'a> {
+        ProjectReader {
             files,
             project_directory,
             diagnostics: Diagnostics::default(),

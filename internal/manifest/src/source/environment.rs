@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::ErrorCode;
 
-use super::documents::{Session, located};
+use super::documents::{ProjectReader, located};
 use super::paths;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::envfile::{self, Format, Variable};
@@ -14,23 +14,23 @@ use crate::yaml::{Entry, MergeTag, Node, Position, Scalar, Value, quote};
 
 /// Reads a file of variables for interpolation. A name without a value stays unset.
 pub(super) fn read_variables(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     path: &str,
     at: Option<&Position>,
     outer: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Variables> {
-    let read = read(session, path, Format::Dotenv, at.map(|at| (at, "environment")), outer)?;
+    let read = read(reader, path, Format::Dotenv, at.map(|at| (at, "environment")), outer)?;
     Some(read.into_iter().filter_map(|variable| Some((variable.name, variable.value?))).collect())
 }
 
 fn read(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     path: &str,
     format: Format,
     at: Option<(&Position, &str)>,
     outer: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Vec<Variable>> {
-    let text = session.read(path, "file of variables", at)?;
+    let text = reader.read(path, "file of variables", at)?;
     match envfile::parse(path, &text, format, outer) {
         Ok(file) => {
             for (name, line) in file.unset {
@@ -38,12 +38,12 @@ fn read(
                 let mut warning = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
                 warning.at = Some(Position { file: path.into(), line, column: 1 });
                 warning.details.insert("variable".to_owned(), name);
-                session.diagnostics.push(warning);
+                reader.diagnostics.push(warning);
             }
             Some(file.variables)
         }
         Err(problems) => {
-            problems.into_iter().for_each(|problem| session.diagnostics.push(problem));
+            problems.into_iter().for_each(|problem| reader.diagnostics.push(problem));
             None
         }
     }
@@ -61,20 +61,20 @@ type Cache = BTreeMap<(String, Format), Option<Vec<Variable>>>;
 
 /// Folds `env_file` into `environment` and `label_file` into `labels`: an explicit value wins, then a later file. An environment key
 /// without a value gets the value of the project's variable with that name.
-pub(super) fn apply(session: &mut Session<'_>, document: &mut Node, variables: &Variables) {
+pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variables: &Variables) {
     let mut cache = Cache::new();
     let mut unset = BTreeSet::new();
     let Some(Value::Map(services)) = document.get_mut("services").map(|services| &mut services.value) else { return };
     for service in services {
         let (name, service) = (&service.key, &mut service.value);
-        fold(session, service, (name, "label_file", "labels"), variables, &mut cache);
-        fold(session, service, (name, "env_file", "environment"), variables, &mut cache);
-        pass_through(session, service, name, variables, &mut unset);
+        fold(reader, service, (name, "label_file", "labels"), variables, &mut cache);
+        fold(reader, service, (name, "env_file", "environment"), variables, &mut cache);
+        pass_through(reader, service, name, variables, &mut unset);
     }
 }
 
 fn fold(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     service: &mut Node,
     (name, from, into): (&str, &str, &str),
     variables: &Variables,
@@ -83,9 +83,9 @@ fn fold(
     let Some(entry) = service.remove(from) else { return };
     let field = format!("services.{name}.{from}");
     let mut folded = Node::map(Vec::new(), &entry.at);
-    for reference in references(session, &entry.value, &field) {
-        let Some(values) = values(session, &reference, &field, variables, cache) else { continue };
-        if !session.charge(values.len(), &reference.at) {
+    for reference in references(reader, &entry.value, &field) {
+        let Some(values) = values(reader, &reference, &field, variables, cache) else { continue };
+        if !reader.charge(values.len(), &reference.at) {
             return;
         }
         for Variable { name, value, .. } in values {
@@ -126,14 +126,14 @@ fn interpolated_value(text: String, at: &Position) -> Node {
 }
 
 fn values(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     reference: &Reference,
     field: &str,
     variables: &Variables,
     cache: &mut Cache,
 ) -> Option<Vec<Variable>> {
-    let path = session.real_path("", &reference.path);
-    if !reference.required && !session.files.exists(&path) {
+    let path = reader.real_path("", &reference.path);
+    if !reference.required && !reader.files.exists(&path) {
         return None;
     }
     let key = (paths::normal(&path), reference.format);
@@ -141,21 +141,21 @@ fn values(
         return known.clone();
     }
     let outer = |name: &str| variables.get(name).cloned();
-    let values = read(session, &path, reference.format, Some((&reference.at, field)), &outer);
+    let values = read(reader, &path, reference.format, Some((&reference.at, field)), &outer);
     cache.insert(key, values.clone());
     values
 }
 
-fn references(session: &mut Session<'_>, node: &Node, field: &str) -> Vec<Reference> {
+fn references(reader: &mut ProjectReader<'_>, node: &Node, field: &str) -> Vec<Reference> {
     if node.is_null() {
         return Vec::new();
     }
     let single = std::slice::from_ref(node);
     let items = node.as_list().unwrap_or(single);
-    items.iter().filter_map(|item| reference(session, item, field)).collect()
+    items.iter().filter_map(|item| reference(reader, item, field)).collect()
 }
 
-fn reference(session: &mut Session<'_>, item: &Node, field: &str) -> Option<Reference> {
+fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option<Reference> {
     let mut reference = Reference { path: String::new(), required: true, format: Format::Dotenv, at: item.at.clone() };
     if let Some(path) = item.as_str() {
         reference.path = path.to_owned();
@@ -181,15 +181,15 @@ fn reference(session: &mut Session<'_>, item: &Node, field: &str) -> Option<Refe
                 }
             };
             if let Err(problem) = result {
-                session.diagnostics.push(located(*problem, &field));
+                reader.diagnostics.push(located(*problem, &field));
             }
         }
     } else {
-        session.diagnostics.push(located(item.mismatch("a path, or a map with `path`"), field));
+        reader.diagnostics.push(located(item.mismatch("a path, or a map with `path`"), field));
         return None;
     }
     if reference.path.is_empty() {
-        session.error(&item.at, field, "the path is empty");
+        reader.error(&item.at, field, "the path is empty");
         return None;
     }
     Some(reference)
@@ -197,7 +197,7 @@ fn reference(session: &mut Session<'_>, item: &Node, field: &str) -> Option<Refe
 
 /// Sets environment keys without a value (`[FOO]` or `{FOO: }`) from the project's variables.
 fn pass_through(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     service: &mut Node,
     name: &str,
     variables: &Variables,
@@ -219,7 +219,7 @@ fn pass_through(
                         scalar.plain = false;
                         scalar.interpolated = true;
                     }
-                    None => not_set(session, &scalar.text, name, &at, unset),
+                    None => not_set(reader, &scalar.text, name, &at, unset),
                 }
             }
         }
@@ -230,19 +230,19 @@ fn pass_through(
                 }
                 match variables.get(key) {
                     Some(text) => *value = interpolated_value(text.clone(), at),
-                    None => not_set(session, key, name, at, unset),
+                    None => not_set(reader, key, name, at, unset),
                 }
             }
         }
     }
 }
 
-fn not_set(session: &mut Session<'_>, key: &str, service: &str, at: &Position, unset: &mut BTreeSet<String>) {
+fn not_set(reader: &mut ProjectReader<'_>, key: &str, service: &str, at: &Position, unset: &mut BTreeSet<String>) {
     if unset.insert(key.to_owned()) {
         let message =
             format!("{} has no value here, and the project's variables have none, so it is not set", quote(key));
         let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message).at(at);
         note.details.insert("variable".to_owned(), key.to_owned());
-        session.diagnostics.push(located(note, &format!("services.{service}.environment.{key}")));
+        reader.diagnostics.push(located(note, &format!("services.{service}.environment.{key}")));
     }
 }

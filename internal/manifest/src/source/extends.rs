@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::documents::{Location, Session, count};
+use super::documents::{Location, ProjectReader, count};
 use super::paths;
 use crate::interpolate::Variables;
 use crate::merge::merge;
 use crate::yaml::{Entry, Node, Position, Value, quote};
 
-/// Most services that extend each other in one chain.
+/// Maximum number of services that extend each other in one chain.
 const CHAIN: usize = 32;
 
 /// The services of a loaded file.
@@ -27,7 +27,7 @@ struct Reference {
 }
 
 struct Resolver<'s, 'a> {
-    session: &'s mut Session<'a>,
+    reader: &'s mut ProjectReader<'a>,
     variables: &'s Variables,
     files: HashMap<String, Option<File>>,
     resolved: HashMap<(String, String), Node>,
@@ -35,7 +35,7 @@ struct Resolver<'s, 'a> {
 }
 
 /// Resolves every `extends` of a document.
-pub(super) fn apply(session: &mut Session<'_>, location: &Location, document: &mut Node, variables: &Variables) {
+pub(super) fn apply(reader: &mut ProjectReader<'_>, location: &Location, document: &mut Node, variables: &Variables) {
     let Some(services) = document.get("services") else { return };
     let names: Vec<String> = services
         .entries()
@@ -48,7 +48,7 @@ pub(super) fn apply(session: &mut Session<'_>, location: &Location, document: &m
     }
     let file = File { location: location.clone(), services: Arc::new(services.clone()) };
     let mut resolver =
-        Resolver { session, variables, files: HashMap::new(), resolved: HashMap::new(), chain: Vec::new() };
+        Resolver { reader, variables, files: HashMap::new(), resolved: HashMap::new(), chain: Vec::new() };
     for name in names {
         let merged = resolver.resolve(&file, &name);
         if let (Some(merged), Some(service)) = (merged, document.get_mut("services").and_then(|s| s.get_mut(&name))) {
@@ -78,11 +78,11 @@ impl Resolver<'_, '_> {
             let chain = self.chain.iter().skip(begin).map(|(_, name)| name.as_str());
             let names: Vec<&str> = chain.chain([name]).collect();
             let message = format!("services extend each other in a circle: {}", names.join(" -> "));
-            self.session.error(&reference.at, &field, message);
+            self.reader.error(&reference.at, &field, message);
             return None;
         }
         if self.chain.len() >= CHAIN {
-            self.session.error(
+            self.reader.error(
                 &reference.at,
                 &field,
                 format!("more than {CHAIN} services extend each other in a chain"),
@@ -96,18 +96,18 @@ impl Resolver<'_, '_> {
         if base_file.services.get(&reference.service).is_none() {
             let path = &base_file.location.path;
             let message = format!("there is no service {} in {path}", quote(&reference.service));
-            self.session.error(&reference.at, &field, message);
+            self.reader.error(&reference.at, &field, message);
             return None;
         }
         self.chain.push(identity.clone());
         let base = self.resolve(&base_file, &reference.service);
         self.chain.pop();
         let base = base?;
-        if !self.session.charge(count(&base), &reference.at) {
+        if !self.reader.charge(count(&base), &reference.at) {
             return None;
         }
         let mut path = vec!["services".to_owned(), name.to_owned()];
-        let merged = merge(base, service, &mut path, &mut self.session.diagnostics);
+        let merged = merge(base, service, &mut path, &mut self.reader.diagnostics);
         self.resolved.insert(identity, merged.clone());
         Some(merged)
     }
@@ -119,7 +119,7 @@ impl Resolver<'_, '_> {
         }
         let Some(entries) = value.as_map() else {
             let mismatch = value.mismatch("a service name, or a map with `service` and `file`");
-            self.session.diagnostics.push(super::documents::located(mismatch, field));
+            self.reader.diagnostics.push(super::documents::located(mismatch, field));
             return None;
         };
         let mut service = None;
@@ -131,7 +131,7 @@ impl Resolver<'_, '_> {
                 key if key.starts_with("x-") => continue,
                 key => {
                     let message = format!("the key {} is not known here; `service` and `file` are", quote(key));
-                    self.session.error(&entry.at, &format!("{field}.{key}"), message);
+                    self.reader.error(&entry.at, &format!("{field}.{key}"), message);
                     continue;
                 }
             };
@@ -140,13 +140,13 @@ impl Resolver<'_, '_> {
                 None => {
                     let mismatch = entry.value.mismatch("a string");
                     let field = format!("{field}.{}", entry.key);
-                    self.session.diagnostics.push(super::documents::located(mismatch, &field));
+                    self.reader.diagnostics.push(super::documents::located(mismatch, &field));
                     return None;
                 }
             }
         }
         let Some(service) = service else {
-            self.session.error(&extends.at, field, "`service` is missing: which service is extended?");
+            self.reader.error(&extends.at, field, "`service` is missing: which service is extended?");
             return None;
         };
         Some(Reference { service, file, at: value.at.clone() })
@@ -156,10 +156,10 @@ impl Resolver<'_, '_> {
     fn open(&mut self, from: &File, path: &str, at: &Position, field: &str) -> Option<File> {
         if paths::is_remote(path) {
             let message = "a file from git or a registry is not fetched; vendor the file into the project";
-            self.session.error(at, field, message);
+            self.reader.error(at, field, message);
             return None;
         }
-        let real = self.session.real_path(&from.location.base, path);
+        let real = self.reader.real_path(&from.location.base, path);
         if paths::normal(&real) == paths::normal(&from.location.path) {
             return Some(from.clone());
         }
@@ -168,7 +168,7 @@ impl Resolver<'_, '_> {
         }
         let base = paths::directory(&paths::join(&from.location.base, path)).to_owned();
         let location = Location { path: real.clone(), base };
-        let opened = self.session.document(&location, self.variables, Some((at, field))).map(|(mut document, _)| {
+        let opened = self.reader.document(&location, self.variables, Some((at, field))).map(|(mut document, _)| {
             paths::rebase(&mut document, &location.base);
             let services = document.remove("services").map(|entry| entry.value);
             let services = services.filter(|services| matches!(services.value, Value::Map(_)));

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use super::paths;
 
-/// Most bytes that are read of one file. The parsers accept less anyway.
+/// Maximum number of bytes that are read of one file. The parsers accept less anyway.
 const READ_LIMIT: u64 = (4 << 20) + 1;
 
 /// Why a file could not be read.

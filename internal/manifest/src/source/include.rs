@@ -1,12 +1,12 @@
 //! Merges the files of a project, and adds the services, networks and volumes of the projects that they `include`.
 
-use super::documents::{Location, Session, located};
+use super::documents::{Location, ProjectReader, located};
 use super::{environment, extends, paths};
 use crate::interpolate::Variables;
 use crate::merge;
 use crate::yaml::{self, Budget, Node, Position, Value, quote, same};
 
-/// Most files in a chain of includes. A project of several files counts with all of them.
+/// Maximum number of files in a chain of includes. A project of several files counts with all of them.
 const CHAIN: usize = 16;
 
 /// The sections that are taken over from an included project.
@@ -29,7 +29,7 @@ pub(super) struct Merged {
 
 /// Reads the files of one project, and merges later files over earlier ones. Used for the project itself and for included projects.
 pub(super) fn merged(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     locations: &[Location],
     variables: &Variables,
     chain: &mut Vec<String>,
@@ -38,17 +38,17 @@ pub(super) fn merged(
     let mut result: Option<Node> = None;
     let mut untouched = None;
     for location in locations {
-        let Some((mut document, text)) = session.document(location, variables, at) else { continue };
+        let Some((mut document, text)) = reader.document(location, variables, at) else { continue };
         if locations.len() == 1 {
             untouched = yaml::load(&location.path, &text, Budget::default()).ok().map(|tree| (text, tree));
         }
         // Before `include` and `extends` add values of documents whose paths start elsewhere.
         paths::rebase(&mut document, &location.base);
-        apply(session, location, &mut document, variables, chain);
-        extends::apply(session, location, &mut document, variables);
+        apply(reader, location, &mut document, variables, chain);
+        extends::apply(reader, location, &mut document, variables);
         result = Some(match result {
             None => document,
-            Some(base) => merge::merge(base, document, &mut Vec::new(), &mut session.diagnostics),
+            Some(base) => merge::merge(base, document, &mut Vec::new(), &mut reader.diagnostics),
         });
     }
     Some(Merged { tree: result?, untouched })
@@ -56,7 +56,7 @@ pub(super) fn merged(
 
 /// Replaces `include` in a document with the included resources. `chain` has the files that led to this document.
 fn apply(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     location: &Location,
     document: &mut Node,
     variables: &Variables,
@@ -67,53 +67,53 @@ fn apply(
         return;
     }
     let Some(items) = include.value.as_list() else {
-        session.diagnostics.push(located(include.value.mismatch("a list of files"), "include"));
+        reader.diagnostics.push(located(include.value.mismatch("a list of files"), "include"));
         return;
     };
     for (index, item) in items.iter().enumerate() {
         let field = format!("include[{index}]");
-        let Some(reference) = reference(session, item, &field) else { continue };
-        if let Some(included) = load(session, location, &reference, variables, (chain, &field)) {
-            import(session, document, included, &reference, &field);
+        let Some(reference) = reference(reader, item, &field) else { continue };
+        if let Some(included) = load(reader, location, &reference, variables, (chain, &field)) {
+            import(reader, document, included, &reference, &field);
         }
     }
 }
 
-fn reference(session: &mut Session<'_>, item: &Node, field: &str) -> Option<Reference> {
+fn reference(reader: &mut ProjectReader<'_>, item: &Node, field: &str) -> Option<Reference> {
     let mut reference = Reference { paths: Vec::new(), project_directory: None, env_files: None, at: item.at.clone() };
     if let Some(path) = item.as_str() {
         reference.paths.push(path.to_owned());
         return Some(reference);
     }
     let Some(entries) = item.as_map() else {
-        session.diagnostics.push(located(item.mismatch("a path, or a map with `path`"), field));
+        reader.diagnostics.push(located(item.mismatch("a path, or a map with `path`"), field));
         return None;
     };
     for entry in entries {
         let field = format!("{field}.{}", entry.key);
         match entry.key.as_str() {
-            "path" => reference.paths = strings(session, &entry.value, &field)?,
-            "env_file" => reference.env_files = Some(strings(session, &entry.value, &field)?),
+            "path" => reference.paths = strings(reader, &entry.value, &field)?,
+            "env_file" => reference.env_files = Some(strings(reader, &entry.value, &field)?),
             "project_directory" => match entry.value.as_str() {
                 Some(path) => reference.project_directory = Some(path.to_owned()),
-                None => session.diagnostics.push(located(entry.value.mismatch("a path"), &field)),
+                None => reader.diagnostics.push(located(entry.value.mismatch("a path"), &field)),
             },
             key if key.starts_with("x-") => {}
             key => {
                 let known = "`path`, `project_directory` and `env_file` are";
-                session.error(&entry.at, &field, format!("the key {} is not known here; {known}", quote(key)));
+                reader.error(&entry.at, &field, format!("the key {} is not known here; {known}", quote(key)));
             }
         }
     }
     if reference.paths.is_empty() {
-        session.error(&item.at, field, "`path` is missing: which file is included?");
+        reader.error(&item.at, field, "`path` is missing: which file is included?");
         return None;
     }
     Some(reference)
 }
 
 /// A list of strings, or a single string.
-fn strings(session: &mut Session<'_>, node: &Node, field: &str) -> Option<Vec<String>> {
+fn strings(reader: &mut ProjectReader<'_>, node: &Node, field: &str) -> Option<Vec<String>> {
     let single = std::slice::from_ref(node);
     let items = node.as_list().unwrap_or(single);
     let mut result = Vec::with_capacity(items.len());
@@ -121,7 +121,7 @@ fn strings(session: &mut Session<'_>, node: &Node, field: &str) -> Option<Vec<St
         match item.as_str() {
             Some(text) => result.push(text.to_owned()),
             None => {
-                session.diagnostics.push(located(item.mismatch("a path"), field));
+                reader.diagnostics.push(located(item.mismatch("a path"), field));
                 return None;
             }
         }
@@ -130,7 +130,7 @@ fn strings(session: &mut Session<'_>, node: &Node, field: &str) -> Option<Vec<St
 }
 
 fn load(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     from: &Location,
     reference: &Reference,
     variables: &Variables,
@@ -138,7 +138,7 @@ fn load(
 ) -> Option<Node> {
     if reference.paths.iter().any(|path| paths::is_remote(path)) {
         let message = "a project from git or a registry is not fetched; vendor the file into this project";
-        session.error(&reference.at, field, message);
+        reader.error(&reference.at, field, message);
         return None;
     }
     let first = reference.paths.first()?;
@@ -149,24 +149,24 @@ fn load(
     let locations: Vec<Location> = reference
         .paths
         .iter()
-        .map(|path| Location { path: session.real_path(&from.base, path), base: base.clone() })
+        .map(|path| Location { path: reader.real_path(&from.base, path), base: base.clone() })
         .collect();
     for location in &locations {
         let path = paths::normal(&location.path);
         if chain.contains(&path) {
             let names = [chain.as_slice(), &[path]].concat().join(" -> ");
-            session.error(&reference.at, field, format!("files include each other in a circle: {names}"));
+            reader.error(&reference.at, field, format!("files include each other in a circle: {names}"));
             return None;
         }
     }
     if chain.len() >= CHAIN {
-        session.error(&reference.at, field, format!("more than {CHAIN} files include each other in a chain"));
+        reader.error(&reference.at, field, format!("more than {CHAIN} files include each other in a chain"));
         return None;
     }
-    let variables = included_variables(session, from, reference, &base, variables);
+    let variables = included_variables(reader, from, reference, &base, variables);
     let depth = chain.len();
     chain.extend(locations.iter().map(|location| paths::normal(&location.path)));
-    let included = merged(session, &locations, &variables, chain, Some((&reference.at, field)));
+    let included = merged(reader, &locations, &variables, chain, Some((&reference.at, field)));
     chain.truncate(depth);
     included.map(|included| included.tree)
 }
@@ -174,24 +174,24 @@ fn load(
 /// The variables for an included project. Those of the including project win over those of the reference's `env_file`, or else of the
 /// `.env` in the included project's directory.
 fn included_variables(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     from: &Location,
     reference: &Reference,
     base: &str,
     variables: &Variables,
 ) -> Variables {
     let files: Vec<String> = match &reference.env_files {
-        Some(files) => files.iter().map(|file| session.real_path(&from.base, file)).collect(),
+        Some(files) => files.iter().map(|file| reader.real_path(&from.base, file)).collect(),
         None => {
-            let default = session.real_path(base, ".env");
+            let default = reader.real_path(base, ".env");
             let own = paths::normal(base) == paths::normal(&from.base);
-            if !own && session.files.exists(&default) { vec![default] } else { Vec::new() }
+            if !own && reader.files.exists(&default) { vec![default] } else { Vec::new() }
         }
     };
     let mut result = Variables::new();
     for file in files {
         let outer = |name: &str| variables.get(name).cloned();
-        if let Some(read) = environment::read_variables(session, &file, Some(&reference.at), &outer) {
+        if let Some(read) = environment::read_variables(reader, &file, Some(&reference.at), &outer) {
             result.extend(read);
         }
     }
@@ -200,7 +200,7 @@ fn included_variables(
 }
 
 /// Adds the included resources. Two different resources with the same name are an error.
-fn import(session: &mut Session<'_>, document: &mut Node, included: Node, reference: &Reference, field: &str) {
+fn import(reader: &mut ProjectReader<'_>, document: &mut Node, included: Node, reference: &Reference, field: &str) {
     let Value::Map(sections) = included.value else { return };
     for section in sections {
         if !SECTIONS.contains(&section.key.as_str()) {
@@ -227,7 +227,7 @@ fn import(session: &mut Session<'_>, document: &mut Node, included: Node, refere
                          the included one in an override file",
                         section.key, here.file, here.line, there.file, there.line
                     );
-                    session.error(&reference.at, field, message);
+                    reader.error(&reference.at, field, message);
                 }
             }
         }

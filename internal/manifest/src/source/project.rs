@@ -2,7 +2,7 @@
 
 use jaco_types::ErrorCode;
 
-use super::documents::{Location, Session, located};
+use super::documents::{Location, ProjectReader, located};
 use super::files::Files;
 use super::include::{Merged, merged};
 use super::{environment, paths, profiles, render};
@@ -18,7 +18,7 @@ pub const COMPOSE_NAMES: [&str; 4] = ["compose.yml", "compose.yaml", "docker-com
 const OVERRIDE_NAMES: [&str; 4] =
     ["compose.override.yml", "compose.override.yaml", "docker-compose.override.yml", "docker-compose.override.yaml"];
 
-/// Most bytes of each of the two texts that are sent; the daemon refuses longer texts.
+/// Maximum number of bytes of each of the two texts that are sent; the daemon refuses longer texts.
 pub const MAX_TEXT_BYTES: usize = 256 * 1024;
 
 /// The files of a project, and the settings to read them with.
@@ -70,65 +70,65 @@ pub fn read_project(files: &dyn Files, request: &ProjectRequest) -> Result<Proje
 
 pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Project, Box<Failure>> {
     let jaco_path = request.jaco_path.clone().unwrap_or_default();
-    let mut session = Session::new(files, String::new());
-    let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut session, path));
-    let found = discover(&mut session, request);
+    let mut reader = ProjectReader::new(files, String::new());
+    let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
+    let found = discover(&mut reader, request);
     let first = found.first().map(String::as_str).unwrap_or_default();
-    session.project_directory = paths::directory(first).to_owned();
-    let variables = variables(&mut session, &jaco_path, jaco.as_ref().map(|(_, node)| node), request);
+    reader.project_directory = paths::directory(first).to_owned();
+    let variables = variables(&mut reader, &jaco_path, jaco.as_ref().map(|(_, node)| node), request);
     let locations: Vec<Location> = found.into_iter().map(|path| Location { path, base: String::new() }).collect();
     let mut chain = locations.iter().map(|location| paths::normal(&location.path)).collect();
-    let merged = merged(&mut session, &locations, &variables, &mut chain, None);
+    let merged = merged(&mut reader, &locations, &variables, &mut chain, None);
     let (compose, compose_yaml) = match merged {
         Some(merged) => {
-            let (tree, text) = finish(&mut session, merged, &variables, &request.profiles);
+            let (tree, text) = finish(&mut reader, merged, &variables, &request.profiles);
             (Some(tree), text)
         }
         None => (None, String::new()),
     };
     let jaco_yaml = jaco.map(|(text, _)| text);
     match compose {
-        Some(compose) if !session.diagnostics.has_errors() => Ok(Project {
+        Some(compose) if !reader.diagnostics.has_errors() => Ok(Project {
             jaco_yaml: jaco_yaml.unwrap_or_default(),
             jaco_path,
             compose_yaml,
             compose,
-            diagnostics: session.diagnostics,
+            diagnostics: reader.diagnostics,
         }),
         compose => Err(Box::new(Failure {
-            diagnostics: session.diagnostics,
+            diagnostics: reader.diagnostics,
             jaco_yaml: jaco_yaml.map(|text| (jaco_path, text)),
             compose,
         })),
     }
 }
 
-fn read_jaco(session: &mut Session<'_>, path: &str) -> Option<(String, Node)> {
-    let text = session.read(path, "manifest", None)?;
+fn read_jaco(reader: &mut ProjectReader<'_>, path: &str) -> Option<(String, Node)> {
+    let text = reader.read(path, "manifest", None)?;
     match load(path, &text, Budget::default()) {
         Ok(_) if text.len() > MAX_TEXT_BYTES => {
             let message = format!("{} has {} bytes; at most {MAX_TEXT_BYTES} are accepted", quote(path), text.len());
-            session.too_large(None, &message, MAX_TEXT_BYTES);
+            reader.too_large(None, &message, MAX_TEXT_BYTES);
             None
         }
         // `load` accepts only UTF-8.
         Ok(node) => Some((String::from_utf8(text).ok()?, node)),
         Err(problems) => {
-            problems.into_iter().for_each(|problem| session.diagnostics.push(problem));
+            problems.into_iter().for_each(|problem| reader.diagnostics.push(problem));
             None
         }
     }
 }
 
 /// The paths of the compose files: those of the request, or else files with default names.
-fn discover(session: &mut Session<'_>, request: &ProjectRequest) -> Vec<String> {
+fn discover(reader: &mut ProjectReader<'_>, request: &ProjectRequest) -> Vec<String> {
     if !request.compose.is_empty() {
         return request.compose.clone();
     }
     let directory = request.jaco_path.as_deref().map(paths::directory).unwrap_or_default();
     let present = |names: [&str; 4]| -> Vec<String> {
         let paths = names.iter().map(|name| paths::join(directory, name));
-        paths.filter(|path| session.files.exists(path)).collect()
+        paths.filter(|path| reader.files.exists(path)).collect()
     };
     let mut found = present(COMPOSE_NAMES).into_iter();
     let overrides = present(OVERRIDE_NAMES);
@@ -138,26 +138,31 @@ fn discover(session: &mut Session<'_>, request: &ProjectRequest) -> Vec<String> 
             quote(request.jaco_path.as_deref().unwrap_or("jaco.yaml")),
             COMPOSE_NAMES.join(", ")
         );
-        session.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));
+        reader.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));
         return Vec::new();
     };
     let others: Vec<String> = found.collect();
     if !others.is_empty() {
         let message = format!("{} is used and not {}; --compose chooses another", quote(&compose), others.join(", "));
-        session.diagnostics.push(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
+        reader.diagnostics.push(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
     }
     std::iter::once(compose).chain(overrides.into_iter().take(1)).collect()
 }
 
 /// The project's variables. Those given by name win over those of files.
-fn variables(session: &mut Session<'_>, jaco_path: &str, jaco: Option<&Node>, request: &ProjectRequest) -> Variables {
+fn variables(
+    reader: &mut ProjectReader<'_>,
+    jaco_path: &str,
+    jaco: Option<&Node>,
+    request: &ProjectRequest,
+) -> Variables {
     let mut variables = Variables::new();
     if request.env_files.is_empty() {
-        variables = own_variables(session, jaco_path, jaco, request);
+        variables = own_variables(reader, jaco_path, jaco, request);
     }
     for path in &request.env_files {
         let earlier = variables.clone();
-        let read = environment::read_variables(session, path, None, &|name| earlier.get(name).cloned());
+        let read = environment::read_variables(reader, path, None, &|name| earlier.get(name).cloned());
         variables.extend(read.unwrap_or_default());
     }
     variables.extend(request.variables.clone());
@@ -166,7 +171,7 @@ fn variables(session: &mut Session<'_>, jaco_path: &str, jaco: Option<&Node>, re
 
 /// The variables of the `environment:` file, or of the `.env` beside the compose file.
 fn own_variables(
-    session: &mut Session<'_>,
+    reader: &mut ProjectReader<'_>,
     jaco_path: &str,
     jaco: Option<&Node>,
     request: &ProjectRequest,
@@ -175,35 +180,35 @@ fn own_variables(
     let named = jaco.and_then(|jaco| jaco.get("environment")).filter(|node| !node.is_null());
     if let Some(node) = named {
         let Some(path) = node.as_str().filter(|path| !path.is_empty()) else {
-            session.diagnostics.push(located(node.mismatch("the path of a file"), "environment"));
+            reader.diagnostics.push(located(node.mismatch("the path of a file"), "environment"));
             return Variables::new();
         };
         let path = paths::join(paths::directory(jaco_path), path);
-        return environment::read_variables(session, &path, Some(&node.at), &none).unwrap_or_default();
+        return environment::read_variables(reader, &path, Some(&node.at), &none).unwrap_or_default();
     }
-    let default = paths::join(&session.project_directory.clone(), ".env");
-    if !session.files.exists(&default) {
+    let default = paths::join(&reader.project_directory.clone(), ".env");
+    if !reader.files.exists(&default) {
         return Variables::new();
     }
     if request.jaco_path.is_some() {
         let message = format!("variables come from {}; `environment:` in jaco.yaml chooses the file", quote(&default));
-        session.diagnostics.push(Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message));
+        reader.diagnostics.push(Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message));
     }
-    environment::read_variables(session, &default, None, &none).unwrap_or_default()
+    environment::read_variables(reader, &default, None, &none).unwrap_or_default()
 }
 
 /// Does the last steps on the merged tree: profiles, `env_file`, and writing the text.
-fn finish(session: &mut Session<'_>, merged: Merged, variables: &Variables, active: &[String]) -> (Node, String) {
+fn finish(reader: &mut ProjectReader<'_>, merged: Merged, variables: &Variables, active: &[String]) -> (Node, String) {
     let Merged { mut tree, untouched } = merged;
-    profiles::apply(&mut tree, active, &mut session.diagnostics);
-    environment::apply(session, &mut tree, variables);
+    profiles::apply(&mut tree, active, &mut reader.diagnostics);
+    environment::apply(reader, &mut tree, variables);
     let verbatim = untouched.filter(|(_, before)| *before == tree).and_then(|(text, _)| String::from_utf8(text).ok());
     merge::finish(&mut tree);
     let text = verbatim.unwrap_or_else(|| render::render(&tree));
     let limit = MAX_TEXT_BYTES;
     if text.len() > limit {
         let message = format!("the resolved compose text has {} bytes; at most {limit} are accepted", text.len());
-        session.too_large(None, &message, limit);
+        reader.too_large(None, &message, limit);
     }
     (tree, text)
 }

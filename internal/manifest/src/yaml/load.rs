@@ -42,7 +42,7 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
     }
 }
 
-/// Most bytes that are parsed again to accept lines inside brackets with too little indentation.
+/// Maximum number of bytes that are parsed again to accept lines inside brackets with too little indentation.
 const REPAIR_BYTES: usize = 8 << 20;
 
 /// Spaces that were added before a line, by line number.

@@ -233,7 +233,7 @@ fn a_mebibyte_of_any_text_is_answered_quickly() {
         ("deepening lines", (0..1400).map(|i| format!("{}a:\n", " ".repeat(i))).collect()),
     ];
     for (name, text) in inputs {
-        let begin = crate::effort::Effort::begin();
+        let begin = crate::test_cpu_time::Effort::begin();
         let result = load("x", text.as_bytes(), Budget { text_bytes: 2 << 20, ..Budget::default() });
         let took = begin.spent();
         println!("{name}: {took:?}, {}", result.as_ref().map_or_else(|p| p[0].to_string(), |_| "accepted".to_owned()));
@@ -244,7 +244,7 @@ fn a_mebibyte_of_any_text_is_answered_quickly() {
 #[test]
 fn an_alias_bomb_is_refused_in_less_than_a_second() {
     let text = alias_bomb();
-    let begin = crate::effort::Effort::begin();
+    let begin = crate::test_cpu_time::Effort::begin();
     assert_eq!(refused(text.as_bytes()).0, ErrorCode::RequestTooLarge);
     assert!(begin.spent() < Duration::from_secs(1), "{:?}", begin.spent());
 }
@@ -350,9 +350,9 @@ mod properties {
 #[test]
 fn many_duplicates_below_a_long_key_cost_little() {
     let text = format!("? {}\n:\n{}", "k".repeat(100_000), "  a: 1\n".repeat(20_000));
-    let effort = crate::effort::Effort::begin();
+    let test_cpu_time = crate::test_cpu_time::Effort::begin();
     let problems = load("x", text.as_bytes(), Budget::default()).unwrap_err();
     assert_eq!(problems.len(), 1_000);
     assert!(problems.iter().all(|problem| problem.field.as_ref().is_some_and(|field| field.len() < 300)));
-    assert!(effort.spent() < std::time::Duration::from_secs(5), "{:?}", effort.spent());
+    assert!(test_cpu_time.spent() < std::time::Duration::from_secs(5), "{:?}", test_cpu_time.spent());
 }

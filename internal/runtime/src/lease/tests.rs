@@ -17,36 +17,36 @@ fn view_with(slots: &[(&str, NodeId, bool)]) -> View {
     store.view()
 }
 
-fn rights(lease: Option<Lease>) -> Rights {
+fn permits(lease: Option<Lease>) -> ExclusivePermits {
     let view = view_with(&[("a-b-0", NODE, false), ("a-b-1", NodeId(99), false), ("a-b-2", NODE, true)]);
-    Rights::new(&view, NODE, lease, NOW, 1_000 * SECOND, true)
+    ExclusivePermits::new(&view, NODE, lease, NOW, 1_000 * SECOND, true)
 }
 
 #[tokio::test]
 async fn a_lease_is_translated_from_the_boot_time_clock_to_the_monotonic_clock() {
     let lease = |until| Some(Lease { until, stop_within: 10 * SECOND });
-    let held = rights(lease(1_004 * SECOND));
+    let held = permits(lease(1_004 * SECOND));
     assert_eq!((held.lease_until, held.stop_within), (Some(54_000), 10 * SECOND));
     assert!(held.holds(NOW));
-    let ended = rights(lease(997 * SECOND));
+    let ended = permits(lease(997 * SECOND));
     assert_eq!((ended.lease_until, ended.stop_within), (Some(47_000), 10 * SECOND));
     assert!(!ended.holds(NOW));
     for (wanted, left) in [(Some(30), 6), (None, 6), (Some(8), 4), (Some(5), 1), (Some(4), 0), (Some(0), 0)] {
         assert_eq!(ended.grace(wanted.map(|wanted| wanted * SECOND), NOW), left * SECOND, "{wanted:?}");
     }
     assert_eq!(held.grace(Some(2 * SECOND), NOW), 2 * SECOND, "all of it while the lease holds");
-    let long_ago = rights(lease(900 * SECOND));
+    let long_ago = permits(lease(900 * SECOND));
     assert!(!long_ago.holds(NOW) && long_ago.grace(Some(30 * SECOND), NOW).is_zero());
-    assert!(!rights(None).holds(NOW));
+    assert!(!permits(None).holds(NOW));
 }
 
 #[tokio::test]
 async fn only_slots_of_this_node_count() {
-    let held = rights(Some(Lease { until: 1_004 * SECOND, stop_within: SECOND }));
+    let held = permits(Some(Lease { until: 1_004 * SECOND, stop_within: SECOND }));
     let may = |id: &str| held.may_start(&ReplicaId::new(id).unwrap(), NOW);
     assert!(may("a-b-0"));
     assert!(!may("a-b-1") && !may("a-b-2") && !may("a-b-3"));
-    let short = rights(Some(Lease { until: 1_001 * SECOND, stop_within: SECOND }));
+    let short = permits(Some(Lease { until: 1_001 * SECOND, stop_within: SECOND }));
     assert!(short.holds(NOW) && !short.may_start(&ReplicaId::new("a-b-0").unwrap(), NOW));
 }
 

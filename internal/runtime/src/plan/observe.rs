@@ -10,7 +10,7 @@ use jaco_types::{Endpoint, ErrorCode, Outgoing, ReplicaId, ReplicaObserved, Repl
 use super::{Ending, ImageState, Memory, SUSTAINED_MS, UP_AFTER_MS, Wanted, World, split};
 use crate::container::joined_networks;
 use crate::engine::{Container, Health, ProcessState};
-use crate::lease::Rights;
+use crate::lease::ExclusivePermits;
 use crate::now::Now;
 
 /// Whether a container can serve: its health check passes, or it has none and its process was started at least a second ago.
@@ -148,8 +148,8 @@ fn status(
     }
     match current {
         Some(current) if current.is_up() => up(world, memory, current, on_its_way),
-        Some(_) | None if wanted.service.exclusive && world.facts.rights.unguarded.is_some() => {
-            unguarded(world.facts.rights)
+        Some(_) | None if wanted.service.exclusive && world.facts.permits.unguarded.is_some() => {
+            unguarded(world.facts.permits)
         }
         Some(current) if memory.problem.is_none() && current.state == ProcessState::Exited => ended(memory),
         Some(_) | None => waiting(wanted, memory, on_its_way),
@@ -183,8 +183,8 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
 }
 
 /// The status of an exclusive replica on a node without a guard, which never starts it.
-fn unguarded(rights: &Rights) -> Status {
-    let reason = rights.unguarded.as_deref().unwrap_or_default();
+fn unguarded(permits: &ExclusivePermits) -> Status {
+    let reason = permits.unguarded.as_deref().unwrap_or_default();
     Status::because(ReplicaState::Pending, format!("its node has no guard for exclusive containers: {reason}"))
 }
 

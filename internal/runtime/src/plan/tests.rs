@@ -12,7 +12,7 @@ use jaco_types::{ErrorCode, ExclusiveSlot, NodeId, ReplicaDesired, ReplicaState,
 
 use super::*;
 use crate::engine::Health;
-use crate::lease::{Lease, Rights};
+use crate::lease::{ExclusivePermits, Lease};
 use crate::now::Now;
 use crate::testing::{self, Bench, NODE, TokioClock};
 
@@ -134,7 +134,7 @@ impl Sim {
             caught_up: self.caught_up,
             watched: std::mem::replace(&mut self.watched, true),
             reporting: false,
-            rights: &Rights::new(&view, NODE, self.lease, self.now, boot, self.guarded),
+            permits: &ExclusivePermits::new(&view, NODE, self.lease, self.now, boot, self.guarded),
             containers: &self.containers,
             networks: &BTreeMap::new(),
             busy: &BTreeSet::new(),

@@ -8,7 +8,7 @@ use super::{Memory, OLD_SUFFIX, Records, Wanted, is_serving};
 use crate::container::joined_networks;
 use crate::engine::{Container, Health, Network, ProcessState};
 use crate::labels::{epoch_of, replica_of};
-use crate::lease::Rights;
+use crate::lease::ExclusivePermits;
 use crate::now::Now;
 
 /// State of this node that is not in the store.
@@ -23,7 +23,7 @@ pub struct Facts<'a> {
     /// Whether observations are being written: the committed ones may be about to change.
     pub reporting: bool,
     /// The node's right to run exclusive replicas.
-    pub rights: &'a Rights,
+    pub permits: &'a ExclusivePermits,
     /// Our cluster's containers on this node, by engine id.
     pub containers: &'a BTreeMap<String, Container>,
     /// Our cluster's networks on this node, by engine name.
@@ -82,7 +82,7 @@ impl<'a> World<'a> {
         for id in gone {
             self.memory.remove(&id);
         }
-        let (Facts { now, watched, rights, .. }, records) = (self.facts, self.records);
+        let (Facts { now, watched, permits, .. }, records) = (self.facts, self.records);
         for (id, wanted) in &records.wanted {
             let current = split(self, id).current;
             let needs_restart = current.is_some_and(|current| must_restart(self, current));
@@ -91,7 +91,7 @@ impl<'a> World<'a> {
             memory.follow(wanted.desired);
             if let Some(current) = current {
                 // The guard may have stopped it before this loop does: an end without the right to run is no failure.
-                if !rights.allow(current, now) {
+                if !permits.allow(current, now) {
                     memory.halted.insert(current.id.clone());
                 }
                 memory.note(current, now, watched);
@@ -164,7 +164,7 @@ fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -
 
 /// Whether the container was made in the epoch of the slot that this node has. Without a slot any epoch is accepted.
 fn is_of_epoch(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
-    let held = world.facts.rights.epochs.get(&wanted.desired.id).filter(|_| wanted.service.exclusive);
+    let held = world.facts.permits.epochs.get(&wanted.desired.id).filter(|_| wanted.service.exclusive);
     held.is_none_or(|held| epoch_of(container) == Some(held.to_string().as_str()))
 }
 

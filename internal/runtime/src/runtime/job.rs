@@ -19,7 +19,7 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
     let target = world.records.wanted.get(&id).map(|wanted| Target {
         desired: wanted.desired.clone(),
         raft_index: wanted.raft_index,
-        epoch: world.facts.rights.epochs.get(&wanted.desired.id).copied().filter(|_| wanted.service.exclusive),
+        epoch: world.facts.permits.epochs.get(&wanted.desired.id).copied().filter(|_| wanted.service.exclusive),
         spec: Arc::new(wanted.deployment.clone()),
         limited_binds: wanted.limited_binds,
         volumes: if step == Step::Create { volumes_to_take_over(world, &id) } else { BTreeMap::new() },

@@ -36,7 +36,7 @@ const RETRY_MS: u64 = 1_000;
 
 /// The result of a task that ran beside the loop.
 enum Done {
-    EngineFollowed,
+    EngineEventsEnded,
     CaughtUp(bool),
     Listed(Result<Listing, EngineError>),
     Inspected { id: String, result: Box<Result<Inspection, EngineError>> },
@@ -152,7 +152,7 @@ impl Reconciler {
     fn finish(&mut self, done: Result<Done, JoinError>) -> Result<(), RuntimeError> {
         let now = self.now();
         match done.map_err(|error| RuntimeError::TaskFailed(error.to_string()))? {
-            Done::EngineFollowed => {}
+            Done::EngineEventsEnded => {}
             Done::CaughtUp(caught_up) => {
                 self.catching_up.end();
                 self.caught_up = caught_up;
@@ -199,7 +199,7 @@ impl Reconciler {
             let (shared, cluster_id) = (Arc::clone(&self.shared), cluster.cluster_id.clone());
             self.tasks.spawn(async move {
                 engine_events::follow(shared, cluster_id, sender).await;
-                Done::EngineFollowed
+                Done::EngineEventsEnded
             });
         }
     }
@@ -219,7 +219,7 @@ impl Reconciler {
 
     /// Plans, reports, and starts the steps. Returns the next deadline of the plan or the lease.
     fn reconcile(&mut self, records: &Records<'_>, cluster: &ClusterMeta, now: Now) -> Option<u64> {
-        let rights = self.rights(records.view, now);
+        let permits = self.permits(records.view, now);
         let EngineState::Up(engine) = &mut self.engine else { return None };
         let (api, watched) = (engine.api, std::mem::replace(&mut engine.watched, true));
         self.deployments.clone_from(&records.deployments);
@@ -228,14 +228,14 @@ impl Reconciler {
             caught_up: self.caught_up,
             watched,
             reporting: self.reporting.is_under_way(),
-            rights: &rights,
+            permits: &permits,
             containers: &self.containers,
             networks: &self.networks,
             busy: &self.busy,
             retiring: &self.retiring,
         };
         let mut world = World::new(records, facts, &mut self.memory);
-        self.shared.runner.soft.retain(|id| world.knows(id));
+        self.shared.runner.progress.retain(|id| world.knows(id));
         let plan = plan(&world);
         let guarded = fencing::guarded(&world, &plan);
         let jobs: Vec<Job> = plan.steps.into_iter().map(|(id, step)| job(&world, cluster, api, id, step)).collect();
@@ -243,7 +243,7 @@ impl Reconciler {
         let present = world.present;
         self.report(records, &observed, &present, now);
         let may_start = self.order_guard(guarded);
-        let mut wake_at = fencing::next_end(&rights, now).into_iter().chain(plan.wake_at).min();
+        let mut wake_at = fencing::next_end(&permits, now).into_iter().chain(plan.wake_at).min();
         for job in jobs {
             if !may_start && fencing::is_exclusive_start(&job) {
                 continue;

@@ -14,7 +14,7 @@ use crate::plan::{World, observe};
 
 /// States that are kept in a replica's history.
 const HISTORY: usize = 10;
-/// Most observations in one transaction, which stays below its size limit even if each holds the last output of a failed container.
+/// Maximum number of observations in one transaction, which stays below its size limit even if each holds the last output of a failed container.
 const AT_ONCE: usize = 150;
 
 /// The observations of all replicas that are or were here; `None` where the store should have none.

@@ -12,7 +12,7 @@ use jaco_types::{
 /// How long the record of a revoked token is kept. Until then the token is listed, and refused with an error code of
 /// its own.
 const REVOKED_TOKEN_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Most records of revoked tokens that one transaction deletes: far below the store's limit.
+/// Maximum number of records of revoked tokens that one transaction deletes: far below the store's limit.
 const REMOVED_AT_ONCE: usize = 1_000;
 
 /// The authority, the keys and the first operator of a new cluster.

@@ -3,9 +3,9 @@
 use jaco_state::{Transaction, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, ReplicaDesired, UserError};
 
-use super::{claims, find_deployment, resolved};
+use super::{claims, find_deployment, routes};
 
-/// Most desired replicas that are deleted together with their deployment. The scheduler deletes the rest.
+/// Maximum number of desired replicas that are deleted together with their deployment. The scheduler deletes the rest.
 const REPLICAS_AT_ONCE: usize = 1_000;
 
 /// A delete that can be proposed. The caller may set its request id and reply.
@@ -26,7 +26,7 @@ pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Dele
     let mut transaction = Transaction::new(identity);
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     claims::exchange(&mut transaction, view, name, &claims::Wanted::new())?;
-    resolved::replace(&mut transaction, view, name, None);
+    routes::replace(&mut transaction, view, name, None);
     let prefix = format!("{name}/");
     for revision in view.list_prefix::<DeploymentRevision>(&prefix) {
         transaction.delete::<DeploymentRevision>(DeploymentRevision::key_of(name, revision.revision));

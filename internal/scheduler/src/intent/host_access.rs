@@ -11,9 +11,9 @@ use jaco_types::{
     ServiceName, ServiceSpec, UserError, host_access, label,
 };
 
-/// Most values of one setting that a refusal shows.
+/// Maximum number of values of one setting that a refusal shows.
 const SHOWN_VALUES: usize = 4;
-/// Most services that a refusal names.
+/// Maximum number of services that a refusal names.
 const SHOWN_SERVICES: usize = 20;
 
 /// A service with settings that reach the host, all of which the requester may use.

@@ -6,7 +6,7 @@ use jaco_types::Reschedule;
 
 use super::*;
 use crate::exclusive::{Assignment, MayStart};
-use crate::placement::Levelling;
+use crate::placement::Rebalancing;
 
 /// Whether the replica's node reports that the container of this record runs, and no earlier one beside it.
 fn runs_alone(view: &View, record: &ReplicaDesired) -> bool {
@@ -25,7 +25,7 @@ enum MoveKind {
     StopFirst,
 }
 
-impl<'a> Planner<'a, '_, '_> {
+impl<'a> ServicePlanner<'a, '_, '_> {
     /// Whether a replica stays on its node. An exclusive replica also stays on a lost node until its lease there has
     /// ended.
     pub(super) fn may_stay(
@@ -36,7 +36,7 @@ impl<'a> Planner<'a, '_, '_> {
         record: &ReplicaDesired,
     ) -> bool {
         let spec = self.input.spec;
-        // It also waits there with the services that it only works together with.
+        // A replica also stays if its service must share this node with other services.
         let must_stay = self.shared_node() == Some(record.node) || !may_move(cluster, spec, record);
         let node_allows_it = match availability {
             Availability::Active => true,
@@ -69,14 +69,12 @@ impl<'a> Planner<'a, '_, '_> {
             stop_within: None,
             released: false,
         };
-        let slot = slot.unwrap_or(&assumed);
-        // The owner may still run the replica exactly when any other node must wait for the slot.
-        let another = NodeId(slot.owner.0.wrapping_add(1));
-        self.must_wait_for_slot(Some(slot), another)
+        self.must_wait_for_slot(exclusive::free_from(slot.unwrap_or(&assumed), self.input.facts))
     }
 
-    fn must_wait_for_slot(&mut self, slot: Option<&ExclusiveSlot>, node: NodeId) -> bool {
-        match exclusive::may_start(slot, node, self.input.facts) {
+    /// Whether a replica must wait for its slot. If the wait has a known end, the plan asks for another pass then.
+    fn must_wait_for_slot(&mut self, may_start: MayStart) -> bool {
+        match may_start {
             MayStart::Now => false,
             MayStart::NotBefore(at) => {
                 self.plan.again_at = Some(self.plan.again_at.map_or(at, |earliest| earliest.min(at)));
@@ -112,7 +110,7 @@ impl<'a> Planner<'a, '_, '_> {
         self.data_node(place).or_else(|| self.shared_node())
     }
 
-    /// Whether a place's replica may go to a node. `owner` is its [`Planner::preferred_owner`].
+    /// Whether a place's replica may go to a node. `owner` is its [`ServicePlanner::preferred_owner`].
     pub(super) fn may_go_to(&self, owner: Option<NodeId>, place: &Place<'a>, node: NodeId) -> bool {
         self.bonds.allow(place.number, node)
             && self.only_node(place).is_none_or(|only| only == node)
@@ -127,7 +125,9 @@ impl<'a> Planner<'a, '_, '_> {
         let still_there = self.order == ReplaceOrder::StopFirst
             && elsewhere.is_some_and(|observed| cluster.availability(observed.node).is_alive());
         let slot = view.get::<ExclusiveSlot>(id.as_str()).filter(|_| self.input.spec.exclusive);
-        still_there || self.may_write_beside_another(node) || self.must_wait_for_slot(slot, node)
+        still_there
+            || self.may_write_beside_another(node)
+            || self.must_wait_for_slot(exclusive::may_start(slot, node, self.input.facts))
     }
 
     /// Whether this node still runs a container of another service that is to end. That may be this service under its
@@ -235,7 +235,7 @@ impl<'a> Planner<'a, '_, '_> {
 
     /// The next move to level out the service, as the position of a place and the new node. There is one at a time,
     /// only for start-first replicas, and only while everything else about the service is settled.
-    pub(super) fn level(
+    pub(super) fn rebalance(
         &mut self,
         cluster: &Cluster<'a>,
         placer: &Placer<'_>,
@@ -254,13 +254,13 @@ impl<'a> Planner<'a, '_, '_> {
         if !may_be_levelled {
             return None;
         }
-        let (from, to) = match placer.levelling(cluster) {
-            Levelling::Even => return None,
-            Levelling::Full => {
+        let (from, to) = match placer.rebalancing(cluster) {
+            Rebalancing::Even => return None,
+            Rebalancing::Full => {
                 self.plan.uneven = true;
                 return None;
             }
-            Levelling::Move { from, to } => (from, to),
+            Rebalancing::Move { from, to } => (from, to),
         };
         let is_settled =
             |place: &Place<'a>| place.replica.as_ref().is_some_and(|replica| replica.serves && !replica.outdated());

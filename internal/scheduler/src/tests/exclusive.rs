@@ -89,19 +89,19 @@ fn may_start_follows_the_rule() {
             let expected = if own_or_free { MayStart::Now } else { MayStart::WhenReleased };
             assert_eq!(may_start(slot.as_ref(), node, &Facts::default()), expected, "nothing is known of leases");
             for elected in 0..6 {
-                for answered in [None, Some(0), Some(3), Some(9)] {
+                for leased_at in [None, Some(0), Some(3), Some(9)] {
                     for stranger_answered in [None, Some(30)] {
                         for now in 0..40 {
                             let owner = slot.as_ref().map_or(A, |slot| slot.owner);
                             let stranger = NodeId(77);
-                            let answers = [(owner, answered), (stranger, stranger_answered)];
+                            let answers = [(owner, leased_at), (stranger, stranger_answered)];
                             let leases = Leases {
                                 elected: step * elected,
-                                answered: answers.into_iter().filter_map(|(id, at)| Some((id, step * at?))).collect(),
+                                leased_at: answers.into_iter().filter_map(|(id, at)| Some((id, step * at?))).collect(),
                                 terms: terms(),
                             };
                             let facts = Facts { now: step * now, leases: Some(leases), ..Facts::default() };
-                            let last = step * elected.max(answered.unwrap_or(0));
+                            let last = step * elected.max(leased_at.unwrap_or(0));
                             let expected = if own_or_free || facts.now >= last + wait {
                                 MayStart::Now
                             } else {
@@ -119,7 +119,7 @@ fn may_start_follows_the_rule() {
 #[test]
 fn a_replica_that_a_node_of_an_earlier_incarnation_may_run_waits_for_an_operator() {
     let held = slot(ExclusiveSlot::OLD_INCARNATION, false);
-    let leases = Leases { elected: Duration::ZERO, answered: BTreeMap::new(), terms: LeaseTerms::default() };
+    let leases = Leases { elected: Duration::ZERO, leased_at: BTreeMap::new(), terms: LeaseTerms::default() };
     for leases in [None, Some(leases)] {
         let facts = Facts { now: seconds(1_000_000), leases, ..Facts::default() };
         assert_eq!(may_start(Some(&held), A, &facts), MayStart::WhenReleased);
@@ -173,11 +173,11 @@ fn owner_of(world: &World, id: &str) -> ExclusiveSlot {
     world.view().get::<ExclusiveSlot>(id).cloned().unwrap()
 }
 
-fn leases(world: &World, now: u64, answered: &[(&str, u64)]) {
+fn leases(world: &World, now: u64, leased_at: &[(&str, u64)]) {
     world.facts.borrow_mut().now = seconds(now);
     world.facts.borrow_mut().leases = Some(Leases {
         elected: seconds(0),
-        answered: answered.iter().map(|(name, at)| (node_id(name), seconds(*at))).collect(),
+        leased_at: leased_at.iter().map(|(name, at)| (node_id(name), seconds(*at))).collect(),
         terms: terms(),
     });
 }

@@ -60,7 +60,7 @@ struct TrackedWorld {
     /// Seconds.
     now: u64,
     /// The time of each node's last answered heartbeat.
-    answered: BTreeMap<NodeId, u64>,
+    leased_at: BTreeMap<NodeId, u64>,
     /// For each exclusive replica, the nodes that may run a container of it.
     may_run: BTreeMap<ReplicaId, BTreeSet<NodeId>>,
 }
@@ -68,7 +68,7 @@ struct TrackedWorld {
 impl TrackedWorld {
     fn new(nodes: usize) -> Self {
         let world = World::new(&ALL[..nodes]);
-        TrackedWorld { world, now: 100, answered: BTreeMap::new(), may_run: BTreeMap::new() }
+        TrackedWorld { world, now: 100, leased_at: BTreeMap::new(), may_run: BTreeMap::new() }
     }
 
     fn is_member(&self, name: &str) -> bool {
@@ -82,7 +82,7 @@ impl TrackedWorld {
     fn answer_all(&mut self) {
         let view = self.world.view();
         for name in self.members().into_iter().filter(|name| World::is_alive(&view, node_id(name))) {
-            self.answered.insert(node_id(name), self.now);
+            self.leased_at.insert(node_id(name), self.now);
         }
     }
 
@@ -90,7 +90,7 @@ impl TrackedWorld {
         self.world.facts.borrow_mut().now = Duration::from_secs(self.now);
         self.world.facts.borrow_mut().leases = Some(Leases {
             elected: Duration::from_secs(100),
-            answered: self.answered.iter().map(|(id, at)| (*id, Duration::from_secs(*at))).collect(),
+            leased_at: self.leased_at.iter().map(|(id, at)| (*id, Duration::from_secs(*at))).collect(),
             terms: LeaseTerms { lease: Duration::from_secs(5), grace: Duration::from_secs(5) },
         });
         let before = self.world.view();
@@ -131,13 +131,13 @@ impl TrackedWorld {
     /// owner has ended them, L + G after its last answer.
     fn expire(&mut self) {
         let view = self.world.view();
-        let (now, answered) = (self.now, &self.answered);
+        let (now, leased_at) = (self.now, &self.leased_at);
         for (id, nodes) in &mut self.may_run {
             // A deleted slot proves nothing: its last owner may run the container until it is fenced.
             let slot = view.get::<ExclusiveSlot>(id.as_str());
             nodes.retain(|node| {
                 let is_released = slot.is_some_and(|slot| slot.owner == *node && slot.released);
-                let is_fenced = answered.get(node).copied().unwrap_or(100) + 10 <= now;
+                let is_fenced = leased_at.get(node).copied().unwrap_or(100) + 10 <= now;
                 !(is_released || is_fenced && slot.is_none_or(|slot| slot.owner != *node))
             });
         }

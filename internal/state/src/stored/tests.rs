@@ -47,7 +47,7 @@ fn newer_entry() -> Entry {
     let put = |kind, key: &str, body: &'static [u8]| StoredWrite {
         variant: Some(WriteVariant::Put(StoredPut { kind, key: key.to_owned(), body: Bytes::from_static(body) })),
     };
-    let absent = StoredPlace { kind: NEWER_KIND, key: "x".to_owned() };
+    let absent = StoredKey { kind: NEWER_KIND, key: "x".to_owned() };
     let message = StoredTransaction {
         actor: "newer".to_owned(),
         checks: vec![StoredCheck { variant: Some(CheckVariant::Absent(absent)) }],

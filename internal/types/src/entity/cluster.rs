@@ -76,7 +76,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Most public names of a node.
+    /// Maximum number of public names of a node.
     pub const MAX_PUBLIC_NAMES: usize = 16;
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::serde_help::{is_default, nanos};
 use crate::name::{NetworkName, ServiceName, VolumeName};
 
-/// Most container ports of `expose` that are passed to the engine; with more, none is. They open nothing: other programs
+/// Maximum number of container ports of `expose` that are passed to the engine; with more, none is. They open nothing: other programs
 /// on the node, such as proxies, read them from the engine to choose a port.
 pub const MAX_EXPOSED_PORTS: usize = 256;
 

@@ -7,38 +7,38 @@ use super::print_remarks;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::live::{TICK, show, timed_out};
-use crate::printer::View;
-use crate::snapshots::Snapshots;
+use crate::printer::Printable;
+use crate::status_stream::StatusStream;
 use crate::terminal::Screen;
 use crate::view::status::Status;
 
 /// Shows the status until the user quits, or until a signal or the deadline ends the watch.
-pub(super) async fn watch(invocation: &Invocation<'_>, mut snapshots: Snapshots<'_>) -> Result<(), Failure> {
+pub(super) async fn watch(invocation: &Invocation<'_>, mut statuses: StatusStream<'_>) -> Result<(), Failure> {
     let deadline = invocation.deadline_if_given();
-    let connected = snapshots.connection();
+    let connected = statuses.connection();
     // The first snapshot is read before the watch takes over the terminal, so that an error is printed as usual.
-    let Some(first) = deadline.limit(snapshots.next(None)).await else {
+    let Some(first) = deadline.limit(statuses.next(None)).await else {
         return Err(timed_out(deadline.length(), false).into());
     };
     let first = Status::try_from(first?)?;
     print_remarks(invocation, &first.remarks);
     let (sender, states) = watch::channel(first);
     tokio::select! {
-        result = follow(snapshots, &sender, deadline) => result,
+        result = follow(statuses, &sender, deadline) => result,
         result = show(states, connected, invocation, text) => result,
     }
 }
 
 /// Sends every new state to the screen.
 async fn follow(
-    mut snapshots: Snapshots<'_>,
+    mut statuses: StatusStream<'_>,
     states: &watch::Sender<Status>,
     deadline: Deadline,
 ) -> Result<(), Failure> {
     loop {
         let pulls = states.borrow().replicas.iter().any(|replica| replica.pull.is_some());
-        let Some(snapshot) = deadline.limit(snapshots.next(pulls.then_some(TICK))).await else {
-            return Err(timed_out(deadline.length(), snapshots.is_connected()).into());
+        let Some(snapshot) = deadline.limit(statuses.next(pulls.then_some(TICK))).await else {
+            return Err(timed_out(deadline.length(), statuses.is_connected()).into());
         };
         states.send_replace(Status::try_from(snapshot?)?);
     }

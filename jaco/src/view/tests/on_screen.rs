@@ -117,7 +117,7 @@ fn the_node_list_is_a_table_on_a_terminal_with_trouble_first() {
         member("n2", v1::NodeState::Ready, &[]),
         member("n3", v1::NodeState::Joining, &[("engine", "it does not answer")]),
     ];
-    let view = node_list::Members::try_from(v1::NodeListResponse { nodes }).unwrap();
+    let view = node_list::NodeList::try_from(v1::NodeListResponse { nodes }).unwrap();
     assert_eq!(
         view.on_screen(&Screen::plain(80, 24)),
         "NODE  STATUS   ROLE   ADDRESS        VERSION\n\

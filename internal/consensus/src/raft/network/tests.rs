@@ -75,12 +75,12 @@ async fn the_requests_are_dropped_when_the_answers_end_even_if_the_transport_kee
 #[tokio::test]
 async fn a_node_is_reached_at_its_newest_address() {
     let mut network = PeerNetwork::new(Arc::new(KeepingTransport::default()), NodeId(1), 7, Duration::from_secs(1));
-    let old = crate::raft::types::Peer { address: "192.0.2.2:7001".to_owned() };
+    let old = crate::raft::types::RaftNode { address: "192.0.2.2:7001".to_owned() };
     let address = |link: Link<TokioRuntime>| link.target().address;
     assert_eq!(address(network.new_client(2, &old).await), "192.0.2.2:7001");
     network.address_from_request(NodeId(2), "192.0.2.102:7001");
     network.address_from_request(NodeId(2), "somewhere");
     assert_eq!(address(network.new_client(2, &old).await), "192.0.2.102:7001", "the membership has the old one still");
-    let moved = crate::raft::types::Peer { address: "192.0.2.9:7001".to_owned() };
+    let moved = crate::raft::types::RaftNode { address: "192.0.2.9:7001".to_owned() };
     assert_eq!(address(network.new_client(2, &moved).await), "192.0.2.9:7001");
 }

@@ -21,7 +21,7 @@ use crate::transport::{
     PeerAnswer, PeerCall, ProposalAnswer, ProposalRequest, ProposalsRequest, RaftTarget, TransportError,
 };
 
-/// Most proposals in a message, and most that wait for one.
+/// Maximum number of proposals in a message, and of those that wait for one.
 const MAX_PROPOSALS: usize = 1024;
 /// A message takes no further proposal once it has this many bytes.
 const MAX_BYTES: usize = 512 * 1024;

@@ -182,7 +182,7 @@ fn large_files_of_mistakes_are_answered_quickly_and_briefly() {
                 .collect::<String>()
         ),
     ] {
-        let start = crate::effort::Effort::begin();
+        let start = crate::test_cpu_time::Effort::begin();
         let (_, diagnostics) = compose(&text);
         assert!(start.spent() < Duration::from_secs(10), "{} took {:?}", &text[..60], start.spent());
         assert!(diagnostics.len() <= 2_100, "{} remarks about {}", diagnostics.len(), &text[..60]);

@@ -89,7 +89,7 @@ fn the_length_of_a_chain_and_the_number_of_values_are_limited() {
     assert!(errors[0].contains("more than 32 services extend each other"), "{}", errors[0]);
     let base: String = (0..2000).map(|i| format!("k{i}: 1, ")).collect();
     let users: String = (0..2000).map(|i| format!("  s{i}: {{extends: base}}\n")).collect();
-    let begin = crate::effort::Effort::begin();
+    let begin = crate::test_cpu_time::Effort::begin();
     let errors = one_file(&format!("services:\n  base: {{environment: {{{base}}}}}\n{users}")).errors();
     assert!(errors[0].contains("the project has more than 200000 values"), "{}", errors[0]);
     assert!(begin.spent() < std::time::Duration::from_secs(5), "{:?}", begin.spent());

@@ -97,7 +97,7 @@ fn repeated_includes_are_limited() {
     }
     files.push(("l15.yml".to_owned(), "services: {a: {image: a}}".to_owned()));
     let files: Vec<(&str, &str)> = files.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-    let begin = crate::effort::Effort::begin();
+    let begin = crate::test_cpu_time::Effort::begin();
     assert!(!Case::new(&files).errors().is_empty());
     assert!(begin.spent() < std::time::Duration::from_secs(10), "{:?}", begin.spent());
 }

@@ -1,4 +1,4 @@
-//! Keeps the time and the state of an activity beside the loop.
+//! Tracks whether a background task of the reconciler runs, and when it may start again.
 
 use crate::now::Now;
 

@@ -212,7 +212,10 @@ impl Reconciler {
                 None if is_serving(&container, now) => Some(now.wall_ms),
                 checked_at => checked_at,
             };
-            self.shared.runner.soft.update(&id, |soft| soft.last_health_at_ms = health_at.or(soft.last_health_at_ms));
+            self.shared
+                .runner
+                .progress
+                .update(&id, |progress| progress.last_health_at_ms = health_at.or(progress.last_health_at_ms));
             self.inspected.insert(container.id.clone(), inspection.sequence);
             self.containers.insert(container.id.clone(), container);
         }

@@ -13,7 +13,7 @@ use super::{Activity, NEVER, RETRY_MS, Reconciler};
 use crate::act::Job;
 use crate::engine::{Container, ProcessState};
 use crate::labels::{epoch_of, replica_of};
-use crate::lease::{Guard, GuardOrders, Lease, Rights};
+use crate::lease::{ExclusivePermits, Guard, GuardOrders, Lease};
 use crate::now::Now;
 use crate::plan::{Plan, Step, World};
 use crate::runtime::Shared;
@@ -111,8 +111,8 @@ fn is_changing(container: &Container) -> bool {
 }
 
 /// The end of the lease as a deadline of the loop; `None` when it has ended, or when this node has no exclusive slot.
-pub(super) fn next_end(rights: &Rights, now: Now) -> Option<u64> {
-    rights.lease_until.filter(|until| *until > now.mono_ms && !rights.epochs.is_empty())
+pub(super) fn next_end(permits: &ExclusivePermits, now: Now) -> Option<u64> {
+    permits.lease_until.filter(|until| *until > now.mono_ms && !permits.epochs.is_empty())
 }
 
 /// Whether a job starts an exclusive container.
@@ -129,17 +129,17 @@ impl Reconciler {
     }
 
     /// The node's present right to run exclusive replicas. Renews the guard's orders if that is due, but only when this node has an exclusive slot.
-    pub(super) fn rights(&mut self, view: &View, now: Now) -> Rights {
-        let Some(exclusive) = &self.shared.exclusive else { return Rights::default() };
+    pub(super) fn permits(&mut self, view: &View, now: Now) -> ExclusivePermits {
+        let Some(exclusive) = &self.shared.exclusive else { return ExclusivePermits::default() };
         let (lease, boot) = (exclusive.lease.get(), exclusive.clock.monotonic());
-        let mut rights = Rights::new(view, self.shared.node, lease, now, boot, true);
-        if !rights.epochs.is_empty() && self.guard.retry.is_due(now) {
+        let mut permits = ExclusivePermits::new(view, self.shared.node, lease, now, boot, true);
+        if !permits.epochs.is_empty() && self.guard.retry.is_due(now) {
             let orders = GuardOrders { lease, containers: self.guard.orders.containers.clone() };
             self.guard.send(exclusive.guard.as_ref(), orders, now);
         }
-        rights.guarded = self.guard.guarded;
-        rights.unguarded.clone_from(&self.guard.missing);
-        rights
+        permits.guarded = self.guard.guarded;
+        permits.unguarded.clone_from(&self.guard.missing);
+        permits
     }
 
     /// Makes sure that the guard knows these containers. Returns false when it does not; then no exclusive container may be started.

@@ -21,7 +21,7 @@ impl Reconciler {
     pub(super) fn act(&mut self, job: Job, now: Now) {
         self.memory.entry(job.id.clone()).or_default().step_begins(&job.step, now);
         if matches!(job.step, Step::Pull | Step::Start { .. }) {
-            self.shared.runner.soft.update(&job.id, |soft| soft.last_attempt_at_ms = Some(now.wall_ms));
+            self.shared.runner.progress.update(&job.id, |progress| progress.last_attempt_at_ms = Some(now.wall_ms));
         }
         match &job.step {
             Step::Withdraw { .. } => return,
@@ -46,10 +46,10 @@ impl Reconciler {
         };
         let (shared, id, generation) = (Arc::clone(&self.shared), job.id, target.desired.generation);
         self.tasks.spawn(async move {
-            let soft = &shared.runner.soft;
-            let show = |progress| soft.update(&id, |soft| soft.pull = Some(progress));
+            let progress = &shared.runner.progress;
+            let show = |pull| progress.update(&id, |entry| entry.pull = Some(pull));
             let result = shared.pulls.ensure(request, show, || count(&shared.runner.stats.pulls)).await;
-            soft.update(&id, |soft| soft.pull = None);
+            progress.update(&id, |entry| entry.pull = None);
             Done::Pulled { id, generation, result }
         });
     }

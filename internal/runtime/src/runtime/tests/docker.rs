@@ -208,7 +208,7 @@ async fn an_unhealthy_container_is_degraded_and_restarted() {
     bench
         .until(&id, LIMIT, |now| now.is_some_and(|now| now.restart_count == 1 && now.state == ReplicaState::Running))
         .await;
-    assert!(runtime.soft().get(&bench.observed(&id).unwrap().id).last_health_at_ms.is_some());
+    assert!(runtime.progress().get(&bench.observed(&id).unwrap().id).last_health_at_ms.is_some());
     running.stop().await;
 }
 

@@ -4,17 +4,17 @@ use jaco_identity::JoinRecord;
 
 use super::{OpenError, ReplicatedStore};
 use crate::data_dir::sync_directory;
-use crate::identity::IdentityError;
 use crate::offline::read_state;
 use crate::options::Options;
+use crate::owner::OwnerError;
 
 /// Opens the store in the incarnation that the join record names. A daemon creates an empty store at its first start, with a random
 /// incarnation. When the node has joined a cluster since, that store is removed.
-pub(super) async fn open_member(options: Options, record: &JoinRecord) -> Result<ReplicatedStore, OpenError> {
+pub(super) async fn open_joined(options: Options, record: &JoinRecord) -> Result<ReplicatedStore, OpenError> {
     let options = Options { incarnation: Some(record.incarnation), ..options };
     match ReplicatedStore::open(options.clone()).await {
         // A record without peers means that the node has founded or restored its cluster. Its store must have that incarnation then.
-        Err(OpenError::Identity(IdentityError::OtherIncarnation { .. })) if !record.peers.is_empty() => {}
+        Err(OpenError::Owner(OwnerError::OtherIncarnation { .. })) if !record.peers.is_empty() => {}
         opened => return opened,
     }
     let before = options.clone();
@@ -74,12 +74,12 @@ mod tests {
     async fn a_node_that_joins_gets_an_empty_store_in_the_incarnation_of_the_cluster() {
         let folder = tempfile::tempdir().unwrap();
         assert_ne!(started(&folder).await, INCARNATION);
-        let store = ReplicatedStore::open_member(options(&folder), &record(&["n1:7001"])).await.unwrap();
+        let store = ReplicatedStore::open_joined(options(&folder), &record(&["n1:7001"])).await.unwrap();
         assert_eq!((store.incarnation(), store.phase()), (INCARNATION, Phase::Uninitialised));
         store.halt().await;
         drop(store);
         // The next start opens the same store.
-        let again = ReplicatedStore::open_member(options(&folder), &record(&["n1:7001"])).await.unwrap();
+        let again = ReplicatedStore::open_joined(options(&folder), &record(&["n1:7001"])).await.unwrap();
         assert_eq!(again.incarnation(), INCARNATION);
         again.halt().await;
     }
@@ -92,10 +92,10 @@ mod tests {
         let (incarnation, index) = (store.incarnation(), store.view().index());
         store.halt().await;
         drop(store);
-        let refused = ReplicatedStore::open_member(options(&folder), &record(&["n1:7001"])).await.err().unwrap();
+        let refused = ReplicatedStore::open_joined(options(&folder), &record(&["n1:7001"])).await.err().unwrap();
         assert!(matches!(refused, OpenError::OtherIncarnation { .. }), "{refused}");
         let founder = JoinRecord { incarnation, ..record(&[]) };
-        let store = ReplicatedStore::open_member(options(&folder), &founder).await.unwrap();
+        let store = ReplicatedStore::open_joined(options(&folder), &founder).await.unwrap();
         let view = store.ready().await.unwrap();
         assert!(view.cluster().is_some() && view.index() >= index);
         store.halt().await;
@@ -105,8 +105,8 @@ mod tests {
     async fn the_founder_of_a_cluster_never_loses_its_store_to_a_record_of_another_incarnation() {
         let folder = tempfile::tempdir().unwrap();
         let incarnation = started(&folder).await;
-        let refused = ReplicatedStore::open_member(options(&folder), &record(&[])).await.err().unwrap();
-        assert!(matches!(refused, OpenError::Identity(IdentityError::OtherIncarnation { .. })), "{refused}");
+        let refused = ReplicatedStore::open_joined(options(&folder), &record(&[])).await.err().unwrap();
+        assert!(matches!(refused, OpenError::Owner(OwnerError::OtherIncarnation { .. })), "{refused}");
         assert_eq!(started(&folder).await, incarnation);
     }
 

@@ -16,7 +16,7 @@ const FORMAT_VERSION: u32 = 1;
 
 /// The stored identity.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-struct StoredIdentity {
+struct StoredOwner {
     #[prost(uint64, tag = "1")]
     node_id: u64,
     #[prost(uint64, tag = "2")]
@@ -25,7 +25,7 @@ struct StoredIdentity {
 
 /// Why the identity of a data directory could not be confirmed.
 #[derive(Debug, thiserror::Error)]
-pub enum IdentityError {
+pub enum OwnerError {
     /// The file could not be read or created.
     #[error("cannot open {}", path.display())]
     Io {
@@ -75,33 +75,33 @@ pub(crate) enum Incarnation {
 }
 
 /// Reads the identity of a directory, or creates it. Returns the incarnation.
-pub(crate) fn open_identity(directory: &Path, node_id: NodeId, incarnation: Incarnation) -> Result<u64, IdentityError> {
+pub(crate) fn open_owner(directory: &Path, node_id: NodeId, incarnation: Incarnation) -> Result<u64, OwnerError> {
     let path = directory.join("identity");
     match fs::read(&path) {
         Ok(bytes) => {
-            let identity = decode(&bytes).ok_or_else(|| IdentityError::Damaged { path: path.clone() })?;
+            let identity = decode(&bytes).ok_or_else(|| OwnerError::Damaged { path: path.clone() })?;
             if identity.node_id != node_id.0 {
-                return Err(IdentityError::OtherNode { path, found: NodeId(identity.node_id), expected: node_id });
+                return Err(OwnerError::OtherNode { path, found: NodeId(identity.node_id), expected: node_id });
             }
             match incarnation {
                 Incarnation::Required(expected) if expected != identity.incarnation => {
-                    Err(IdentityError::OtherIncarnation { path, found: identity.incarnation, expected })
+                    Err(OwnerError::OtherIncarnation { path, found: identity.incarnation, expected })
                 }
                 Incarnation::Required(_) | Incarnation::Fresh(_) => Ok(identity.incarnation),
             }
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let (Incarnation::Required(incarnation) | Incarnation::Fresh(incarnation)) = incarnation;
-            let identity = StoredIdentity { node_id: node_id.0, incarnation };
+            let identity = StoredOwner { node_id: node_id.0, incarnation };
             replace_file(&path, |file| file.write_all(&encode(&identity)))
-                .map_err(|source| IdentityError::Io { path, source })?;
+                .map_err(|source| OwnerError::Io { path, source })?;
             Ok(incarnation)
         }
-        Err(source) => Err(IdentityError::Io { path, source }),
+        Err(source) => Err(OwnerError::Io { path, source }),
     }
 }
 
-fn encode(identity: &StoredIdentity) -> Vec<u8> {
+fn encode(identity: &StoredOwner) -> Vec<u8> {
     let body = identity.encode_to_vec();
     let mut bytes = MAGIC.to_vec();
     bytes.extend_from_slice(&FORMAT_VERSION.to_le_bytes());
@@ -110,11 +110,11 @@ fn encode(identity: &StoredIdentity) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<StoredIdentity> {
+fn decode(bytes: &[u8]) -> Option<StoredOwner> {
     let number = |at: usize| Some(u32::from_le_bytes(bytes.get(at..at + 4)?.try_into().ok()?));
     let body = bytes.get(16..)?;
     let right = bytes.starts_with(MAGIC) && number(8)? == FORMAT_VERSION && number(12)? == crc32fast::hash(body);
-    right.then(|| StoredIdentity::decode(body).ok()).flatten()
+    right.then(|| StoredOwner::decode(body).ok()).flatten()
 }
 
 #[cfg(test)]

@@ -32,11 +32,11 @@ async fn only_the_clusters_own_objects_are_removed() {
     engine.state().images.push("img".to_owned());
     fill(&engine, "ours").await;
     fill(&engine, "other").await;
-    leave(&*engine, "ours").await.unwrap();
+    wipe(&*engine, "ours").await.unwrap();
     for stop in ["stop c-ours-0 10", "stop c-ours-1 45"] {
         assert!(engine.state().calls.iter().any(|call| call == stop), "{stop}: {:?}", engine.state().calls);
     }
-    leave(&*engine, "ours").await.unwrap();
+    wipe(&*engine, "ours").await.unwrap();
     assert!(engine.list(label::CLUSTER_ID, "ours").await.unwrap().is_empty());
     assert!(engine.networks(label::CLUSTER_ID, "ours").await.unwrap().is_empty());
     assert_eq!(engine.list(label::CLUSTER_ID, "other").await.unwrap().len(), 2);

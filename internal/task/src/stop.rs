@@ -7,9 +7,9 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::status::TaskRecord;
 
-/// The result of a drain.
+/// The result of a stop.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct DrainReport {
+pub struct StopReport {
     /// Tasks that ended by themselves, on request or earlier.
     pub joined: Vec<String>,
     /// Tasks that were aborted, because they had not ended within their share of the time.

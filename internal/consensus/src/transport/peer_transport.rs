@@ -21,9 +21,9 @@ impl Transport for PeerTransport {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
-        let members = self.0.clone();
+        let client = self.0.clone();
         Box::pin(async move {
-            let answer = members.call(target.node_id, &target.address, request.encode(), deadline).await;
+            let answer = client.call(target.node_id, &target.address, request.encode(), deadline).await;
             decoded(answer.map_err(transport_error)?)
         })
     }
@@ -33,10 +33,10 @@ impl Transport for PeerTransport {
         target: RaftTarget,
         requests: BoxStream<PeerRequest>,
     ) -> BoxFuture<'static, Result<BoxStream<Result<PeerResponse, TransportError>>, TransportError>> {
-        let members = self.0.clone();
+        let client = self.0.clone();
         let messages: BoxStream<Bytes> = Box::pin(requests.map(encoded));
         Box::pin(async move {
-            let answers = members.stream(target.node_id, target.address, messages).await.map_err(transport_error)?;
+            let answers = client.stream(target.node_id, target.address, messages).await.map_err(transport_error)?;
             let answers: BoxStream<_> = Box::pin(answers.map(answered));
             Ok(answers)
         })

@@ -15,7 +15,7 @@ use crate::engine::{Engine, EngineError};
 ///
 /// # Errors
 /// The engine did not answer, or refused to remove an object.
-pub async fn leave(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineError> {
+pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineError> {
     let containers = engine.list(label::CLUSTER_ID, cluster_id).await?;
     let removals = containers.iter().map(|container| async move {
         let found = engine.inspect(container).await.ok().flatten();

@@ -16,8 +16,8 @@ const CALL: Duration = Duration::from_secs(10);
 /// How often the status is requested from a daemon of the release before, which cannot watch it.
 const POLL: Duration = Duration::from_secs(1);
 
-/// An endless series of snapshots.
-pub struct Snapshots<'a> {
+/// An endless series of statuses.
+pub struct StatusStream<'a> {
     client: &'a Client,
     request: StatusRequest,
     stream: Option<Events<StatusResponse>>,
@@ -28,11 +28,11 @@ pub struct Snapshots<'a> {
     connected: watch::Sender<bool>,
 }
 
-impl<'a> Snapshots<'a> {
-    /// Snapshots for this request.
+impl<'a> StatusStream<'a> {
+    /// Statuses for this request.
     pub fn new(client: &'a Client, request: StatusRequest) -> Self {
         let connected = watch::Sender::new(true);
-        Snapshots { client, request, stream: None, begun: false, lost_at: None, interrupted: false, connected }
+        StatusStream { client, request, stream: None, begun: false, lost_at: None, interrupted: false, connected }
     }
 
     /// Whether the daemon could be reached the last time.
@@ -50,7 +50,7 @@ impl<'a> Snapshots<'a> {
         std::mem::take(&mut self.interrupted)
     }
 
-    /// Returns the first snapshot at once, and each later one after a change, or after `tick`
+    /// Returns the first status at once, and each later one after a change, or after `tick`
     /// without a change. It may equal the previous one.
     ///
     /// Errors: what the daemon refuses; `unreachable` when it has been away for 15 s. The
