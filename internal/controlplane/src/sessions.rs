@@ -21,6 +21,7 @@ mod lease_holdback;
 mod machine_load;
 mod node;
 mod publish;
+mod refusal;
 mod table;
 #[cfg(test)]
 mod tests;

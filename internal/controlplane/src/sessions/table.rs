@@ -10,12 +10,13 @@ use jaco_proto::v1;
 use jaco_proto::v1::session_request::Message as Request;
 use jaco_proto::v1::session_response::Message as Response;
 use jaco_scheduler::{Capacity, Facts, LeaseTerms, Leases, Sessions};
-use jaco_state::{Clock, Leadership, Store, View};
-use jaco_types::{ErrorCode, Node, NodeId, NodeText, Tombstone};
+use jaco_state::{Clock, Leadership, Store};
+use jaco_types::{ErrorCode, Node, NodeId};
 use tokio::sync::{Notify, mpsc};
 
 use super::dial::SessionStream;
 use super::lease_holdback::{Handover, is_withheld};
+use super::refusal::{refusal, refused};
 use super::{HEARTBEAT, millis, response};
 
 /// Maximum number of heartbeats without an acknowledged answer. With more of them, a node counts as not receiving the leader's answers.
@@ -375,49 +376,6 @@ impl SessionTable {
 /// Limits a reported share to 0 to 1.
 fn share(value: f64) -> f64 {
     if value.is_finite() { value.clamp(0.0, 1.0) } else { 1.0 }
-}
-
-/// The reason why the leader of this term refuses a node's session; `None` when it accepts.
-fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionHello) -> Option<v1::SessionRefused> {
-    let cluster = view.cluster()?;
-    if hello.node_id != node.0 {
-        let text = "a session is opened by its own node only";
-        return Some(refused(ErrorCode::PermissionDenied, text.to_owned()));
-    }
-    // Checked before the tombstone: a cluster that was restored from a backup has tombstones of nodes that still belong
-    // to the original one.
-    if hello.incarnation != cluster.incarnation {
-        let text = "this node belongs to an older incarnation of the cluster: it has to join anew";
-        return Some(refused(ErrorCode::ClusterIncarnationMismatch, text.to_owned()));
-    }
-    let key = node.to_string();
-    if view.get::<Tombstone>(&key).is_some() {
-        let text = "this node was removed from the cluster";
-        let incarnation = cluster.incarnation;
-        return Some(v1::SessionRefused { term, incarnation, ..refused(ErrorCode::NodeRemoved, text.to_owned()) });
-    }
-    if hello.feature_level < cluster.feature_level {
-        let text = format!(
-            "this node (version {}) reaches feature level {}, and the cluster is at {}: install a newer jacod",
-            hello.version, hello.feature_level, cluster.feature_level
-        );
-        return Some(refused(ErrorCode::VersionIncompatible, text));
-    }
-    let texts = [
-        ("address", NodeText::Address, &hello.address),
-        ("grpc_address", NodeText::Endpoint, &hello.grpc_address),
-        ("cluster_address", NodeText::Endpoint, &hello.cluster_address),
-        ("version", NodeText::Version, &hello.version),
-    ];
-    // An empty text means that the node's record stays as it is.
-    texts.into_iter().filter(|(_, _, text)| !text.is_empty()).find_map(|(field, kind, text)| {
-        let error = kind.check(text).err()?;
-        Some(refused(ErrorCode::ValidationFailed, format!("{field}: {error}")))
-    })
-}
-
-fn refused(code: ErrorCode, message: String) -> v1::SessionRefused {
-    v1::SessionRefused { code: code.as_str().to_owned(), message, term: 0, incarnation: 0 }
 }
 
 enum Stage {

@@ -1,0 +1,48 @@
+//! Decides whether the leader refuses the session of a node. Pure.
+
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{ErrorCode, NodeId, NodeText, Tombstone};
+
+/// The reason why the leader of this term refuses a node's session; `None` when it accepts.
+pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionHello) -> Option<v1::SessionRefused> {
+    let cluster = view.cluster()?;
+    if hello.node_id != node.0 {
+        let text = "a session is opened by its own node only";
+        return Some(refused(ErrorCode::PermissionDenied, text.to_owned()));
+    }
+    // Checked before the tombstone: a cluster that was restored from a backup has tombstones of nodes that still belong
+    // to the original one.
+    if hello.incarnation != cluster.incarnation {
+        let text = "this node belongs to an older incarnation of the cluster: it has to join anew";
+        return Some(refused(ErrorCode::ClusterIncarnationMismatch, text.to_owned()));
+    }
+    let key = node.to_string();
+    if view.get::<Tombstone>(&key).is_some() {
+        let text = "this node was removed from the cluster";
+        let incarnation = cluster.incarnation;
+        return Some(v1::SessionRefused { term, incarnation, ..refused(ErrorCode::NodeRemoved, text.to_owned()) });
+    }
+    if hello.feature_level < cluster.feature_level {
+        let text = format!(
+            "this node (version {}) reaches feature level {}, and the cluster is at {}: install a newer jacod",
+            hello.version, hello.feature_level, cluster.feature_level
+        );
+        return Some(refused(ErrorCode::VersionIncompatible, text));
+    }
+    let texts = [
+        ("address", NodeText::Address, &hello.address),
+        ("grpc_address", NodeText::Endpoint, &hello.grpc_address),
+        ("cluster_address", NodeText::Endpoint, &hello.cluster_address),
+        ("version", NodeText::Version, &hello.version),
+    ];
+    // An empty text means that the node's record stays as it is.
+    texts.into_iter().filter(|(_, _, text)| !text.is_empty()).find_map(|(field, kind, text)| {
+        let error = kind.check(text).err()?;
+        Some(refused(ErrorCode::ValidationFailed, format!("{field}: {error}")))
+    })
+}
+
+pub(super) fn refused(code: ErrorCode, message: String) -> v1::SessionRefused {
+    v1::SessionRefused { code: code.as_str().to_owned(), message, term: 0, incarnation: 0 }
+}

@@ -1,0 +1,181 @@
+//! Creates the container of a replica, with its networks and volumes.
+
+use super::*;
+
+impl StepRunner {
+    pub(super) async fn create(
+        &self,
+        job: &Job,
+        networks: &mut Vec<Network>,
+        touched: &mut Vec<String>,
+    ) -> Result<(), StepError> {
+        let Some(target) = &job.target else { return Ok(()) };
+        let spec = self.clear_spec(target)?;
+        let Some(service) = spec.services.get(&target.desired.service) else { return Ok(()) };
+        if target.limited_binds {
+            self.check_binds(target, service)?;
+        }
+        let request = container::config(CreateInput {
+            cluster_id: &job.cluster.cluster_id,
+            desired: &target.desired,
+            raft_index: target.raft_index,
+            deployment: &spec,
+            service,
+            epoch: target.epoch,
+            peers: &target.peers,
+            api: job.api,
+        })
+        .map_err(|error| create_error(&error))?;
+        if !request.left_out.is_empty() {
+            tracing::warn!(replica = %job.id, fields = ?request.left_out, api = %job.api, "the engine does not know these fields");
+        }
+        self.networks_of(job, networks).await?;
+        self.volumes_of(job, target).await?;
+        let CreateRequest { name, platform, mut body, connect, .. } = request;
+        self.clear_command(job, &mut body).await?;
+        if !target.volumes.is_empty() {
+            let image = self.image_of(job, &body).await?;
+            anonymous_volumes::take_over(&mut body, &image.volumes, &target.volumes);
+        }
+        let id = match self.engine.create_container(&name, platform.as_deref(), body).await {
+            Ok(id) => id,
+            Err(error) => return Err(self.creation_failed(job, &name, error, touched).await),
+        };
+        count(&self.stats.container_creates);
+        touched.push(id.clone());
+        for (network, endpoint) in connect {
+            if let Err(error) = self.engine.connect(&network, &id, endpoint).await {
+                // A container without all its networks is of no use: the next attempt makes a new one.
+                let kept = target.volumes.values().cloned().collect();
+                if let Err(left) = self.engine.remove(&id, &kept).await {
+                    tracing::warn!(replica = %job.id, error = %left, "a half-made container is left behind");
+                }
+                return Err(step_error(job, &error));
+            }
+        }
+        Ok(())
+    }
+
+    /// The leader has checked the deployment against the lists of allowed paths that the nodes had then. This node may have joined, or
+    /// changed its list, since.
+    fn check_binds(&self, target: &Target, service: &ServiceSpec) -> Result<(), StepError> {
+        let access = HostAccess::of(service, &target.spec.volumes, &self.allowed_binds);
+        let Some(refused) = access.host.get("volumes") else { return Ok(()) };
+        let message = format!(
+            "this node does not allow every deployment to mount {}; name it under `allowed_binds` in its jacod.yaml, or have an admin apply",
+            refused.join(", ")
+        );
+        Err(StepError::Problem(problem(ErrorCode::PrivilegeDenied, message)))
+    }
+
+    /// The target's spec with its sealed parts opened, such as the environment. The replica waits until this node can open them: a
+    /// container without its environment would be wrong.
+    fn clear_spec(&self, target: &Target) -> Result<Arc<DeploymentSpec>, StepError> {
+        if target.spec.services.values().all(|service| service.sealed_hash.is_none()) {
+            return Ok(Arc::clone(&target.spec));
+        }
+        let desired = &target.desired;
+        self.specs.open(&desired.deployment, desired.revision).map_err(StepError::Denied)
+    }
+
+    /// Makes an empty command mean no command. The engine takes it for the image's command unless the request names an entrypoint, so the
+    /// request names the image's entrypoint.
+    async fn clear_command(&self, job: &Job, body: &mut ContainerCreateBody) -> Result<(), StepError> {
+        if body.entrypoint.is_some() || !body.cmd.as_ref().is_some_and(Vec::is_empty) {
+            return Ok(());
+        }
+        let image = self.image_of(job, body).await?;
+        body.entrypoint = Some(container::cleared_entrypoint(&image.entrypoint));
+        Ok(())
+    }
+
+    async fn image_of(&self, job: &Job, body: &ContainerCreateBody) -> Result<Image, StepError> {
+        let image = body.image.clone().unwrap_or_default();
+        let found = self.engine.image(&image).await.map_err(|error| step_error(job, &error))?;
+        found.ok_or(StepError::ImageGone)
+    }
+
+    /// The container's name may be taken: by a container of ours that a step left behind at a crash, from which the next plan continues, or
+    /// by a foreign container, which stays as it is.
+    async fn creation_failed(&self, job: &Job, name: &str, error: EngineError, touched: &mut Vec<String>) -> StepError {
+        let message = error.to_string();
+        match &error {
+            EngineError::NotFound { .. } if message.to_ascii_lowercase().contains("image") => {
+                return StepError::ImageGone;
+            }
+            EngineError::Conflict { .. } => match self.engine.inspect(name).await {
+                Ok(Some(found)) if found.label(label::CLUSTER_ID) == job.cluster.cluster_id => touched.push(found.id),
+                Ok(Some(found)) => {
+                    return docker_problem(format!(
+                        "a container named {name:?} ({}) exists that is not this cluster's; remove or rename it",
+                        found.id.get(..12).unwrap_or(&found.id)
+                    ));
+                }
+                Ok(None) | Err(_) => {}
+            },
+            EngineError::NotFound { .. }
+            | EngineError::Refused { .. }
+            | EngineError::Unreachable { .. }
+            | EngineError::Timeout { .. }
+            | EngineError::Invalid { .. } => {}
+        }
+        step_error(job, &error)
+    }
+
+    pub(super) async fn networks_of(&self, job: &Job, ready: &mut Vec<Network>) -> Result<(), StepError> {
+        let Some(target) = &job.target else { return Ok(()) };
+        let Some(service) = target.spec.services.get(&target.desired.service) else { return Ok(()) };
+        for key in joined_networks(&service.container).keys() {
+            ready.push(self.network(&job.cluster, target, key).await.map_err(|error| network_error(&error))?);
+        }
+        Ok(())
+    }
+
+    async fn network(
+        &self,
+        cluster: &ClusterMeta,
+        target: &Target,
+        key: &NetworkName,
+    ) -> Result<Network, NetworkError> {
+        let spec = target.spec.networks.get(key).cloned().unwrap_or_default();
+        self.networks.ensure(WantedNetwork { cluster, deployment: &target.desired.deployment, key, spec: &spec }).await
+    }
+
+    async fn volumes_of(&self, job: &Job, target: &Target) -> Result<(), StepError> {
+        let Some(service) = target.spec.services.get(&target.desired.service) else { return Ok(()) };
+        for mount in &service.container.mounts {
+            let Mount::Volume { source, .. } = mount else { continue };
+            let spec = target.spec.volumes.get(source).cloned().unwrap_or_default();
+            let name = volume_name(&target.desired.deployment, source, &spec);
+            let found = self.engine.volume(&name).await.map_err(|error| step_error(job, &error))?;
+            match found {
+                Some(_) if spec.external => {}
+                Some(found) if found.labels.get(label::CLUSTER_ID) == Some(&job.cluster.cluster_id) => {
+                    // A volume outlives its deployment, and another deployment can give the same name.
+                    let owner = found.labels.get(label::DEPLOYMENT);
+                    if let Some(owner) = owner.filter(|owner| *owner != target.desired.deployment.as_str()) {
+                        return Err(docker_problem(format!(
+                            "the volume {name:?} belongs to deployment {owner:?}; declare it external to use it here"
+                        )));
+                    }
+                }
+                Some(_) => {
+                    return Err(docker_problem(format!(
+                        "a volume {name:?} exists that is not this cluster's; remove it, or declare it external"
+                    )));
+                }
+                None if spec.external => {
+                    return Err(docker_problem(format!("the external volume {name:?} does not exist on this node")));
+                }
+                None => {
+                    let mut labels: std::collections::HashMap<_, _> = spec.labels.clone().into_iter().collect();
+                    labels.insert(label::CLUSTER_ID.to_owned(), job.cluster.cluster_id.clone());
+                    labels.insert(label::DEPLOYMENT.to_owned(), target.desired.deployment.to_string());
+                    let request = VolumeCreateRequest { name: Some(name), labels: Some(labels), ..Default::default() };
+                    self.engine.create_volume(request).await.map_err(|error| step_error(job, &error))?;
+                }
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! Builds the parts of one round of the daemon, and connects them.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use anyhow::Context;
+use jaco_api::{Api, Limits, Parts};
+use jaco_client::NodeClient;
+use jaco_consensus::{OpenError, Options as StoreOptions, PeerTransport, ReplicatedStore};
+use jaco_controlplane::{
+    BootClock, ClusterWrites, Deployments, Enrolment, Scheduling, Sealing, SessionTable, SessionTableOptions,
+};
+use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions, UpstreamScope};
+use jaco_runtime::LeaseHandle;
+use jaco_scheduler::LeaseTerms;
+use jaco_state::{Clock, Store, SystemClock};
+use jaco_task::Supervisor;
+use jaco_types::{Node, NodeId};
+use tokio_util::sync::CancellationToken;
+
+use super::{Built, ClusterParts, Process};
+use crate::config::Config;
+use crate::consensus::ClusterConsensus;
+use crate::containers::OwnContainers;
+use crate::diagnostics::NodeDiagnostics;
+use crate::metrics::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources};
+use crate::other_nodes::OtherDaemons;
+use crate::own_node::own_record;
+use crate::trust::Trust;
+use crate::{VERSION, sockets};
+
+pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
+    let config = process.config.clone();
+    let node = jaco_identity::load_or_create_node_id(&config.data_dir, rand::random())?;
+    let trust = Trust::load(&config.data_dir)?;
+    let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
+    let ingress = Arc::new(build_ingress(node, process)?);
+    let commits = CommitLatency::new();
+    let applies = ApplyDuration::new();
+    let revocations = Revocations::new();
+    let options = store_options(&config, node, &clock, &commits);
+    let node_client = trust.as_ref().map(|trust| trust.connector().map(NodeClient::new)).transpose()?;
+    let replicated_store = open_store(options, trust.as_ref(), node_client.as_ref()).await?;
+    let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
+    let rebuild = CancellationToken::new();
+    let sealing = trust.as_ref().map(|trust| Sealing::new(node, trust.seal_key.clone()));
+    let enrolment = sealing.clone().map(|sealing| {
+        Enrolment::new(Arc::clone(&store), Arc::clone(&clock), sealing)
+            .with_certificate_validity(config.certificate_validity)
+    });
+    if let Some(node_client) = &node_client {
+        expect_keys(node_client, &store);
+    }
+    let lease = LeaseHandle::default();
+    let runtime = Arc::new(crate::runtime::build(&config, &replicated_store, &ingress, lease.clone(), sealing.clone()));
+    let sessions = SessionTable::new(SessionTableOptions {
+        store: Arc::clone(&store),
+        predecessor: Arc::new(replicated_store.clone()),
+        own: node,
+        clock: Arc::new(BootClock),
+        terms: LeaseTerms::default(),
+    });
+    let scheduling = Scheduling::new(Arc::clone(&store)).with_sessions(sessions.clone());
+    let supervisor = Supervisor::new();
+    let ready = Arc::new(AtomicBool::new(false));
+    let metrics = Arc::new(Metrics::new(Sources {
+        replicated_store: replicated_store.clone(),
+        scheduling: scheduling.clone(),
+        runtime: Arc::clone(&runtime),
+        ingress: Arc::clone(&ingress),
+        supervisor: supervisor.clone(),
+        commits,
+        applies: applies.clone(),
+        revocations: revocations.clone(),
+        ready: Arc::clone(&ready),
+    }));
+    let api = Api::new(Parts {
+        deployments: Deployments::new(Arc::clone(&store), Arc::clone(&clock)).with_sealing(sealing),
+        store,
+        consensus: Arc::new(ClusterConsensus {
+            replicated_store: replicated_store.clone(),
+            config: config.clone(),
+            clock: Arc::clone(&clock),
+            sessions: sessions.clone(),
+            rebuild: rebuild.clone(),
+        }),
+        enrolment: enrolment.clone(),
+        diagnostics: Arc::new(NodeDiagnostics {
+            config: config.clone(),
+            replicated_store: replicated_store.clone(),
+            metrics: Arc::clone(&metrics),
+            applies,
+            logging: Arc::clone(&process.logging),
+            supervisor: supervisor.clone(),
+            clock: Arc::clone(&clock),
+        }),
+        other_nodes: Arc::new(OtherDaemons(node_client.clone())),
+        containers: Arc::new(OwnContainers(Arc::clone(&runtime))),
+        limits: Limits::default(),
+        reserved_ports: reserved_ports(&config),
+        node,
+        hostname: config.hostname.clone(),
+        version: VERSION,
+    });
+    let cluster = match (trust, enrolment, node_client) {
+        (Some(trust), Some(enrolment), Some(dialer)) => {
+            Some(ClusterParts { trust, enrolment, dialer, sessions, lease, removed: CancellationToken::new() })
+        }
+        _ => None,
+    };
+    Ok(Built {
+        config,
+        replicated_store,
+        clock,
+        scheduling,
+        runtime,
+        ingress,
+        api,
+        control: process.control.try_clone()?,
+        metrics,
+        revocations,
+        listeners: process.listeners.try_clone()?,
+        supervisor,
+        ready,
+        rebuild,
+        cluster,
+    })
+}
+
+/// Makes calls to other nodes fail unless the node answers with the key in its record.
+fn expect_keys(node_client: &NodeClient, store: &Arc<dyn Store>) {
+    // Weak, because the store itself has `node_client`: a strong reference would keep the store alive after the daemon's round.
+    let store = Arc::downgrade(store);
+    node_client.expect_keys(move |node| {
+        let view = store.upgrade()?.view();
+        view.get::<Node>(&node.to_string()).map(|node| node.public_keys.clone()).filter(|keys| !keys.is_empty())
+    });
+}
+
+fn store_options(config: &Config, node: NodeId, clock: &Arc<dyn Clock>, commits: &CommitLatency) -> StoreOptions {
+    let mut options = StoreOptions::new(&config.data_dir, node);
+    options.clock = Arc::clone(clock);
+    options.forwarded_writes = Arc::new(ClusterWrites);
+    options.observer = Arc::new(commits.clone());
+    options.feature_level = config.feature_level;
+    options.limits.store_quota_bytes = config.store_quota;
+    options.address = own_record(config, node, 0).cluster_address;
+    options
+}
+
+/// Opens the store of the node's cluster, or a store of its own while the node belongs to none.
+async fn open_store(
+    mut options: StoreOptions,
+    trust: Option<&Trust>,
+    node_client: Option<&NodeClient>,
+) -> Result<ReplicatedStore, OpenError> {
+    let (Some(trust), Some(node_client)) = (trust, node_client) else { return ReplicatedStore::open(options).await };
+    options.transport = Arc::new(PeerTransport(node_client.clone()));
+    ReplicatedStore::open_joined(options, &trust.record).await
+}
+
+/// Ports of the daemon itself: no deployment may publish them.
+fn reserved_ports(config: &Config) -> Vec<u16> {
+    [config.listen_addr, config.cluster_addr, config.http_addr, config.https_addr, config.metrics_addr]
+        .iter()
+        .map(std::net::SocketAddr::port)
+        .chain([config.wg_port])
+        .collect()
+}
+
+fn build_ingress(node: NodeId, process: &mut Process) -> anyhow::Result<Ingress> {
+    let config = &process.config;
+    let kept = std::mem::take(&mut process.http);
+    let http = if kept.is_empty() {
+        vec![HttpListener::Bind(config.http_addr)]
+    } else {
+        kept.into_iter().map(HttpListener::Inherited).collect()
+    };
+    let mut options = IngressOptions::new(http);
+    // Without a mesh, containers of other nodes cannot be reached.
+    options.reach = UpstreamScope::Node(node);
+    options.cache_file = Some(config.data_dir.join("ingress/cache/routes.json"));
+    options.ports = process.inherited.ports().into_iter().chain(process.ports.take()).collect();
+    options.port_keeper = process.ports.clone();
+    let ingress = Ingress::start(options).with_context(|| format!("http_addr {}", config.http_addr))?;
+    let listeners = ingress.listeners()?;
+    sockets::keep_http(&listeners);
+    process.http = listeners.into_iter().map(std::net::TcpListener::from).collect();
+    Ok(ingress)
+}
