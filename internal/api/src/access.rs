@@ -57,6 +57,7 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Cluster/RotateCa", Rule::Administer),
     ("/jaco.v1.Cluster/RotateKey", Rule::Administer),
     ("/jaco.v1.Cluster/Status", Rule::Anyone),
+    ("/jaco.v1.Cluster/WatchNodeProgress", Rule::Read),
     ("/jaco.v1.Deploy/Apply", Rule::Deploy),
     ("/jaco.v1.Deploy/ChangeServices", Rule::Deploy),
     ("/jaco.v1.Deploy/Delete", Rule::Deploy),
@@ -127,6 +128,7 @@ pub(crate) fn need(path: &str, rule: Rule) -> Need {
 pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Audit/Query",
     "/jaco.v1.Cluster/Backup",
+    "/jaco.v1.Cluster/WatchNodeProgress",
     EXEC,
     "/jaco.v1.Deploy/Logs",
     "/jaco.v1.Deploy/WatchStatus",

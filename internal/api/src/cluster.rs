@@ -6,9 +6,11 @@ use jaco_state::View;
 use jaco_types::{Authority, Node, NodeId, NodeOperationKind, NodeState, NodeStatus};
 use tonic::{Request, Response, Status};
 
-use crate::caller::{Caller, caller, identity};
+use crate::answer_stream::AnswerStream;
+use crate::caller::{Caller, caller, identity, operator};
 use crate::daemon::ConsensusStatus;
 use crate::deploy::request_id;
+use crate::node_progress::progress;
 use crate::read::{check_service, find_deployment};
 use crate::{Api, membership, uninitialized};
 
@@ -122,7 +124,20 @@ impl Cluster for Api {
         identity(&request)?;
         let view = self.view()?;
         let host = membership::hostname(&request.into_inner().hostname).map_err(|error| to_status(&error))?;
-        Ok(Response::new(membership::progress(&view, &host)))
+        Ok(Response::new(progress(&view, &host)))
+    }
+
+    type WatchNodeProgressStream = AnswerStream<v1::NodeProgressResponse>;
+
+    async fn watch_node_progress(
+        &self,
+        request: Request<v1::NodeProgressRequest>,
+    ) -> Result<Response<Self::WatchNodeProgressStream>, Status> {
+        let caller = operator(&request)?;
+        self.view()?;
+        let watch =
+            membership::hostname(&request.get_ref().hostname).and_then(|host| self.open_progress_watch(&caller, host));
+        watch.map(Response::new).map_err(|error| to_status(&error))
     }
 
     async fn status(

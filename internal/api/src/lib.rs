@@ -21,6 +21,7 @@ mod logs;
 mod manifest;
 mod membership;
 mod node;
+mod node_progress;
 mod peer_service;
 mod read;
 mod redact;

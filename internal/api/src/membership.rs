@@ -1,15 +1,13 @@
 //! Joins, drains and removes nodes for the service `Cluster`, and issues join tokens.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jaco_controlplane::JoinRequest;
 use jaco_identity::{Certificate, CertificateRequest, JoinSecret, JoinedNode, SealPublicKey};
 use jaco_proto::v1;
-use jaco_state::{Leadership, RequestId, View};
+use jaco_state::{Leadership, RequestId};
 use jaco_types::{
-    ErrorCode, Hostname, InvalidName, JoinToken, Node, NodeId, NodeOperation, NodeOperationKind, NodeState, NodeStatus,
-    NodeText, PublicName, ReplicaDesired, ReplicaObserved, UserError,
+    ErrorCode, Hostname, InvalidName, JoinToken, Node, NodeId, NodeOperationKind, NodeText, PublicName, UserError,
 };
 
 use crate::Api;
@@ -160,44 +158,4 @@ impl Api {
         self.parts().enrolment()?.uncordon(&host, actor, request_id).await?;
         Ok(v1::NodeOperationResponse { hostname: host.to_string() })
     }
-}
-
-/// The progress of a drain or removal of this node, as of this view.
-pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse {
-    let node = view.list::<Node>().find(|node| node.hostname == *host);
-    let operation = node.and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
-    let remaining = node.map(|node| remaining(view, node)).unwrap_or_default();
-    let migrated = operation.iter().flat_map(|operation| &operation.migrated).map(|moved| v1::MigratedReplica {
-        replica_id: moved.replica.to_string(),
-        from: moved.from.to_string(),
-        to: moved.to.to_string(),
-    });
-    v1::NodeProgressResponse {
-        hostname: host.to_string(),
-        member: node.is_some(),
-        under_way: operation.is_some_and(|operation| !operation.timed_out),
-        timed_out: operation.is_some_and(|operation| operation.timed_out),
-        remaining: remaining.into_iter().collect(),
-        migrated: migrated.collect(),
-        dropped: operation.iter().flat_map(|operation| &operation.dropped).map(ToString::to_string).collect(),
-    }
-}
-
-/// Replicas that keep a node from being drained: still assigned to it, or not yet reported as removed. A node that is unreachable or down
-/// cannot report, so only the assigned replicas count.
-fn remaining(view: &View, node: &Node) -> BTreeSet<String> {
-    let is_absent = match view.get::<NodeStatus>(&node.id.to_string()).map(|status| status.state) {
-        Some(NodeState::Down | NodeState::Unreachable) | None => true,
-        Some(
-            NodeState::Joining
-            | NodeState::Ready
-            | NodeState::IsolationUnavailable
-            | NodeState::DrainTimeout
-            | NodeState::Draining,
-        ) => false,
-    };
-    let desired = view.on_node::<ReplicaDesired>(node.id);
-    let desired = desired.map(|replica| replica.id.to_string());
-    let observed = view.on_node::<ReplicaObserved>(node.id).filter(|_| !is_absent);
-    desired.chain(observed.map(|replica| replica.id.to_string())).collect()
 }

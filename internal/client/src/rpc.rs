@@ -82,6 +82,7 @@ calls! {
     pub(crate) rotate_ca_with_id = ClusterClient.rotate_ca(RotateCaRequest) -> RotateCaResponse, Deduplicated;
     pub(crate) rotate_key_with_id = ClusterClient.rotate_key(RotateKeyRequest) -> RotateKeyResponse, Deduplicated;
     pub(crate) open_status_watch = DeployClient.watch_status(StatusRequest) -> tonic::Streaming<StatusResponse>, Stream;
+    pub(crate) open_progress_watch = ClusterClient.watch_node_progress(NodeProgressRequest) -> tonic::Streaming<NodeProgressResponse>, Stream;
     pub(crate) open_logs = DeployClient.logs(LogsRequest) -> tonic::Streaming<LogsResponse>, Stream;
     pub(crate) open_audit = AuditClient.query(AuditQueryRequest) -> tonic::Streaming<AuditQueryResponse>, Stream;
     pub(crate) open_watch = WatchClient.subscribe(SubscribeRequest) -> tonic::Streaming<SubscribeResponse>, Stream;
@@ -179,6 +180,15 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Events<StatusResponse>, UserError> {
         Ok(Events::new(self.open_status_watch(request, deadline).await?, self))
+    }
+
+    /// The progress of a drain or removal, in the same way as [`Client::watch_status`].
+    pub async fn watch_node_progress(
+        &self,
+        request: NodeProgressRequest,
+        deadline: Deadline,
+    ) -> Result<Events<NodeProgressResponse>, UserError> {
+        Ok(Events::new(self.open_progress_watch(request, deadline).await?, self))
     }
 
     /// Changes of the store, until the stream is dropped. The deadline is for the first answer only.

@@ -31,7 +31,12 @@ fn is_dead(host: &str, nodes: &[NodeInfo]) -> bool {
 /// Notes for the user if all these replicas are on dead nodes. `None` if one of them is on another node.
 fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
     let note = |replica: &Replica| {
-        format!("Note: {} is on {}, which is down: the node removes it when it is back\n", replica.id, replica.host)
+        let state = if nodes.iter().any(|node| node.hostname == replica.host) {
+            "is down"
+        } else {
+            "was removed from the cluster"
+        };
+        format!("Note: {} is on {}, which {state}: the node removes it when it is back\n", replica.id, replica.host)
     };
     left.iter().all(|replica| is_dead(&replica.host, nodes)).then(|| left.iter().map(note).collect())
 }
@@ -132,6 +137,7 @@ mod tests {
         assert_eq!(held_by_dead_nodes(&[silent], &nodes), None, "it may be back in a moment");
         let note = held_by_dead_nodes(&[dead, removed], &nodes).unwrap();
         assert!(note.starts_with("Note: b is on n2, which is down: ") && note.lines().count() == 2, "{note}");
+        assert!(note.contains("d is on n4, which was removed"), "{note}");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use jaco_client::{Client, Deadline, Events};
-use jaco_proto::v1::{NodeProgressRequest, NodeProgressResponse, SubscribeRequest, SubscribeResponse};
+use jaco_proto::v1::{NodeProgressRequest, NodeProgressResponse};
 use jaco_types::{ErrorCode, UserError};
 use tokio::time::Instant;
 
@@ -14,9 +14,6 @@ use crate::text::duration;
 
 /// Deadline of each single call.
 const CALL: Duration = Duration::from_secs(10);
-
-/// The kinds of records that change when the operation makes progress.
-const KINDS: [&str; 5] = ["Node", "NodeOperation", "NodeStatus", "ReplicaDesired", "ReplicaObserved"];
 
 /// The state of the node that is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,7 +69,7 @@ pub async fn until_done(
     deadline: Deadline,
 ) -> Result<NodeProgressResponse, UserError> {
     let mut last = NodeProgressResponse { hostname: hostname.to_owned(), ..NodeProgressResponse::default() };
-    let mut reader = ProgressReader { client, events: None, last_answer: Instant::now() };
+    let mut reader = ProgressReader { client, events: None };
     loop {
         let progress = match deadline.limit(reader.next(hostname)).await {
             None => return Err(timed_out(hostname, &last, deadline)),
@@ -110,18 +107,18 @@ fn timed_out(hostname: &str, last: &NodeProgressResponse, deadline: Deadline) ->
     .with("remaining", &left)
 }
 
-/// Requests the progress at once, and again after each change.
+/// Reads the progress at once, and again after each change.
 struct ProgressReader<'a> {
     client: &'a Client,
-    events: Option<Events<SubscribeResponse>>,
-    last_answer: Instant,
+    events: Option<Events<NodeProgressResponse>>,
 }
 
 impl ProgressReader<'_> {
     async fn next(&mut self, hostname: &str) -> Result<NodeProgressResponse, UserError> {
+        let mut lost_at = None;
         loop {
             match self.try_next(hostname).await {
-                Err(error) if is_lost(&error) && self.last_answer.elapsed() < PATIENCE => {
+                Err(error) if is_lost(&error) && lost_at.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {
                     self.events = None;
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -131,22 +128,20 @@ impl ProgressReader<'_> {
     }
 
     async fn try_next(&mut self, hostname: &str) -> Result<NodeProgressResponse, UserError> {
+        let request = NodeProgressRequest { hostname: hostname.to_owned() };
         let events = match &mut self.events {
             Some(events) => events,
-            none => {
-                let kinds = KINDS.map(str::to_owned).to_vec();
-                let request = SubscribeRequest { kinds, ..SubscribeRequest::default() };
-                none.insert(self.client.subscribe(request, Deadline::after(CALL)).await?)
-            }
+            none => match self.client.watch_node_progress(request.clone(), Deadline::after(CALL)).await {
+                Ok(events) => none.insert(events),
+                // A daemon of the release before has no such watch.
+                Err(error) if error.code == ErrorCode::VersionIncompatible => {
+                    tokio::time::sleep(PAUSE).await;
+                    return self.client.node_progress(request, Deadline::after(CALL)).await;
+                }
+                Err(error) => return Err(error),
+            },
         };
-        // A watch begins with the current state, so its first event comes at once.
-        if events.next().await?.is_none() {
-            return Err(UserError::new(ErrorCode::Unreachable, "the daemon ended the watch"));
-        }
-        let request = NodeProgressRequest { hostname: hostname.to_owned() };
-        let progress = self.client.node_progress(request, Deadline::after(CALL)).await?;
-        self.last_answer = Instant::now();
-        Ok(progress)
+        events.next().await?.ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the daemon ended the watch"))
     }
 }
 

@@ -493,11 +493,20 @@ impl Cluster for Service {
     async fn node_progress(&self, _: Request<NodeProgressRequest>) -> Result<Response<NodeProgressResponse>, Status> {
         let mut progress = self.0.progress.lock().unwrap();
         let answer = if progress.len() > 1 { progress.pop_front() } else { progress.front().cloned() };
-        if !progress.is_empty() {
-            // The next event follows at once, so that the client asks again.
-            self.0.events.lock().unwrap().as_ref().unwrap().send(()).ok();
-        }
         Ok(Response::new(answer.unwrap()))
+    }
+
+    type WatchNodeProgressStream = Stream<NodeProgressResponse>;
+
+    async fn watch_node_progress(
+        &self,
+        _: Request<NodeProgressRequest>,
+    ) -> Result<Response<Self::WatchNodeProgressStream>, Status> {
+        if *self.0.is_older.lock().unwrap() {
+            return not_here();
+        }
+        let steps = tokio_stream::iter(self.0.progress.lock().unwrap().clone()).map(Ok);
+        Ok(Response::new(Box::pin(steps.chain(tokio_stream::pending()))))
     }
 
     async fn status(&self, request: Request<ClusterStatusRequest>) -> Result<Response<ClusterStatusResponse>, Status> {

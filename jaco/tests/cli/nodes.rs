@@ -157,6 +157,8 @@ fn remove_waits_until_the_node_is_gone_and_says_what_moved() {
             "migrated": [{"replica_id": "shop-web-0", "from": "n2", "to": "n1"}]})
     );
     *fake.script.progress.lock().unwrap() = steps.into();
+    // A daemon without the watch is asked again and again.
+    *fake.script.is_older.lock().unwrap() = true;
     let end = run(&mut jaco_at(&fake.socket(), &["node", "remove", "n2", "--force"]));
     assert!(end.stdout.starts_with("Removed node n2\n"), "{end:?}");
     assert!(fake.script.removed.lock().unwrap().as_ref().unwrap().force);

@@ -33,6 +33,7 @@ Cluster/NodeUncordon    yes    -      -        yes   -    -        -
 Cluster/RotateCa        yes    -      -        yes   -    -        -
 Cluster/RotateKey       yes    -      -        yes   -    -        -
 Cluster/Status          yes    yes    yes      yes   yes  yes      yes
+Cluster/WatchNodeProgress yes  yes    yes      yes   -    -        yes
 Deploy/Apply            yes    -      yes      yes   -    -        -
 Deploy/ChangeServices   yes    -      yes      yes   -    -        -
 Deploy/Delete           yes    -      yes      yes   -    -        -

@@ -95,9 +95,12 @@ async fn a_node_is_drained_when_its_last_container_is_removed() {
     use jaco_types::{NodeState, NodeStatus};
     let server = Server::cluster().await;
     let mut cluster = jaco_proto::v1::cluster_client::ClusterClient::new(server.channel.clone());
+    let request = v1::NodeProgressRequest { hostname: "node-a".into() };
+    let mut watch = cluster.watch_node_progress(request.clone()).await.unwrap().into_inner();
     let mut remaining = async || {
-        let request = v1::NodeProgressRequest { hostname: "node-a".into() };
-        cluster.node_progress(request).await.unwrap().into_inner().remaining
+        let sent = tokio::time::timeout(Duration::from_secs(10), watch.message()).await.unwrap().unwrap().unwrap();
+        assert_eq!(sent, cluster.node_progress(request.clone()).await.unwrap().into_inner());
+        sent.remaining
     };
     assert_eq!(remaining().await, [] as [&str; 0]);
     let node = server.store.view().list::<Node>().next().unwrap().clone();

@@ -1,0 +1,84 @@
+//! Reports how far the drain or removal of a node is, once or as a stream.
+
+use std::collections::BTreeSet;
+
+use futures_util::stream;
+use jaco_proto::v1;
+use jaco_state::{View, WatchFrom};
+use jaco_types::{
+    Hostname, Node, NodeOperation, NodeState, NodeStatus, Part, ReplicaDesired, ReplicaObserved, UserError,
+};
+
+use crate::Api;
+use crate::answer_stream::AnswerStream;
+use crate::caller::Identity;
+
+impl Api {
+    /// The progress as of now, and every later one that differs. Changes are not gathered as those of a status are: the list of moved
+    /// replicas is deleted with the node, a moment after its last entry was made.
+    ///
+    /// Errors: `request_too_large` for too many watches.
+    pub(crate) fn open_progress_watch(
+        &self,
+        caller: &Identity,
+        host: Hostname,
+    ) -> Result<AnswerStream<v1::NodeProgressResponse>, UserError> {
+        let share = self.call_limits().watches.take(caller)?;
+        let store = self.parts().store.clone();
+        let watcher = store.watch_client(WatchFrom::Now).map_err(|error| error.user_error())?;
+        Ok(Box::pin(stream::unfold((watcher, None, share), move |(mut watcher, sent, share)| {
+            let (store, host) = (store.clone(), host.clone());
+            async move {
+                loop {
+                    // The progress depends on the same records as the loop that carries out the drain.
+                    if watcher.next().await?.wakes(Part::Membership) {
+                        let present = progress(&store.view(), &host);
+                        if sent.as_ref() != Some(&present) {
+                            return Some((Ok(present.clone()), (watcher, Some(present), share)));
+                        }
+                    }
+                }
+            }
+        })))
+    }
+}
+
+/// The progress of a drain or removal of this node, as of this view.
+pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse {
+    let node = view.list::<Node>().find(|node| node.hostname == *host);
+    let operation = node.and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
+    let remaining = node.map(|node| remaining(view, node)).unwrap_or_default();
+    let migrated = operation.iter().flat_map(|operation| &operation.migrated).map(|moved| v1::MigratedReplica {
+        replica_id: moved.replica.to_string(),
+        from: moved.from.to_string(),
+        to: moved.to.to_string(),
+    });
+    v1::NodeProgressResponse {
+        hostname: host.to_string(),
+        member: node.is_some(),
+        under_way: operation.is_some_and(|operation| !operation.timed_out),
+        timed_out: operation.is_some_and(|operation| operation.timed_out),
+        remaining: remaining.into_iter().collect(),
+        migrated: migrated.collect(),
+        dropped: operation.iter().flat_map(|operation| &operation.dropped).map(ToString::to_string).collect(),
+    }
+}
+
+/// Replicas that keep a node from being drained: still assigned to it, or not yet reported as removed. A node that is unreachable or down
+/// cannot report, so only the assigned replicas count.
+fn remaining(view: &View, node: &Node) -> BTreeSet<String> {
+    let is_absent = match view.get::<NodeStatus>(&node.id.to_string()).map(|status| status.state) {
+        Some(NodeState::Down | NodeState::Unreachable) | None => true,
+        Some(
+            NodeState::Joining
+            | NodeState::Ready
+            | NodeState::IsolationUnavailable
+            | NodeState::DrainTimeout
+            | NodeState::Draining,
+        ) => false,
+    };
+    let desired = view.on_node::<ReplicaDesired>(node.id);
+    let desired = desired.map(|replica| replica.id.to_string());
+    let observed = view.on_node::<ReplicaObserved>(node.id).filter(|_| !is_absent);
+    desired.chain(observed.map(|replica| replica.id.to_string())).collect()
+}
