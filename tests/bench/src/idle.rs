@@ -90,7 +90,7 @@ fn add_figures(report: &mut Report, replicas: u32, ours: &Idle, peer: &Idle, wri
         ours: Measure::of(ours.processor),
         floor: Some((name.to_owned(), Measure::of(peer.processor))),
         ratio: None,
-        bar: Some(Bar::AtMost(0.5)),
+        bar: Some(Bar::AtMost(if replicas == 0 { 0.2 } else { 0.5 })),
         note: String::new(),
     });
     report.add(Figure {
