@@ -6,6 +6,7 @@
 pub(crate) mod authorizer;
 pub(crate) mod call_limits;
 pub(crate) mod node_gate;
+mod open_answer;
 pub(crate) mod token_index;
 
 use std::sync::Arc;

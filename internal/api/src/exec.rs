@@ -46,7 +46,10 @@ impl Api {
             }
         };
         let view = self.current_view().await?;
-        let prepared = prepare(&view, &caller.requester(), start).map_err(|error| to_status(&error))?;
+        // The caller may have been revoked between the begin of the call and its first message.
+        let prepared = requester(&view, &caller.name)
+            .and_then(|by| prepare(&view, &by, start))
+            .map_err(|error| to_status(&error))?;
         let host = view.get::<Node>(&prepared.node.to_string()).map(|node| node.hostname.to_string());
         let started = v1::ExecStarted { replica_id: prepared.replica.to_string(), host: host.unwrap_or_default() };
         self.record(&view, &prepared, &started.host).await.map_err(|error| to_status(&error))?;

@@ -15,19 +15,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{HeaderMap, header};
-use http_body::Frame;
 use jaco_identity::{OperatorToken, PeerIdentity};
 use jaco_proto::{STALE_HEADER, from_status, to_status};
 use jaco_state::{Clock, Leadership, ProposeError, Store, SystemClock, WatchFrom};
 use jaco_types::{ErrorCode, Part, UserError};
-use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
 use crate::access::call_limits::{CallLimits, CallPermit};
+use crate::access::open_answer::{OpenAnswer, OpenStreams};
 use crate::access::token_index::TokenIndex;
 use crate::access::{self, Credentials, Need, Rule};
 use crate::caller::{Caller, Peer};
@@ -36,7 +34,7 @@ use crate::daemon::Consensus;
 use crate::limits::Limits;
 
 /// How long a node may have no contact with a majority before it counts as cut off: no election takes longer. Until then operators'
-/// streams go on, and no read is marked as old (contract: 5 s).
+/// streams go on, and no read is marked as old.
 pub const CUT_OFF_AFTER: Duration = Duration::from_secs(5);
 /// How often the authorizer checks whether there is a leader.
 const LEADER_CHECK: Duration = Duration::from_secs(1);
@@ -61,8 +59,7 @@ struct Inner {
     consensus: Arc<dyn Consensus>,
     clock: Arc<dyn Clock>,
     tokens: TokenIndex,
-    /// Changes whenever open streams must be judged again.
-    rechecks: watch::Sender<u64>,
+    streams: OpenStreams,
 }
 
 /// A call that its caller may make.
@@ -84,8 +81,7 @@ impl Authorizer {
         consensus: Arc<dyn Consensus>,
         clock: Arc<dyn Clock>,
     ) -> Authorizer {
-        let (tokens, rechecks) = (TokenIndex::default(), watch::channel(0).0);
-        let inner = Inner { store, consensus, clock, tokens, rechecks };
+        let inner = Inner { store, consensus, clock, tokens: TokenIndex::default(), streams: OpenStreams::default() };
         Authorizer { inner: Arc::new(inner), call_limits: Arc::new(CallLimits::new(&Limits::default())) }
     }
 
@@ -94,7 +90,7 @@ impl Authorizer {
         Authorizer { call_limits, ..self }
     }
 
-    /// Has open streams judged again whenever a caller may have lost its rights, until the store stops. Must run beside the listener.
+    /// Judges open streams again whenever a caller may have lost its rights, until the store stops. Must run beside the listener.
     pub(crate) async fn run(&self) {
         let mut watcher = self.inner.store.watch(WatchFrom::Now);
         let mut minute = tokio::time::interval(RECHECK);
@@ -109,7 +105,7 @@ impl Authorizer {
                 _ = second.tick() => self.is_cut_off(),
             };
             if again {
-                self.inner.rechecks.send_modify(|count| *count = count.wrapping_add(1));
+                self.inner.streams.all().iter().for_each(|stream| self.recheck(stream));
             }
         }
     }
@@ -243,17 +239,10 @@ impl Authorizer {
         Ok(())
     }
 
-    /// Waits until a stream must end, and returns the reason.
-    async fn ended(self, authorized: Authorized) -> UserError {
-        let mut rechecks = self.inner.rechecks.subscribe();
-        loop {
-            if let Err(error) = self.judge_again(&authorized.credentials, authorized.rule) {
-                return error;
-            }
-            if rechecks.changed().await.is_err() {
-                // Cannot happen, as the sender is part of `self`.
-                return UserError::new(ErrorCode::Unreachable, "the daemon stops");
-            }
+    /// Ends a stream whose caller has lost the right to it.
+    fn recheck(&self, answer: &OpenAnswer) {
+        if let Err(reason) = self.judge_again(&answer.credentials, answer.rule) {
+            answer.end(reason);
         }
     }
 }
@@ -358,39 +347,16 @@ where
             if matches!(authorized.credentials, Credentials::Socket) {
                 return Ok(answer);
             }
-            let judge: Option<Judge> = if streams_answer { Some(Box::pin(authorizer.ended(authorized))) } else { None };
-            Ok(answer.map(|body| Body::new(Answer { body, judge, _permit: permit })))
+            let (head, body) = answer.into_parts();
+            // A refusal is complete with its head, and must not get a second status.
+            let is_stream = streams_answer && !http_body::Body::is_end_stream(&body);
+            let open = OpenAnswer::new(authorized.credentials, authorized.rule, body, permit);
+            if is_stream {
+                authorizer.inner.streams.add(&open);
+                // The caller may have lost its rights while the handler opened the stream.
+                authorizer.recheck(&open);
+            }
+            Ok(http::Response::from_parts(head, open.into_body()))
         })
-    }
-}
-
-/// Resolves once the caller may not receive the rest of an answer, with the reason.
-type Judge = Pin<Box<dyn Future<Output = UserError> + Send>>;
-
-/// An answer over the network. It counts against the caller's limits until the client has taken it. A stream ends as soon as its caller
-/// loses the right to it, with the reason as its status.
-struct Answer {
-    body: Body,
-    judge: Option<Judge>,
-    _permit: CallPermit,
-}
-
-impl http_body::Body for Answer {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if let Some(Poll::Ready(error)) = self.judge.as_mut().map(|judge| judge.as_mut().poll(cx)) {
-            self.judge = None;
-            // Dropping the handler's body ends its work for this stream.
-            self.body = Body::empty();
-            let mut trailers = HeaderMap::new();
-            return Poll::Ready(Some(to_status(&error).add_header(&mut trailers).map(|()| Frame::trailers(trailers))));
-        }
-        Pin::new(&mut self.body).poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
     }
 }

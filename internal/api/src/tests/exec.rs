@@ -224,3 +224,43 @@ async fn a_message_that_is_too_large_ends_the_session_and_not_the_input() {
     assert_eq!(ended.unwrap_err().code, ErrorCode::RequestTooLarge);
     server.end().await;
 }
+
+#[tokio::test]
+async fn the_command_of_a_revoked_caller_ends_although_the_caller_reads_nothing() {
+    let server = Secured::cluster().await;
+    deploy(&server.store, "shop", &["web"], ReplicaState::Running);
+    let client = server.client(&server.operator("eve", Role::Deployer)).await;
+    let (sender, _unread) = client.exec(start("shop/web"), soon()).await.unwrap();
+    // Once all windows are full, the server does not poll the answer any more.
+    while let Ok(sent) = tokio::time::timeout(Duration::from_millis(300), sender.send(input(vec![7; 32 << 10]))).await {
+        sent.unwrap();
+    }
+    let running = || server.fake.readings.load(Ordering::Relaxed);
+    assert_eq!(running(), 1);
+    server.revoke("eve");
+    jaco_testkit::eventually("the command ends", async || running() == 0).await;
+    server.end().await;
+}
+
+#[tokio::test]
+async fn a_call_that_began_before_a_revocation_starts_no_command_after_it() {
+    let server = Secured::cluster().await;
+    deploy(&server.store, "shop", &["web"], ReplicaState::Running);
+    let bearer = format!("Bearer {}", *server.operator("eve", Role::Deployer).reveal());
+    let (sender, messages) = mpsc::channel(1);
+    let mut request = tonic::Request::new(tokio_stream::wrappers::ReceiverStream::new(messages));
+    request.metadata_mut().insert("authorization", bearer.parse().unwrap());
+    let mut client = DeployClient::new(server.anonymous().await);
+    let late_start = async {
+        let is_open = async || server.api.inner.exec_sessions.available_permits() < Limits::default().exec_sessions;
+        jaco_testkit::eventually("the call is open", is_open).await;
+        server.revoke("eve");
+        sender
+            .send(v1::ExecRequest { message: Some(v1::exec_request::Message::Start(start("shop/web"))) })
+            .await
+            .unwrap();
+    };
+    assert_eq!(code(tokio::join!(client.exec(request), late_start).0), ErrorCode::PermissionDenied);
+    assert!(server.fake.requests.lock().unwrap().is_empty());
+    server.end().await;
+}

@@ -1,0 +1,104 @@
+//! Holds the answers that are being sent over the network, so that the authorizer can end them.
+//!
+//! The HTTP/2 library polls an answer only while its client reads. So an answer cannot watch its caller's rights by itself: a revoked
+//! client that stops reading would keep its command in a container, and could go on typing there.
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::task::AtomicWaker;
+use http::HeaderMap;
+use http_body::Frame;
+use jaco_proto::to_status;
+use jaco_types::UserError;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::access::call_limits::CallPermit;
+use crate::access::{Credentials, Rule};
+
+/// An answer that its client has not taken completely.
+pub(super) struct OpenAnswer {
+    pub(super) credentials: Credentials,
+    pub(super) rule: Rule,
+    state: Mutex<State>,
+    /// Wakes the task that sends the answer.
+    sender: AtomicWaker,
+}
+
+enum State {
+    /// The answer counts against the limits of its caller.
+    Sending { body: Body, _permit: CallPermit },
+    /// The authorizer has ended it. The reason is kept until it was sent.
+    Ended(Option<UserError>),
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl OpenAnswer {
+    pub(super) fn new(credentials: Credentials, rule: Rule, body: Body, permit: CallPermit) -> Arc<Self> {
+        let state = Mutex::new(State::Sending { body, _permit: permit });
+        Arc::new(OpenAnswer { credentials, rule, state, sender: AtomicWaker::new() })
+    }
+
+    /// Drops the handler's body, which ends its work. The client gets the reason as the status of the call.
+    pub(super) fn end(&self, reason: UserError) {
+        let mut state = lock(&self.state);
+        if matches!(*state, State::Sending { .. }) {
+            *state = State::Ended(Some(reason));
+            self.sender.wake();
+        }
+    }
+
+    pub(super) fn into_body(self: Arc<Self>) -> Body {
+        Body::new(AnswerBody(self))
+    }
+}
+
+struct AnswerBody(Arc<OpenAnswer>);
+
+impl http_body::Body for AnswerBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.0.sender.register(cx.waker());
+        match &mut *lock(&self.0.state) {
+            State::Sending { body, .. } => Pin::new(body).poll_frame(cx),
+            State::Ended(reason) => Poll::Ready(reason.take().map(|reason| {
+                let mut trailers = HeaderMap::new();
+                to_status(&reason).add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+            })),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match &*lock(&self.0.state) {
+            State::Sending { body, .. } => body.is_end_stream(),
+            State::Ended(reason) => reason.is_none(),
+        }
+    }
+}
+
+/// The open answers of one listener that are streams.
+#[derive(Default)]
+pub(super) struct OpenStreams(Mutex<Vec<Weak<OpenAnswer>>>);
+
+impl OpenStreams {
+    pub(super) fn add(&self, stream: &Arc<OpenAnswer>) {
+        let mut streams = lock(&self.0);
+        // Closed streams leave before the list grows, so the limits of open calls bound its size.
+        if streams.len() == streams.capacity() {
+            streams.retain(|stream| stream.strong_count() > 0);
+        }
+        streams.push(Arc::downgrade(stream));
+    }
+
+    pub(super) fn all(&self) -> Vec<Arc<OpenAnswer>> {
+        lock(&self.0).iter().filter_map(Weak::upgrade).collect()
+    }
+}
