@@ -204,6 +204,8 @@ fn labels(input: CreateInput<'_>) -> HashMap<String, String> {
         (label::REPLICA_INDEX.to_owned(), desired.index.to_string()),
         (label::RAFT_INDEX.to_owned(), input.raft_index.to_string()),
         (label::SPEC_HASH.to_owned(), desired.spec_hash.to_string()),
+        // The runtime mounts and deletes the volumes in this label. It is always set, so that neither spec nor image can name any.
+        (label::LEFT_VOLUMES.to_owned(), String::new()),
     ]);
     labels
 }

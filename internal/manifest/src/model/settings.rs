@@ -86,6 +86,8 @@ fn labels(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, String
         label::REPLICA_INDEX,
         label::RAFT_INDEX,
         label::SPEC_HASH,
+        label::EPOCH,
+        label::LEFT_VOLUMES,
     ];
     if let Some(name) = own_labels.into_iter().find(|name| labels.contains_key(*name)) {
         report.note(

@@ -31,10 +31,13 @@ const NEW: ApiVersion = ApiVersion(1, 50);
 #[test]
 fn our_labels_win_and_the_users_stay() {
     let service = service(|spec| {
-        spec.labels = [("mine", "1"), (label::CLUSTER_ID, "forged")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
+        spec.labels = [("mine", "1"), (label::CLUSTER_ID, "forged"), (label::LEFT_VOLUMES, "forged")]
+            .map(|(k, v)| (k.to_owned(), v.to_owned()))
+            .into();
     });
     let labels = request(&service, OLD).unwrap().body.labels.unwrap();
     assert_eq!(labels["mine"], "1");
+    assert_eq!(labels[label::LEFT_VOLUMES], "");
     assert_eq!(labels[label::CLUSTER_ID], "c1");
     assert_eq!(labels[label::REPLICA_ID], "shop-web-0");
     assert_eq!(labels[label::RAFT_INDEX], "7");
