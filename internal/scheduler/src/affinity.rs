@@ -67,7 +67,7 @@ impl<'a> SharedNodes<'a> {
 }
 
 /// Whether the manifest leaves the choice of nodes to the scheduler.
-fn is_placed_freely(service: &ServiceSpec) -> bool {
+pub(crate) fn is_placed_freely(service: &ServiceSpec) -> bool {
     match service.placement {
         Placement::Spread | Placement::Pack => true,
         Placement::Hosts(_) | Placement::Global => false,

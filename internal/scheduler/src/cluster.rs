@@ -91,7 +91,12 @@ impl<'a> Cluster<'a> {
     /// Whether a replica keeps data on its node: in volumes of its service's settings, or in anonymous volumes of its
     /// container.
     pub(crate) fn keeps_data(&self, service: &ServiceSpec, record: &ReplicaDesired) -> bool {
-        service.is_stateful() || self.anonymous_data.contains(&(&record.id, record.node))
+        service.is_stateful() || self.has_anonymous_volumes(record)
+    }
+
+    /// Whether the replica has volumes that a move would delete.
+    pub(crate) fn has_anonymous_volumes(&self, record: &ReplicaDesired) -> bool {
+        self.anonymous_data.contains(&(&record.id, record.node))
     }
 
     pub(crate) fn get(&self, id: NodeId) -> Option<&ClusterNode<'a>> {

@@ -2,6 +2,9 @@
 //!
 //! Volumes stay on their node when a service is stopped or deleted. Its next replicas must go there, as on any other
 //! node they would start with empty volumes.
+//!
+//! The node is remembered by the name of the volume or host path, so that a renamed service finds it. But each node has a
+//! volume of its own under that name. So a service that writes on another node than the others gets an entry of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,8 +14,9 @@ use jaco_types::{
     RevisionCounter, ServiceName, ServiceSpec, store_key,
 };
 
-use crate::affinity::engine_name;
-use crate::cluster::{Availability, Cluster};
+use crate::affinity::{engine_name, is_placed_freely};
+use crate::cluster::{Availability, Cluster, may_move};
+use crate::dependencies::{companions, planning_order};
 use crate::service_plan::ServicePlan;
 
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica.
@@ -30,12 +34,19 @@ pub(crate) struct ReplicaData {
     written: Vec<NodeId>,
     /// The node of each volume and host path that it only reads.
     read: Vec<NodeId>,
+    /// The nodes with the data of replicas that follow this one, because it is their companion.
+    of_followers: BTreeSet<NodeId>,
 }
 
 impl ReplicaData {
     /// The node for a new replica.
     pub(crate) fn node(&self) -> Option<NodeId> {
-        self.written.first().or(self.read.first()).copied()
+        self.written.first().or(self.of_followers.first()).or(self.read.first()).copied()
+    }
+
+    /// Whether a move off this node would take a replica that follows this one away from its data.
+    pub(crate) fn is_held_by_follower(&self, node: NodeId) -> bool {
+        self.of_followers.contains(&node)
     }
 
     /// Whether the replica has data to write to, but none of it on this node.
@@ -53,11 +64,42 @@ fn data_mounts<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl I
     })
 }
 
+fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = String> {
+    data_mounts(spec, service).filter(|(_, is_written)| *is_written).map(|(key, _)| key)
+}
+
+/// The key of a service's own entry for the volume or host path with this key.
+fn own_key(key: &str, service: &ServiceName) -> String {
+    store_key(&format!("{key} of {service}"))
+}
+
+/// The nodes where a service finds a volume or host path, by the number of the replica.
+fn remembered(nodes: &DataNodes, key: &str, service: &ServiceName) -> BTreeMap<u32, NodeId> {
+    let mut found = nodes.get(key).cloned().unwrap_or_default();
+    found.extend(nodes.get(&own_key(key, service)).into_iter().flatten());
+    found
+}
+
+/// The nodes on which these replicas write now, by the revisions that they run.
+fn written_now(view: &View, existing: &[&ReplicaDesired]) -> DataNodes {
+    let mut nodes = DataNodes::new();
+    for record in existing.iter().filter(|record| !record.is_old_copy()) {
+        let revision = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.deployment, record.revision));
+        let (ReplicaIndex::Index(number), Some(revision)) = (&record.index, revision) else { continue };
+        let Some(service) = revision.spec.services.get(&record.service) else { continue };
+        for key in written_keys(&revision.spec, service) {
+            nodes.entry(key).or_default().insert(*number, record.node);
+        }
+    }
+    nodes
+}
+
 /// Finds the data that binds the replicas of a service, by their number. Leaves out nodes that the manifest excludes,
 /// removed nodes, and nodes whose data may be given up. `existing` are the desired replicas of the service.
 pub(crate) fn nodes_of(
+    view: &View,
     counter: Option<&RevisionCounter>,
-    (spec, service): (&DeploymentSpec, &ServiceSpec),
+    (spec, name, service): (&DeploymentSpec, &ServiceName, &ServiceSpec),
     cluster: &Cluster<'_>,
     existing: &[&ReplicaDesired],
 ) -> BTreeMap<u32, ReplicaData> {
@@ -75,8 +117,11 @@ pub(crate) fn nodes_of(
         Availability::Removed => false,
     };
     let mut data: BTreeMap<u32, ReplicaData> = BTreeMap::new();
+    let written_now = written_now(view, existing);
     for (key, is_written) in data_mounts(spec, service) {
-        let Some(nodes) = counter.data_nodes.get(&key) else { continue };
+        let mut nodes = remembered(&counter.data_nodes, &key, name);
+        // A replica that writes has its data where it is, whatever was remembered.
+        nodes.extend(written_now.get(&key).into_iter().flatten());
         for number in 0..service.replicas {
             // The numbers are those of the replicas that write. A reader with another number goes to the data of the
             // first of them.
@@ -101,6 +146,39 @@ pub(crate) fn nodes_of(
     data
 }
 
+/// Binds companions to the data of the replicas that follow them: those go wherever their companion goes.
+pub(crate) fn bind_companions<'a>(
+    spec: &'a DeploymentSpec,
+    cluster: &Cluster<'_>,
+    existing: &[&ReplicaDesired],
+    data: &mut BTreeMap<&'a ServiceName, BTreeMap<u32, ReplicaData>>,
+) {
+    let free = |name: &ServiceName| spec.services.get_key_value(name).filter(|(_, service)| is_placed_freely(service));
+    // Followers come first, so that their data binds a whole chain of companions.
+    for (name, follower) in planning_order(spec).into_iter().rev().filter_map(free) {
+        for (companion, service) in companions(follower).iter().filter_map(free) {
+            let mut bound = Vec::new();
+            for (number, data) in data.get(name).into_iter().flatten() {
+                bound.extend(data.written.iter().take(1).chain(&data.of_followers).map(|node| (*number, *node)));
+            }
+            // Anonymous volumes are not remembered: they exist only as long as their replica.
+            for record in
+                existing.iter().filter(|record| record.service == *name && !may_move(cluster, follower, record))
+            {
+                if let ReplicaIndex::Index(number) = record.index
+                    && cluster.availability(record.node) != Availability::Removed
+                {
+                    bound.push((number, record.node));
+                }
+            }
+            for (number, node) in bound {
+                let Some(number) = number.checked_rem(service.replicas) else { continue };
+                data.entry(companion).or_default().entry(number).or_default().of_followers.insert(node);
+            }
+        }
+    }
+}
+
 /// The service and the node of data whose replicas are still to be created. `data` has the data of each service's
 /// replicas.
 pub(crate) fn without_replica<'a>(
@@ -121,44 +199,75 @@ pub(crate) fn without_replica<'a>(
     missing
 }
 
-/// The nodes to remember after a pass; `None` when the counter has exactly these already.
-pub(crate) fn changed_nodes<'a>(
-    counter: &RevisionCounter,
-    spec: &DeploymentSpec,
-    plans: impl Iterator<Item = (&'a ServiceSpec, &'a ServicePlan<'a>)>,
-) -> Option<DataNodes> {
-    let mut nodes = DataNodes::new();
-    let mut abandoned: BTreeSet<(String, u32, NodeId)> = BTreeSet::new();
-    let mut count = 0;
-    for (service, plan) in plans {
-        let keys: Vec<String> =
-            data_mounts(spec, service).filter(|(_, is_written)| *is_written).map(|(key, _)| key).collect();
-        for (number, node) in &plan.abandoned_data {
-            abandoned.extend(keys.iter().map(|key| (key.clone(), *number, *node)));
+/// The node of each service that writes to a volume or host path, by its key and the number of the replica. Data that is given up
+/// in this pass has no node.
+type Writers<'a> = BTreeMap<(String, u32), Vec<(&'a ServiceName, Option<NodeId>)>>;
+
+fn writers<'a>(
+    earlier: &DataNodes,
+    spec: &'a DeploymentSpec,
+    plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
+) -> Writers<'a> {
+    let planned = spec.services.iter().filter_map(|(name, service)| Some((name, service, plans.get(name)?)));
+    let mounts: Vec<_> = planned
+        .flat_map(|(name, service, plan)| written_keys(spec, service).map(move |key| (key, name, plan)))
+        .collect();
+    let abandoned: BTreeSet<_> = mounts
+        .iter()
+        .flat_map(|(key, _, plan)| plan.abandoned_data.iter().map(move |(number, node)| (key, *number, *node)))
+        .collect();
+    let mut writers = Writers::new();
+    for (key, name, plan) in &mounts {
+        let kept = |(number, node)| (number, Some(node).filter(|node| !abandoned.contains(&(key, number, *node))));
+        let mut nodes: BTreeMap<u32, Option<NodeId>> = remembered(earlier, key, name).into_iter().map(kept).collect();
+        // A replica that still has earlier settings may not have this volume.
+        for replica in plan.replicas.iter().filter(|replica| replica.is_current && !replica.record.is_old_copy()) {
+            if let ReplicaIndex::Index(number) = replica.record.index {
+                nodes.insert(number, Some(replica.record.node));
+            }
         }
-        // A replica that still has earlier settings may not have these volumes.
-        let current = plan.replicas.iter().filter(|replica| replica.is_current).map(|replica| &replica.record);
-        for record in current.filter(|record| !record.is_old_copy()) {
-            let ReplicaIndex::Index(number) = record.index else { continue };
-            for key in keys.iter().take(REMEMBERED.saturating_sub(count)) {
-                count += 1;
-                nodes.entry(key.clone()).or_default().insert(number, record.node);
+        for (number, node) in nodes {
+            let pair = (key.clone(), number);
+            if writers.len() < REMEMBERED || writers.contains_key(&pair) {
+                writers.entry(pair).or_default().push((*name, node));
             }
         }
     }
-    for (key, earlier) in &counter.data_nodes {
-        for (number, node) in earlier {
-            let is_new = !nodes.get(key).is_some_and(|known| known.contains_key(number));
-            if is_new && count < REMEMBERED && !abandoned.contains(&(key.clone(), *number, *node)) {
-                count += 1;
-                nodes.entry(key.clone()).or_default().insert(*number, *node);
-            }
+    writers
+}
+
+/// The nodes to remember after a pass; `None` when the counter has exactly these already.
+pub(crate) fn changed_nodes(
+    counter: &RevisionCounter,
+    spec: &DeploymentSpec,
+    plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
+) -> Option<DataNodes> {
+    let mut earlier = counter.data_nodes.clone();
+    let mut take_earlier = |key: &str, number: u32| earlier.get_mut(key)?.remove(&number);
+    let mut entries = Vec::new();
+    for ((key, number), writers) in writers(&counter.data_nodes, spec, plans) {
+        // The common entry keeps its node while any service has its data there.
+        let nodes = || writers.iter().filter_map(|(_, node)| *node);
+        let common =
+            take_earlier(&key, number).filter(|known| nodes().any(|node| node == *known)).or_else(|| nodes().next());
+        entries.extend(common.map(|node| (key.clone(), number, node)));
+        for (service, node) in &writers {
+            let own = own_key(&key, service);
+            take_earlier(&own, number);
+            entries.extend(node.filter(|node| Some(*node) != common).map(|node| (own, number, node)));
         }
+    }
+    // Volumes that no service mounts now are the first to be forgotten.
+    let unused =
+        earlier.iter().flat_map(|(key, nodes)| nodes.iter().map(|(number, node)| (key.clone(), *number, *node)));
+    let mut nodes = DataNodes::new();
+    for (key, number, node) in entries.into_iter().chain(unused).take(REMEMBERED) {
+        nodes.entry(key).or_default().insert(number, node);
     }
     (nodes != counter.data_nodes).then_some(nodes)
 }
 
-/// The stopped services that have data on a node, as `deployment/service`. Without the node they could only start with
+/// The services that are stopped or scaled to 0 and have data on a node, as `deployment/service`. Without the node they could only start with
 /// empty volumes.
 pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
     let mut services = BTreeSet::new();
@@ -167,12 +276,15 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
         let Some(revision) = view.get::<DeploymentRevision>(&key) else { continue };
         for (name, service) in &revision.spec.services {
-            let Some(stopped) = &service.stopped else { continue };
-            let is_on_node = |(key, is_written): (String, bool)| {
-                let nodes = counter.data_nodes.get(&key).filter(|_| is_written);
-                nodes.is_some_and(|nodes| nodes.range(..stopped.replicas).any(|(_, data_node)| *data_node == node))
+            let replicas = match &service.stopped {
+                Some(stopped) => stopped.replicas,
+                None if service.replicas == 0 && service.placement != Placement::Global => u32::MAX,
+                None => continue,
             };
-            if service.reschedule != Reschedule::Always && data_mounts(&revision.spec, service).any(is_on_node) {
+            let is_on_node = |key: String| {
+                remembered(&counter.data_nodes, &key, name).range(..replicas).any(|(_, data_node)| *data_node == node)
+            };
+            if service.reschedule != Reschedule::Always && written_keys(&revision.spec, service).any(is_on_node) {
                 services.insert(format!("{}/{name}", deployment.name));
             }
         }

@@ -64,10 +64,9 @@ pub(crate) fn plan_deployment<'a>(
             let in_use = services.values().flat_map(|plan| &plan.replicas).map(|replica| replica.record.revision);
             let in_use: BTreeSet<u64> = in_use.chain(existing.iter().map(|record| record.revision)).collect();
             draft.dropped_revisions = expired_revisions(view, deployment, &in_use);
-            draft.data_nodes = view.get::<RevisionCounter>(deployment.name.as_str()).and_then(|counter| {
-                let plans = services.iter().filter_map(|(name, plan)| Some((revision.spec.services.get(*name)?, plan)));
-                data::changed_nodes(counter, &revision.spec, plans)
-            });
+            draft.data_nodes = view
+                .get::<RevisionCounter>(deployment.name.as_str())
+                .and_then(|counter| data::changed_nodes(counter, &revision.spec, &services));
             let judgement = status::judge(&services);
             for plan in services.into_values() {
                 open |= plan.uneven;
@@ -102,8 +101,9 @@ fn plan_services<'a>(
     let mut data: BTreeMap<&ServiceName, BTreeMap<u32, ReplicaData>> = BTreeMap::new();
     for (name, service) in &spec.services {
         let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
-        data.insert(name, data::nodes_of(counter, (spec, service), cluster, existing));
+        data.insert(name, data::nodes_of(pass.view, counter, (spec, name, service), cluster, existing));
     }
+    data::bind_companions(spec, cluster, existing, &mut data);
     let shared_nodes = SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing));
     let mut planned = BTreeMap::new();
     for name in dependencies::planning_order(spec) {

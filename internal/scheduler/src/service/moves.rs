@@ -36,8 +36,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         record: &ReplicaDesired,
     ) -> bool {
         let spec = self.input.spec;
+        let data = self.input.data.get(&number);
+        let is_held = data.is_some_and(|data| data.is_held_by_follower(record.node));
         // A replica also stays if its service must share this node with other services.
-        let must_stay = self.shared_node() == Some(record.node) || !may_move(cluster, spec, record);
+        let must_stay = is_held || self.shared_node() == Some(record.node) || !may_move(cluster, spec, record);
         let node_allows_it = match availability {
             Availability::Active => true,
             Availability::Draining | Availability::Down => must_stay,
@@ -48,9 +50,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Placement::Spread | Placement::Pack => self.bonds.allow(number, record.node),
             Placement::Global => true,
         };
-        let data = self.input.data.get(&number).filter(|_| self.bonds.is_empty());
-        // The service may have got a volume that another service has written to on another node.
-        let data_allows_it = data.is_none_or(|data| !data.is_elsewhere(record.node));
+        // The service may have got a volume that another service has written to on another node. The replica goes there,
+        // unless that costs other data.
+        let is_bound = is_held || spec.reschedule == Reschedule::Never || cluster.has_anonymous_volumes(record);
+        let data_allows_it =
+            is_bound || !self.bonds.is_empty() || data.is_none_or(|data| !data.is_elsewhere(record.node));
         (node_allows_it && placement_allows_it && data_allows_it)
             || (!availability.is_alive() && self.may_still_run(record))
     }

@@ -221,3 +221,77 @@ fn many_volumes_with_long_names_take_little_of_a_transaction() {
     let bytes = counter.into_entity().encode().unwrap().len();
     assert!(bytes < 64 << 10, "{bytes} bytes with each apply");
 }
+
+#[test]
+fn a_second_writer_on_another_node_takes_no_service_away_from_its_data() {
+    for other in ["admin", "tool"] {
+        let world = World::new(&["a", "b"]);
+        let writer = |replicas| mounting(service(replicas), "v", false);
+        let deploy = |db, second: Option<ServiceSpec>| {
+            world.apply(spec("shop", [("db", writer(db))].into_iter().chain(second.map(|second| (other, second)))));
+            world.settle();
+        };
+        let hosts = || ["db", other].map(|name| world.replica(&format!("shop-{name}-0")).hostname);
+        deploy(1, None);
+        deploy(1, Some(on_host(writer(1), "b")));
+        assert_eq!(hosts(), [host("a"), host("b")]);
+
+        // An older version has remembered nothing.
+        deploy(1, Some(writer(1)));
+        let counter = world.view().get::<RevisionCounter>("shop").unwrap().clone();
+        let mut forget = Transaction::new("test");
+        forget.put(RevisionCounter { data_nodes: BTreeMap::new(), ..counter });
+        world.commit(forget).unwrap();
+        deploy(1, Some(writer(1)));
+        assert_eq!(hosts(), [host("a"), host("b")], "after an upgrade");
+
+        deploy(0, Some(writer(1)));
+        deploy(0, Some(writer(0)));
+        deploy(1, Some(writer(1)));
+        assert_eq!(hosts(), [host("a"), host("b")], "after a stop");
+    }
+}
+
+#[test]
+fn a_replica_that_must_never_move_stays_when_it_gets_a_volume_of_another_node() {
+    let world = World::new(&["a", "b"]);
+    let app = ServiceSpec { reschedule: Reschedule::Never, ..service(1) };
+    let blue = on_host(mounting(service(1), "v", false), "b");
+    for app in [on_host(app.clone(), "a"), mounting(app, "v", false)] {
+        world.apply(spec("shop", [("app", app), ("blue", blue.clone())]));
+        world.settle();
+        assert_eq!(world.replica("shop-app-0").hostname, host("a"));
+    }
+}
+
+#[test]
+fn a_companion_returns_to_the_data_of_its_follower_and_waits_there() {
+    let world = World::new(&["a", "b"]);
+    let deploy = |replicas| {
+        let mut db = with_volume(service(replicas));
+        db.container.pid = Some("service:app".to_owned());
+        world.apply(spec("shop", [("app", service(replicas)), ("db", db)]));
+        world.settle();
+    };
+    deploy(1);
+    let (home, before) = (world.replica("shop-db-0").hostname, world.spread("shop"));
+    world.apply(spec("busy", [("web", on_host(service(1), home.as_str()))]));
+    deploy(0);
+    deploy(1);
+    assert_eq!(world.spread("shop"), before);
+    world.set_node(home.as_str(), NodeState::Down);
+    world.settle();
+    assert_eq!(world.spread("shop"), before);
+}
+
+#[test]
+fn a_node_with_the_data_of_a_service_that_is_scaled_to_0_is_not_removed_without_force() {
+    let world = World::new(&["a", "b"]);
+    for replicas in [1, 0] {
+        world.apply(spec("shop", [("db", with_volume(service(replicas)))]));
+        world.settle();
+    }
+    let remove = |name| intent::operate(&world.view(), &host(name), NodeOperationKind::Remove, false, 1, "local");
+    assert!(remove("a").unwrap_err().message.contains("shop/db"));
+    remove("b").unwrap();
+}
