@@ -1,6 +1,6 @@
 //! Limits the connections and the memory of clients, for each client and for all together.
 //!
-//! One client may have at most a seventh of what stays free: an eighth of everything when it is alone, and less when other clients have
+//! One client may have at most an eighth of everything when it is alone, and less when other clients have
 //! much already. So even many greedy clients together leave room for a new one.
 
 use std::collections::HashMap;
@@ -10,8 +10,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use jaco_types::client_network;
 
-/// One client may have at most the free part of a resource, divided by this.
-const SHARES: usize = 7;
+/// The amount that one client may have of `total`, if `free` is left then.
+///
+/// A client that is alone gets an eighth. The share falls with the square of the free part, so that it takes hundreds of greedy clients
+/// to use everything up. With a fixed fraction of the free part, some sixty would do.
+fn share(free: usize, total: usize) -> usize {
+    // (total / 8) × (free / (total × 7/8))²
+    let share = (free as u128).pow(2).saturating_mul(8).checked_div(49 * total as u128).unwrap_or(0);
+    usize::try_from(share).unwrap_or(usize::MAX)
+}
 
 /// Counts connections by client.
 pub(crate) struct ClientCount {
@@ -48,9 +55,8 @@ impl ClientCount {
         let client = client_network(client);
         let mut counted = self.counted();
         let free = self.most.checked_sub(counted.total + 1)?;
-        let most = self.most_per_client.min(free / SHARES as u32);
         let own = counted.by_client.get(&client).map_or(0, |own| own.connections);
-        if own >= most {
+        if own >= self.most_per_client || own as usize >= share(free as usize, self.most as usize) {
             return None;
         }
         counted.total += 1;
@@ -102,7 +108,7 @@ impl Budget {
     pub(crate) fn take(&self, client: &Budget, bytes: usize, (most, most_per_client): (usize, usize)) -> bool {
         let all = self.add(bytes);
         let own = client.add(bytes);
-        let granted = most.checked_sub(all).is_some_and(|free| own <= most_per_client.min(free / SHARES));
+        let granted = most.checked_sub(all).is_some_and(|free| own <= most_per_client.min(share(free, most)));
         if !granted {
             self.give_back(client, bytes);
         }
@@ -125,23 +131,23 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
-    /// An attacker may well have thirty addresses. A new client must still get connections, and memory for its requests.
+    /// An attacker may well have the 256 networks of an IPv6 /56. A new client must still get connections, and memory for its requests.
     #[test]
-    fn thirty_greedy_clients_leave_room_for_another() {
+    fn hundreds_of_greedy_clients_leave_room_for_another() {
         let (all, limits) = (Budget::default(), (2048 * MIB, 256 * MIB));
         let clients = Arc::new(ClientCount::new(32_768, 4096));
         let mut held = Vec::new();
-        for number in 0..30_u8 {
+        for number in 0..=u8::MAX {
             let (client, before) = (Budget::default(), held.len());
-            while all.take(&client, MIB / 4, limits) {}
+            while all.take(&client, MIB / 16, limits) {}
             held.extend(std::iter::from_fn(|| clients.enter([192, 0, 2, number].into())));
             if number == 0 {
                 assert_eq!((client.0.load(Relaxed), held.len() - before), (256 * MIB, 4096), "alone it has an eighth");
             }
         }
         let visitor = Budget::default();
-        assert!((0..10).all(|_| all.take(&visitor, MIB / 4, limits)), "{} MiB are held", all.0.load(Relaxed) / MIB);
-        let connections: Vec<_> = (0..50).map_while(|_| clients.enter([198, 51, 100, 1].into())).collect();
-        assert_eq!(connections.len(), 50, "beside {}", held.len());
+        assert!(all.take(&visitor, MIB / 8, limits), "{} MiB are held", all.0.load(Relaxed) / MIB);
+        let connections: Vec<_> = (0..2).map_while(|_| clients.enter([198, 51, 100, 1].into())).collect();
+        assert_eq!(connections.len(), 2, "beside {}", held.len());
     }
 }
