@@ -1,8 +1,9 @@
 //! Keeps the newest events of the audit log. They are part of the replicated state, but they are not records.
 //!
-//! When the log is full, the oldest event of the most frequent type is removed. So thousands of restarts replace other
-//! restarts, and not the single event about a new token.
+//! When the log is full, the oldest event of the most frequent pair of type and identity is removed. So thousands of restarts by one
+//! operator replace each other, and neither the event about a new token nor the restart by another operator.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -40,8 +41,8 @@ impl AuditRecord {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct AuditLog {
     records: OrdMap<Position, Arc<AuditRecord>>,
-    /// Positions of the events of each type.
-    by_type: OrdMap<String, OrdSet<Position>>,
+    /// Positions of the events of each type and identity.
+    groups: OrdMap<(String, String), OrdSet<Position>>,
 }
 
 /// Raft index and position of an event.
@@ -50,14 +51,18 @@ type Position = (u64, u32);
 impl AuditLog {
     pub(crate) fn push(&mut self, record: Arc<AuditRecord>) {
         let position = (record.raft_index, record.sequence);
-        self.by_type.entry(record.event.clone()).or_default().insert(position);
+        self.groups.entry((record.event.clone(), record.identity.clone())).or_default().insert(position);
         self.records.insert(position, record);
         while self.records.len() > AUDIT_LIMIT {
-            // Of equally frequent types the first by name counts, so that every node removes the same event.
-            let most_frequent = self.by_type.iter().rev().max_by_key(|(_, positions)| positions.len());
-            let Some(event) = most_frequent.map(|(event, _)| event.clone()) else { return };
-            let Some(positions) = self.by_type.get_mut(&event) else { return };
+            // Of equally large groups the one with the oldest event counts, so that every node removes the same event.
+            let most_frequent =
+                self.groups.iter().max_by_key(|(_, positions)| (positions.len(), Reverse(positions.get_min())));
+            let Some(group) = most_frequent.map(|(group, _)| group.clone()) else { return };
+            let Some(positions) = self.groups.get_mut(&group) else { return };
             let Some(oldest) = positions.remove_min() else { return };
+            if positions.is_empty() {
+                self.groups.remove(&group);
+            }
             self.records.remove(&oldest);
         }
     }
@@ -86,12 +91,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn many_events_of_one_type_push_out_no_others() {
+    fn many_events_of_one_type_and_identity_push_out_no_others() {
         let mut log = AuditLog::default();
         let mut index = 0;
         let mut push = |event: &str| {
             index += 1;
-            let (identity, event) = ("eve".to_owned(), event.to_owned());
+            let (identity, event) = (if index == 3 { "kim" } else { "eve" }.to_owned(), event.to_owned());
             log.push(Arc::new(AuditRecord {
                 time_ms: 1,
                 raft_index: index,
@@ -101,11 +106,11 @@ mod tests {
                 payload: BTreeMap::new(),
             }));
         };
-        ["token_issue", "apply", "exec"].into_iter().for_each(&mut push);
+        ["token_issue", "apply", "restart"].into_iter().for_each(&mut push);
         (0..2 * AUDIT_LIMIT).for_each(|_| push("restart"));
         let kept: Vec<(u64, &str)> = log.iter().map(|record| (record.raft_index, record.event.as_str())).collect();
         assert_eq!(kept.len(), AUDIT_LIMIT);
-        assert_eq!(kept[..3], [(1, "token_issue"), (2, "apply"), (3, "exec")]);
+        assert_eq!(kept[..3], [(1, "token_issue"), (2, "apply"), (3, "restart")]);
         assert_eq!(kept[3].0, AUDIT_LIMIT as u64 + 7, "and the newest of the others");
     }
 }
