@@ -176,6 +176,11 @@ impl<'a> Invocation<'a> {
         }
     }
 
+    /// Whether `-v` was given.
+    pub fn is_verbose(&self) -> bool {
+        self.global.verbose
+    }
+
     /// A line on standard error for people, left out with `--quiet` and in JSON, where standard error carries objects only.
     pub fn note(&self, text: &str) {
         if self.speaks_text() && !self.global.quiet {

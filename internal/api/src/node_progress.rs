@@ -53,13 +53,23 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
         from: moved.from.to_string(),
         to: moved.to.to_string(),
     });
+    // The leader lists a move a moment after it has ended, when the client may already have stopped waiting.
+    let unlisted = operation.iter().flat_map(|operation| &operation.replicas).filter_map(|id| {
+        let replica = view.get::<ReplicaDesired>(id.as_str()).filter(|_| remaining.is_empty())?;
+        Some(v1::MigratedReplica {
+            replica_id: id.to_string(),
+            from: host.to_string(),
+            to: replica.hostname.to_string(),
+        })
+    });
+    let migrated = migrated.chain(unlisted).collect();
     v1::NodeProgressResponse {
         hostname: host.to_string(),
         member: node.is_some(),
         under_way: operation.is_some_and(|operation| !operation.timed_out),
         timed_out: operation.is_some_and(|operation| operation.timed_out),
         remaining: remaining.into_iter().collect(),
-        migrated: migrated.collect(),
+        migrated,
         dropped: operation.iter().flat_map(|operation| &operation.dropped).map(ToString::to_string).collect(),
     }
 }

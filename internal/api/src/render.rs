@@ -5,6 +5,6 @@ mod ports;
 mod replica;
 mod route;
 
-pub(crate) use deployment::{deployment, history, one_node_remark, services};
+pub(crate) use deployment::{deployment, history, left_data_remarks, one_node_remark, services};
 pub(crate) use replica::{ReplicaFilter, is_lost, nodes_of, replicas};
-pub(crate) use route::{lost_nodes_remark, plain_http_remark, routes};
+pub(crate) use route::{host_port_remarks, lost_nodes_remark, plain_http_remark, routes};

@@ -42,13 +42,23 @@ pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserErro
         return Ok(());
     }
     let names = join(stranded.iter().map(ReplicaId::as_str));
+    // These could not move even if their data were given up.
+    let without_node = self::stranded(view, node.id, true);
+    let with_data = join(stranded.difference(&without_node).map(ReplicaId::as_str));
+    let mut reasons = Vec::new();
+    if !without_node.is_empty() {
+        let names = join(without_node.iter().map(ReplicaId::as_str));
+        reasons.push(format!("no other node can take {names}: add a node, or change the placement"));
+    }
+    if !with_data.is_empty() {
+        reasons.push(format!(
+            "data or `reschedule: never` keeps {with_data} there, and JACO copies no data. For a reboot no drain is needed; \
+             `reschedule: always`, or for all `jaco node remove --force`, lets a replica start elsewhere without its data"
+        ));
+    }
     Err(UserError::new(
         ErrorCode::DrainNoPlacement,
-        format!(
-            "these replicas on {} cannot move, because their data is there or no other node can take them: {names}. Add nodes; or accept \
-             with `reschedule: always`, or for all with `jaco node remove --force`, that they start elsewhere with empty volumes",
-            node.hostname
-        ),
+        format!("{} cannot be emptied: {}", node.hostname, reasons.join("; ")),
     )
     .with("hostname", &node.hostname)
     .with("replicas", names))

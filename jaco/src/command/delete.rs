@@ -28,6 +28,11 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let wait_deadline = invocation.deadline(WAIT);
     let request = DeleteRequest { deployment: arguments.deployment.clone(), request_id: None };
     let answer = client.delete(request, invocation.deadline(NORMAL)).await?;
+    if invocation.is_verbose() {
+        // In `docker compose down`, this flag removes the volumes.
+        invocation
+            .note("Note: -v means --verbose here. Named volumes stay: `docker volume rm` on their nodes removes them");
+    }
     if arguments.wait {
         let mut progress = Progress::new(!invocation.is_quiet() && invocation.speaks_text());
         until_gone(&client, &answer.deployment, answer.index, wait_deadline, &mut progress).await?;

@@ -71,7 +71,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         return follow_after(read, lines, &client, invocation, deadline).await;
     }
     read?;
-    if lines.printed.is_empty() && arguments.tail.is_none() {
+    if lines.printed.is_empty() && !lines.warned && arguments.tail.is_none() {
         let since = duration(arguments.since.unwrap_or(DEFAULT_SINCE));
         invocation.note(&format!("Note: nothing was printed in the last {since}; --tail 100 looks back further"));
     }
@@ -142,6 +142,8 @@ struct Lines {
     printed: BTreeMap<String, Newest>,
     /// The printed lines of each replica that a resumed stream sends again.
     repeated: BTreeMap<String, Newest>,
+    /// Whether the log of a replica could not be read.
+    warned: bool,
     on_terminal: bool,
     /// The colour of each replica, on a terminal that shows colours.
     colours: Option<BTreeMap<String, u8>>,
@@ -164,6 +166,7 @@ impl Lines {
             opened: None,
             printed: BTreeMap::new(),
             repeated: BTreeMap::new(),
+            warned: false,
             on_terminal: std::io::stdout().is_terminal(),
             colours: coloured.then(BTreeMap::new),
         }
@@ -267,6 +270,7 @@ impl Resumable for Lines {
                 }
             }
             Some(logs_response::Event::Warning(warning)) => {
+                self.warned = true;
                 invocation.warn(&format!("{}: {}", one_line(&warning.host), one_line(&warning.message)));
             }
             // An event that only newer daemons send.

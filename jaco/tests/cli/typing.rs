@@ -226,3 +226,10 @@ fn a_shell_completes_commands_options_and_names() {
     *fake.script.hangs.lock().unwrap() = true;
     assert_eq!(complete("jaco logs", &socket), ["logs"], "nobody is asked for a command");
 }
+
+#[test]
+fn down_with_the_volume_flag_of_compose_says_that_volumes_stay() {
+    let fake = Fake::start();
+    let end = run(&mut jaco_at(&fake.socket(), &["down", "-v", "shop"]));
+    assert!(end.code == 0 && end.stderr.contains("Named volumes stay"), "{end:?}");
+}

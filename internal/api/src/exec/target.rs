@@ -25,7 +25,11 @@ pub(super) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObser
         None => (target, None),
     };
     if service.is_none() && view.get::<Deployment>(name).is_none() {
-        let text = format!("there is no replica and no deployment {target}; `jaco status` lists both");
+        let advice = match view.list::<ReplicaObserved>().find(|replica| replica.service.as_str() == target) {
+            Some(replica) => format!("a service is named with its deployment, as in {}/{target}", replica.deployment),
+            None => "`jaco status` lists both".to_owned(),
+        };
+        let text = format!("there is no replica and no deployment {target}; {advice}");
         return Err(UserError::new(ErrorCode::ReplicaNotFound, text).with("replica_id", target));
     }
     let to_user_error = |status: tonic::Status| jaco_proto::from_status(&status);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, NetworkMode, Node, Placement, ServiceSpec, UserError,
+    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, NetworkMode, Node, Placement, ReplicaDesired,
+    ReplicaObserved, ServiceSpec, UserError,
 };
 
 use super::ports::add_taken_ports;
@@ -59,9 +60,29 @@ pub(crate) fn one_node_remark(view: &View, spec: &DeploymentSpec) -> Option<v1::
         return None;
     }
     let text = "networks do not reach from node to node yet, so services that share one run on one node unless `placement` says \
-                otherwise; a service with a network of its own is spread";
+                otherwise, and all wait for that node if one has data there; a service with a network of its own is spread";
     let error = UserError::new(ErrorCode::NotSupportedYet, text);
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Note, error.with("feature", "networks.between_nodes")))
+}
+
+/// Warnings about replicas with data whose node the `hosts` of this spec leave out.
+pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    let remark = |replica: &ReplicaDesired| {
+        let service = spec.services.get(&replica.service)?;
+        let Placement::Hosts(hosts) = &service.placement else { return None };
+        let observed = view.get::<ReplicaObserved>(replica.id.as_str());
+        let has_data = service.is_stateful() || observed.is_some_and(|observed| observed.has_anonymous_volumes);
+        if !has_data || hosts.contains(&replica.hostname) {
+            return None;
+        }
+        let (id, host) = (&replica.id, &replica.hostname);
+        let text = format!(
+            "{id} leaves {host} without its data: named volumes stay there, anonymous ones are deleted; it returns only when `hosts` names {host}"
+        );
+        let error = UserError::new(ErrorCode::ValidationFailed, text).with("replica_id", id);
+        Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
+    };
+    view.list::<ReplicaDesired>().filter(|replica| replica.deployment == spec.name).filter_map(remark).collect()
 }
 
 /// The stored revisions of a deployment, newest first.

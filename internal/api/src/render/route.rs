@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteTls, UserError};
+use jaco_types::{
+    DeploymentSpec, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteTls, UserError,
+};
 
 use super::replica::is_lost;
 
@@ -60,7 +62,7 @@ pub(crate) fn lost_nodes_remark(view: &View) -> Option<v1::Remark> {
     }
     let names = lost.join(", ");
     let text = format!(
-        "{names} {} down; a node that never comes back is removed by `jaco node remove <hostname> --force`",
+        "{names} {} down; a node that never comes back is removed by `jaco node remove <hostname> --force`, which gives up the data on it",
         if lost.len() == 1 { "is" } else { "are" }
     );
     let error = UserError::new(ErrorCode::NodeDown, text).with("hostnames", names);
@@ -86,4 +88,20 @@ pub(crate) fn plain_http_remark<'a>(routes: impl Iterator<Item = (&'a str, Route
         ),
     );
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Note, error.with("domains", domains.join(","))))
+}
+
+/// Notes about routes that name the host's side of a published port, where the container's port belongs.
+pub(crate) fn host_port_remarks(spec: &DeploymentSpec) -> impl Iterator<Item = v1::Remark> {
+    spec.routes.iter().filter_map(|route| {
+        let ports = &spec.services.get(&route.service)?.ports;
+        if ports.iter().any(|port| port.target == route.port) {
+            return None;
+        }
+        let meant = ports.iter().find(|port| port.host_port == route.port)?.target;
+        let text = format!(
+            "the route {}{} leads to port {} in the containers of {}, but that is their port on the host; did you mean `port: {meant}`?",
+            route.domain, route.path, route.port, route.service
+        );
+        Some(jaco_proto::remark_to_wire(v1::remark::Severity::Note, UserError::new(ErrorCode::ValidationFailed, text)))
+    })
 }

@@ -117,6 +117,7 @@ async fn a_command_without_a_running_container_or_the_rights_is_refused() {
     let client = server.client(&server.operator("eve", Role::Deployer)).await;
     for (target, code, text) in [
         ("nope", ErrorCode::ReplicaNotFound, "jaco status"),
+        ("web", ErrorCode::ReplicaNotFound, "shop/web"),
         ("nope/web", ErrorCode::DeploymentNotFound, "nope"),
         ("shop/nope", ErrorCode::UnknownService, "nope"),
         ("shop", ErrorCode::ValidationFailed, "shop/broken, shop/web"),

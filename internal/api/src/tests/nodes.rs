@@ -184,3 +184,22 @@ fn the_addresses_and_the_version_of_a_joining_node_are_checked() {
         assert!(error.message.len() < 200, "it repeats what was said");
     }
 }
+
+#[tokio::test]
+async fn the_progress_of_an_empty_node_has_the_move_that_the_leader_has_not_listed_yet() {
+    let server = secured::Secured::cluster().await;
+    let (host, other) = (jaco_testkit::hostname("node-a"), ready_node(2, "node-b").node);
+    exec::deploy(&server.store, "shop", &["web"], ReplicaState::Running);
+    let enrolment = server.api.parts().enrolment().unwrap();
+    enrolment.operate(&host, jaco_types::NodeOperationKind::Drain, true, "local", None).await.unwrap();
+    let migrated = || crate::node_progress::progress(&server.store.view(), &host).migrated;
+    assert_eq!(migrated(), []);
+    let replica = server.store.view().get::<ReplicaDesired>("shop-web-0").unwrap().clone();
+    let moved = ReplicaDesired { node: other.id, hostname: other.hostname, ..replica };
+    server.store.write(|all| _ = all.put(moved).delete::<ReplicaObserved>("shop-web-0")).unwrap();
+    assert_eq!(
+        migrated(),
+        [v1::MigratedReplica { replica_id: "shop-web-0".into(), from: "node-a".into(), to: "node-b".into() }]
+    );
+    server.end().await;
+}

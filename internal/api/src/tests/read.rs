@@ -213,3 +213,20 @@ async fn a_deployment_names_its_ports_that_other_programs_use() {
     assert_eq!(text.unwrap(), "tcp/8081 is not open on node-a: another program has it (nginx)");
     server.end().await;
 }
+
+#[tokio::test]
+async fn an_apply_points_out_a_route_to_a_host_port_and_a_pin_away_from_data() {
+    let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
+    let says = async |jaco: &str, compose: &str, text: &str| {
+        server.apply(jaco, compose).await.unwrap().remarks.iter().any(|remark| remark.message.contains(text))
+    };
+    let compose = "services: {web: {image: a, ports: ['8081:8080'], volumes: ['v:/v']}}\nvolumes: {v: {}}";
+    assert!(says(&JACO.replace("80", "8081"), compose, "did you mean `port: 8080`").await);
+    assert!(!says(&JACO.replace("80", "8080"), compose, "did you mean").await);
+
+    replica(&server, 0, Some(ReplicaState::Running));
+    let pinned = |host| format!("{JACO}services: [{{name: web, placement: hosts, hosts: [{host}]}}]");
+    assert!(says(&pinned("node-b"), compose, "shop-web-0 leaves node-a without its data").await);
+    assert!(!says(&pinned("node-a"), compose, "without its data").await);
+    server.end().await;
+}
