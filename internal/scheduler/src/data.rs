@@ -3,8 +3,9 @@
 //! Volumes stay on their node when a service is stopped or deleted. Its next replicas must go there, as on any other
 //! node they would start with empty volumes.
 //!
-//! The node is remembered by the name of the volume or host path, so that a renamed service finds it. But each node has a
-//! volume of its own under that name. So a service that writes on another node than the others gets an entry of its own.
+//! Each node has a volume of its own under a name, so two services may have their data on different nodes. The node is
+//! therefore remembered twice: in the own entry of each service that writes, and in a common entry for readers, new services
+//! and renamed ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +16,14 @@ use jaco_types::{
 };
 
 use crate::affinity::{engine_name, is_placed_freely};
-use crate::cluster::{Availability, Cluster, may_move};
+use crate::cluster::{Availability, Cluster};
 use crate::dependencies::{companions, planning_order};
 use crate::service_plan::ServicePlan;
 
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
 
-/// Maximum number of pairs of volume and replica that are remembered of a deployment. Each apply writes them all, with some 50 bytes
+/// Maximum number of entries that are remembered of a deployment. Each apply writes them all, with some 50 bytes
 /// for each.
 const REMEMBERED: usize = 1024;
 
@@ -49,9 +50,15 @@ impl ReplicaData {
         self.of_followers.contains(&node)
     }
 
-    /// Whether the replica has data to write to, but none of it on this node.
+    /// The node with the data that the replica itself writes.
+    pub(crate) fn written_node(&self) -> Option<NodeId> {
+        self.written.first().copied()
+    }
+
+    /// Whether the replica or its followers have data to write to, but none of it on this node.
     pub(crate) fn is_elsewhere(&self, node: NodeId) -> bool {
-        !self.written.is_empty() && !self.written.contains(&node)
+        let nodes = || self.written.iter().chain(&self.of_followers);
+        nodes().next().is_some() && nodes().all(|known| *known != node)
     }
 }
 
@@ -80,18 +87,29 @@ fn remembered(nodes: &DataNodes, key: &str, service: &ServiceName) -> BTreeMap<u
     found
 }
 
-/// The nodes on which these replicas write now, by the revisions that they run.
-fn written_now(view: &View, existing: &[&ReplicaDesired]) -> DataNodes {
-    let mut nodes = DataNodes::new();
+/// Number and node of the replicas that have anonymous volumes, or already write to one of the service's volumes or host paths.
+fn writing_now(
+    view: &View,
+    (spec, service): (&DeploymentSpec, &ServiceSpec),
+    cluster: &Cluster<'_>,
+    existing: &[&ReplicaDesired],
+) -> Vec<(u32, NodeId)> {
+    let keys: BTreeSet<String> = written_keys(spec, service).collect();
+    let writes = |record: &ReplicaDesired| {
+        let running =
+            &view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.deployment, record.revision))?.spec;
+        Some(written_keys(running, running.services.get(&record.service)?).any(|key| keys.contains(&key)))
+    };
+    let mut by_revision = BTreeMap::new();
+    let mut found = Vec::new();
     for record in existing.iter().filter(|record| !record.is_old_copy()) {
-        let revision = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.deployment, record.revision));
-        let (ReplicaIndex::Index(number), Some(revision)) = (&record.index, revision) else { continue };
-        let Some(service) = revision.spec.services.get(&record.service) else { continue };
-        for key in written_keys(&revision.spec, service) {
-            nodes.entry(key).or_default().insert(*number, record.node);
+        let ReplicaIndex::Index(number) = record.index else { continue };
+        let is_writing = *by_revision.entry(record.revision).or_insert_with(|| writes(record) == Some(true));
+        if is_writing || cluster.has_anonymous_volumes(record) {
+            found.push((number, record.node));
         }
     }
-    nodes
+    found
 }
 
 /// Finds the data that binds the replicas of a service, by their number. Leaves out nodes that the manifest excludes,
@@ -103,7 +121,6 @@ pub(crate) fn nodes_of(
     cluster: &Cluster<'_>,
     existing: &[&ReplicaDesired],
 ) -> BTreeMap<u32, ReplicaData> {
-    let Some(counter) = counter.filter(|counter| !counter.data_nodes.is_empty()) else { return BTreeMap::new() };
     let is_in_manifest = |node: NodeId| match &service.placement {
         Placement::Spread | Placement::Pack => true,
         Placement::Hosts(hosts) => cluster.get(node).is_some_and(|node| hosts.contains(node.hostname)),
@@ -117,19 +134,28 @@ pub(crate) fn nodes_of(
         Availability::Removed => false,
     };
     let mut data: BTreeMap<u32, ReplicaData> = BTreeMap::new();
-    let written_now = written_now(view, existing);
     for (key, is_written) in data_mounts(spec, service) {
-        let mut nodes = remembered(&counter.data_nodes, &key, name);
-        // A replica that writes has its data where it is, whatever was remembered.
-        nodes.extend(written_now.get(&key).into_iter().flatten());
+        let nodes = counter.map(|counter| remembered(&counter.data_nodes, &key, name)).unwrap_or_default();
+        if nodes.is_empty() {
+            continue;
+        }
         for number in 0..service.replicas {
             // The numbers are those of the replicas that write. A reader with another number goes to the data of the
             // first of them.
             let node = nodes.get(&number).or_else(|| nodes.values().next().filter(|_| !is_written));
             if let Some(node) = node.copied().filter(|node| is_in_manifest(*node) && binds(*node)) {
                 let nodes = data.entry(number).or_default();
-                if is_written { nodes.written.push(node) } else { nodes.read.push(node) }
+                let nodes = if is_written { &mut nodes.written } else { &mut nodes.read };
+                if !nodes.contains(&node) {
+                    nodes.push(node);
+                }
             }
+        }
+    }
+    // A replica that writes has its data where it is, whatever was remembered.
+    for (number, node) in writing_now(view, (spec, service), cluster, existing) {
+        if number < service.replicas && is_in_manifest(node) && binds(node) {
+            data.entry(number).or_default().written = vec![node];
         }
     }
     if let Placement::Hosts(_) = service.placement {
@@ -149,31 +175,20 @@ pub(crate) fn nodes_of(
 /// Binds companions to the data of the replicas that follow them: those go wherever their companion goes.
 pub(crate) fn bind_companions<'a>(
     spec: &'a DeploymentSpec,
-    cluster: &Cluster<'_>,
-    existing: &[&ReplicaDesired],
     data: &mut BTreeMap<&'a ServiceName, BTreeMap<u32, ReplicaData>>,
 ) {
     let free = |name: &ServiceName| spec.services.get_key_value(name).filter(|(_, service)| is_placed_freely(service));
     // Followers come first, so that their data binds a whole chain of companions.
-    for (name, follower) in planning_order(spec).into_iter().rev().filter_map(free) {
+    for name in planning_order(spec).into_iter().rev() {
+        let Some(follower) = spec.services.get(name) else { continue };
+        let mut bound = Vec::new();
+        for (number, data) in data.get(name).into_iter().flatten() {
+            bound.extend(data.written.iter().take(1).chain(&data.of_followers).map(|node| (*number, *node)));
+        }
         for (companion, service) in companions(follower).iter().filter_map(free) {
-            let mut bound = Vec::new();
-            for (number, data) in data.get(name).into_iter().flatten() {
-                bound.extend(data.written.iter().take(1).chain(&data.of_followers).map(|node| (*number, *node)));
-            }
-            // Anonymous volumes are not remembered: they exist only as long as their replica.
-            for record in
-                existing.iter().filter(|record| record.service == *name && !may_move(cluster, follower, record))
-            {
-                if let ReplicaIndex::Index(number) = record.index
-                    && cluster.availability(record.node) != Availability::Removed
-                {
-                    bound.push((number, record.node));
-                }
-            }
-            for (number, node) in bound {
+            for (number, node) in &bound {
                 let Some(number) = number.checked_rem(service.replicas) else { continue };
-                data.entry(companion).or_default().entry(number).or_default().of_followers.insert(node);
+                data.entry(companion).or_default().entry(number).or_default().of_followers.insert(*node);
             }
         }
     }
@@ -199,41 +214,13 @@ pub(crate) fn without_replica<'a>(
     missing
 }
 
-/// The node of each service that writes to a volume or host path, by its key and the number of the replica. Data that is given up
-/// in this pass has no node.
-type Writers<'a> = BTreeMap<(String, u32), Vec<(&'a ServiceName, Option<NodeId>)>>;
-
-fn writers<'a>(
-    earlier: &DataNodes,
-    spec: &'a DeploymentSpec,
-    plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
-) -> Writers<'a> {
-    let planned = spec.services.iter().filter_map(|(name, service)| Some((name, service, plans.get(name)?)));
-    let mounts: Vec<_> = planned
-        .flat_map(|(name, service, plan)| written_keys(spec, service).map(move |key| (key, name, plan)))
-        .collect();
-    let abandoned: BTreeSet<_> = mounts
-        .iter()
-        .flat_map(|(key, _, plan)| plan.abandoned_data.iter().map(move |(number, node)| (key, *number, *node)))
-        .collect();
-    let mut writers = Writers::new();
-    for (key, name, plan) in &mounts {
-        let kept = |(number, node)| (number, Some(node).filter(|node| !abandoned.contains(&(key, number, *node))));
-        let mut nodes: BTreeMap<u32, Option<NodeId>> = remembered(earlier, key, name).into_iter().map(kept).collect();
-        // A replica that still has earlier settings may not have this volume.
-        for replica in plan.replicas.iter().filter(|replica| replica.is_current && !replica.record.is_old_copy()) {
-            if let ReplicaIndex::Index(number) = replica.record.index {
-                nodes.insert(number, Some(replica.record.node));
-            }
-        }
-        for (number, node) in nodes {
-            let pair = (key.clone(), number);
-            if writers.len() < REMEMBERED || writers.contains_key(&pair) {
-                writers.entry(pair).or_default().push((*name, node));
-            }
-        }
-    }
-    writers
+/// Number and node of the replicas that run the active revision. One with earlier settings may not have its volumes.
+fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32, NodeId)> + 'a {
+    let current = plan.replicas.iter().filter(|replica| replica.is_current && !replica.record.is_old_copy());
+    current.filter_map(|replica| match replica.record.index {
+        ReplicaIndex::Index(number) => Some((number, replica.record.node)),
+        ReplicaIndex::Host(_) => None,
+    })
 }
 
 /// The nodes to remember after a pass; `None` when the counter has exactly these already.
@@ -242,26 +229,38 @@ pub(crate) fn changed_nodes(
     spec: &DeploymentSpec,
     plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
 ) -> Option<DataNodes> {
-    let mut earlier = counter.data_nodes.clone();
-    let mut take_earlier = |key: &str, number: u32| earlier.get_mut(key)?.remove(&number);
-    let mut entries = Vec::new();
-    for ((key, number), writers) in writers(&counter.data_nodes, spec, plans) {
-        // The common entry keeps its node while any service has its data there.
-        let nodes = || writers.iter().filter_map(|(_, node)| *node);
-        let common =
-            take_earlier(&key, number).filter(|known| nodes().any(|node| node == *known)).or_else(|| nodes().next());
-        entries.extend(common.map(|node| (key.clone(), number, node)));
-        for (service, node) in &writers {
-            let own = own_key(&key, service);
-            take_earlier(&own, number);
-            entries.extend(node.filter(|node| Some(*node) != common).map(|node| (own, number, node)));
+    let entries_of = |key: &String| counter.data_nodes.get(key).into_iter().flatten();
+    let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
+    let mut abandoned = BTreeSet::new();
+    for (name, service) in &spec.services {
+        let Some(plan) = plans.get(name) else { continue };
+        for common in written_keys(spec, service) {
+            let own = own_key(&common, name);
+            for key in [&common, &own] {
+                let left = entries_of(key).filter(|(number, node)| plan.abandoned_data.get(number) == Some(node));
+                abandoned.extend(left.map(|(number, _)| (key.clone(), *number)));
+            }
+            for (number, node) in current_replicas(plan).take(REMEMBERED.saturating_sub(entries.len()) / 2) {
+                entries.insert((own.clone(), number), node);
+                // The common entry keeps its node while any replica writes there.
+                let entry = entries.entry((common.clone(), number)).or_insert(node);
+                if entries_of(&common).any(|known| known == (&number, &node)) {
+                    *entry = node;
+                }
+            }
         }
     }
-    // Volumes that no service mounts now are the first to be forgotten.
-    let unused =
-        earlier.iter().flat_map(|(key, nodes)| nodes.iter().map(|(number, node)| (key.clone(), *number, *node)));
+    // Data without a replica gets the room that is left.
+    for (key, nodes) in &counter.data_nodes {
+        for (number, node) in nodes {
+            let pair = (key.clone(), *number);
+            if entries.len() < REMEMBERED && !abandoned.contains(&pair) {
+                entries.entry(pair).or_insert(*node);
+            }
+        }
+    }
     let mut nodes = DataNodes::new();
-    for (key, number, node) in entries.into_iter().chain(unused).take(REMEMBERED) {
+    for ((key, number), node) in entries {
         nodes.entry(key).or_default().insert(number, node);
     }
     (nodes != counter.data_nodes).then_some(nodes)

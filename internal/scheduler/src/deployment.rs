@@ -103,7 +103,7 @@ fn plan_services<'a>(
         let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
         data.insert(name, data::nodes_of(pass.view, counter, (spec, name, service), cluster, existing));
     }
-    data::bind_companions(spec, cluster, existing, &mut data);
+    data::bind_companions(spec, &mut data);
     let shared_nodes = SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing));
     let mut planned = BTreeMap::new();
     for name in dependencies::planning_order(spec) {

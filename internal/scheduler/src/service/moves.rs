@@ -50,11 +50,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Placement::Spread | Placement::Pack => self.bonds.allow(number, record.node),
             Placement::Global => true,
         };
-        // The service may have got a volume that another service has written to on another node. The replica goes there,
-        // unless that costs other data.
-        let is_bound = is_held || spec.reschedule == Reschedule::Never || cluster.has_anonymous_volumes(record);
-        let data_allows_it =
-            is_bound || !self.bonds.is_empty() || data.is_none_or(|data| !data.is_elsewhere(record.node));
+        // The service may have got a volume that another service has written to on another node.
+        let may_go_to_data = spec.reschedule != Reschedule::Never && self.bonds.is_empty();
+        let data_allows_it = !(may_go_to_data && data.is_some_and(|data| data.is_elsewhere(record.node)));
         (node_allows_it && placement_allows_it && data_allows_it)
             || (!availability.is_alive() && self.may_still_run(record))
     }
@@ -103,9 +101,14 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         (self.input.spec.exclusive && may_run).then_some(slot.owner)
     }
 
-    /// The node with the data of a place's replica. `None` for a service with companions, as its replicas follow those.
+    /// The node with the data of a place's replica. A replica with companions follows those, but it waits rather than start
+    /// without the data that it writes.
     pub(super) fn data_node(&self, place: &Place<'a>) -> Option<NodeId> {
-        self.input.data.get(&place.number).filter(|_| self.bonds.is_empty())?.node()
+        let data = self.input.data.get(&place.number)?;
+        if self.bonds.is_empty() {
+            return data.node();
+        }
+        data.written_node().filter(|_| self.input.spec.reschedule != Reschedule::Always)
     }
 
     /// The only node for a place's replica, if there is one: the node with its data, else the node of the services that

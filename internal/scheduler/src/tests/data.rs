@@ -307,3 +307,31 @@ fn a_refused_drain_names_the_cause_for_each_replica() {
         "{refused}"
     );
 }
+
+#[test]
+fn a_stopped_service_keeps_its_node_when_another_writer_moves_away() {
+    let world = World::new(&["a", "b"]);
+    for (replicas, tool) in [(1, "a"), (0, "a"), (0, "b"), (1, "b")] {
+        let writer = |replicas| mounting(service(replicas), "v", false);
+        world.apply(spec("shop", [("db", writer(replicas)), ("tool", on_host(writer(1), tool))]));
+        world.settle();
+    }
+    assert_eq!(["shop-db-0", "shop-tool-0"].map(|id| world.replica(id).hostname), [host("a"), host("b")]);
+}
+
+#[test]
+fn a_follower_does_not_start_without_its_data_when_its_companion_has_moved() {
+    let world = World::new(&["a", "b"]);
+    let deploy = |app, replicas| {
+        let mut db = with_volume(service(replicas));
+        db.container.pid = Some("service:app".to_owned());
+        world.apply(spec("shop", [("app", app), ("db", db)]));
+        world.settle();
+    };
+    deploy(on_host(service(1), "a"), 1);
+    deploy(on_host(service(1), "b"), 0);
+    deploy(on_host(service(1), "b"), 1);
+    assert_eq!(world.ids("shop"), ["shop-app-0"]);
+    deploy(service(1), 1);
+    assert_eq!(world.spread("shop"), [("a".to_owned(), 2)].into());
+}
