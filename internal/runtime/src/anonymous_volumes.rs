@@ -43,6 +43,8 @@ pub(crate) fn take_over(body: &mut ContainerCreateBody, declared: &[String], vol
             None => drop(unmounted.insert(target, volume)),
         }
     }
+    // A line break in a path would add a line to the label, which could name any volume of the engine.
+    unmounted.retain(|target, _| !target.contains(char::is_control));
     if !unmounted.is_empty() {
         let lines: Vec<String> = unmounted.into_iter().map(|(target, volume)| format!("{volume} {target}")).collect();
         body.labels.get_or_insert_default().insert(label::LEFT_VOLUMES.to_owned(), lines.join("\n"));
@@ -149,6 +151,13 @@ mod tests {
         let left = left_volumes(&body.labels.unwrap().into_iter().collect());
         assert_eq!(left.keys().collect::<Vec<_>>(), ["/bound", "/gone", "/memory", "/named"]);
         assert_eq!(left["/gone"], before["/gone"]);
+    }
+
+    #[test]
+    fn a_path_cannot_add_a_foreign_volume_to_the_label() {
+        let mut body = ContainerCreateBody::default();
+        take_over(&mut body, &[], &[(format!("/x\n{} /loot", "a".repeat(64)), "b".repeat(64))].into());
+        assert_eq!(body.labels, None);
     }
 
     #[test]
