@@ -65,11 +65,12 @@ async fn feed(mut input: ExecInput, mut messages: ExecMessages, handle: ExecHand
 
 /// A running command. All work is done while its answers are polled, so it ends when their stream is dropped.
 struct RunningCommand {
+    /// Dropped first: the command must get its signal before its input closes, or it would take half an input for a whole one.
+    hang_up: HangUp,
     output: stream::BoxStream<'static, Result<(OutputStream, bytes::Bytes), EngineError>>,
     /// Passes the caller's messages on; `None` when there are no more.
     feeding: Option<BoxFuture<'static, ()>>,
     handle: ExecHandle,
-    hang_up: HangUp,
 }
 
 type Answer = Result<v1::ExecResponse, Status>;

@@ -82,6 +82,10 @@ impl http_body::Body for RequestStream {
                 let checked = frame.data_ref().map_or(Ok(()), |data| self.account(data));
                 Poll::Ready(Some(checked.map(|()| frame).map_err(|error| to_status(&error))))
             }
+            // The RPC library would report a cancelled request as its regular end, and a command would take half an input for a whole one.
+            Poll::Ready(Some(Err(status))) if status.code() == tonic::Code::Cancelled => {
+                Poll::Ready(Some(Err(Status::aborted(status.message()))))
+            }
             Poll::Ready(other) => Poll::Ready(other),
             Poll::Pending => match self.deadline.as_mut().map(|deadline| deadline.as_mut().poll(cx)) {
                 None | Some(Poll::Pending) => Poll::Pending,
