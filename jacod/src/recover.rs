@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::config::Config;
 
 /// Printed before the recovery, and as the reason to ask for `--yes`.
-const WARNING: &str = "the cluster begins anew on this node alone: what only the other nodes have \
+const WARNING: &str = "this node becomes the only member of the cluster: what only the other nodes have \
      is lost, they are refused until each has joined anew, and if they still run, both sides go on by themselves";
 
 /// Flags of `jacod recover`.

@@ -19,7 +19,7 @@ pub struct Arguments {
 }
 
 /// Printed before a recovery that the operator has confirmed with `--yes`.
-const WARNING: &str = "the cluster begins anew on this node alone: what only the other nodes have is lost, and \
+const WARNING: &str = "this node becomes the only member of the cluster: what only the other nodes have is lost, and \
      they are refused until each has joined anew; make sure that none of them still runs";
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {

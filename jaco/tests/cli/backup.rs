@@ -142,7 +142,7 @@ fn a_recovery_warns_and_is_refused_without_yes() {
     let script =
         r#"echo '{"result":{"data_dir":"/d","cluster_id":"c","state_index":7,"hostname":"a","old_nodes":["b"]}}'"#;
     let end = with_jacod(script, &["cluster", "recover", "--yes"]);
-    assert!(end.stderr.starts_with("Warning: the cluster begins anew on this node alone"), "{end:?}");
+    assert!(end.stderr.starts_with("Warning: this node becomes the only member"), "{end:?}");
     assert!(end.code == 0 && end.stdout.contains("joined anew: b"), "{end:?}");
     let script = r#"echo '{"error":{"code":"usage","message":"'"$*"'","details":{}}}'; exit 2"#;
     let end = with_jacod(script, &["cluster", "recover"]);
