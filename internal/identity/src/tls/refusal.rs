@@ -23,7 +23,7 @@ pub enum Refusal {
     /// Not a certificate of a JACO cluster.
     #[error("the peer's certificate cannot be read: {reason}")]
     Unreadable {
-        /// What is wrong.
+        /// The fault in the certificate.
         reason: String,
     },
     /// The certificate is not a node's, and a node was expected.
