@@ -5,7 +5,7 @@ CARGO ?= cargo
 PREFIX ?= /usr/local
 export CARGO_TERM_COLOR ?= auto
 
-.PHONY: help build release test quick fmt lint policy unit integration e2e demo lab sim soak bench install clean
+.PHONY: help build release test quick fmt lint policy unit integration e2e demo lab sim soak kernel bench install clean
 
 help:
 	@echo "make demo     a one-node cluster in a throw-away directory, with an example behind the ingress; NODES=3: three hosts, one dies"
@@ -14,6 +14,8 @@ help:
 	@echo "make quick    the fast part of it: format, lints, policy, unit tests"
 	@echo "make sim      SEEDS=100 simulated clusters that everything happens to, from SEED=1 on; a failure prints its seed and trace"
 	@echo "make soak     CUTS=50 cuts of an exclusive service's node, then MINUTES=60 of load; two must never run, nobody be elected"
+	@echo "              also PULLS=50 pulled cables, 200 networks at once, and make kernel"
+	@echo "make kernel   the mesh and the firewall on Debian's own kernel, with its WireGuard, in an emulator"
 	@echo "make bench    the figures, each beside its floor or peer"
 	@echo "make release  optimised programs in target/release"
 	@echo "make install  programs, units and the service user's file (PREFIX=$(PREFIX)); DESTDIR: into a folder, for a package"
@@ -63,7 +65,7 @@ integration:
 e2e:
 	@.ci/install test
 	$(CARGO) build --locked --workspace --bins
-	JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test one_node --test restart --test crash --test bad_input --test lab --test cluster --test soak -- --nocapture
+	JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test one_node --test restart --test crash --test bad_input --test lab --test cluster --test network --test soak -- --nocapture
 
 # NODES=3: several hosts, one of which is killed.
 NODES ?= 1
@@ -88,10 +90,17 @@ sim:
 # Exclusive services under cuts (JACO_SOAK_SEED: the order of an earlier run), then load that must elect nobody.
 CUTS ?= 50
 MINUTES ?= 60
-soak:
+PULLS ?= 50
+soak: kernel
 	@.ci/install test
 	$(CARGO) build --locked --workspace --bins
 	JACO_REQUIRE_ENGINE=1 JACO_SOAK_CUTS=$(CUTS) JACO_SOAK_MINUTES=$(MINUTES) $(CARGO) test --locked --workspace --test soak -- --nocapture
+	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PULLS=$(PULLS) JACO_SOAK_PULL_SECONDS=30 JACO_SOAK_SCOPES=200 \
+		$(CARGO) test --locked --workspace --test network -- --nocapture
+
+kernel:
+	@.ci/install kernel
+	@tests/kernel/run
 
 bench:
 	@.ci/install bench

@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/deploy.proto",
         "jaco/v1/error.proto",
         "jaco/v1/internal.proto",
+        "jaco/v1/networks.proto",
         "jaco/v1/node.proto",
         "jaco/v1/tokens.proto",
         "jaco/v1/watch.proto",

@@ -12,8 +12,8 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::command::version::VERSION;
 use crate::command::{
-    apply, audit, backup, cluster, completions, context, debug, delete, doctor, events, exec, get, history, logs, node,
-    ps, restore, rollback, services, status, token, top, validate, version,
+    apply, audit, backup, cluster, completions, context, debug, delete, doctor, events, exec, explain, get, history,
+    logs, network, node, ps, restore, rollback, services, status, token, top, validate, version,
 };
 use crate::global::Global;
 use crate::names;
@@ -37,6 +37,12 @@ pub enum Command {
     /// Nodes and their daemons.
     #[command(subcommand)]
     Node(node::Command),
+    /// Networks, their subnets and addresses.
+    #[command(subcommand)]
+    Network(network::Command),
+    /// Why one replica reaches another, or does not.
+    #[command(subcommand)]
+    Explain(explain::Command),
     /// Operators: their tokens and client certificates.
     #[command(subcommand)]
     Token(token::Command),

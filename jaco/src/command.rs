@@ -11,9 +11,11 @@ pub mod delete;
 pub mod doctor;
 pub mod events;
 pub mod exec;
+pub mod explain;
 pub mod get;
 pub mod history;
 pub mod logs;
+pub mod network;
 pub mod node;
 pub mod ps;
 pub mod recover;
@@ -59,6 +61,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     match command {
         Command::Cluster(command) => cluster::run(command, invocation).await,
         Command::Node(command) => node::run(command, invocation).await,
+        Command::Network(command) => network::run(command, invocation).await,
+        Command::Explain(command) => explain::run(command, invocation).await,
         Command::Token(command) => token::run(command, invocation).await,
         Command::Context(command) => context::run(command, invocation),
         Command::Apply(arguments) => apply::run(arguments, invocation).await,

@@ -13,9 +13,11 @@ mod tests;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
+use jaco_runtime::DockerEngine;
 use jaco_types::{Hostname, PublicName};
 
 pub(crate) use address::{Interface, choose_address, interfaces};
@@ -73,6 +75,8 @@ pub(crate) struct Config {
     pub(crate) unix_socket: PathBuf,
     /// Port of the mesh.
     pub(crate) wg_port: u16,
+    /// Whether the userspace mesh device moves large segments.
+    pub(crate) mesh_offload: bool,
     /// Level of the log.
     pub(crate) log_level: LogLevel,
     /// Pool that container subnets are cut from; fixed at init.
@@ -91,6 +95,8 @@ pub(crate) struct Config {
     pub(crate) acme_enabled: bool,
     /// Whether new domains go straight to the production directory.
     pub(crate) acme_skip_staging: bool,
+    /// The port on which the resolver listens. Containers ask at port 53 all the same.
+    pub(crate) dns_port: u16,
     /// Upstream resolvers; empty: the host's.
     pub(crate) dns_forwarders: Vec<SocketAddr>,
     /// Deadline of one upstream.
@@ -171,6 +177,16 @@ impl Config {
         if let Some(path) = std::env::var_os("JACO_DATA_DIR").filter(|path| !path.is_empty()) {
             self.data_dir = path.into();
         }
+    }
+
+    /// A driver for the engine.
+    pub(crate) fn engine(&self) -> Arc<DockerEngine> {
+        Arc::new(DockerEngine::new(self.docker_socket.display().to_string()))
+    }
+
+    /// The socket of the network helper, beside the control socket.
+    pub(crate) fn helper_socket(&self) -> PathBuf {
+        self.unix_socket.with_file_name("network.sock")
     }
 
     /// The configuration in force, as the text of a file that means the same.

@@ -31,20 +31,23 @@ fn as_millis(duration: Duration) -> u64 {
 
 /// This machine as it founds or joins a cluster.
 pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: Arc<dyn Clock>) -> JoiningMachine {
+    let cluster = ClusterMeta {
+        cluster_id: String::new(),
+        name: String::new(),
+        incarnation: 0,
+        feature_level: config.feature_level,
+        created_at_ms: 0,
+        ipam_pool: config.ipam_pool,
+        mesh_cidr: config.mesh_cidr,
+        node_down_after_ms: as_millis(config.node_down_after),
+    };
     JoiningMachine {
         store: store.clone(),
         data_dir: config.data_dir.clone(),
         node: own_record(config, store.node_id(), 0),
-        cluster: ClusterMeta {
-            cluster_id: String::new(),
-            name: String::new(),
-            incarnation: 0,
-            feature_level: config.feature_level,
-            created_at_ms: 0,
-            ipam_pool: config.ipam_pool,
-            mesh_cidr: config.mesh_cidr,
-            node_down_after_ms: as_millis(config.node_down_after),
-        },
+        // Routes that cannot be read are reported once the node is in its cluster.
+        host_routes: jaco_discovery::host_routes(&cluster).unwrap_or_default(),
+        cluster,
         certificate_validity: config.certificate_validity,
         clock,
     }

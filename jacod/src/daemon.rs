@@ -14,6 +14,7 @@ use jaco_api::Api;
 use jaco_client::NodeClient;
 use jaco_consensus::{DataDirLock, ReplicatedStore};
 use jaco_controlplane::{Enrolment, Scheduling, SessionTable};
+use jaco_discovery::Discovery;
 use jaco_ingress::Ingress;
 use jaco_runtime::{LeaseHandle, Runtime};
 use jaco_state::{Clock, SystemClock};
@@ -26,7 +27,7 @@ use crate::config::Config;
 use crate::listeners::Listeners;
 use crate::logging::Logging;
 use crate::metrics::{Metrics, Revocations};
-use crate::sockets::{self, Inherited, KeptPorts};
+use crate::sockets::{self, Inherited, KeptDns, KeptPorts};
 use crate::stop_order::STOP_ORDER;
 use crate::trust::Trust;
 use crate::watchdog::Watchdog;
@@ -61,6 +62,7 @@ struct Process {
     inherited: Inherited,
     /// Published ports, over all rounds.
     ports: Arc<KeptPorts>,
+    dns: Arc<KeptDns>,
     control: std::os::unix::net::UnixListener,
     listeners: Listeners,
     /// The HTTP listeners of the ingress, once it has run. They stay open between two rounds, so that no request is refused.
@@ -97,6 +99,7 @@ struct Built {
     clock: Arc<dyn Clock>,
     scheduling: Scheduling,
     runtime: Arc<Runtime>,
+    discovery: Arc<Discovery>,
     ingress: Arc<Ingress>,
     api: Api,
     control: std::os::unix::net::UnixListener,
@@ -143,6 +146,7 @@ pub(crate) async fn run(loaded: Loaded) -> anyhow::Result<()> {
                     "this node was removed from its cluster: its containers go, its state is moved aside"
                 );
                 process.ports.close();
+                process.dns.close();
                 wipe::wipe(&process.config, &cluster_id, SystemClock::new().now_ms()).await?;
             }
         }
@@ -161,6 +165,7 @@ fn load(loaded: Loaded) -> anyhow::Result<Process> {
     control.set_nonblocking(true)?;
     let listeners = Listeners::bind(&config)?;
     let http = inherited.http(config.http_addr);
+    let dns = Arc::new(inherited.dns(config.dns_port));
     let signals =
         StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };
     let (logging, watchdog) = (Arc::new(logging), Watchdog::start());
@@ -169,6 +174,7 @@ fn load(loaded: Loaded) -> anyhow::Result<Process> {
         logging,
         inherited,
         ports: Arc::default(),
+        dns,
         control,
         listeners,
         http,
@@ -252,6 +258,8 @@ impl Built {
         }
         self.ingress.stop(INGRESS_STOP_DEADLINE).await;
         self.replicated_store.shutdown().await;
+        // This comes last: containers need the names and a userspace mesh until the next process has them.
+        self.discovery.close();
         tracing::info!(
             tasks = report.joined.len(),
             "{}",

@@ -12,6 +12,7 @@ mod fencing;
 mod listeners;
 mod logging;
 mod metrics;
+mod network;
 mod other_nodes;
 mod own_node;
 mod recover;
@@ -20,6 +21,7 @@ mod runtime;
 mod sessions;
 mod sockets;
 mod stop_order;
+mod traffic;
 mod trust;
 mod watchdog;
 mod wipe;
@@ -78,6 +80,11 @@ enum Command {
     Restore(restore::RestoreArguments),
     /// Make this node the only member of its cluster, whose majority is lost for good. jacod is stopped meanwhile.
     Recover(recover::RecoverArguments),
+    /// Remove the mesh, routes and firewall rules from this host, with jacod stopped. Containers that are left lose their isolation.
+    CleanNetwork,
+    /// Does the work on the network that needs root, for the daemon.
+    #[command(hide = true)]
+    NetworkHelper,
     /// Watches over exclusive containers apart from the daemon, which starts it.
     #[command(hide = true)]
     Guard(fencing::GuardArguments),
@@ -127,6 +134,8 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             config.override_data_dir();
             Ok(finish(recover::run(arguments, &config), arguments.json))
         }
+        Some(Command::CleanNetwork) => network::commands::clean(&config).map(|()| ExitCode::SUCCESS),
+        Some(Command::NetworkHelper) => network::commands::helper(&config).map(|()| ExitCode::SUCCESS),
         Some(Command::Guard(_)) | None => {
             let logging = Logging::start(config.log_level)?;
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;

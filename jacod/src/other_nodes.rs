@@ -74,6 +74,17 @@ impl OtherNodes for OtherDaemons {
         })
     }
 
+    fn try_connection(
+        &self,
+        node: Node,
+        request: v1::TryConnectionRequest,
+    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>> {
+        Box::pin(async move {
+            let answer = self.client()?.try_connection(node.id, &node.cluster_address, request, DIAGNOSIS).await;
+            answer.map_err(|error| unreachable(&node, error))
+        })
+    }
+
     fn logs(
         &self,
         node: Node,

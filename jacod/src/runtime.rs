@@ -1,53 +1,35 @@
-//! Builds the runtime, and connects it with the ingress and the store.
+//! Builds the runtime, and connects it with the network, the ingress and the store.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{HostSampler, Sealing};
-use jaco_ingress::Ingress;
-use jaco_runtime::{Counters, DockerEngine, LeaseHandle, Options as RuntimeOptions, Runtime, SpecOpener, Traffic};
-use jaco_state::{BoxFuture, Store};
+use jaco_runtime::{Counters, LeaseHandle, Options as RuntimeOptions, Runtime, SpecOpener};
+use jaco_state::Store;
 use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec};
 
 use crate::config::Config;
+use crate::traffic::ClusterTraffic;
 
 /// Builds the runtime over the engine that the configuration names.
 pub(crate) fn build(
     config: &Config,
     replicated_store: &ReplicatedStore,
-    ingress: &Arc<Ingress>,
+    traffic: ClusterTraffic,
     lease: LeaseHandle,
     sealing: Option<Sealing>,
 ) -> Runtime {
-    let engine = Arc::new(DockerEngine::new(config.docker_socket.display().to_string()));
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
-    let mut options = RuntimeOptions::new(engine, Arc::clone(&store), replicated_store.node_id());
+    let mut options =
+        RuntimeOptions::new(config.engine(), Arc::clone(&store), traffic.discovery.clone(), replicated_store.node_id());
     if let Some(sealing) = sealing {
         options.specs = Arc::new(StoredSpecs { store, sealing });
     }
-    options.traffic = Arc::new(IngressTraffic(Arc::clone(ingress)));
+    options.traffic = Arc::new(traffic);
     options.exclusive = Some(crate::fencing::exclusive(config, lease));
     options.allowed_binds = config.allowed_binds.clone();
     options.machine = machine_counters;
     Runtime::new(options)
-}
-
-/// Takes a container out of routing before it is stopped.
-struct IngressTraffic(Arc<Ingress>);
-
-impl Traffic for IngressTraffic {
-    fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()> {
-        let drained = self.0.withdraw(&container_id, limit);
-        Box::pin(async move {
-            match drained.await {
-                jaco_ingress::WithdrawalResult::Idle => {}
-                jaco_ingress::WithdrawalResult::InFlight(left) => {
-                    tracing::info!(container = %container_id, left, "stopped with requests in flight: their time was over");
-                }
-            }
-        })
-    }
 }
 
 /// Reads the specs of stored revisions, and opens their sealed parts with this node's key.

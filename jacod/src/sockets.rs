@@ -4,7 +4,7 @@
 //! its descriptor store, so that an upgrade of `jacod` refuses no connection: they wait in the kernel's queue until the next process
 //! accepts them.
 //!
-//! A descriptor is known by its name alone: `ingress-http`, or `port-tcp-8080` and `port-udp-53` for published ports.
+//! A descriptor is known by its name alone: `ingress-http`, `dns-udp` and `dns-tcp`, or `port-tcp-8080` and `port-udp-53` for published ports.
 
 use std::collections::BTreeMap;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -13,6 +13,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use jaco_discovery::DnsSockets;
 use jaco_ingress::{PortKeeper, PortSocket};
 use jaco_types::Protocol;
 use sd_notify::NotifyState;
@@ -21,6 +22,9 @@ use sd_notify::NotifyState;
 const CONTROL: &[&str] = &["jaco.socket", "control"];
 /// Name of a kept ingress listener.
 const HTTP: &str = "ingress-http";
+/// Names of the resolver's sockets, and of the network helper's.
+const DNS: [&str; 2] = ["dns-udp", "dns-tcp"];
+const HELPER: &str = "network-helper";
 /// Mode of the control socket: only its owner and its group may use it.
 const CONTROL_MODE: u32 = 0o660;
 /// Group that may use the control socket.
@@ -112,6 +116,22 @@ impl Inherited {
         matching
     }
 
+    pub(crate) fn helper(&mut self) -> Option<std::os::unix::net::UnixListener> {
+        self.take_named(&[HELPER]).pop().map(Into::into)
+    }
+
+    /// The resolver's sockets, if the service manager has kept them on this port.
+    pub(crate) fn dns(&mut self, port: u16) -> KeptDns {
+        let [udp, tcp] = DNS.map(|name| self.take_named(&[name]).pop());
+        let has_any = udp.is_some() || tcp.is_some();
+        let kept = udp.zip(tcp).map(|(udp, tcp)| DnsSockets { udp: udp.into(), tcp: tcp.into() });
+        let kept = kept.filter(|kept| kept.udp.local_addr().is_ok_and(|address| address.port() == port));
+        if has_any && kept.is_none() {
+            DNS.into_iter().for_each(give_up);
+        }
+        KeptDns { port, sockets: Mutex::new(kept) }
+    }
+
     /// Sockets of published ports kept by the service manager.
     pub(crate) fn ports(&mut self) -> Vec<PortSocket> {
         let mut ports = Vec::new();
@@ -140,7 +160,7 @@ fn protocol_of(name: &str) -> Option<Protocol> {
     [Protocol::Tcp, Protocol::Udp].into_iter().find(|protocol| port_name(*protocol, port) == name)
 }
 
-fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListener, SocketError> {
+pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListener, SocketError> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(|source| SocketError::Folder { path: path.to_owned(), source })?;
     }
@@ -169,6 +189,32 @@ fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListener, SocketE
 pub(crate) fn keep_http(listeners: &[impl AsFd]) {
     for listener in listeners {
         hand_over(HTTP, listener.as_fd());
+    }
+}
+
+/// Keeps the sockets of the resolver, so that queries wait in them while the daemon restarts.
+pub(crate) struct KeptDns {
+    port: u16,
+    sockets: Mutex<Option<DnsSockets>>,
+}
+
+impl KeptDns {
+    /// Duplicates of the sockets, which are bound at the first call.
+    pub(crate) fn sockets(&self) -> std::io::Result<DnsSockets> {
+        let mut kept = self.sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(sockets) = &*kept {
+            return sockets.try_clone();
+        }
+        let sockets = kept.insert(DnsSockets::bind(self.port)?);
+        DNS.into_iter()
+            .zip([sockets.udp.as_fd(), sockets.tcp.as_fd()])
+            .for_each(|(name, socket)| hand_over(name, socket));
+        sockets.try_clone()
+    }
+
+    pub(crate) fn close(&self) {
+        *self.sockets.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        DNS.into_iter().for_each(give_up);
     }
 }
 

@@ -18,11 +18,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// # Errors
 /// Files that cannot be moved. A failure of the engine is only logged: its containers stay.
 pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyhow::Result<()> {
-    // The guard keeps its orders while an exclusive container may be left.
-    if remove_containers(config, cluster_id).await
-        && let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardOrders::default())
-    {
-        tracing::warn!(%error, "the guard still has its orders");
+    // The guard keeps its orders, and the firewall its rules, while a container may be left.
+    if remove_containers(config, cluster_id).await {
+        if let Err(error) = crate::fencing::orders_dir(config).write(&jaco_guard::GuardOrders::default()) {
+            tracing::warn!(%error, "the guard still has its orders");
+        }
+        if let Err(error) = jaco_discovery::remove_from_host(config.engine(), config.helper_socket()).await {
+            tracing::warn!(%error, "rules or routes of the cluster are left; `jacod clean-network` removes them");
+        }
     }
     let data_dir = config.data_dir.clone();
     let moved = tokio::task::spawn_blocking(move || move_aside(&data_dir, now_ms));

@@ -195,6 +195,8 @@ impl Drop for Daemon {
             let _ = child.kill();
             let _ = child.wait();
         }
+        // This is refused while another daemon has the network of the machine.
+        let _ = Command::new(program("jacod")).arg("--config").arg(self.config()).arg("clean-network").output();
     }
 }
 

@@ -49,7 +49,14 @@ fn install(prefix: &str, libraries: &str) {
 
     let mut found = BTreeSet::new();
     files(&tree, &tree, &mut found);
-    let units = ["jaco.service", "jaco.socket", "jaco-guard.service", "jaco-guard.socket"];
+    let units = [
+        "jaco.service",
+        "jaco.socket",
+        "jaco-guard.service",
+        "jaco-guard.socket",
+        "jaco-network.service",
+        "jaco-network.socket",
+    ];
     let mut expected: BTreeSet<String> =
         units.iter().map(|unit| format!("{libraries}/systemd/system/{unit}")).collect();
     expected.insert(format!("{libraries}/sysusers.d/jaco.conf"));

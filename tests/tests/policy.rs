@@ -38,6 +38,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("jaco-runtime", &["jaco-state", "jaco-task", "jaco-types"]),
+    ("jaco-discovery", &["jaco-runtime", "jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-ingress", &["jaco-state", "jaco-types"]),
     (
         "jaco-api",
@@ -59,6 +60,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-client",
             "jaco-consensus",
             "jaco-controlplane",
+            "jaco-discovery",
             "jaco-guard",
             "jaco-identity",
             "jaco-ingress",
@@ -78,6 +80,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("openraft", &["jaco-consensus"]),
     ("raft-log", &["jaco-consensus"]),
     ("bollard", &["jaco-runtime"]),
+    ("gotatun", &["jaco-discovery"]),
     ("hyper", &["jaco-ingress", "jacod"]),
     ("mimalloc", &["jacod", "jaco-bench"]),
     ("saphyr-parser", &["jaco-manifest"]),

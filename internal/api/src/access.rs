@@ -86,6 +86,13 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Internal/Session", Rule::Nobody),
     ("/jaco.v1.Internal/SetLogLevel", Rule::Nobody),
     ("/jaco.v1.Internal/SignNodeCert", Rule::Node),
+    ("/jaco.v1.Internal/TryConnection", Rule::Nobody),
+    ("/jaco.v1.Internal/Withdraw", Rule::Nobody),
+    ("/jaco.v1.Networks/CheckMesh", Rule::Administer),
+    ("/jaco.v1.Networks/Create", Rule::Administer),
+    ("/jaco.v1.Networks/ExplainConnection", Rule::Deploy),
+    ("/jaco.v1.Networks/List", Rule::Read),
+    ("/jaco.v1.Networks/Remove", Rule::Administer),
     ("/jaco.v1.Node/Diagnose", Rule::Administer),
     ("/jaco.v1.Node/SetLogLevel", Rule::Administer),
     ("/jaco.v1.Node/Status", Rule::Read),
@@ -115,7 +122,10 @@ pub(crate) enum Need {
 pub(crate) fn need(path: &str, rule: Rule) -> Need {
     match path {
         "/jaco.v1.Cluster/Join" => Need::Majority,
-        "/jaco.v1.Cluster/Status" | "/jaco.v1.Tokens/List" => Need::View,
+        "/jaco.v1.Cluster/Status"
+        | "/jaco.v1.Tokens/List"
+        | "/jaco.v1.Networks/CheckMesh"
+        | "/jaco.v1.Networks/ExplainConnection" => Need::View,
         "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel" | "/jaco.v1.Node/Status" => Need::Nothing,
         _ => match rule {
             Rule::Deploy | Rule::Administer => Need::Majority,

@@ -1,4 +1,4 @@
-//! Defines the four traits through which handlers use the rest of the daemon.
+//! Defines the traits through which handlers use the rest of the daemon.
 //!
 //! `jacod` implements them. Tests of the handlers replace them, and so need no engine and no second node.
 
@@ -93,6 +93,13 @@ pub trait OtherNodes: Send + Sync + 'static {
     /// The files that show what is wrong with the node.
     fn diagnose(&self, node: Node) -> BoxFuture<'_, Result<v1::DiagnoseResponse, UserError>>;
 
+    /// [`NodeNetwork::try_connection`] on that node.
+    fn try_connection(
+        &self,
+        node: Node,
+        request: v1::TryConnectionRequest,
+    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>>;
+
     /// [`Containers::logs`] on that node.
     fn logs(
         &self,
@@ -134,6 +141,21 @@ pub trait Containers: Send + Sync + 'static {
         command: ReplicaCommand,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
+}
+
+/// Reaches the mesh and the ingress of this node.
+pub trait NodeNetwork: Send + Sync + 'static {
+    /// Measures the way to every other node.
+    fn check_mesh(&self) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>>;
+
+    /// Tries an address from the network of a container.
+    fn try_connection(
+        &self,
+        request: v1::TryConnectionRequest,
+    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>>;
+
+    /// Waits, at most for `limit`, until the ingress has nothing in flight to a container of another node.
+    fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()>;
 }
 
 /// Selects lines of a container's log.

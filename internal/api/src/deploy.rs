@@ -162,7 +162,7 @@ impl Api {
         let view = self.current_view().await?;
         let resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
         let mut remarks = resolved.remarks;
-        remarks.extend(render::one_node_remark(&view, &resolved.spec));
+        remarks.extend(render::pool_remark(&view));
         remarks.extend(render::host_port_remarks(&resolved.spec));
         remarks.extend(render::left_data_remarks(&view, &resolved.spec));
         let command = ApplyCommand {

@@ -5,7 +5,7 @@
 //! way: a side that does not read holds the other side back. The session ends when its answer stream is dropped, so also when the authorizer
 //! ends the stream of a caller that has lost its rights ([`crate::access::authorizer`]).
 
-mod target;
+pub(crate) mod target;
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -20,6 +20,7 @@ mod limits;
 mod logs;
 mod manifest;
 mod membership;
+mod networks;
 mod node;
 mod node_progress;
 mod peer_service;
@@ -52,8 +53,8 @@ pub use access::authorizer::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{
-    Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, LogOptions, OtherNodes, ReplicaCommand,
-    ReplicaLogLine,
+    Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, LogOptions, NodeNetwork, OtherNodes,
+    ReplicaCommand, ReplicaLogLine,
 };
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
 pub use peer_service::{InternalApi, InternalParts, serve_nodes};
@@ -81,6 +82,8 @@ pub struct Parts {
     pub other_nodes: Arc<dyn OtherNodes>,
     /// The containers of this node.
     pub containers: Arc<dyn Containers>,
+    /// The mesh and the ingress of this node.
+    pub network: Arc<dyn NodeNetwork>,
     /// Limits on what clients may ask for.
     pub limits: Limits,
     /// Ports the daemon itself listens on; a manifest may not publish them.

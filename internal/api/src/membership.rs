@@ -57,7 +57,8 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
         allowed_binds: Default::default(),
     };
     let token_hash = secret.hash().to_string();
-    Ok(JoinRequest { token_hash, request: csr, node, feature_level: request.feature_level, seal_key })
+    let host_routes = request.host_routes.iter().filter_map(|route| route.parse().ok()).collect();
+    Ok(JoinRequest { host_routes, token_hash, request: csr, node, feature_level: request.feature_level, seal_key })
 }
 
 fn node_key(node: JoinedNode) -> v1::NodeKey {

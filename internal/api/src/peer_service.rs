@@ -279,6 +279,27 @@ impl Internal for InternalApi {
         Ok(Response::new(self.daemon()?.api.parts().containers.measure().await))
     }
 
+    async fn withdraw(&self, request: Request<v1::WithdrawRequest>) -> Result<Response<v1::WithdrawResponse>, Status> {
+        self.caller(&request)?;
+        let v1::WithdrawRequest { container_id, limit_ms } = request.into_inner();
+        self.daemon()?
+            .api
+            .parts()
+            .network
+            .withdraw(container_id, std::time::Duration::from_millis(limit_ms.into()))
+            .await;
+        Ok(Response::new(v1::WithdrawResponse {}))
+    }
+
+    async fn try_connection(
+        &self,
+        request: Request<v1::TryConnectionRequest>,
+    ) -> Result<Response<v1::TryConnectionResponse>, Status> {
+        self.caller(&request)?;
+        let tried = self.daemon()?.api.parts().network.try_connection(request.into_inner()).await;
+        tried.map(Response::new).map_err(|error| to_status(&error))
+    }
+
     type ExecStream = AnswerStream<v1::ExecResponse>;
 
     async fn exec(

@@ -114,6 +114,17 @@ impl Internal for Renewal {
         not_here()
     }
 
+    async fn withdraw(&self, _: Request<v1::WithdrawRequest>) -> Result<Response<v1::WithdrawResponse>, Status> {
+        not_here()
+    }
+
+    async fn try_connection(
+        &self,
+        _: Request<v1::TryConnectionRequest>,
+    ) -> Result<Response<v1::TryConnectionResponse>, Status> {
+        not_here()
+    }
+
     async fn exec(&self, _: Request<Streaming<v1::NodeExecRequest>>) -> Result<Response<Self::ExecStream>, Status> {
         not_here()
     }

@@ -59,6 +59,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         diagnostics: fake.clone(),
         other_nodes: fake.clone(),
         containers: fake.clone(),
+        network: fake.clone(),
         limits,
         reserved_ports: vec![7000],
         node: NodeId(1),

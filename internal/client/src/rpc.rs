@@ -4,6 +4,7 @@ use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::audit_client::AuditClient;
 use jaco_proto::v1::cluster_client::ClusterClient;
 use jaco_proto::v1::deploy_client::DeployClient;
+use jaco_proto::v1::networks_client::NetworksClient;
 use jaco_proto::v1::node_client::NodeClient;
 use jaco_proto::v1::tokens_client::TokensClient;
 use jaco_proto::v1::watch_client::WatchClient;
@@ -78,6 +79,14 @@ calls! {
     pub diagnose = NodeClient.diagnose(DiagnoseRequest) -> DiagnoseResponse, Read;
     /// Sets the log level of the daemon until its next start.
     pub set_log_level = NodeClient.set_log_level(SetLogLevelRequest) -> SetLogLevelResponse, Read;
+    /// All networks, or one with its replicas.
+    pub network_list = NetworksClient.list(ListNetworksRequest) -> ListNetworksResponse, Read;
+    /// Measures the mesh from the answering node.
+    pub check_mesh = NetworksClient.check_mesh(CheckMeshRequest) -> CheckMeshResponse, Read;
+    /// Whether one replica may reach another, and whether it does.
+    pub explain_connection = NetworksClient.explain_connection(ExplainConnectionRequest) -> ExplainConnectionResponse, Read;
+    pub(crate) network_create_with_id = NetworksClient.create(ChangeNetworkRequest) -> ChangeNetworkResponse, Deduplicated;
+    pub(crate) network_remove_with_id = NetworksClient.remove(ChangeNetworkRequest) -> ChangeNetworkResponse, Deduplicated;
     pub(crate) open_backup = ClusterClient.backup(BackupRequest) -> tonic::Streaming<BackupResponse>, Stream;
     pub(crate) rotate_ca_with_id = ClusterClient.rotate_ca(RotateCaRequest) -> RotateCaResponse, Deduplicated;
     pub(crate) rotate_key_with_id = ClusterClient.rotate_key(RotateKeyRequest) -> RotateKeyResponse, Deduplicated;
@@ -105,6 +114,10 @@ macro_rules! changes {
 }
 
 changes! {
+    /// Creates an external network.
+    network_create = network_create_with_id(ChangeNetworkRequest) -> ChangeNetworkResponse;
+    /// Removes an external network.
+    network_remove = network_remove_with_id(ChangeNetworkRequest) -> ChangeNetworkResponse;
     /// Registers a join token, by the hash of its secret.
     issue_join_token = issue_join_token_with_id(IssueJoinTokenRequest) -> IssueJoinTokenResponse;
     /// Starts to drain a node. [`Client::node_progress`] reports the progress.

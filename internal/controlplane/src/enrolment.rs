@@ -47,6 +47,8 @@ pub struct JoinRequest {
     pub feature_level: u32,
     /// The public key that its copies of the data keys are sealed for.
     pub seal_key: SealPublicKey,
+    /// The ranges that its host routes to other networks.
+    pub host_routes: Vec<ipnet::Ipv4Net>,
 }
 
 /// The cluster's answer to a node that has joined.
@@ -107,6 +109,8 @@ impl Enrolment {
                     Ok(None)
                 }
                 Admission::New => {
+                    view.cluster()
+                        .map_or(Ok(()), |cluster| jaco_types::ranges::check_host_routes(cluster, &join.host_routes))?;
                     let Leadership::Leader { term } = self.store.leadership() else {
                         return Err(ProposeError::NoLeader.user_error());
                     };

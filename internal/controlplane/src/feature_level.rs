@@ -1,4 +1,6 @@
 //! Lists what each feature level of a cluster has brought. During an upgrade the cluster keeps the level that all its nodes support.
+//!
+//! Level 3 has brought the mesh: see [`jaco_types::ClusterMeta::has_mesh`].
 
 /// First feature level with public names in the records of nodes. A node of a lower level would lose them when it
 /// writes such a record.

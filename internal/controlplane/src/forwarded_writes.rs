@@ -15,8 +15,8 @@ use jaco_consensus::ForwardedWrites;
 use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
-    Actor, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, Node, NodeId, ReplicaDesired,
-    ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token,
+    Actor, AddressBlock, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, MeshPeer, Node,
+    NodeId, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -165,7 +165,7 @@ fn rights_of(view: &View, actor: &str) -> Result<Rights, String> {
 }
 
 /// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its subnets, and the release of its own exclusive slots.
+/// it, its addresses, and the release of its own exclusive slots.
 fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };
@@ -180,9 +180,23 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
             }
         }
         Kind::Subnet => match change.put::<Subnet>() {
-            Some(subnet) => subnet.node == from,
+            Some(subnet) => subnet.node == from && is_in_own_range(view, subnet, all),
             None => change.is_delete && view.get::<Subnet>(change.key).is_none_or(|subnet| subnet.node == from),
         },
+        Kind::AddressBlock => {
+            let is_block = |cidr| {
+                AddressBlock::around(cidr) == cidr
+                    && view.cluster().is_some_and(|cluster| cluster.ipam_pool.contains(&cidr))
+            };
+            let is_valid = change
+                .put::<AddressBlock>()
+                .map_or(change.is_delete, |block| block.node == from && is_block(block.cidr));
+            is_valid && may_take(view, from, change, view.get::<AddressBlock>(change.key).map(|block| block.node))
+        }
+        Kind::MeshPeer => {
+            change.put::<MeshPeer>().is_some_and(|peer| peer.node == from && is_valid_peer(view, peer))
+                && may_take(view, from, change, view.get::<MeshPeer>(change.key).map(|peer| peer.node))
+        }
         Kind::Claim => is_own_range(view, from, change, all),
         Kind::ExclusiveSlot => {
             let held = view.get::<ExclusiveSlot>(change.key).filter(|slot| slot.owner == from);
@@ -203,8 +217,38 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         | Kind::Authority
         | Kind::DataKey
         | Kind::RecoveryRecipient
+        | Kind::ExternalNetwork
         | Kind::NodeOperation => false,
     }
+}
+
+/// Whether a node may write a record of addresses that has this owner now. A command that expects the record to be absent passes, and is
+/// refused when it is applied.
+fn may_take(view: &View, from: NodeId, change: &Change<'_>, owner: Option<NodeId>) -> bool {
+    change.is_new || owner.is_some_and(|owner| owner == from || view.get::<Node>(&owner.to_string()).is_none())
+}
+
+/// A node has one mesh address, and a key that no other node has.
+fn is_valid_peer(view: &View, peer: &MeshPeer) -> bool {
+    let mut others = view.list::<MeshPeer>().filter(|other| other.address != peer.address);
+    view.cluster().is_some_and(|cluster| cluster.mesh_cidr.contains(&peer.address))
+        && peer.public_key.len() == MeshPeer::KEY_CHARACTERS
+        && peer.host_routes.len() <= MeshPeer::MAX_HOST_ROUTES
+        && others.all(|other| other.node != peer.node && other.public_key != peer.public_key)
+}
+
+/// Every node routes a subnet to its owner. So it must be in a block that the command writes, or be fixed by a revision of its deployment.
+fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
+    let Some(cluster) = view.cluster() else { return false };
+    if cluster.ipam_pool.contains(&subnet.cidr) {
+        let mut blocks = all.iter().filter_map(|change| change.put::<AddressBlock>());
+        return !cluster.has_mesh() || blocks.any(|block| block.cidr.contains(&subnet.cidr));
+    }
+    let prefix = format!("{}/", subnet.scope.owner());
+    let mut fixed = view
+        .list_prefix::<DeploymentRevision>(&prefix)
+        .filter_map(|revision| revision.spec.networks.get(&subnet.scope.network)?.fixed);
+    fixed.any(|fixed| fixed.subnet == subnet.cidr)
 }
 
 /// Whether a claim is for the range of a subnet that the node takes or gives back in the same command, and that no

@@ -37,6 +37,8 @@ pub struct JoiningMachine {
     pub node: Node,
     /// Settings of a cluster that is founded here. Its ids and times are set here.
     pub cluster: ClusterMeta,
+    /// The ranges that the machine routes to other networks.
+    pub host_routes: Vec<ipnet::Ipv4Net>,
     /// Validity of the node's certificate.
     pub certificate_validity: Duration,
     /// Wall time.
@@ -103,6 +105,7 @@ impl JoiningMachine {
     /// Makes the keys and records of a new cluster, and writes this node's files.
     fn prepare(&self, request: &v1::InitRequest, actor: &str) -> Result<Prepared, UserError> {
         self.refuse_node()?;
+        jaco_types::ranges::check_host_routes(&self.cluster, &self.host_routes)?;
         let recovery: SealPublicKey =
             request.recovery_public_key.parse().map_err(|error| invalid("recovery_public_key", error))?;
         let now_ms = self.clock.now_ms();
@@ -166,6 +169,7 @@ impl JoiningMachine {
             feature_level: self.cluster.feature_level,
             seal_key: seal_key.public().to_string(),
             public_names: own.public_names.into_iter().map(String::from).collect(),
+            host_routes: self.host_routes.iter().map(ToString::to_string).collect(),
         })
     }
 

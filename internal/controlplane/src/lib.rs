@@ -11,6 +11,7 @@ mod founding;
 mod known_nodes;
 mod membership_loop;
 mod move_aside;
+mod networks;
 mod renewal;
 mod restore;
 mod rotation;
@@ -39,6 +40,7 @@ pub use membership_loop::{
     LEADER_LOOPS, LeaderLoops, LivenessPass, MembershipPass, MembershipPassError, OperationsPass, RaftMembership,
 };
 pub use move_aside::{finish_moving_aside, move_aside};
+pub use networks::NetworkChange;
 pub use renewal::{CERTIFICATE, Renewal, Signers};
 pub use restore::{Recovered, Recovery, Restore, Staging, open_with_recovery_key};
 pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};

@@ -19,6 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let workers = arguments.next().ok_or(usage)?.parse()?;
     let ingress = Ingress::start(Options { workers, ..Options::new(vec![HttpListener::Bind(listen)]) })?;
     ingress.apply(&Table {
+        down_nodes: Vec::new(),
         routes: vec![RouteRule { domain: listen.ip().to_string(), path: String::new(), strip_path: false, backend: 0 }],
         ports: Vec::new(),
         backends: vec![Backend {
@@ -26,7 +27,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             service: ServiceName::new("upstream")?,
             port: upstream.port(),
             protocol: UpstreamProtocol::Http1,
-            endpoints: vec![Endpoint { address: upstream, container: "upstream".to_owned() }],
+            endpoints: vec![Endpoint { remote: None, address: upstream, container: "upstream".to_owned() }],
         }],
     });
     // Runs until the process is killed.

@@ -41,8 +41,6 @@ pub use limits::Limits;
 pub use listen::HttpListener;
 pub use options::Options;
 pub use ports::{PortKeeper, PortSocket, unavailable_ports_report};
-pub use routes::{
-    Backend, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, UpstreamProtocol, UpstreamScope, render,
-};
+pub use routes::{Backend, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, UpstreamProtocol, render};
 pub use server::{Ingress, RouteReport, StartError, WithdrawalResult};
 pub use stats::{DURATION_BUCKETS_MICROS, Stats};

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::limits::Limits;
 use crate::listen::HttpListener;
 use crate::ports::{NoKeeper, PortKeeper, PortSocket};
-use crate::routes::render::UpstreamScope;
 
 /// How to start an [`Ingress`](crate::Ingress).
 #[derive(Debug)]
@@ -16,8 +15,6 @@ pub struct Options {
     pub http: Vec<HttpListener>,
     /// Threads that serve HTTP; 0 counts as 1.
     pub workers: usize,
-    /// The nodes whose containers are used as upstreams.
-    pub reach: UpstreamScope,
     /// File for the last known table, `<data_dir>/ingress/cache/routes.json`; `None`: the table is not cached.
     pub cache_file: Option<PathBuf>,
     /// Address that published ports listen on.
@@ -37,7 +34,6 @@ impl Options {
         Options {
             http,
             workers: 2,
-            reach: UpstreamScope::Cluster,
             cache_file: None,
             port_address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),
             ports: Vec::new(),

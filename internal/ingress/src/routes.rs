@@ -9,6 +9,6 @@ pub(crate) mod render;
 pub(crate) mod router;
 pub(crate) mod table;
 
-pub use render::{H2C_LABEL, UpstreamScope, render};
+pub use render::{H2C_LABEL, render};
 pub use router::{Found, Router};
 pub use table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};

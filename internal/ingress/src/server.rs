@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use jaco_state::{Store, View, WatchFrom, Watcher};
-use jaco_types::{Part, UnavailablePorts};
+use jaco_types::{NodeId, Part, UnavailablePorts};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
@@ -21,7 +21,7 @@ use crate::listen;
 use crate::options::Options;
 use crate::ports;
 use crate::routes::cache;
-use crate::routes::render::{UpstreamScope, render};
+use crate::routes::render::render;
 use crate::routes::table::Table;
 use crate::shared::Shared;
 use crate::stats::Stats;
@@ -32,6 +32,9 @@ const DEBOUNCE: Duration = Duration::from_millis(15);
 
 /// Longest time a change may wait for quiet, so that a steady stream of changes cannot put off the table.
 const DEBOUNCE_MAX: Duration = Duration::from_millis(150);
+
+/// Longest wait for the table that no longer names a stopping container of another node.
+const TABLE_WAIT: Duration = Duration::from_secs(1);
 
 /// Why the ingress did not start.
 #[derive(Debug, thiserror::Error)]
@@ -69,7 +72,6 @@ pub struct RouteReport {
 /// A running ingress. Dropping it ends its threads at once; [`Ingress::stop`] lets requests in flight finish.
 pub struct Ingress {
     shared: Arc<Shared>,
-    reach: UpstreamScope,
     cache_file: Option<PathBuf>,
     sockets: Mutex<Vec<TcpListener>>,
     threads: Mutex<Vec<Serving>>,
@@ -97,7 +99,6 @@ impl Ingress {
         let shared = Arc::new(Shared::new(options.limits, workers));
         let ingress = Ingress {
             shared: Arc::clone(&shared),
-            reach: options.reach,
             cache_file: options.cache_file,
             sockets: Mutex::new(sockets),
             threads: Mutex::default(),
@@ -199,6 +200,21 @@ impl Ingress {
         }
     }
 
+    /// The same for a container of another node, which has reported to the store that it stops. The table decides: a container that it
+    /// still names after a second stays in routing, because this node may never learn when it is back.
+    pub async fn withdraw_remote(&self, container: &str, limit: Duration) {
+        let mut changed = self.shared.changed.subscribe();
+        let left_table = async {
+            while self.shared.state().registry.names(container) {
+                changed.changed().await?;
+            }
+            Ok::<(), watch::error::RecvError>(())
+        };
+        if timeout(TABLE_WAIT, left_table).await.is_ok() {
+            self.withdraw(container, limit).await;
+        }
+    }
+
     /// Updates the table whenever the store changes, until `stop` is cancelled or the store stops. A change is in force within 200 ms.
     ///
     /// A store without a cluster record has not been filled yet, so the cached table stays until there is one. After a restart, start
@@ -206,6 +222,7 @@ impl Ingress {
     pub async fn route_loop(
         &self,
         store: Arc<dyn Store>,
+        own: NodeId,
         stop: CancellationToken,
         report: impl Fn(RouteReport) + Send,
     ) {
@@ -213,7 +230,7 @@ impl Ingress {
         loop {
             let view = store.view();
             if view.cluster().is_some() {
-                report(self.take_view(&view).await);
+                report(self.take_view(&view, own).await);
             }
             drop(view);
             let settled = tokio::select! {
@@ -226,8 +243,8 @@ impl Ingress {
         }
     }
 
-    async fn take_view(&self, view: &View) -> RouteReport {
-        let table = render(view, self.reach);
+    async fn take_view(&self, view: &View, own: NodeId) -> RouteReport {
+        let table = render(view, own);
         let mut report = RouteReport {
             index: view.index(),
             routes: table.routes.len(),

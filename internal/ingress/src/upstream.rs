@@ -12,7 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use hyper::client::conn::{http1, http2};
+use jaco_types::NodeId;
 use tokio::sync::{Notify, watch};
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::routes::table::UpstreamProtocol;
@@ -29,10 +31,13 @@ pub(crate) struct UpstreamKey {
     pub(crate) address: SocketAddr,
     pub(crate) container: String,
     pub(crate) protocol: UpstreamProtocol,
+    pub(crate) remote: Option<NodeId>,
 }
 
 pub(crate) struct Upstream {
     pub(crate) key: UpstreamKey,
+    /// Cancelled when its node is down.
+    pub(crate) lost: CancellationToken,
     /// Requests, tunnels, connections and flows in flight.
     active: AtomicUsize,
     /// Until when the upstream is left out after a failure, in milliseconds of the ingress' clock.
@@ -72,6 +77,7 @@ impl Upstream {
     pub(crate) fn new(key: UpstreamKey, workers: usize) -> Self {
         Upstream {
             key,
+            lost: CancellationToken::new(),
             active: AtomicUsize::new(0),
             ejected_until: AtomicU64::new(0),
             withdrawn: watch::Sender::new(false),
@@ -83,6 +89,11 @@ impl Upstream {
 
     pub(crate) fn active(&self) -> usize {
         self.active.load(Ordering::SeqCst)
+    }
+
+    /// The lower one of two is chosen: the less loaded, and the nearer one when they are equal.
+    fn cost(&self) -> (usize, bool) {
+        (self.active(), self.key.remote.is_some())
     }
 
     pub(crate) fn is_withdrawn(&self) -> bool {
@@ -217,12 +228,11 @@ impl Drop for InFlightGuard {
 /// The upstreams of one backend.
 pub(crate) struct UpstreamSet {
     upstreams: Box<[Arc<Upstream>]>,
-    next: AtomicUsize,
 }
 
 impl UpstreamSet {
     pub(crate) fn new(upstreams: Vec<Arc<Upstream>>) -> Self {
-        UpstreamSet { upstreams: upstreams.into_boxed_slice(), next: AtomicUsize::new(0) }
+        UpstreamSet { upstreams: upstreams.into_boxed_slice() }
     }
 
     pub(crate) fn contains(&self, upstream: &Arc<Upstream>) -> bool {
@@ -241,28 +251,17 @@ impl UpstreamSet {
         let first = (random as u32) as usize % count;
         let second = (first + 1 + ((random >> 32) as usize % (count.max(2) - 1))) % count;
         let pair = [self.upstreams.get(first), self.upstreams.get(second)];
-        let of_pair = pair.into_iter().flatten().filter(usable).min_by_key(|upstream| upstream.active());
+        let of_pair = pair.into_iter().flatten().filter(usable).min_by_key(|upstream| upstream.cost());
         let chosen = of_pair
-            .or_else(|| self.upstreams.iter().filter(usable).min_by_key(|upstream| upstream.active()))
+            .or_else(|| self.upstreams.iter().filter(usable).min_by_key(|upstream| upstream.cost()))
             .or_else(|| {
                 self.upstreams
                     .iter()
                     .filter(|upstream| !upstream.is_withdrawn() && !tried.contains(&upstream.key.address))
-                    .min_by_key(|upstream| upstream.active())
+                    .min_by_key(|upstream| upstream.cost())
             })?;
         let mut untried = self.upstreams.iter().filter(|upstream| !tried.contains(&upstream.key.address));
         // The chosen upstream may have been withdrawn just now.
         InFlightGuard::take(chosen).or_else(|| untried.find_map(InFlightGuard::take))
-    }
-
-    /// All upstreams that may be tried, beginning with the next in turn; ejected ones come last.
-    pub(crate) fn in_turn(&self, now_ms: u64) -> Vec<Arc<Upstream>> {
-        let start = self.next.fetch_add(1, Ordering::Relaxed);
-        let count = self.upstreams.len().max(1);
-        let turned =
-            || (0..self.upstreams.len()).filter_map(|step| self.upstreams.get(start.wrapping_add(step) % count));
-        let usable = turned().filter(|upstream| upstream.is_usable(now_ms));
-        let ejected = turned().filter(|upstream| !upstream.is_usable(now_ms) && !upstream.is_withdrawn());
-        usable.chain(ejected).cloned().collect()
     }
 }

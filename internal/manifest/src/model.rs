@@ -10,6 +10,7 @@ mod deploy;
 mod devices;
 mod draft;
 mod health;
+mod ipam;
 mod limits;
 mod mounts;
 mod ports;
@@ -82,6 +83,7 @@ pub(crate) struct ServiceWithOverrides {
     placement: Placement,
     replicas: u32,
     exclusive: bool,
+    keep_client_address: bool,
     reschedule: jaco_types::Reschedule,
     /// Where its count and placement are written.
     spot: FieldPosition,
@@ -96,6 +98,7 @@ impl ServiceWithOverrides {
             placement,
             replicas,
             exclusive: false,
+            keep_client_address: false,
             reschedule: jaco_types::Reschedule::Auto,
             spot,
         }
@@ -118,6 +121,7 @@ impl ServiceWithOverrides {
             pull_policy: self.draft.pull_policy,
             depends_on: self.draft.depends_on.into_iter().map(|(name, (dependency, _))| (name, dependency)).collect(),
             ports,
+            keep_client_address: self.keep_client_address,
             hidden_environment: hidden.into_iter().collect(),
             restarts: 0,
             stopped: None,
@@ -192,6 +196,11 @@ impl<'a> Parts<'a> {
                     );
                 }
             }
+            placed.keep_client_address = overrides.keep_client_address;
+            if placed.keep_client_address && placed.draft.ports.is_empty() {
+                let text = "`keep_client_address` has no effect without `ports`; a route passes the address in X-Forwarded-For";
+                report.note("keep_client_address.no_ports", &overrides.spot, text);
+            }
             if let Some(replicas) = overrides.replicas {
                 placed.replicas = replicas;
                 if placed.placement == Placement::Global && overrides.placement.is_none() {
@@ -227,7 +236,18 @@ impl<'a> Parts<'a> {
                 used.entry(network.clone()).or_default().push(spot.clone());
             }
         }
-        top::networks(report, self.networks.as_ref(), &used)
+        let networks = top::networks(report, self.networks.as_ref(), &used);
+        let mut addresses = BTreeSet::new();
+        for (name, placed) in &mut self.drafts {
+            report.set_service(Some(name.as_str()));
+            connect::without_own_network(report, &mut placed.draft);
+            ipam::check_addresses(report, &placed.draft, &networks, &mut addresses);
+            for (key, attachment) in &mut placed.draft.container.networks {
+                attachment.external = networks.get(key).and_then(|network| network.external.clone());
+            }
+        }
+        report.set_service(None);
+        networks
     }
 
     /// Reads the volumes that services mount.

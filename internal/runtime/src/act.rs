@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, VolumeCreateRequest};
 use jaco_types::{
-    ClusterMeta, DeploymentSpec, ErrorCode, HostAccess, Mount, NetworkName, ReplicaDesired, ReplicaId, ReplicaState,
-    ServiceName, ServiceSpec, label, volume_name,
+    ClusterMeta, DeploymentSpec, ErrorCode, HostAccess, Mount, ReplicaDesired, ReplicaId, ReplicaState, ServiceName,
+    ServiceSpec, label, volume_name,
 };
 use tokio::sync::Semaphore;
 
 use crate::anonymous_volumes;
-use crate::container::{self, CreateError, CreateInput, CreateRequest, joined_networks};
-use crate::engine::{ApiVersion, Container, Engine, EngineError, Image, Network};
+use crate::container::{self, CreateError, CreateInput, CreateRequest};
+use crate::engine::{ApiVersion, Container, Engine, EngineError, Image};
 use crate::last_output;
 use crate::lease::{StartDenied, StartRight};
-use crate::network::{NetworkError, Networks, WantedNetwork};
+use crate::network::{NetworkError, Networks};
 use crate::plan::{Problem, Step};
 use crate::progress::{ProgressTable, Stats, count};
 use crate::specs::SpecOpener;
@@ -85,7 +85,6 @@ pub(crate) struct Outcome {
     pub(crate) generation: Option<u64>,
     pub(crate) result: Result<(), StepError>,
     pub(crate) inspections: Vec<Inspection>,
-    pub(crate) networks: Vec<Network>,
 }
 
 /// Why a step failed.
@@ -103,7 +102,7 @@ pub(crate) enum StepError {
 
 pub(crate) struct StepRunner {
     pub(crate) engine: Arc<dyn Engine>,
-    pub(crate) networks: Networks,
+    pub(crate) networks: Arc<dyn Networks>,
     pub(crate) start_right: StartRight,
     pub(crate) specs: Arc<dyn SpecOpener>,
     pub(crate) traffic: Arc<dyn Traffic>,
@@ -129,7 +128,7 @@ impl StepRunner {
     }
 
     pub(crate) async fn perform(&self, job: Job) -> Outcome {
-        let (mut networks, mut touched) = (Vec::new(), Vec::new());
+        let mut touched = Vec::new();
         let limit = match &job.step {
             Step::Halt { grace, .. } | Step::Retire { grace, .. } | Step::Fence { grace, .. } => {
                 STEP_LIMIT.saturating_add(*grace)
@@ -146,7 +145,7 @@ impl StepRunner {
             | Step::Retire { .. }
             | Step::Fence { .. } => None,
         };
-        let work = self.carry_out(&job, &mut networks, &mut touched);
+        let work = self.carry_out(&job, &mut touched);
         let mut result = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
             Err(docker_problem(format!("the step did not end within {} s; it is tried again", limit.as_secs())))
         });
@@ -164,27 +163,22 @@ impl StepRunner {
             count(&self.stats.step_failures);
         }
         let generation = job.target.as_ref().map(|target| target.desired.generation);
-        Outcome { id: job.id, step: job.step, generation, result, inspections, networks }
+        Outcome { id: job.id, step: job.step, generation, result, inspections }
     }
 
-    async fn carry_out(
-        &self,
-        job: &Job,
-        networks: &mut Vec<Network>,
-        touched: &mut Vec<String>,
-    ) -> Result<(), StepError> {
+    async fn carry_out(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {
         match &job.step {
             // The reconciler does these itself.
             Step::Pull | Step::Withdraw { .. } => Ok(()),
-            Step::Create => self.create(job, networks, touched).await,
+            Step::Create => self.create(job, touched).await,
             Step::Rename { container, name } => {
                 touched.push(container.clone());
                 self.engine.rename(container, name).await.map_err(|error| step_error(job, &error))
             }
             Step::Start { container, .. } => {
                 touched.push(container.clone());
-                // A user may have removed its networks while it was down.
-                self.networks_of(job, networks).await?;
+                // After a boot the firewall is gone, and a user may have removed the networks.
+                self.prepare_networks(job).await?;
                 self.confirm_right(job).await.map_err(|denied| denied_step(job, &denied))?;
                 self.engine.start(container).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_starts);
@@ -274,17 +268,13 @@ fn step_error(job: &Job, error: &EngineError) -> StepError {
     }
 }
 
-fn network_error(error: &NetworkError) -> StepError {
+fn network_error(job: &Job, error: NetworkError) -> StepError {
     match error {
-        NetworkError::Engine(EngineError::Unreachable { .. }) => StepError::EngineAway(error.to_string()),
-        NetworkError::Store { .. } => {
-            // The cluster cannot answer now: the replica waits and has not failed.
-            StepError::Problem(Problem { state: ReplicaState::Pending, ..problem(error.code(), error.to_string()) })
+        NetworkError::Engine(error) => step_error(job, &error),
+        NetworkError::NotReady(error) => {
+            StepError::Problem(Problem { state: ReplicaState::Pending, ..problem(error.code, error.message) })
         }
-        NetworkError::Engine(_)
-        | NetworkError::PoolExhausted { .. }
-        | NetworkError::Foreign { .. }
-        | NetworkError::Rebuilding { .. } => StepError::Problem(problem(error.code(), error.to_string())),
+        NetworkError::Failed(error) => StepError::Problem(problem(error.code, error.message)),
     }
 }
 

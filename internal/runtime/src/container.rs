@@ -2,7 +2,7 @@
 //!
 //! Every field of [`ContainerSpec`] is mapped here or in [`host`]. A field that the engine's API version does not know is left out
 //! and named in [`CreateRequest::left_out`], so that no field is dropped silently. Differences by API version (from the engine's
-//! own version history; our tests do not run versions above 1.41):
+//! own version history):
 //!
 //! | API below | difference |
 //! |---|---|
@@ -15,15 +15,17 @@ mod host;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, EndpointIpamConfig, EndpointSettings, HealthConfig, NetworkingConfig};
 use jaco_types::{
-    ContainerSpec, DeploymentSpec, HealthTest, Healthcheck, MAX_EXPOSED_PORTS, NetworkAttachment, NetworkMode,
-    NetworkName, ReplicaDesired, ServiceName, ServiceSpec, label, network_name,
+    ContainerSpec, DeploymentSpec, HealthTest, Healthcheck, MAX_EXPOSED_PORTS, NetworkMode, ReplicaDesired,
+    ServiceName, ServiceSpec, label,
 };
 
 use crate::engine::ApiVersion;
+use crate::network::Addressing;
 
 /// Stop grace of a container whose spec sets none: the engine's own default.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
@@ -54,6 +56,8 @@ pub struct CreateInput<'a> {
     pub epoch: Option<u64>,
     /// Engine ids of the containers on this node that a `service:<name>` reference stands for.
     pub peers: &'a BTreeMap<ServiceName, String>,
+    /// Its addresses and its resolver.
+    pub addressing: &'a Addressing,
     /// The API version in use.
     pub api: ApiVersion,
 }
@@ -105,17 +109,6 @@ pub enum CreateError {
 /// The name of a replica's container.
 pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String {
     service.container.container_name.clone().unwrap_or_else(|| desired.id.to_string())
-}
-
-/// The networks that a service joins, by their keys. A service that names none joins the default network.
-pub fn joined_networks(spec: &ContainerSpec) -> BTreeMap<NetworkName, NetworkAttachment> {
-    match spec.network_mode {
-        NetworkMode::Networks if spec.networks.is_empty() => {
-            NetworkName::new("default").map(|name| (name, NetworkAttachment::default())).into_iter().collect()
-        }
-        NetworkMode::Networks => spec.networks.clone(),
-        NetworkMode::None | NetworkMode::Host | NetworkMode::Service(_) => BTreeMap::new(),
-    }
 }
 
 /// The services whose containers must exist on this node before this one can be made.
@@ -267,33 +260,25 @@ fn peer<'a>(input: CreateInput<'a>, service: &ServiceName) -> Result<&'a str, Cr
 
 type NamedEndpoint = (String, EndpointSettings);
 
-/// The networks in the order in which they are connected: by priority, highest first, then by name. The first one is returned apart,
-/// because the container is created in it.
+/// The networks in the order in which they are connected. The first one is returned apart, because the container is created in it.
 fn endpoints(input: CreateInput<'_>) -> (Option<NamedEndpoint>, Vec<NamedEndpoint>) {
-    let spec = &input.service.container;
-    let joined = joined_networks(spec);
-    let mut ordered: Vec<_> = joined.iter().collect();
-    ordered.sort_by_key(|(_, attachment)| std::cmp::Reverse(attachment.priority));
-    let links: Vec<String> = spec.links.iter().map(|(service, alias)| format!("{service}:{alias}")).collect();
-    let mut named = ordered.into_iter().map(|(key, attachment)| {
-        let mut aliases = vec![input.desired.service.to_string()];
-        aliases.extend(attachment.aliases.iter().cloned());
-        aliases.extend(spec.container_name.clone());
-        aliases.sort();
-        aliases.dedup();
-        let fixed = attachment.ipv4_address.is_some() || attachment.ipv6_address.is_some();
-        let settings = EndpointSettings {
-            ipam_config: fixed.then(|| EndpointIpamConfig {
-                ipv4_address: attachment.ipv4_address.map(|address| address.to_string()),
-                ipv6_address: attachment.ipv6_address.map(|address| address.to_string()),
-                link_local_ips: None,
-            }),
-            aliases: Some(aliases),
-            links: (!links.is_empty()).then(|| links.clone()),
-            ..Default::default()
-        };
-        (network_name(&input.desired.deployment, key), settings)
+    let mut named = input.deployment.networks_of(input.service).into_iter().map(|network| {
+        let address = network.attachment.ipv4_address.or(input.addressing.addresses.get(&network.key).copied());
+        (network.scope.engine_name(), endpoint(input.desired.service.as_str(), &network.attachment.aliases, address))
     });
     let first = named.next();
     (first, named.collect())
+}
+
+/// The settings of a container in one network. The engine gets the aliases for programs that ask its resolver at 127.0.0.11, which knows
+/// the containers of this node only.
+pub fn endpoint(service: &str, aliases: &[String], address: Option<Ipv4Addr>) -> EndpointSettings {
+    let aliases: BTreeSet<String> = aliases.iter().cloned().chain([service.to_owned()]).collect();
+    let fixed =
+        |address: Ipv4Addr| EndpointIpamConfig { ipv4_address: Some(address.to_string()), ..Default::default() };
+    EndpointSettings {
+        ipam_config: address.map(fixed),
+        aliases: Some(aliases.into_iter().collect()),
+        ..Default::default()
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! [`DockerEngine`] talks to a real engine; `FakeEngine` replaces it in tests.
 //!
-//! Answers have types of our own. Requests to create something are the documents of the engine's API: the settings of a compose file map
+//! Answers have types of our own. Requests to create a container or a volume are the documents of the engine's API: the settings of a compose file map
 //! to their fields one by one, and a type of ours would repeat all of them.
 //!
 //! Invariants: every call ends within its own time limit; no answer of an engine causes a panic; an error tells whether the engine was
@@ -13,6 +13,7 @@ mod docker;
 mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
+mod network;
 #[cfg(test)]
 mod tests;
 
@@ -22,7 +23,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::models::{ContainerCreateBody, EndpointSettings, NetworkCreateRequest, VolumeCreateRequest};
+use bollard::models::{ContainerCreateBody, EndpointSettings, VolumeCreateRequest};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -30,6 +31,7 @@ use futures_util::stream::BoxStream;
 pub use counters::Counters;
 pub use docker::DockerEngine;
 pub use exec::{ExecCommand, ExecInput, StartedExec, TerminalSize};
+pub use network::{Network, NewNetwork};
 
 /// Why a call to the engine failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -197,8 +199,12 @@ pub struct Container {
     pub finished_at_ms: Option<u64>,
     /// Time between its stop signal and SIGKILL; `None`: the engine's default.
     pub stop_grace: Option<Duration>,
-    /// Addresses by engine network name; `None` while it has none there.
+    /// Addresses by engine network name; `None` while it has none there. A container that is down keeps its fixed addresses.
     pub networks: BTreeMap<String, Option<IpAddr>>,
+    /// Path of its network namespace on the node; empty when it has none of its own.
+    pub network_namespace: String,
+    /// Path of the daemon's file that it has as `/etc/resolv.conf`.
+    pub resolv_conf: Option<String>,
     /// Ids of containers whose namespaces it shares.
     pub shares: Vec<String>,
     /// Sources of its mounts that outlive it: paths of the node, and names of named volumes.
@@ -234,19 +240,6 @@ impl Container {
             ProcessState::Created | ProcessState::Changing | ProcessState::Exited | ProcessState::Dead => false,
         }
     }
-}
-
-/// A network of the engine.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Network {
-    /// Engine id.
-    pub id: String,
-    /// Name.
-    pub name: String,
-    /// Its labels.
-    pub labels: BTreeMap<String, String>,
-    /// Its IPv4 range as text, empty without one.
-    pub subnet: String,
 }
 
 /// A volume of the engine.
@@ -367,7 +360,7 @@ pub trait Engine: Send + Sync + 'static {
     /// Ids of all containers with this label value, running or not.
     fn list<'a>(&'a self, label: &'a str, value: &'a str) -> BoxFuture<'a, Result<Vec<String>, EngineError>>;
     /// Makes a network.
-    fn create_network(&self, request: NetworkCreateRequest) -> BoxFuture<'_, Result<(), EngineError>>;
+    fn create_network(&self, network: NewNetwork) -> BoxFuture<'_, Result<(), EngineError>>;
     /// Removes a network. No error when it does not exist.
     fn remove_network<'a>(&'a self, network: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
     /// The network with exactly this name.
@@ -383,6 +376,10 @@ pub trait Engine: Send + Sync + 'static {
         container: &'a str,
         endpoint: EndpointSettings,
     ) -> BoxFuture<'a, Result<(), EngineError>>;
+    /// Disconnects a container from a network, whether it runs or not.
+    fn disconnect<'a>(&'a self, network: &'a str, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
+    /// Whether the engine writes its rules with nftables, as version 29 can, and not with `iptables`.
+    fn uses_nftables(&self) -> BoxFuture<'_, Result<bool, EngineError>>;
     /// The volume with this name.
     fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, EngineError>>;
     /// Makes a volume; an existing volume of that name stays as it is.

@@ -30,7 +30,6 @@ mod progress;
 mod pull;
 mod runtime;
 mod specs;
-pub mod subnet;
 #[cfg(test)]
 mod testing;
 mod traffic;
@@ -43,6 +42,7 @@ pub use engine::{
 };
 pub use lease::{Exclusive, ExclusivePermits, Guard, GuardOrders, Lease, LeaseHandle};
 pub use logs::LogLine;
+pub use network::{Addressing, NetworkError, NetworkProblem, NetworkStatus, Networks, RESOLV_CONF_SUFFIX};
 pub use now::Now;
 pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan};
 pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};

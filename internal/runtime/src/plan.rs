@@ -258,9 +258,8 @@ fn replace(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, outgoing: &[
     }
     // Anonymous volumes are deleted with the last container that has them, so this one stays until its replacement has them as well.
     let has_volumes = !first.kept_volumes().is_empty() && first.state != ProcessState::Dead;
-    let blocks_network = first.is_up() && first.networks.keys().any(|network| world.wrong_networks.contains(network));
-    if blocks_network || !(first.is_up() || has_volumes) {
-        return take_down(world, id, memory, first, !has_volumes);
+    if !(first.is_up() || has_volumes) {
+        return take_down(world, id, memory, first, true);
     }
     let name = container_name(wanted.desired, wanted.service);
     if first.name.ends_with(OLD_SUFFIX) && first.name != name {

@@ -42,6 +42,8 @@ pub struct Options {
     pub engine: Arc<dyn Engine>,
     /// The store.
     pub store: Arc<dyn Store>,
+    /// The networks of this node.
+    pub networks: Arc<dyn Networks>,
     /// This node.
     pub node: NodeId,
     /// Time.
@@ -58,8 +60,6 @@ pub struct Options {
     pub safety_tick: Duration,
     /// Shortest time between two transactions of observations.
     pub report_interval: Duration,
-    /// MTU of the bridges: the mesh takes 80 bytes of 1500.
-    pub bridge_mtu: u32,
     /// The parts that exclusive replicas need; `None`: no exclusive replica is ever started here.
     pub exclusive: Option<Exclusive>,
     /// Paths that every deployment may bind here, as [`jaco_types::node_path`] writes them.
@@ -69,12 +69,13 @@ pub struct Options {
 }
 
 impl Options {
-    /// The default settings: 8 starts at a time, a full listing every 30 s, five reports a second, an MTU of 1420 bytes, and 10 s for
+    /// The default settings: 8 starts at a time, a full listing every 30 s, five reports a second, and 10 s for
     /// requests in flight.
-    pub fn new(engine: Arc<dyn Engine>, store: Arc<dyn Store>, node: NodeId) -> Self {
+    pub fn new(engine: Arc<dyn Engine>, store: Arc<dyn Store>, networks: Arc<dyn Networks>, node: NodeId) -> Self {
         Options {
             engine,
             store,
+            networks,
             node,
             clock: Arc::new(SystemClock::new()),
             specs: Arc::new(NothingSealed),
@@ -83,7 +84,6 @@ impl Options {
             starts_at_once: 8,
             safety_tick: Duration::from_secs(30),
             report_interval: Duration::from_millis(200),
-            bridge_mtu: 1420,
             exclusive: None,
             allowed_binds: BTreeSet::new(),
             machine: || None,
@@ -135,11 +135,9 @@ pub struct Runtime {
 impl Runtime {
     /// Connects the parts; nothing runs before [`Runtime::run`].
     pub fn new(options: Options) -> Self {
-        let networks =
-            Networks::new(Arc::clone(&options.engine), Arc::clone(&options.store), options.node, options.bridge_mtu);
         let runner = StepRunner {
             engine: Arc::clone(&options.engine),
-            networks,
+            networks: options.networks,
             start_right: StartRight::new(Arc::clone(&options.store), options.node, options.exclusive.clone()),
             specs: options.specs,
             traffic: options.traffic,

@@ -1,6 +1,7 @@
 //! Builds the records and the store for this crate's tests.
 
 pub(crate) mod lab;
+mod networks;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,6 +45,7 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         pull_policy: PullPolicy::Missing,
         depends_on: BTreeMap::new(),
         ports: Vec::new(),
+        keep_client_address: false,
         hidden_environment: Vec::new(),
         restarts: 0,
         stopped: None,

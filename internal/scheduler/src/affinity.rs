@@ -22,6 +22,7 @@ enum Common<'a> {
     Containers(&'a ServiceName),
     /// A volume, by its [`engine_name`].
     Volume(&'a str),
+    /// A network with a fixed subnet, or any network while a node runs a version without the mesh.
     Network(&'a NetworkName),
 }
 
@@ -38,7 +39,7 @@ impl<'a> SharedNodes<'a> {
         existing: &[&ReplicaDesired],
         data: &[(&ServiceName, NodeId)],
     ) -> Self {
-        let groups = groups(spec);
+        let groups = groups(spec, cluster.has_mesh);
         if groups.is_empty() {
             return SharedNodes::default();
         }
@@ -53,7 +54,9 @@ impl<'a> SharedNodes<'a> {
             let Some(node) = node.or_else(|| roomiest_node(&services, cluster)) else { continue };
             let is_active = cluster.availability(node) == Availability::Active;
             // With `reschedule: always` a service runs without the others rather than wait for their node.
-            let waits = |service: &ServiceSpec| is_active || service.reschedule != Reschedule::Always;
+            let waits = |service: &ServiceSpec| {
+                is_active || service.reschedule != Reschedule::Always || has_fixed_subnet(spec, service)
+            };
             let bound = services.into_iter().filter(|(_, service)| is_placed_freely(service) && waits(service));
             chosen.extend(bound.map(|(name, _)| (name, node)));
         }
@@ -76,7 +79,7 @@ pub(crate) fn is_placed_freely(service: &ServiceSpec) -> bool {
 
 /// The services that must share a node with others, each with the first service of its group. Global services are left
 /// out: they run on every node, so they tie no other service to one.
-fn groups(spec: &DeploymentSpec) -> BTreeMap<&ServiceName, &ServiceName> {
+fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&ServiceName, &ServiceName> {
     let services = || {
         let has_replicas = |service: &ServiceSpec| service.placement != Placement::Global && service.replicas > 0;
         spec.services.iter().filter(move |(_, service)| has_replicas(service))
@@ -91,16 +94,26 @@ fn groups(spec: &DeploymentSpec) -> BTreeMap<&ServiceName, &ServiceName> {
     let mut groups = first_of_group(services().map(|(name, service)| {
         let mut common = BTreeSet::from([Common::Containers(units.get(name).copied().unwrap_or(name))]);
         common.extend(volumes(spec, service).map(Common::Volume));
-        // Containers on different nodes cannot reach each other yet. The network feature removes this line.
-        common.extend(service.container.networks.keys().map(Common::Network));
+        let is_on_one_node =
+            |key: &&NetworkName| !has_mesh || spec.networks.get(*key).is_some_and(|network| network.fixed.is_some());
+        common.extend(service.container.networks.keys().filter(is_on_one_node).map(Common::Network));
         (name, common)
     }));
     let mut units_of: BTreeMap<&ServiceName, BTreeSet<Option<&&ServiceName>>> = BTreeMap::new();
     for (name, group) in &groups {
         units_of.entry(group).or_default().insert(units.get(name));
     }
-    groups.retain(|_, group| units_of.get(group).is_some_and(|units| units.len() > 1));
+    // With a fixed subnet, even the replicas of a single service must share a node.
+    let fixed: BTreeSet<&ServiceName> = services()
+        .filter(|(_, service)| has_fixed_subnet(spec, service))
+        .filter_map(|(name, _)| groups.get(name).copied())
+        .collect();
+    groups.retain(|_, group| fixed.contains(group) || units_of.get(group).is_some_and(|units| units.len() > 1));
     groups
+}
+
+fn has_fixed_subnet(spec: &DeploymentSpec, service: &ServiceSpec) -> bool {
+    spec.fixed_subnets_of(service).next().is_some()
 }
 
 /// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.

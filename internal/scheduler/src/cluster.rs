@@ -68,6 +68,8 @@ pub(crate) struct Cluster<'a> {
     /// Replicas whose container has anonymous volumes, and their nodes. An image can declare such volumes, so the
     /// settings of the service do not show them all.
     anonymous_data: BTreeSet<(&'a ReplicaId, NodeId)>,
+    /// Whether networks reach from node to node.
+    pub(crate) has_mesh: bool,
 }
 
 impl<'a> Cluster<'a> {
@@ -85,7 +87,7 @@ impl<'a> Cluster<'a> {
         let positions = nodes.iter().enumerate().map(|(position, node)| (node.id, position)).collect();
         let with_data = view.list::<ReplicaObserved>().filter(|replica| replica.has_anonymous_volumes);
         let anonymous_data = with_data.map(|replica| (&replica.id, replica.node)).collect();
-        Cluster { nodes, positions, anonymous_data }
+        Cluster { has_mesh: view.cluster().is_some_and(|cluster| cluster.has_mesh()), nodes, positions, anonymous_data }
     }
 
     /// Whether a replica keeps data on its node: in volumes of its service's settings, or in anonymous volumes of its

@@ -18,6 +18,7 @@ mod growth;
 mod host_access;
 mod init;
 mod membership;
+mod networks;
 mod rollback;
 mod routes;
 
@@ -31,6 +32,7 @@ pub use init::init;
 pub use membership::{
     Admission, Joining, MAX_JOIN_TOKEN_LIFE, admit, find_node, issue_join_token, join, operate, uncordon,
 };
+pub use networks::{create_network, remove_network};
 pub use rollback::{RolledBack, rollback};
 
 use jaco_state::View;

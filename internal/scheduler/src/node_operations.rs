@@ -333,7 +333,7 @@ fn finish_removal(view: &View, mut transaction: Transaction, node: &Node, operat
         transaction.delete::<ReplicaObserved>(id.as_str());
     }
     for subnet in subnets {
-        transaction.delete::<Subnet>(Subnet::key_of(&subnet.deployment, &subnet.network, subnet.node));
+        transaction.delete::<Subnet>(Subnet::key_of(&subnet.scope, subnet.node));
         transaction.delete::<Claim>(Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string()));
     }
     if !is_last {
@@ -356,7 +356,7 @@ fn finish_removal(view: &View, mut transaction: Transaction, node: &Node, operat
             ("dropped", join(dropped.into_iter().map(ReplicaId::as_str))),
         ],
     );
-    replace_by_tombstone(&mut transaction, node, view.now_ms());
+    replace_by_tombstone(&mut transaction, view, node, view.now_ms());
     transaction
 }
 
@@ -373,6 +373,6 @@ pub fn remove_unheard(view: &View, term: u64, node: &Node) -> Option<Transaction
     transaction.check_absent::<NodeSchedulability>(key);
     let payload = [("hostname", node.hostname.to_string()), ("reason", "it was never heard of".to_owned())];
     transaction.audit("node_remove", payload);
-    replace_by_tombstone(&mut transaction, node, view.now_ms());
+    replace_by_tombstone(&mut transaction, view, node, view.now_ms());
     Some(transaction)
 }

@@ -127,6 +127,9 @@ impl Planner {
                 | Kind::Route
                 | Kind::PortRoute
                 | Kind::Subnet
+                | Kind::AddressBlock
+                | Kind::MeshPeer
+                | Kind::ExternalNetwork
                 | Kind::Claim
                 | Kind::Token
                 | Kind::JoinToken

@@ -1,14 +1,24 @@
 //! Replaces the records of a removed node by its tombstone.
 
-use jaco_state::Transaction;
-use jaco_types::{Node, NodeOperation, NodeSchedulability, NodeStatus, Tombstone};
+use jaco_state::{Transaction, View};
+use jaco_types::{AddressBlock, MeshPeer, Node, NodeOperation, NodeSchedulability, NodeStatus, Stored, Tombstone};
 
 /// Maximum number of keys in a tombstone, the newest ones. A node has one key, but an old record may have two.
 const BURIED_KEYS: usize = 2;
 
 /// Replaces the records of a node by its tombstone.
-pub fn replace_by_tombstone(transaction: &mut Transaction, node: &Node, now_ms: u64) {
+pub fn replace_by_tombstone(transaction: &mut Transaction, view: &View, node: &Node, now_ms: u64) {
     let key = node.id.to_string();
+    for peer in view.on_node::<MeshPeer>(node.id) {
+        transaction
+            .check_unchanged::<MeshPeer>(peer.key(), view.version::<MeshPeer>(&peer.key()))
+            .delete::<MeshPeer>(peer.key());
+    }
+    for block in view.on_node::<AddressBlock>(node.id) {
+        transaction
+            .check_unchanged::<AddressBlock>(block.key(), view.version::<AddressBlock>(&block.key()))
+            .delete::<AddressBlock>(block.key());
+    }
     let older_keys = node.public_keys.len().saturating_sub(BURIED_KEYS);
     transaction
         .delete::<Node>(key.clone())

@@ -104,6 +104,7 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         pull_policy: PullPolicy::Missing,
         depends_on: BTreeMap::new(),
         ports: Vec::new(),
+        keep_client_address: false,
         hidden_environment: Vec::new(),
         restarts: 0,
         stopped: None,

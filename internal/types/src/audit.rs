@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 39] = [
+pub const AUDIT_TYPES: [&str; 41] = [
     "apply",
     "delete",
     "rollback",
@@ -41,6 +41,8 @@ pub const AUDIT_TYPES: [&str; 39] = [
     "cluster_recovered",
     "feature_level_raised",
     "exec",
+    "network_create",
+    "network_remove",
 ];
 
 /// The type of that name, letter case ignored.

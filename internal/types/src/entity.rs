@@ -2,7 +2,7 @@
 //!
 //! API handlers write what users ask for: deployments, revisions, routes, ports, claims. The scheduler on the leader
 //! writes [`ReplicaDesired`] and the deployment's status. Each node writes only its own observations ([`NodeStatus`],
-//! [`ReplicaObserved`]) and the [`Subnet`]s of its bridges.
+//! [`ReplicaObserved`]) and its addresses ([`MeshPeer`], [`AddressBlock`], [`Subnet`]).
 //!
 //! The body of a record is stored as JSON, without fields that have their default.
 
@@ -11,15 +11,17 @@ mod cluster;
 mod deployment;
 mod key;
 mod membership;
+mod network;
 mod replica;
 mod rules;
 mod sealed;
 
 pub use access::{Authority, DataKey, NextAuthority, RecoveryRecipient, SealedValue, Token};
-pub use cluster::{Claim, ClaimKind, ClusterMeta, Node, NodeSchedulability, NodeStatus, Subnet};
+pub use cluster::{Claim, ClaimKind, ClusterMeta, Node, NodeSchedulability, NodeStatus};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
 pub use key::{Entity, Kind, Stored};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
+pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use replica::{
     Endpoint, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole, StateChange,
 };

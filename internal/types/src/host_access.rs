@@ -90,6 +90,8 @@ impl HostAccess {
             pull_policy: _,
             depends_on,
             ports,
+            // Concerns only ports that the daemon has opened itself.
+            keep_client_address: _,
             hidden_environment: _,
             restarts: _,
             stopped: _,
@@ -165,7 +167,14 @@ impl HostAccess {
         } = container;
         healthcheck.iter().for_each(rules::judge_healthcheck);
         volumes_from.iter().for_each(|VolumesFrom { service: _, read_only: _ }| ());
-        let attachment = |NetworkAttachment { aliases: _, ipv4_address: _, ipv6_address: _, priority: _ }: &_| ();
+        let attachment = |NetworkAttachment {
+                              aliases: _,
+                              ipv4_address: _,
+                              ipv6_address: _,
+                              priority: _,
+                              gw_priority: _,
+                              external: _,
+                          }: &_| ();
         networks.values().for_each(attachment);
 
         // Annotations control the low-level runtime: devices, properties of the systemd unit, files for its output.
@@ -280,10 +289,14 @@ pub fn host_access(
     allowed_binds: impl Fn(&ServiceSpec) -> BTreeSet<String>,
 ) -> BTreeMap<&ServiceName, HostAccess> {
     let DeploymentSpec { name: _, services, networks, volumes, routes, acme_email: _ } = deployment;
-    // Neither reaches the host: a network is a bridge of this deployment alone, and a route leads through the ingress.
-    networks.values().for_each(|NetworkSpec { internal: _, labels: _ }| ());
+    // A network is a bridge of its own scope, and a route leads through the ingress. Only a fixed subnet changes the routes of hosts.
+    networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
     routes.iter().for_each(|RouteSpec { domain: _, path: _, service: _, port: _, tls: _, strip_path: _ }| ());
-    let access_of = |service: &ServiceSpec| HostAccess::of(service, volumes, &allowed_binds(service));
+    let access_of = |service: &ServiceSpec| {
+        let mut access = HostAccess::of(service, volumes, &allowed_binds(service));
+        deployment.fixed_subnets_of(service).for_each(|subnet| access.add("ipam", subnet.to_string()));
+        access
+    };
     let all = services.iter().map(|(name, service)| (name, access_of(service)));
     all.filter(|(_, access)| !access.is_empty()).collect()
 }

@@ -11,7 +11,9 @@ mod host_access;
 mod name;
 mod naming;
 mod node_text;
+pub mod ranges;
 mod role;
+mod scope;
 pub mod secret;
 mod spec;
 mod status;
@@ -28,9 +30,10 @@ pub use name::{
     DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,
     ServiceName, VolumeName,
 };
-pub use naming::{bridge_name, label, network_name, store_key, volume_name};
+pub use naming::{MESH_DETAIL, MESH_PEERS_DETAIL, label, rule, store_key, volume_name};
 pub use node_text::{InvalidNodeText, NodeText};
 pub use role::{Requester, Rights, Role};
+pub use scope::Scope;
 pub use spec::*;
 pub use status::{DeploymentStatus, NodeState, ReplicaState};
 pub use store_usage::StoreUsage;

@@ -1,10 +1,10 @@
-//! Names JACO's containers, networks, volumes and bridges on a node.
+//! Names JACO's labels and volumes on a node.
 //!
 //! Users and other programs rely on these names and labels, so they never change.
 
 use sha2::{Digest, Sha256};
 
-use crate::name::{DeploymentName, NetworkName, VolumeName};
+use crate::name::{DeploymentName, VolumeName};
 use crate::spec::VolumeSpec;
 
 /// Labels on containers and networks.
@@ -38,12 +38,19 @@ pub mod label {
     pub const ALLOW_PRIVILEGED: &str = "jaco.io/allow-privileged";
 }
 
-/// The engine's name of a deployment's network: `jaco_<deployment>_<network>`, and `jaco_<deployment>__default` for the implicit one.
-pub fn network_name(deployment: &DeploymentName, network: &NetworkName) -> String {
-    match network.as_str() {
-        "default" | "_default" => format!("jaco_{deployment}__default"),
-        key => format!("jaco_{deployment}_{key}"),
-    }
+/// The detail of a node's status that says why its mesh device fails.
+pub const MESH_DETAIL: &str = "mesh";
+/// The detail of a node's status that names the nodes which do not answer through the mesh.
+pub const MESH_PEERS_DETAIL: &str = "mesh_peers";
+
+/// Comments of the firewall's rules that decide between two containers. `jaco explain connection` names them.
+pub mod rule {
+    /// Accepts within one bridge.
+    pub const SAME_NODE: &str = "same network, same node";
+    /// Accepts into the mesh.
+    pub const OTHER_NODE: &str = "same network, other node";
+    /// Drops.
+    pub const OTHER_SCOPE: &str = "no common network";
 }
 
 /// The engine's name of a named volume: its literal name, or `jaco_<deployment>_<key>`.
@@ -54,14 +61,4 @@ pub fn volume_name(deployment: &DeploymentName, key: &VolumeName, spec: &VolumeS
 /// A short key for a volume or host path: 48 bits of SHA-256, so that long names take no more space in the store than short ones.
 pub fn store_key(name: &str) -> String {
     hex::encode(&Sha256::digest(name)[..6])
-}
-
-/// The name of a network's Linux bridge: `jaco-` and 40 bits of SHA-256 over deployment and network, 15 characters in all.
-pub fn bridge_name(deployment: &DeploymentName, network: &NetworkName) -> String {
-    let mut hash = Sha256::new();
-    hash.update(deployment.as_str().as_bytes());
-    // Neither name can hold a zero byte, so no two pairs hash the same text.
-    hash.update([0]);
-    hash.update(network.as_str().as_bytes());
-    format!("jaco-{}", hex::encode(&hash.finalize()[..5]))
 }

@@ -15,9 +15,9 @@ pub use container::{
     NetworkAttachment, NetworkMode, Resources, TmpfsMount, Ulimit, VolumesFrom,
 };
 pub use deployment::{
-    Dependency, DependencyCondition, DeploymentSpec, Placement, Protocol, PublishedPort, PullPolicy, Reschedule,
-    RestartMode, RouteSpec, RouteTls, ServiceSpec, StoppedService,
+    Dependency, DependencyCondition, DeploymentSpec, JoinedNetwork, Placement, Protocol, PublishedPort, PullPolicy,
+    Reschedule, RestartMode, RouteSpec, RouteTls, ServiceSpec, StoppedService,
 };
 pub use hash::SpecHash;
-pub use network::{NetworkSpec, VolumeSpec};
+pub use network::{FixedSubnet, NetworkSpec, VolumeSpec};
 pub use texts::ContainerTexts;

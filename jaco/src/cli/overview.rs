@@ -5,7 +5,7 @@ use clap::Command;
 /// The groups: a heading, and the commands in the order in which they are listed. A name without a command is left out.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Run something", &["apply", "scale", "restart", "stop", "start", "rollback", "history", "delete", "validate"]),
-    ("See what runs, and why not", &["status", "logs", "exec", "top", "events", "get", "audit"]),
+    ("See what runs, and why not", &["status", "logs", "exec", "top", "events", "get", "network", "explain", "audit"]),
     (
         "Make and keep a cluster",
         &["doctor", "cluster", "node", "token", "registry", "backup", "restore", "self-upgrade", "debug"],

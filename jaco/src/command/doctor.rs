@@ -1,10 +1,12 @@
 //! `doctor`: checks that this machine has everything that a node needs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
+use jaco_proto::v1::{CheckMeshRequest, CheckMeshResponse};
+use jaco_types::UserError;
 
-use crate::doctor::{DEFAULT_PATH, Paths, Report, evaluate, gather};
+use crate::doctor::{DEFAULT_PATH, Paths, Report, evaluate, gather, mesh_checks};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 
@@ -28,7 +30,17 @@ const MISSING: u8 = 1;
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let config = arguments.config.clone().or_else(|| invocation.daemon_config()).unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: arguments.data_dir.clone(), docker_socket: arguments.docker_socket.clone() };
-    let report = Report::new(evaluate(&gather(&paths).await));
+    let mut checks = evaluate(&gather(&paths).await);
+    checks.extend(mesh_checks(test_mesh(invocation).await, Path::new("/sys/class/net/jaco0").exists()));
+    let report = Report::new(checks);
     invocation.printer().show(&report)?;
     if report.healthy { Ok(()) } else { Err(Failure::Code(MISSING)) }
+}
+
+/// Has the daemon of this machine test its mesh.
+async fn test_mesh(invocation: &Invocation<'_>) -> Result<CheckMeshResponse, UserError> {
+    let unreachable =
+        |_| UserError::new(jaco_types::ErrorCode::Unreachable, "see `systemctl status jaco`, and run this as root");
+    let client = invocation.connect_locally().await.map_err(unreachable)?;
+    client.check_mesh(CheckMeshRequest {}, invocation.deadline(super::NORMAL)).await
 }

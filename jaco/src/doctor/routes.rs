@@ -8,6 +8,8 @@ use super::facts::{Taken, User};
 
 /// The flag of a route that is up.
 const UP: u32 = 1;
+/// The flag of a route that refuses its packets. JACO has one for its pool.
+const REJECT: u32 = 0x200;
 
 /// All routes but the default route, which covers every address and so occupies none.
 pub fn routes() -> Vec<Taken> {
@@ -21,7 +23,7 @@ fn parse(table: &str) -> Vec<Taken> {
 fn parse_line(line: &str) -> Option<Taken> {
     let fields: Vec<&str> = line.split_whitespace().collect();
     let (interface, destination, flags, mask) = (fields.first()?, fields.get(1)?, fields.get(3)?, fields.get(7)?);
-    if u32::from_str_radix(flags, 16).ok()? & UP == 0 {
+    if u32::from_str_radix(flags, 16).ok()? & (UP | REJECT) != UP {
         return None;
     }
     // In the byte order of the machine.

@@ -23,6 +23,7 @@ pub(super) struct File {
     cluster_addr: String,
     unix_socket: PathBuf,
     wg_port: u32,
+    mesh_offload: bool,
     log_level: String,
     ipam_pool: String,
     node_status_interval: String,
@@ -48,6 +49,7 @@ pub(super) struct File {
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 struct Dns {
+    port: u32,
     forwarders: Vec<String>,
     forwarder_timeout: String,
 }
@@ -60,6 +62,7 @@ impl Default for File {
             cluster_addr: "0.0.0.0:7001".into(),
             unix_socket: "/var/run/jaco/jaco.sock".into(),
             wg_port: 51820,
+            mesh_offload: true,
             log_level: "info".into(),
             ipam_pool: "10.244.0.0/16".into(),
             node_status_interval: "30s".into(),
@@ -85,7 +88,7 @@ impl Default for File {
 
 impl Default for Dns {
     fn default() -> Self {
-        Dns { forwarders: Vec::new(), forwarder_timeout: "2s".into() }
+        Dns { port: 653, forwarders: Vec::new(), forwarder_timeout: "2s".into() }
     }
 }
 
@@ -105,6 +108,7 @@ pub(super) fn write(config: &Config) -> String {
         cluster_addr: config.cluster_addr.to_string(),
         unix_socket: config.unix_socket.clone(),
         wg_port: u32::from(config.wg_port),
+        mesh_offload: config.mesh_offload,
         log_level: config.log_level.as_str().to_owned(),
         ipam_pool: config.ipam_pool.to_string(),
         node_status_interval: humantime::format_duration(config.node_status_interval).to_string(),
@@ -113,6 +117,7 @@ pub(super) fn write(config: &Config) -> String {
         acme_enabled: config.acme_enabled,
         acme_skip_staging: config.acme_skip_staging,
         dns: Dns {
+            port: config.dns_port.into(),
             forwarders: config.dns_forwarders.iter().map(ToString::to_string).collect(),
             forwarder_timeout: humantime::format_duration(config.dns_forwarder_timeout).to_string(),
         },
@@ -168,6 +173,7 @@ impl File {
             problems.add("cluster_addr", "it is the same as listen_addr; give it another port");
         }
         let wg_port = problems.keep("wg_port", port(self.wg_port));
+        let dns_port = problems.keep("dns.port", port(self.dns.port).and_then(not_53)).unwrap_or_default();
         let level_text = surroundings.log_override.as_deref().unwrap_or(&self.log_level);
         let log_level = problems.keep(
             "log_level",
@@ -266,6 +272,8 @@ impl File {
             acme_ca_root: self.acme_ca_root,
             acme_enabled: self.acme_enabled,
             acme_skip_staging: self.acme_skip_staging,
+            mesh_offload: self.mesh_offload,
+            dns_port,
             dns_forwarders,
             dns_forwarder_timeout,
             node_down_after,
@@ -421,4 +429,9 @@ fn duration_or_default(text: &str, default: Duration, least: Duration, most: Dur
 /// The path of the file, unless another one is given.
 pub(crate) fn default_path() -> &'static Path {
     Path::new("/etc/jaco/jacod.yaml")
+}
+
+/// The firewall closes the resolver's port to the outside, and port 53 is for the host and for deployments.
+fn not_53(port: u16) -> Result<u16, String> {
+    if port == 53 { Err("containers ask at port 53 anyway; the daemon needs another one".to_owned()) } else { Ok(port) }
 }

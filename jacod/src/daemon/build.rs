@@ -10,7 +10,7 @@ use jaco_consensus::{OpenError, Options as StoreOptions, PeerTransport, Replicat
 use jaco_controlplane::{
     BootClock, ClusterWrites, Deployments, Enrolment, Scheduling, Sealing, SessionTable, SessionTableOptions,
 };
-use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions, UpstreamScope};
+use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions};
 use jaco_runtime::LeaseHandle;
 use jaco_scheduler::LeaseTerms;
 use jaco_state::{Clock, Store, SystemClock};
@@ -24,8 +24,10 @@ use crate::consensus::ClusterConsensus;
 use crate::containers::OwnContainers;
 use crate::diagnostics::NodeDiagnostics;
 use crate::metrics::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources};
+use crate::network::{self, OwnNetwork};
 use crate::other_nodes::OtherDaemons;
 use crate::own_node::own_record;
+use crate::traffic::ClusterTraffic;
 use crate::trust::Trust;
 use crate::{VERSION, sockets};
 
@@ -34,7 +36,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let node = jaco_identity::load_or_create_node_id(&config.data_dir, rand::random())?;
     let trust = Trust::load(&config.data_dir)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let ingress = Arc::new(build_ingress(node, process)?);
+    let ingress = Arc::new(build_ingress(process)?);
     let commits = CommitLatency::new();
     let applies = ApplyDuration::new();
     let revocations = Revocations::new();
@@ -52,7 +54,15 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         expect_keys(node_client, &store);
     }
     let lease = LeaseHandle::default();
-    let runtime = Arc::new(crate::runtime::build(&config, &replicated_store, &ingress, lease.clone(), sealing.clone()));
+    let discovery = Arc::new(network::build(&config, Arc::clone(&store), node, &ingress, Arc::clone(&process.dns)));
+    let traffic = ClusterTraffic {
+        ingress: Arc::clone(&ingress),
+        discovery: Arc::clone(&discovery),
+        store: Arc::clone(&store),
+        node,
+        client: node_client.clone(),
+    };
+    let runtime = Arc::new(crate::runtime::build(&config, &replicated_store, traffic, lease.clone(), sealing.clone()));
     let sessions = SessionTable::new(SessionTableOptions {
         store: Arc::clone(&store),
         predecessor: Arc::new(replicated_store.clone()),
@@ -76,6 +86,12 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     }));
     let api = Api::new(Parts {
         deployments: Deployments::new(Arc::clone(&store), Arc::clone(&clock)).with_sealing(sealing),
+        network: Arc::new(OwnNetwork {
+            discovery: Arc::clone(&discovery),
+            ingress: Arc::clone(&ingress),
+            store: Arc::clone(&store),
+            node,
+        }),
         store,
         consensus: Arc::new(ClusterConsensus {
             replicated_store: replicated_store.clone(),
@@ -114,6 +130,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         clock,
         scheduling,
         runtime,
+        discovery,
         ingress,
         api,
         control: process.control.try_clone()?,
@@ -164,11 +181,11 @@ fn reserved_ports(config: &Config) -> Vec<u16> {
     [config.listen_addr, config.cluster_addr, config.http_addr, config.https_addr, config.metrics_addr]
         .iter()
         .map(std::net::SocketAddr::port)
-        .chain([config.wg_port])
+        .chain([config.wg_port, config.dns_port])
         .collect()
 }
 
-fn build_ingress(node: NodeId, process: &mut Process) -> anyhow::Result<Ingress> {
+fn build_ingress(process: &mut Process) -> anyhow::Result<Ingress> {
     let config = &process.config;
     let kept = std::mem::take(&mut process.http);
     let http = if kept.is_empty() {
@@ -177,8 +194,6 @@ fn build_ingress(node: NodeId, process: &mut Process) -> anyhow::Result<Ingress>
         kept.into_iter().map(HttpListener::Inherited).collect()
     };
     let mut options = IngressOptions::new(http);
-    // Without a mesh, containers of other nodes cannot be reached.
-    options.reach = UpstreamScope::Node(node);
     options.cache_file = Some(config.data_dir.join("ingress/cache/routes.json"));
     options.ports = process.inherited.ports().into_iter().chain(process.ports.take()).collect();
     options.port_keeper = process.ports.clone();

@@ -38,6 +38,7 @@ impl Built {
             self.spawn_refusal(API_TLS, &self.listeners.api);
             return;
         };
+        self.discovery.spawn(&self.supervisor);
         self.spawn_node_port(cluster);
         self.spawn_renewal(cluster);
         cluster.enrolment.spawn_rotation(&self.supervisor);
@@ -146,9 +147,10 @@ impl Built {
                     () = context.shutdown.cancelled() => return Ok(()),
                     caught_up = replicated_store.ready() => caught_up.map_err(|error| error.to_string())?,
                 };
+                let node = replicated_store.node_id();
                 let store: Arc<dyn Store> = Arc::new(replicated_store);
                 ingress
-                    .route_loop(store, context.shutdown, |report| {
+                    .route_loop(store, node, context.shutdown, |report| {
                         if let Some(error) = report.cache_error {
                             tracing::warn!(%error, "the last known routes could not be kept for the next start");
                         }

@@ -25,6 +25,8 @@ fn container() -> Container {
         finished_at_ms: Some(3),
         stop_grace: None,
         networks: [("jaco_shop__default".to_owned(), None)].into(),
+        network_namespace: String::new(),
+        resolv_conf: None,
         shares: Vec::new(),
         sources: Default::default(),
         anonymous: Default::default(),

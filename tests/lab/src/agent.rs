@@ -16,8 +16,8 @@ use crate::state::{LockError, Record};
 
 pub(crate) use enter::FOREIGN;
 pub use enter::{enter, enter_switch};
-pub(crate) use init::engine_arguments;
 pub use init::init;
+pub(crate) use init::{OWN_ENGINE, engine_arguments};
 pub use keeper::keep;
 pub(crate) use keeper::{Request, end_host, sweep};
 pub use launch::launch;

@@ -24,6 +24,7 @@ use crate::process::{Output, PidRecord, Process, read_lossy, run};
 use crate::program::program;
 use crate::state::{HostFolder, HostSpec, host_address, read_json};
 
+pub use engine::NEWEST_PROGRAMS;
 pub use jacod::Jacod;
 
 /// Deadline of commands without one of their own.

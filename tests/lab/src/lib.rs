@@ -30,7 +30,7 @@ mod state;
 mod unit;
 
 pub use capabilities::{Capabilities, Capability, Cgroups, can_run};
-pub use host::{Host, Jacod};
+pub use host::{Host, Jacod, NEWEST_PROGRAMS};
 pub use lab::{Lab, Timings};
 pub use network::Network;
 pub use options::{DataDisk, JacodOptions, LabOptions};

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
@@ -14,8 +15,12 @@ use crate::process::PidRecord;
 /// it.
 pub(crate) fn inside_network<T: Send>(process: PidRecord, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
     ensure!(process.is_alive(), "process {} of the namespace is gone", process.pid);
-    let path = format!("/proc/{}/ns/net", process.pid);
-    let namespace = File::open(&path).context(path)?;
+    inside_namespace(Path::new(&format!("/proc/{}/ns/net", process.pid)), work)
+}
+
+/// The same for the namespace with this file.
+pub(crate) fn inside_namespace<T: Send>(path: &Path, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
+    let namespace = File::open(path).with_context(|| path.display().to_string())?;
     std::thread::scope(|scope| {
         let worker = std::thread::Builder::new().spawn_scoped(scope, || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))

@@ -31,6 +31,7 @@ const OWN: &[&str] = &[
 
 /// Settings that need systemd. They have no effect in the lab.
 const LEFT_OUT: &[&str] = &[
+    "DeviceAllow",
     "FileDescriptorStoreMax",
     "KillMode",
     "LockPersonality",

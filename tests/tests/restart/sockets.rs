@@ -1,10 +1,11 @@
-//! Tests that the sockets of the ingress stay open while the daemon is upgraded.
+//! Tests that the sockets of the ingress and the resolver stay open while the daemon is upgraded.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::{Daemon, Manager, Node, Project, Traffic, program, web_compose, web_jaco};
+use jaco_e2e::{Daemon, Manager, Node, Project, Traffic, eventually, program, web_compose, web_jaco};
 
 use crate::{Lab, until_ready};
 
@@ -26,8 +27,12 @@ pub(crate) fn an_upgrade_refuses_no_connection(lab: &mut Lab) -> anyhow::Result<
         let _ = std::fs::remove_file(node.daemon.socket());
         let mut manager = Manager::new(node.daemon.folder(), &node.daemon.socket())?;
         boot_under(&mut manager, &mut node.daemon, &jacod)?;
+        manager.wait_for("FDNAME=dns-tcp", Duration::from_secs(20))?;
         let kept = manager.kept();
-        ensure!(!kept.is_empty() && kept.iter().all(|name| *name == "ingress-http"), "handed over: {kept:?}");
+        ensure!(
+            BTreeSet::from_iter(kept.clone()) == ["dns-tcp", "dns-udp", "ingress-http"].into(),
+            "handed over: {kept:?}"
+        );
         let listeners = kept.len();
         upgrades(node, &mut manager, &jacod)?;
         ensure!(manager.kept().len() == listeners, "each start hands over more sockets: {:?}", manager.kept());
@@ -43,7 +48,19 @@ fn upgrades(node: &mut Node, manager: &mut Manager, jacod: &Path) -> anyhow::Res
     let traffic = Traffic::start(4, node.daemon.http(), "upgrade.test", "/cgi-bin/show");
     for _ in 0..4 {
         node.daemon.stop()?;
-        boot_under(manager, &mut node.daemon, jacod)?;
+        // The lookup begins while no daemon runs.
+        std::thread::scope(|scope| {
+            let fetch = scope.spawn(|| {
+                node.engine.exec("upgrade-web-0", &["sh", "-c", "touch /tmp/asks; wget -qO- http://web:8080/"])
+            });
+            eventually(Duration::from_secs(10), "the lookup begins", || {
+                node.engine.exec("upgrade-web-0", &["rm", "/tmp/asks"])
+            })?;
+            boot_under(manager, &mut node.daemon, jacod)?;
+            let fetched = fetch.join();
+            ensure!(matches!(fetched, Ok(Ok(_))), "a lookup during the upgrade: {fetched:?}");
+            Ok(())
+        })?;
     }
     until_ready(&node.daemon)?;
     let requests = traffic.end_without_failure()?;

@@ -12,7 +12,7 @@ use crate::read::{check_service, find_deployment};
 ///
 /// Errors: `replica_not_found`, `deployment_not_found`, `unknown_service`; `validation_failed` for a deployment with several services;
 /// `conflict` when nothing runs.
-pub(super) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObserved, &'a str), UserError> {
+pub(crate) fn find<'a>(view: &'a View, target: &str) -> Result<(&'a ReplicaObserved, &'a str), UserError> {
     if let Some(replica) = view.get::<ReplicaObserved>(target) {
         return running(replica).ok_or_else(|| {
             let state = replica.state.as_str();

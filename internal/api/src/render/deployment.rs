@@ -1,21 +1,22 @@
 //! Renders deployments and their revisions.
 
-use std::collections::BTreeSet;
-
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, NetworkMode, Node, Placement, ReplicaDesired,
-    ReplicaObserved, ServiceSpec, UserError,
+    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, NetworkMode, Placement, ReplicaDesired, ReplicaObserved,
+    ServiceSpec, UserError,
 };
 
-use super::ports::add_taken_ports;
+use super::network::mesh_detail;
+use super::ports::{add_taken_ports, client_address_detail};
 
 /// A deployment with its status, without its replicas.
 pub(crate) fn deployment(view: &View, record: &Deployment) -> v1::Deployment {
     let mut status_details = record.status_details.clone();
     add_taken_ports(view, &record.name, &mut status_details);
     let revision = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.name, record.active_revision));
+    status_details.extend(revision.and_then(|revision| client_address_detail(view, &revision.spec)));
+    status_details.extend(mesh_detail(view, &record.name));
     v1::Deployment {
         name: record.name.to_string(),
         applied_revision: record.active_revision,
@@ -49,20 +50,6 @@ fn service(name: &str, spec: &ServiceSpec) -> v1::Service {
         networks,
         image: spec.container.image.clone(),
     }
-}
-
-/// The note that services which share a network run on one node. Needed until networks reach from node to node.
-pub(crate) fn one_node_remark(view: &View, spec: &DeploymentSpec) -> Option<v1::Remark> {
-    let runs = |service: &&ServiceSpec| service.replicas > 0 && service.placement != Placement::Global;
-    let mut networks = BTreeSet::new();
-    let mut joined = spec.services.values().filter(runs).flat_map(|service| service.container.networks.keys());
-    if view.count::<Node>() < 2 || joined.all(|network| networks.insert(network)) {
-        return None;
-    }
-    let text = "networks do not reach from node to node yet, so services that share one run on one node unless `placement` says \
-                otherwise, and all wait for that node if one has data there; a service with a network of its own is spread";
-    let error = UserError::new(ErrorCode::NotSupportedYet, text);
-    Some(jaco_proto::remark_to_wire(v1::remark::Severity::Note, error.with("feature", "networks.between_nodes")))
 }
 
 /// Warnings about replicas with data whose node the `hosts` of this spec leave out.

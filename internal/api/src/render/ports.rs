@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentName, ErrorCode, Node, NodeId, NodeState, NodeStatus, PORTS_DETAIL, PortRoute, ReplicaDesired,
+    DeploymentName, DeploymentSpec, ErrorCode, Node, NodeState, NodeStatus, PORTS_DETAIL, PortRoute, ReplicaDesired,
     UnavailablePorts, read_unavailable_ports,
 };
 
 /// Maximum number of ports that a message names; a range may have thousands.
 const NAMED: usize = 5;
 
-/// Adds to a deployment's status details which of its ports are taken, and where. If no node that could serve a port has it open, that
+/// Adds to a deployment's status details which of its ports are taken, and where. If no node has a port open, that
 /// becomes the `reason` of the status.
 pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details: &mut BTreeMap<String, String>) {
     let own: Vec<&PortRoute> = view.list::<PortRoute>().filter(|port| port.deployment == *deployment).collect();
@@ -19,20 +19,16 @@ pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details:
         return;
     }
     let ready = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Ready);
-    let nodes: Vec<(NodeId, String, UnavailablePorts)> =
-        ready.map(|status| (status.id, hostname(view, status), taken(status))).collect();
+    let nodes: Vec<(String, UnavailablePorts)> = ready.map(|status| (hostname(view, status), taken(status))).collect();
     let (mut texts, mut is_open_nowhere) = (Vec::new(), false);
     for port in own {
         let key = (port.protocol, port.host_port);
         let before = texts.len();
-        texts.extend(nodes.iter().filter_map(|(_, host, taken)| {
+        texts.extend(nodes.iter().filter_map(|(host, taken)| {
             let reason = taken.get(&key)?;
             Some(format!("{}/{} is not open on {host}: {reason}", port.protocol.as_str(), port.host_port))
         }));
-        // Until networks reach from node to node, a node serves its own replicas only.
-        let owners = serving(view, port);
-        let mut serving = nodes.iter().filter(|(node, ..)| owners.is_empty() || owners.contains(node));
-        is_open_nowhere |= texts.len() > before && serving.all(|(_, _, taken)| taken.contains_key(&key));
+        is_open_nowhere |= texts.len() > before && nodes.iter().all(|(_, taken)| taken.contains_key(&key));
     }
     let more = texts.len().saturating_sub(NAMED);
     texts.truncate(NAMED);
@@ -48,13 +44,21 @@ pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details:
     }
 }
 
-/// The nodes with replicas of the service behind a port.
-fn serving(view: &View, port: &PortRoute) -> BTreeSet<NodeId> {
-    let replicas = view.list::<ReplicaDesired>();
-    replicas
-        .filter(|replica| replica.deployment == port.deployment && replica.service == port.service)
-        .map(|replica| replica.node)
-        .collect()
+/// The status detail that names the nodes on which a service with `keep_client_address` cannot keep it, because it has no replica there.
+pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
+    let services = spec.services.iter().filter(|(_, service)| service.keep_client_address && !service.ports.is_empty());
+    let texts = services.filter_map(|(service, _)| {
+        let serves = |node: &Node| {
+            view.on_node::<ReplicaDesired>(node.id)
+                .any(|replica| replica.deployment == spec.name && replica.service == *service)
+        };
+        let hosts: BTreeSet<&str> =
+            view.list::<Node>().filter(|node| !serves(node)).map(|node| node.hostname.as_str()).collect();
+        (!hosts.is_empty())
+            .then(|| format!("not kept on {}: {service} has no replica there", Vec::from_iter(hosts).join(", ")))
+    });
+    let text = texts.collect::<Vec<_>>().join("; ");
+    (!text.is_empty()).then(|| ("client_address".to_owned(), text))
 }
 
 fn taken(status: &NodeStatus) -> UnavailablePorts {

@@ -61,6 +61,13 @@ Internal/Replicas       -      -      -        -     -    -        -
 Internal/Session        -      -      -        -     -    -        -
 Internal/SetLogLevel    -      -      -        -     -    -        -
 Internal/SignNodeCert   -      -      -        -     yes  -        -
+Internal/TryConnection  -      -      -        -     -    -        -
+Internal/Withdraw       -      -      -        -     -    -        -
+Networks/CheckMesh      yes    -      -        yes   -    -        -
+Networks/Create         yes    -      -        yes   -    -        -
+Networks/ExplainConnection yes    -      yes      yes   -    -        -
+Networks/List           yes    yes    yes      yes   -    -        yes
+Networks/Remove         yes    -      -        yes   -    -        -
 Node/Diagnose           yes    -      -        yes   -    -        -
 Node/SetLogLevel        yes    -      -        yes   -    -        -
 Node/Status             yes    yes    yes      yes   -    -        yes
@@ -271,6 +278,8 @@ fn every_call_that_writes_needs_a_majority() {
         "Deploy/Delete",
         "Deploy/Exec",
         "Deploy/Rollback",
+        "Networks/Create",
+        "Networks/Remove",
         "Tokens/Issue",
         "Tokens/Revoke",
     ];

@@ -53,6 +53,14 @@ impl OtherNodes for FakeDaemon {
         Box::pin(async move { self.ask("reports", &node, report(1)) })
     }
 
+    fn try_connection(
+        &self,
+        node: Node,
+        _: v1::TryConnectionRequest,
+    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>> {
+        Box::pin(async move { self.ask("try", &node, Default::default()) })
+    }
+
     fn measure(&self, node: Node) -> BoxFuture<'_, Result<v1::MeasureUsageResponse, UserError>> {
         Box::pin(async move { self.ask("measure", &node, measured(1)) })
     }
@@ -220,5 +228,22 @@ impl Containers for FakeDaemon {
             }
             Ok(())
         })
+    }
+}
+
+impl crate::NodeNetwork for FakeDaemon {
+    fn check_mesh(&self) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
+        Box::pin(async { Ok(Default::default()) })
+    }
+
+    fn try_connection(
+        &self,
+        _: v1::TryConnectionRequest,
+    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>> {
+        Box::pin(async { Ok(Default::default()) })
+    }
+
+    fn withdraw(&self, _: String, _: std::time::Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
     }
 }

@@ -122,6 +122,7 @@ async fn a_node_is_drained_when_its_last_container_is_removed() {
 fn good_join() -> v1::JoinRequest {
     let (key, names) = (jaco_identity::PrivateKey::generate().unwrap(), jaco_identity::RequestNames::default());
     v1::JoinRequest {
+        host_routes: Vec::new(),
         secret: "a".repeat(64),
         certificate_request: jaco_identity::CertificateRequest::new(&key, &names).unwrap().der().to_vec(),
         hostname: "node-b".into(),

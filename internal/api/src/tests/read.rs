@@ -70,26 +70,6 @@ async fn a_replica_of_a_node_that_is_down_waits_for_it_and_serves_no_route() {
 }
 
 #[tokio::test]
-async fn an_apply_says_that_a_network_keeps_services_on_one_node() {
-    let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
-    let noted = |answer: v1::ApplyResponse| {
-        answer
-            .remarks
-            .iter()
-            .any(|remark| remark.details.get("feature").is_some_and(|is| is == "networks.between_nodes"))
-    };
-    assert!(!noted(server.apply(JACO, COMPOSE).await.unwrap()), "one service shares its network with nobody");
-    let two = "services: {web: {image: a}, db: {image: b}}";
-    assert!(noted(server.apply(JACO, two).await.unwrap()));
-    let apart = "services: {web: {image: a, networks: [x]}, db: {image: b}}\nnetworks: {x: {}}";
-    assert!(!noted(server.apply(JACO, apart).await.unwrap()));
-    server.end().await;
-    let server = Server::cluster().await;
-    assert!(!noted(server.apply(JACO, two).await.unwrap()), "there is no other node");
-    server.end().await;
-}
-
-#[tokio::test]
 async fn nodes_are_shown_with_their_last_heartbeat() {
     let server = Server::cluster().await;
     let mut cluster = ClusterClient::new(server.channel.clone());
@@ -228,5 +208,20 @@ async fn an_apply_points_out_a_route_to_a_host_port_and_a_pin_away_from_data() {
     let pinned = |host| format!("{JACO}services: [{{name: web, placement: hosts, hosts: [{host}]}}]");
     assert!(says(&pinned("node-b"), compose, "shop-web-0 leaves node-a without its data").await);
     assert!(!says(&pinned("node-a"), compose, "without its data").await);
+    server.end().await;
+}
+
+#[tokio::test]
+async fn networks_with_one_bridge_name_and_too_many_aliases_are_refused() {
+    let server = Server::cluster().await;
+    let apply = async |name: &str, aliases: usize| {
+        let aliases: Vec<String> = (0..aliases).map(|number| format!("a{number}")).collect();
+        let service = format!("{{image: a, networks: {{n: {{aliases: {aliases:?}}}}}}}");
+        let compose = format!("services: {{a: {service}, b: {service}}}\nnetworks: {{n: {{}}}}");
+        server.apply(&format!("deployment: {name}"), &compose).await.map_err(|error| format!("{error:?}"))
+    };
+    assert!(apply("c1131087", 1001).await.unwrap_err().contains("at most 2000 network aliases"));
+    apply("c1131087", 1000).await.unwrap();
+    assert!(apply("c238846", 0).await.unwrap_err().contains("jaco-27641a09ea"));
     server.end().await;
 }

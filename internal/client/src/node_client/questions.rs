@@ -53,6 +53,31 @@ impl NodeClient {
         within(address, deadline, client.measure_usage(v1::MeasureUsageRequest {})).await
     }
 
+    /// Waits until the ingress of another node has nothing in flight to a container of this node.
+    pub async fn withdraw(
+        &self,
+        node: NodeId,
+        address: &str,
+        container_id: String,
+        limit: Duration,
+    ) -> Result<v1::WithdrawResponse, NodeCallError> {
+        let mut client = self.client(node, address)?;
+        let limit_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
+        within(address, limit, client.withdraw(v1::WithdrawRequest { container_id, limit_ms })).await
+    }
+
+    /// Has another node try an address from one of its containers.
+    pub async fn try_connection(
+        &self,
+        node: NodeId,
+        address: &str,
+        request: v1::TryConnectionRequest,
+        deadline: Duration,
+    ) -> Result<v1::TryConnectionResponse, NodeCallError> {
+        let mut client = self.client(node, address)?;
+        within(address, deadline, client.try_connection(request)).await
+    }
+
     /// Files that help to find a fault of another node.
     pub async fn diagnose(
         &self,

@@ -41,7 +41,8 @@ impl Fixture {
             RequestNames { hostname: Some(node.hostname.clone()), addresses: Vec::new(), ..RequestNames::default() };
         let request = CertificateRequest::new(key, &names).unwrap();
         let (token_hash, feature_level) = (hash.to_owned(), self.level);
-        let join = JoinRequest { token_hash, request, node, feature_level, seal_key: seal.public() };
+        let join =
+            JoinRequest { host_routes: Vec::new(), token_hash, request, node, feature_level, seal_key: seal.public() };
         self.enrolment.join(join).await.map_err(|error| error.code)
     }
 }

@@ -43,7 +43,7 @@ fn authority(certificate: &str, epoch: u64) -> Authority {
 
 fn subnet(node: NodeId, cidr: &str) -> Subnet {
     let network = NetworkName::new("default").unwrap();
-    Subnet { deployment: deployment_name("shop"), network, node, cidr: cidr.parse().unwrap() }
+    Subnet::new(jaco_types::Scope::of(&deployment_name("shop"), &network), node, cidr.parse().unwrap())
 }
 
 fn slot(replica: &ReplicaDesired, owner: NodeId, released: bool) -> ExclusiveSlot {
@@ -261,4 +261,41 @@ fn an_overtaken_command_passes_and_is_refused_when_it_is_applied() {
     assert!(judged(&scene, "runtime", foreign(view.index() + 1)).is_err(), "it may come to hold");
     let absent = |t: &mut Transaction| done(t.check_absent::<Token>("ops").put(status(OTHER)));
     assert!(judged(&scene, "runtime", absent).is_err(), "the record may go");
+}
+
+#[test]
+fn a_node_cannot_have_the_addresses_of_another_routed_to_it() {
+    let store = cluster_store(&["a", "b", "c"]);
+    let block = |node, cidr: &str| AddressBlock { cidr: cidr.parse().unwrap(), node };
+    let peer = |node, last, key: &str| MeshPeer {
+        address: [10, 245, 0, last].into(),
+        node,
+        public_key: key.repeat(44),
+        port: 1,
+        host_routes: Vec::new(),
+    };
+    let fill = |all: &mut Transaction| {
+        all.put(ClusterMeta { feature_level: ClusterMeta::MESH_LEVEL, ..jaco_testkit::cluster_meta() });
+        all.put(block(FROM, "10.244.0.0/24"))
+            .put(block(OTHER, "10.244.1.0/24"))
+            .put(peer(FROM, 1, "a"))
+            .put(peer(OTHER, 2, "b"));
+    };
+    store.write(fill).unwrap();
+    let passes = |fill: &dyn Fn(&mut Transaction) -> &mut Transaction| {
+        let mut transaction = Transaction::new(Actor::Runtime);
+        fill(&mut transaction);
+        authorise(&store.view(), FROM, &Command::new(transaction).unwrap()).is_ok()
+    };
+    let with_subnet = |cidr| passes(&|t| t.put(block(FROM, "10.244.0.0/24")).put(subnet(FROM, cidr)));
+    assert_eq!(["10.244.0.64/26", "10.244.1.0/26", "192.168.0.0/24"].map(with_subnet), [true, false, false]);
+    let new_block = |cidr| passes(&|t| t.check_absent::<AddressBlock>(cidr).put(block(FROM, cidr)));
+    assert_eq!(["10.244.2.0/24", "10.244.0.0/17", "192.168.0.0/24"].map(new_block), [true, false, false]);
+    assert!(
+        !passes(&|t| t.put(block(FROM, "10.244.1.0/24"))) && !passes(&|t| t.delete::<AddressBlock>("10.244.1.0/24"))
+    );
+    assert_eq!(
+        [(1, "c"), (1, "b"), (2, "c")].map(|(last, key)| passes(&|t| t.put(peer(FROM, last, key)))),
+        [true, false, false]
+    );
 }

@@ -166,7 +166,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
         all.put(with_copy(record, new, keys, &cluster.cluster_id)?);
     }
     for node in other_nodes(view, own) {
-        replace_by_tombstone(&mut all, node, new.now_ms);
+        replace_by_tombstone(&mut all, view, node, new.now_ms);
     }
     delete_all::<NodeStatus>(&mut all, view, |record| record.id != own);
     delete_all::<NodeSchedulability>(&mut all, view, |record| record.id != own);

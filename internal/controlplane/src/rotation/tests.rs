@@ -22,7 +22,7 @@ fn run(founded: &mut Founded) -> Vec<Transaction> {
 
 fn remove(founded: &mut Founded, node: &Node) {
     let mut transaction = Transaction::new("system");
-    jaco_scheduler::replace_by_tombstone(&mut transaction, node, NOW_MS);
+    jaco_scheduler::replace_by_tombstone(&mut transaction, &jaco_state::View::empty(), node, NOW_MS);
     founded.commit(transaction);
 }
 

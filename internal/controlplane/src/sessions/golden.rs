@@ -13,6 +13,7 @@ use super::*;
 
 fn join() -> (v1::JoinRequest, v1::JoinResponse) {
     let request = v1::JoinRequest {
+        host_routes: Vec::new(),
         secret: "ab".repeat(32),
         certificate_request: vec![0x30, 0x82, 1, 2],
         hostname: "node-b".to_owned(),

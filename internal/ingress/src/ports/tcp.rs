@@ -1,4 +1,4 @@
-//! Serves a published TCP port: each connection goes to the next replica in turn that can be reached.
+//! Serves a published TCP port: each connection goes to the less loaded of two replicas, or to another one if that cannot be reached.
 
 use std::io;
 use std::net::SocketAddr;
@@ -61,12 +61,12 @@ fn admit(port: &Port, stream: TcpStream, client: SocketAddr, connections: &mut J
 }
 
 async fn forward(port: &Port, client: TcpStream) {
-    let Some((upstream, _in_flight)) = connect(port).await else {
+    let Some((upstream, in_flight)) = connect(port).await else {
         tracing::debug!(port = port.key.1, "no replica of a published port can be reached");
         return;
     };
     let ended = match prepare(&client).and_then(|()| prepare(&upstream)) {
-        Ok(()) => join(port, client, upstream).await,
+        Ok(()) => in_flight.upstream().lost.run_until_cancelled(join(port, client, upstream)).await.unwrap_or(Ok(())),
         Err(error) => Err(error),
     };
     if let Err(error) = ended {
@@ -130,8 +130,10 @@ impl AsyncWrite for TimedStream<'_> {
 
 async fn connect(port: &Port) -> Option<(TcpStream, InFlightGuard)> {
     let set = port.shared.table.load().ports.get(&port.key).cloned()?;
-    for upstream in set.in_turn(port.shared.clock.now_ms()) {
-        let Some(in_flight) = InFlightGuard::take(&upstream) else { continue };
+    let mut tried = Vec::new();
+    while let Some(in_flight) = set.choose(rand::random(), port.shared.clock.now_ms(), &tried) {
+        let upstream = in_flight.upstream();
+        tried.push(upstream.key.address);
         match timeout(port.shared.limits.connect_timeout, TcpStream::connect(upstream.key.address)).await {
             Ok(Ok(stream)) => return Some((stream, in_flight)),
             Ok(Err(_)) | Err(_) => upstream.eject(port.shared.clock.now_ms(), port.shared.limits.eject_for),

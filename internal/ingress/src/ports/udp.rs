@@ -83,8 +83,8 @@ impl Listener {
 
     fn open(self: &Arc<Self>, client: SocketAddr, set: &UpstreamSet, answers: &mut JoinSet<()>) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
-        let upstream = set.in_turn(now_ms).into_iter().next()?;
-        let in_flight = InFlightGuard::take(&upstream)?;
+        let in_flight = set.choose(rand::random(), now_ms, &[])?;
+        let upstream = Arc::clone(in_flight.upstream());
         let flow = Arc::new(Flow {
             socket: connected(upstream.key.address).ok()?,
             upstream,

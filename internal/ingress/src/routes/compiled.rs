@@ -32,7 +32,9 @@ impl Registry {
         let endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints);
         self.named = endpoints.map(|endpoint| endpoint.container.clone()).collect();
         self.withdrawn.retain(|container| self.named.contains(container));
-        self.upstreams.retain(|_, upstream| upstream.strong_count() > 0);
+        let is_lost = |key: &UpstreamKey| key.remote.is_some_and(|node| table.down_nodes.contains(&node));
+        self.all().iter().filter(|upstream| is_lost(&upstream.key)).for_each(|upstream| upstream.lost.cancel());
+        self.upstreams.retain(|key, upstream| upstream.strong_count() > 0 && !is_lost(key));
         let sets: Vec<Arc<UpstreamSet>> = table
             .backends
             .iter()
@@ -42,6 +44,7 @@ impl Registry {
                         address: endpoint.address,
                         container: endpoint.container.clone(),
                         protocol: backend.protocol,
+                        remote: endpoint.remote,
                     };
                     self.upstream(key, workers)
                 });
@@ -87,6 +90,11 @@ impl Registry {
             upstream.set_withdrawn(true);
         }
         of_container
+    }
+
+    /// Whether the table in force names this container.
+    pub(crate) fn names(&self, container: &str) -> bool {
+        self.named.contains(container)
     }
 
     /// Undoes a withdrawal.

@@ -1,12 +1,12 @@
 //! Builds the routing [`Table`] from a view of the store. Pure.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, Endpoint as NetworkEndpoint, NodeId, PortRoute, ReplicaDesired,
-    ReplicaObserved, ReplicaState, Route, ServiceName,
+    Deployment, DeploymentName, DeploymentRevision, MeshPeer, NodeId, NodeState, NodeStatus, PortRoute, ReplicaDesired,
+    ReplicaObserved, Route, ServiceName,
 };
 
 use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};
@@ -20,38 +20,22 @@ pub const H2C_LABEL: &str = "jaco.io/h2c";
 type ServiceKey<'a> = (&'a DeploymentName, &'a ServiceName);
 
 /// A container that may get traffic.
-struct Candidate<'a> {
+struct Candidate {
     container: String,
-    endpoints: &'a [NetworkEndpoint],
+    /// Its address in the network of its default route. Answers from its other addresses would not find their way to another node.
+    address: IpAddr,
+    /// Its node, if that is not this one.
+    remote: Option<NodeId>,
+    /// Whether the leader does not hear its node.
+    is_doubtful: bool,
 }
 
-/// The nodes whose containers can be reached from here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum UpstreamScope {
-    /// All nodes of the cluster.
-    Cluster,
-    /// Only this node: until there is a mesh, the containers of other nodes cannot be reached.
-    Node(NodeId),
-}
-
-impl UpstreamScope {
-    fn includes(self, node: NodeId) -> bool {
-        match self {
-            UpstreamScope::Cluster => true,
-            UpstreamScope::Node(own) => own == node,
-        }
-    }
-}
-
-/// Builds the table for a view, with the upstreams within reach.
-///
-/// The upstreams of a service are its replicas that run in their current generation. Until a replacement runs, the old container stays
-/// an upstream: the container that the node reports as outgoing, or, while the node has not reported the new generation at all, the
-/// container that it still reports as running. Otherwise the service would have no upstream between the scheduler's write and the
-/// node's next report.
-pub fn render(view: &View, reach: UpstreamScope) -> Table {
-    let candidates = candidates(view, reach);
-    let mut table = Table::default();
+/// Builds the table of the node `own`. The upstreams of a service are its [serving](ReplicaObserved::serving) containers, on this node
+/// and on those that the mesh reaches.
+pub fn render(view: &View, own: NodeId) -> Table {
+    let candidates = candidates(view, own);
+    let down = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Down);
+    let mut table = Table { down_nodes: down.map(|status| status.id).collect(), ..Table::default() };
     let mut positions = BTreeMap::new();
     let mut backend = |table: &mut Table, key: ServiceKey<'_>, port: u16| -> usize {
         *positions.entry((key.0.clone(), key.1.clone(), port)).or_insert_with(|| {
@@ -81,43 +65,38 @@ pub fn render(view: &View, reach: UpstreamScope) -> Table {
     table
 }
 
-fn candidates(view: &View, reach: UpstreamScope) -> BTreeMap<ServiceKey<'_>, Vec<Candidate<'_>>> {
+fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidate>> {
+    let in_mesh: BTreeSet<NodeId> = view.list::<MeshPeer>().map(|peer| peer.node).collect();
+    let states: BTreeMap<NodeId, NodeState> =
+        view.list::<NodeStatus>().map(|status| (status.id, status.state)).collect();
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for desired in view.list::<ReplicaDesired>() {
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
-        if let Some(candidate) = candidate(desired, observed).filter(|_| reach.includes(observed.node)) {
-            found.entry((&desired.deployment, &desired.service)).or_default().push(candidate);
+        let Some((container, [first, ..])) = observed.serving(desired) else { continue };
+        let remote = Some(observed.node).filter(|node| *node != own);
+        let state = remote.and_then(|node| states.get(&node).copied());
+        if state == Some(NodeState::Down)
+            || remote.is_some_and(|node| !in_mesh.contains(&node) || !in_mesh.contains(&own))
+        {
+            continue;
         }
+        let container = container.map_or_else(|| format!("{}@{}", observed.id, observed.generation), str::to_owned);
+        let candidate =
+            Candidate { container, address: first.address, remote, is_doubtful: state == Some(NodeState::Unreachable) };
+        found.entry((&desired.deployment, &desired.service)).or_default().push(candidate);
     }
     found
 }
 
-fn candidate<'a>(desired: &ReplicaDesired, observed: &'a ReplicaObserved) -> Option<Candidate<'a>> {
-    let reported = || Candidate { container: container_of(observed), endpoints: &observed.endpoints };
-    let runs = observed.state == ReplicaState::Running && !observed.endpoints.is_empty();
-    if observed.generation == desired.generation && runs {
-        return Some(reported());
-    }
-    if let Some(outgoing) = &observed.outgoing {
-        return Some(Candidate { container: outgoing.container_id.clone(), endpoints: &outgoing.endpoints });
-    }
-    // The node has not reported the new generation yet. If the replica has moved, its old container is left out: that node may be down.
-    (observed.generation < desired.generation && observed.node == desired.node && runs).then(reported)
-}
-
-fn container_of(observed: &ReplicaObserved) -> String {
-    observed.container_id.clone().unwrap_or_else(|| format!("{}@{}", observed.id, observed.generation))
-}
-
-/// One endpoint per candidate: its address in the first of its networks, by name.
-fn endpoints(candidates: &[Candidate<'_>], port: u16) -> Vec<Endpoint> {
-    candidates
-        .iter()
-        .filter_map(|candidate| {
-            let first = candidate.endpoints.iter().min_by(|a, b| a.network.cmp(&b.network))?;
-            Some(Endpoint { address: SocketAddr::new(first.address, port), container: candidate.container.clone() })
-        })
-        .collect()
+/// Containers on unreachable nodes are used only when there are no others. They may still answer: perhaps only their daemon is away.
+fn endpoints(candidates: &[Candidate], port: u16) -> Vec<Endpoint> {
+    let only_doubtful = candidates.iter().all(|candidate| candidate.is_doubtful);
+    let endpoint = |candidate: &Candidate| Endpoint {
+        address: SocketAddr::new(candidate.address, port),
+        container: candidate.container.clone(),
+        remote: candidate.remote,
+    };
+    candidates.iter().filter(|candidate| only_doubtful || !candidate.is_doubtful).map(endpoint).collect()
 }
 
 fn protocol(view: &View, (deployment, service): ServiceKey<'_>) -> UpstreamProtocol {

@@ -4,7 +4,7 @@
 
 use std::net::SocketAddr;
 
-use jaco_types::{DeploymentName, Protocol, ServiceName};
+use jaco_types::{DeploymentName, NodeId, Protocol, ServiceName};
 use serde::{Deserialize, Serialize};
 
 /// Everything the ingress serves.
@@ -16,6 +16,9 @@ pub struct Table {
     pub ports: Vec<PortRule>,
     /// The services behind the routes and ports, which refer to them by position.
     pub backends: Vec<Backend>,
+    /// Nodes that are down. Connections to their containers are ended, because a dead machine closes none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub down_nodes: Vec<NodeId>,
 }
 
 /// One HTTP route.
@@ -75,4 +78,7 @@ pub struct Endpoint {
     pub address: SocketAddr,
     /// Engine id of the container; it tells a new container from an old one at the same address.
     pub container: String,
+    /// The container's node, if that is not this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remote: Option<NodeId>,
 }

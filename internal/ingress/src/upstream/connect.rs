@@ -43,9 +43,9 @@ pub(crate) async fn http1(worker: &Arc<Worker>, upstream: &Upstream) -> Result<H
     let stream = TokioIo::new(tcp(worker, upstream).await?);
     // Vectored writes would save a copy of uploaded bodies, but make every request without a body slower.
     let (sender, connection) = http1::Builder::new().max_buf_size(piece).writev(false).handshake(stream).await?;
-    let address = upstream.key.address;
+    let (address, lost) = (upstream.key.address, upstream.lost.clone());
     let task = worker.upstreams.spawn(async move {
-        if let Err(error) = connection.with_upgrades().await {
+        if let Some(Err(error)) = lost.run_until_cancelled(connection.with_upgrades()).await {
             tracing::debug!(%address, %error, "connection to an upstream ended");
         }
     });
@@ -66,9 +66,9 @@ pub(crate) async fn http2(
         .max_send_buf_size(piece)
         .handshake(TokioIo::new(stream))
         .await?;
-    let address = upstream.key.address;
+    let (address, lost) = (upstream.key.address, upstream.lost.clone());
     worker.upstreams.spawn(async move {
-        if let Err(error) = connection.await {
+        if let Some(Err(error)) = lost.run_until_cancelled(connection).await {
             tracing::debug!(%address, %error, "connection to an upstream ended");
         }
     });

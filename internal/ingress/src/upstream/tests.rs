@@ -9,6 +9,7 @@ fn upstream(port: u16) -> Arc<Upstream> {
         address: ([127, 0, 0, 1], port).into(),
         container: format!("c{port}"),
         protocol: UpstreamProtocol::Http1,
+        remote: None,
     };
     Arc::new(Upstream::new(key, 1))
 }
@@ -20,7 +21,6 @@ fn set(count: u16) -> UpstreamSet {
 #[test]
 fn an_empty_set_has_no_choice() {
     assert!(set(0).choose(7, 0, &[]).is_none());
-    assert!(set(0).in_turn(0).is_empty());
 }
 
 #[test]
@@ -91,18 +91,16 @@ fn a_withdrawn_upstream_is_never_chosen() {
     }
     set.upstreams[1].set_withdrawn(true);
     assert!(set.choose(1, 0, &[]).is_none());
-    assert!(set.in_turn(0).is_empty());
     assert!(InFlightGuard::take(&set.upstreams[0]).is_none());
     assert_eq!(set.upstreams[0].active(), 0);
 }
 
 #[test]
-fn turns_go_round_and_put_ejected_upstreams_last() {
-    let set = set(3);
-    let firsts: Vec<u16> = (0..6).map(|_| set.in_turn(0)[0].key.address.port()).collect();
-    assert_eq!(firsts, [1, 2, 3, 1, 2, 3]);
-    set.upstreams[1].eject(0, Duration::from_secs(10));
-    let turn: Vec<u16> = set.in_turn(1).iter().map(|upstream| upstream.key.address.port()).collect();
-    assert_eq!(turn.last(), Some(&2));
-    assert_eq!(turn.len(), 3);
+fn the_nearer_upstream_is_chosen_only_while_the_load_is_equal() {
+    let far = Upstream::new(UpstreamKey { remote: Some(jaco_types::NodeId(2)), ..upstream(1).key.clone() }, 1);
+    let set = UpstreamSet::new(vec![Arc::new(far), upstream(2)]);
+    for random in 0..4 {
+        let chosen = [(); 3].map(|()| set.choose(random, 0, &[]).unwrap());
+        assert_eq!(chosen.map(|guard| guard.upstream().key.address.port()), [2, 1, 2]);
+    }
 }

@@ -60,16 +60,19 @@ fn ingress(limits: Limits) -> Ingress {
 }
 
 #[tokio::test]
-async fn tcp_connections_take_turns_and_half_close_is_passed_on() {
+async fn tcp_connections_go_to_the_less_busy_replica_and_half_close_is_passed_on() {
     let mut tasks = JoinSet::new();
     let replicas = [counting(&mut tasks).await, counting(&mut tasks).await];
     let ingress = ingress(Limits::default());
     let port = free_port().await;
     ingress.apply(&port_table(Protocol::Tcp, port, &replicas));
-    let mut seen = Vec::new();
+    let (mut seen, mut streams) = (Vec::new(), Vec::new());
     for _ in 0..6 {
         let mut stream = connect(port).await;
         seen.push(greeting(&mut stream).await);
+        streams.push(stream);
+    }
+    for mut stream in streams {
         stream.write_all(&vec![7; 300_000]).await.unwrap();
         stream.shutdown().await.unwrap();
         let mut answer = String::new();
@@ -79,7 +82,26 @@ async fn tcp_connections_take_turns_and_half_close_is_passed_on() {
     for replica in replicas {
         assert_eq!(seen.iter().filter(|port| **port == replica.port()).count(), 3, "{seen:?}");
     }
-    assert!(seen.windows(2).all(|pair| pair[0] != pair[1]), "{seen:?}");
+}
+
+#[tokio::test]
+async fn the_nearer_replica_wins_a_tie_and_connections_to_a_dead_node_end() {
+    let mut tasks = JoinSet::new();
+    let (far, near) = (counting(&mut tasks).await, counting(&mut tasks).await);
+    let (ingress, port, node) = (ingress(Limits::default()), free_port().await, jaco_types::NodeId(2));
+    let mut table = port_table(Protocol::Tcp, port, &[far, near]);
+    table.backends[0].endpoints[0].remote = Some(node);
+    ingress.apply(&table);
+    let mut streams = Vec::new();
+    for replica in [near, far].repeat(5) {
+        let mut stream = connect(port).await;
+        assert_eq!(greeting(&mut stream).await, replica.port());
+        streams.push(stream);
+    }
+    ingress.apply(&jaco_ingress::Table { down_nodes: vec![node], ..port_table(Protocol::Tcp, port, &[near]) });
+    let _end = tokio::time::timeout(PATIENCE, streams[1].read_u8()).await.expect("left open");
+    streams[0].shutdown().await.unwrap();
+    assert_eq!(streams[0].read_u8().await.unwrap(), b'0');
 }
 
 #[tokio::test]

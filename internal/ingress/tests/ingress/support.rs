@@ -131,7 +131,7 @@ pub(crate) fn backend(endpoints: &[SocketAddr]) -> Backend {
         protocol: UpstreamProtocol::Http1,
         endpoints: endpoints
             .iter()
-            .map(|address| Endpoint { address: *address, container: container(*address) })
+            .map(|address| Endpoint { remote: None, address: *address, container: container(*address) })
             .collect(),
     }
 }
@@ -146,12 +146,18 @@ pub(crate) fn route(path: &str, strip_path: bool, backend: usize) -> RouteRule {
 
 /// A table with the catch-all route of `a.example` to these replicas.
 pub(crate) fn table(endpoints: &[SocketAddr]) -> Table {
-    Table { routes: vec![route("", false, 0)], ports: Vec::new(), backends: vec![backend(endpoints)] }
+    Table {
+        down_nodes: Vec::new(),
+        routes: vec![route("", false, 0)],
+        ports: Vec::new(),
+        backends: vec![backend(endpoints)],
+    }
 }
 
 /// A table with one published port of these replicas.
 pub(crate) fn port_table(protocol: Protocol, host_port: u16, endpoints: &[SocketAddr]) -> Table {
     Table {
+        down_nodes: Vec::new(),
         routes: Vec::new(),
         ports: vec![PortRule { protocol, host_port, backend: 0 }],
         backends: vec![backend(endpoints)],

@@ -22,6 +22,8 @@ pub struct ServiceOverride {
     pub(crate) networks: Option<Vec<(NetworkName, FieldPosition)>>,
     /// Whether a replica must never run twice at once.
     pub exclusive: bool,
+    /// Whether replicas see the addresses of the clients of their published ports.
+    pub keep_client_address: bool,
     /// What happens to replicas of a dead node.
     pub reschedule: Reschedule,
     /// Position of the whole entry.
@@ -38,6 +40,7 @@ static SERVICE: Table = Table {
         key("networks"),
         key("exclusive"),
         key("reschedule"),
+        key("keep_client_address"),
     ],
 };
 
@@ -59,7 +62,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<ServiceOve
 fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride> {
     let (mut name, mut replicas, mut mode, mut hosts) = (None, None, None, None);
     let (mut networks, mut exclusive, mut reschedule) = (None, false, Reschedule::Auto);
-    let mut has_name = false;
+    let (mut has_name, mut keep_client_address) = (false, false);
     for (key, value) in report.keyed(field, &SERVICE) {
         match key {
             "name" => {
@@ -73,6 +76,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
             "placement" => mode = read::word(report, &value, &["spread", "pack", "hosts", "global"]),
             "hosts" => hosts = Some(self::hosts(report, &value)),
             "networks" => networks = network_list(report, &value),
+            "keep_client_address" => keep_client_address = read::boolean(report, &value).unwrap_or_default(),
             "exclusive" => exclusive = read::boolean(report, &value).unwrap_or_default(),
             _ => match read::word(report, &value, &["auto", "always", "never"]) {
                 Some("always") => reschedule = Reschedule::Always,
@@ -88,7 +92,16 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
     if placement == Some(Placement::Global) && replicas.is_some() {
         report.invalid(field, "`placement: global` runs one replica on each node; remove `replicas`");
     }
-    Some(ServiceOverride { name: name?, replicas, placement, networks, exclusive, reschedule, spot: field.spot() })
+    Some(ServiceOverride {
+        name: name?,
+        replicas,
+        placement,
+        networks,
+        exclusive,
+        keep_client_address,
+        reschedule,
+        spot: field.spot(),
+    })
 }
 
 fn hosts(report: &mut Report<'_>, field: &Field<'_>) -> Vec<Hostname> {

@@ -1,6 +1,6 @@
 //! Reads how a service is connected: its networks, links and shared namespaces.
 
-use jaco_types::{NetworkAttachment, ServiceName};
+use jaco_types::{NetworkAttachment, NetworkMode, ServiceName};
 
 use super::depends::imply;
 use super::draft::Draft;
@@ -35,6 +35,10 @@ fn attachment(report: &mut Report<'_>, field: &Field<'_>) -> NetworkAttachment {
         match key {
             "aliases" => attachment.aliases = read::distinct(report, &value, false),
             "priority" => attachment.priority = read::integer(report, &value, i64::MIN, i64::MAX).unwrap_or_default(),
+            "gw_priority" => {
+                attachment.gw_priority = read::integer(report, &value, i64::MIN, i64::MAX).unwrap_or_default()
+            }
+            "ipv4_address" => attachment.ipv4_address = super::ipam::parsed(report, &value, "an IPv4 address"),
             _ => engine_options(report, &value, "networks.driver_opts"),
         }
     }
@@ -58,11 +62,15 @@ pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &m
     let Some(mode) = read::text(report, field) else { return };
     draft.network_mode = Some(field.spot());
     match mode.as_str() {
-        "none" => report.not_yet("network_mode.none", field, "give it a network of its own with `internal: true`"),
-        "host" => report.not_yet("network_mode.host", field, "publish the ports it needs with `ports`"),
-        shared if shared.starts_with("service:") => {
-            report.not_yet("network_mode.service", field, "use a common network and the service's name");
-        }
+        "none" => draft.container.network_mode = NetworkMode::None,
+        "host" => draft.container.network_mode = NetworkMode::Host,
+        shared if shared.starts_with("service:") => match ServiceName::new(&shared["service:".len()..]) {
+            Ok(name) => {
+                imply(name.clone(), field.spot(), &mut draft.depends_on);
+                draft.container.network_mode = NetworkMode::Service(name);
+            }
+            Err(problem) => report.invalid(field, problem.to_string()),
+        },
         foreign if foreign.starts_with("container:") => report.refused(
             "network_mode.container",
             field,
@@ -71,8 +79,34 @@ pub(crate) fn network_mode(report: &mut Report<'_>, field: &Field<'_>, draft: &m
         _ => report.refused(
             "network_mode.other",
             field,
-            "is not offered; leave `network_mode` out, and use `networks` to choose networks",
+            "can only be `none`, `host` or `service:<name>`; leave it out, and use `networks` to choose networks",
         ),
+    }
+}
+
+/// Handles the settings that need a network of the container's own, in a service with `network_mode`.
+pub(crate) fn without_own_network(report: &mut Report<'_>, draft: &mut Draft) {
+    let Some(spot) = &draft.network_mode else { return };
+    let container = &mut draft.container;
+    match &container.network_mode {
+        NetworkMode::Networks => {}
+        NetworkMode::Host | NetworkMode::None => {
+            if !std::mem::take(&mut draft.ports).is_empty() {
+                report.note("network_mode.ports", spot, "`ports` has no effect with this `network_mode`");
+            }
+        }
+        NetworkMode::Service(owner) => {
+            container.expose.clear();
+            let keys = [
+                ("ports", draft.ports.is_empty()),
+                ("hostname", container.hostname.is_none()),
+                ("dns", container.dns.is_empty()),
+                ("extra_hosts", container.extra_hosts.is_empty()),
+            ];
+            for (key, _) in keys.into_iter().filter(|(_, is_absent)| !is_absent) {
+                report.invalid(spot, format!("the service uses the network of `{owner}`; move its `{key}` there"));
+            }
+        }
     }
 }
 

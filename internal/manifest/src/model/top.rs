@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use jaco_types::{ErrorCode, NetworkName, NetworkSpec, VolumeName, VolumeSpec};
 
-use super::{MAX_NETWORKS, MAX_VOLUMES, connect};
+use super::{MAX_NETWORKS, MAX_VOLUMES, connect, ipam};
 use crate::reading::keys::{self, Table};
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report};
@@ -18,6 +18,7 @@ pub(crate) fn networks(
     used: &BTreeMap<NetworkName, Vec<FieldPosition>>,
 ) -> BTreeMap<NetworkName, NetworkSpec> {
     let mut specs = BTreeMap::new();
+    let mut subnets = Vec::new();
     let mut names: BTreeMap<String, ()> = BTreeMap::new();
     if let Some(field) = field {
         let entries = report.entries(field);
@@ -28,9 +29,15 @@ pub(crate) fn networks(
             let child = field.child(entry);
             let Some(key) = read::network_name(report, &child, &entry.key) else { continue };
             report.set_unused(!used.contains_key(&key));
-            let (spec, name) = network(report, &child);
+            let (spec, name) = network(report, &child, &key);
             if name.is_some_and(|name| names.insert(name, ()).is_some()) {
                 report.refused("network.name.twice", &child, "two networks have the same `name`; use one network");
+            }
+            if let Some(fixed) = spec.fixed.filter(|_| used.contains_key(&key)) {
+                if subnets.iter().any(|other| jaco_types::ranges::overlap(*other, fixed.subnet)) {
+                    report.invalid(&child, format!("the subnet {} overlaps that of another network", fixed.subnet));
+                }
+                subnets.push(fixed.subnet);
             }
             report.set_unused(false);
             specs.insert(key, spec);
@@ -52,9 +59,9 @@ pub(crate) fn networks(
 }
 
 /// One network, and its explicit name.
-fn network(report: &mut Report<'_>, field: &Field<'_>) -> (NetworkSpec, Option<String>) {
+fn network(report: &mut Report<'_>, field: &Field<'_>, key: &NetworkName) -> (NetworkSpec, Option<String>) {
     let mut spec = NetworkSpec::default();
-    let mut name = None;
+    let (mut name, mut is_external) = (None, false);
     for (key, value) in report.keyed(field, &keys::NETWORK) {
         match key {
             "driver" => network_driver(report, &value),
@@ -65,21 +72,31 @@ fn network(report: &mut Report<'_>, field: &Field<'_>) -> (NetworkSpec, Option<S
                 }
             }
             "internal" => spec.internal = read::boolean(report, &value).unwrap_or_default(),
-            "ipam" => ipam(report, &value),
+            "ipam" => spec.fixed = ipam::read(report, &value),
             "labels" => spec.labels = read::string_map(report, &value),
-            _ => {
-                name = read::text(report, &value);
-                if name.is_some() {
-                    report.note(
-                        "network.name",
-                        &value,
-                        "a network's `name` has no effect: a network belongs to its deployment",
-                    );
-                }
+            // The old form is `external: {name: …}`.
+            "external" if matches!(value.node.value, crate::Value::Map(_)) => {
+                is_external = true;
+                let named =
+                    report.entries(&value).iter().find(|entry| entry.key == "name").map(|entry| value.child(entry));
+                name = named.and_then(|named| Some((read::text(report, &named)?, named))).or(name);
             }
+            "external" => is_external = read::boolean(report, &value).unwrap_or_default(),
+            _ => name = read::text(report, &value).map(|text| (text, value)),
         }
     }
-    (spec, name)
+    if !is_external {
+        if let Some((_, place)) = &name {
+            let text = "a network's `name` has no effect: a network belongs to its deployment; `jaco network create` makes one to share";
+            report.note("network.name", place, text);
+        }
+        return (spec, name.map(|(name, _)| name));
+    }
+    if spec.internal || spec.fixed.is_some() {
+        report.invalid(field, "an external network has neither `internal` nor `ipam`; remove them, or `external`");
+    }
+    let name = name.map_or_else(|| key.to_string(), |(name, _)| name);
+    (NetworkSpec { external: read::network_name(report, field, &name), ..NetworkSpec::default() }, Some(name))
 }
 
 fn network_driver(report: &mut Report<'_>, field: &Field<'_>) {
@@ -90,33 +107,6 @@ fn network_driver(report: &mut Report<'_>, field: &Field<'_>) {
             field,
             "this network driver is not offered; use bridge or overlay, which both mean the cluster's network",
         ),
-    }
-}
-
-/// `ipam`: addresses come from the cluster's pool, so only an empty block, or the default driver alone, is accepted.
-fn ipam(report: &mut Report<'_>, field: &Field<'_>) {
-    for entry in report.entries(field) {
-        let child = field.child(entry);
-        let harmless = match entry.key.as_str() {
-            "driver" => read::text(report, &child).is_none_or(|driver| driver == "default"),
-            "config" | "options" => child.is_off() || empty_items(&child),
-            key if key.starts_with("x-") => true,
-            key => {
-                report.unknown_key(&child, key, ["driver", "config", "options"]);
-                true
-            }
-        };
-        if !harmless {
-            report.not_yet("network.ipam", &child, "remove `ipam`: addresses come from the cluster's pool");
-        }
-    }
-}
-
-/// Whether a list holds nothing but empty mappings.
-fn empty_items(field: &Field<'_>) -> bool {
-    match &field.node.value {
-        crate::Value::List(items) => items.iter().all(|node| Field::root(node).is_off()),
-        crate::Value::Scalar(_) | crate::Value::Map(_) => false,
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! Decisions worth knowing:
 //! - `platform` is passed to the engine. The scheduler does not consider it yet; a note tells the user.
-//! - A network's `name` has no effect: a network belongs to its deployment, and no other deployment can join it by name.
+//! - A network's `name` has no effect unless it is external: no deployment can join the network of another by name.
 //! - Named volumes, anonymous volumes and binds of absolute paths are supported. Relative paths are not yet: the files of the project
 //!   are not on the nodes.
 

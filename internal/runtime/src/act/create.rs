@@ -3,18 +3,16 @@
 use super::*;
 
 impl StepRunner {
-    pub(super) async fn create(
-        &self,
-        job: &Job,
-        networks: &mut Vec<Network>,
-        touched: &mut Vec<String>,
-    ) -> Result<(), StepError> {
+    pub(super) async fn create(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {
         let Some(target) = &job.target else { return Ok(()) };
         let spec = self.clear_spec(target)?;
         let Some(service) = spec.services.get(&target.desired.service) else { return Ok(()) };
         if target.limited_binds {
             self.check_binds(target, service)?;
         }
+        self.prepare_networks(job).await?;
+        let addressing =
+            self.networks.assign(&target.desired, &target.spec).map_err(|error| network_error(job, error))?;
         let request = container::config(CreateInput {
             cluster_id: &job.cluster.cluster_id,
             desired: &target.desired,
@@ -23,13 +21,13 @@ impl StepRunner {
             service,
             epoch: target.epoch,
             peers: &target.peers,
+            addressing: &addressing,
             api: job.api,
         })
         .map_err(|error| create_error(&error))?;
         if !request.left_out.is_empty() {
             tracing::warn!(replica = %job.id, fields = ?request.left_out, api = %job.api, "the engine does not know these fields");
         }
-        self.networks_of(job, networks).await?;
         self.volumes_of(job, target).await?;
         let CreateRequest { name, platform, mut body, connect, .. } = request;
         self.clear_command(job, &mut body).await?;
@@ -122,23 +120,9 @@ impl StepRunner {
         step_error(job, &error)
     }
 
-    pub(super) async fn networks_of(&self, job: &Job, ready: &mut Vec<Network>) -> Result<(), StepError> {
+    pub(super) async fn prepare_networks(&self, job: &Job) -> Result<(), StepError> {
         let Some(target) = &job.target else { return Ok(()) };
-        let Some(service) = target.spec.services.get(&target.desired.service) else { return Ok(()) };
-        for key in joined_networks(&service.container).keys() {
-            ready.push(self.network(&job.cluster, target, key).await.map_err(|error| network_error(&error))?);
-        }
-        Ok(())
-    }
-
-    async fn network(
-        &self,
-        cluster: &ClusterMeta,
-        target: &Target,
-        key: &NetworkName,
-    ) -> Result<Network, NetworkError> {
-        let spec = target.spec.networks.get(key).cloned().unwrap_or_default();
-        self.networks.ensure(WantedNetwork { cluster, deployment: &target.desired.deployment, key, spec: &spec }).await
+        self.networks.prepare(&target.desired, &target.spec).await.map_err(|error| network_error(job, error))
     }
 
     async fn volumes_of(&self, job: &Job, target: &Target) -> Result<(), StepError> {

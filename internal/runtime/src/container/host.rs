@@ -10,13 +10,15 @@ use bollard::models::{
 use jaco_types::{ContainerSpec, Logging, Mount, ServiceName, TmpfsMount, VolumeName, volume_name};
 
 use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, peer};
+use crate::network::RESOLV_CONF;
 
 /// Log rotation where the spec sets no logging: 3 files of 10 MB, so that a container cannot fill the disk with its output.
 const DEFAULT_LOG: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
 
 pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Result<HostConfig, CreateError> {
     let spec = &input.service.container;
-    let (binds, mounts) = mounts(input, left_out)?;
+    let (binds, mut mounts) = mounts(input, left_out)?;
+    mounts.extend(resolv_conf(input));
     let mut host = HostConfig {
         binds: some(binds),
         mounts: some(mounts),
@@ -51,6 +53,19 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
     devices(spec, &mut host);
     resources(spec, &mut host);
     Ok(host)
+}
+
+/// The mount of the file that names the node's resolver, unless the compose file mounts a file of its own there.
+fn resolv_conf(input: CreateInput<'_>) -> Option<EngineMount> {
+    let has_own = input.service.container.mounts.iter().any(|mount| mount.target() == RESOLV_CONF);
+    Some(EngineMount {
+        typ: Some(MountType::BIND),
+        source: Some(input.addressing.resolv_conf.clone().filter(|_| !has_own)?),
+        target: Some(RESOLV_CONF.to_owned()),
+        // The file is on the daemon's disk, which a container must not fill.
+        read_only: Some(true),
+        ..Default::default()
+    })
 }
 
 fn some<T>(list: Vec<T>) -> Option<Vec<T>> {

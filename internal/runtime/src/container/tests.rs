@@ -2,12 +2,14 @@
 
 use super::*;
 use crate::testing;
+use jaco_types::{NetworkAttachment, NetworkName};
 
 fn request(service: &ServiceSpec, api: ApiVersion) -> Result<CreateRequest, CreateError> {
     let deployment = testing::deployment("shop", [("web", service.clone())]);
     let desired = testing::desired("shop", "web", service);
     let peers = BTreeMap::from([(ServiceName::new("db").unwrap(), "cafe".to_owned())]);
     config(CreateInput {
+        addressing: &Addressing::default(),
         cluster_id: "c1",
         desired: &desired,
         raft_index: 7,
@@ -156,6 +158,7 @@ fn an_exclusive_container_knows_its_epoch_and_no_user_can_forge_it() {
     let desired = testing::desired("shop", "web", &service);
     let body = |epoch| {
         let input = CreateInput {
+            addressing: &Addressing::default(),
             cluster_id: "c1",
             desired: &desired,
             raft_index: 7,

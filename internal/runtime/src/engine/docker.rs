@@ -9,7 +9,7 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use bollard::models::{
-    ContainerCreateBody, EndpointSettings, NetworkConnectRequest, NetworkCreateRequest, VolumeCreateRequest,
+    ContainerCreateBody, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest, VolumeCreateRequest,
 };
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
@@ -24,7 +24,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 
 use super::{
     ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Image, LogOptions, Network,
-    OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
+    NewNetwork, OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
@@ -36,6 +36,8 @@ const SHORT: Duration = Duration::from_secs(20);
 const LONG: Duration = Duration::from_secs(120);
 /// A pull is given up when no message arrives for this long.
 const PULL_SILENCE: Duration = Duration::from_secs(120);
+/// Minor API version of engine 29.
+const FIRST_API_WITH_NFTABLES: usize = 52;
 /// The events that the reconciler needs. The `exec_*` events are left out: they would wake it at every health check.
 const EVENTS: &[&str] = &[
     "create",
@@ -281,10 +283,12 @@ impl Engine for DockerEngine {
         .boxed()
     }
 
-    fn create_network(&self, request: NetworkCreateRequest) -> BoxFuture<'_, Result<(), EngineError>> {
+    fn create_network(&self, network: NewNetwork) -> BoxFuture<'_, Result<(), EngineError>> {
         async move {
             let docker = self.client().await?;
-            self.bounded("create network", LONG, docker.create_network(request)).await.map(|_| ())
+            self.bounded("create network", LONG, docker.create_network(convert::network_request(network)))
+                .await
+                .map(|_| ())
         }
         .boxed()
     }
@@ -337,6 +341,28 @@ impl Engine for DockerEngine {
             let docker = self.client().await?;
             let request = NetworkConnectRequest { container: container.to_owned(), endpoint_config: Some(endpoint) };
             self.bounded("connect", LONG, docker.connect_network(network, request)).await
+        }
+        .boxed()
+    }
+
+    fn disconnect<'a>(&'a self, network: &'a str, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        async move {
+            let docker = self.client().await?;
+            let request = NetworkDisconnectRequest { container: container.to_owned(), force: Some(true) };
+            self.bounded("disconnect", LONG, docker.disconnect_network(network, request)).await
+        }
+        .boxed()
+    }
+
+    fn uses_nftables(&self) -> BoxFuture<'_, Result<bool, EngineError>> {
+        async move {
+            let docker = self.client().await?;
+            // The question starts several programs, so engines that have no choice are not asked.
+            if docker.client_version().minor_version < FIRST_API_WITH_NFTABLES {
+                return Ok(false);
+            }
+            let backend = self.bounded("info", SHORT, docker.info()).await?.firewall_backend;
+            Ok(backend.and_then(|backend| backend.driver).is_some_and(|driver| driver.starts_with("nftables")))
         }
         .boxed()
     }

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use bollard::models::{ContainerCreateBody, EndpointSettings, MountType, NetworkCreateRequest, VolumeCreateRequest};
+use bollard::models::{ContainerCreateBody, EndpointSettings, MountType, VolumeCreateRequest};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -18,7 +18,8 @@ use tokio::sync::broadcast;
 
 use super::{
     ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Health, Image, LogOptions,
-    Network, OutputChunk, OutputStream, ProcessState, ProgressSink, PullProgress, StartedExec, TerminalSize, Volume,
+    Network, NewNetwork, OutputChunk, OutputStream, ProcessState, ProgressSink, PullProgress, StartedExec,
+    TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
@@ -41,6 +42,8 @@ pub struct State {
     pub containers: BTreeMap<String, Container>,
     /// Networks by name.
     pub networks: BTreeMap<String, Network>,
+    /// Whether the engine writes its rules with nftables.
+    pub uses_nftables: bool,
     /// Ranges that the engine refuses for networks.
     pub refused_ranges: Vec<String>,
     /// Volumes by name; anonymous ones are not kept.
@@ -224,7 +227,9 @@ impl State {
             started_at_ms: None,
             finished_at_ms: None,
             stop_grace: body.stop_timeout.and_then(|s| u64::try_from(s).ok()).map(Duration::from_secs),
-            networks: joined.into_keys().map(|name| (name, None)).collect(),
+            networks: joined.into_iter().map(|(name, endpoint)| (name, fixed_address(endpoint))).collect(),
+            network_namespace: String::new(),
+            resolv_conf: None,
             shares: [host.network_mode, host.pid_mode, host.ipc_mode]
                 .into_iter()
                 .flatten()
@@ -314,7 +319,7 @@ impl Engine for FakeEngine {
                 found.health = health.or(Some(Health::Starting));
             }
             let host = Ipv4Addr::from(0x0a00_0000 + u32::try_from(address).unwrap_or_default());
-            found.networks.values_mut().for_each(|slot| *slot = Some(IpAddr::V4(host)));
+            found.networks.values_mut().for_each(|slot| *slot = slot.or(Some(IpAddr::V4(host))));
             let name = found.name.clone();
             state.calls.push(format!("start {name}"));
             Ok(())
@@ -410,13 +415,9 @@ impl Engine for FakeEngine {
         }))
     }
 
-    fn create_network(&self, request: NetworkCreateRequest) -> BoxFuture<'_, Result<(), EngineError>> {
+    fn create_network(&self, request: NewNetwork) -> BoxFuture<'_, Result<(), EngineError>> {
         ready(self.answer(|state, _| {
-            let configs = request.ipam.and_then(|ipam| ipam.config).unwrap_or_default();
-            if configs
-                .iter()
-                .any(|config| state.refused_ranges.iter().any(|range| Some(range) == config.subnet.as_ref()))
-            {
+            if state.refused_ranges.contains(&request.subnet.to_string()) {
                 let message = "Pool overlaps with other one on this address space".to_owned();
                 return Err(EngineError::Refused { status: 403, message });
             }
@@ -424,8 +425,11 @@ impl Engine for FakeEngine {
             let network = Network {
                 id: request.name.clone(),
                 name: request.name.clone(),
-                labels: request.labels.unwrap_or_default().into_iter().collect(),
-                subnet: configs.into_iter().find_map(|config| config.subnet).unwrap_or_default(),
+                labels: request.labels,
+                options: request.options,
+                subnet: Some(request.subnet),
+                gateway: Some(request.gateway),
+                ..Network::default()
             };
             state.networks.insert(request.name, network);
             Ok(())
@@ -462,15 +466,25 @@ impl Engine for FakeEngine {
         &'a self,
         network: &'a str,
         container: &'a str,
-        _endpoint: EndpointSettings,
+        endpoint: EndpointSettings,
     ) -> BoxFuture<'a, Result<(), EngineError>> {
         ready(self.answer(|state, _| {
             if !state.networks.contains_key(network) {
                 return Err(missing("network", network));
             }
-            state.find(container)?.networks.insert(network.to_owned(), None);
+            state.find(container)?.networks.insert(network.to_owned(), fixed_address(endpoint));
             Ok(())
         }))
+    }
+
+    fn disconnect<'a>(&'a self, network: &'a str, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        ready(self.answer(|state, _| {
+            state.find(container)?.networks.remove(network).map(drop).ok_or_else(|| missing("network", network))
+        }))
+    }
+
+    fn uses_nftables(&self) -> BoxFuture<'_, Result<bool, EngineError>> {
+        ready(self.answer(|state, _| Ok(state.uses_nftables)))
     }
 
     fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Volume>, EngineError>> {
@@ -580,4 +594,8 @@ fn echo(input: tokio::io::DuplexStream) -> BoxStream<'static, Result<(OutputStre
         (count > 0).then(|| (Ok((OutputStream::Stdout, piece.into())), input))
     })
     .boxed()
+}
+
+fn fixed_address(endpoint: EndpointSettings) -> Option<IpAddr> {
+    endpoint.ipam_config?.ipv4_address?.parse().ok()
 }

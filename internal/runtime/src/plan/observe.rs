@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use jaco_types::{Endpoint, ErrorCode, Outgoing, ReplicaId, ReplicaObserved, ReplicaState, ServiceSpec, network_name};
+use jaco_types::{Endpoint, ErrorCode, JoinedNetwork, Outgoing, ReplicaId, ReplicaObserved, ReplicaState};
 
 use super::{Ending, ImageState, Memory, SUSTAINED_MS, UP_AFTER_MS, Wanted, World, split};
-use crate::container::joined_networks;
 use crate::engine::{Container, Health, ProcessState};
 use crate::lease::ExclusivePermits;
 use crate::now::Now;
@@ -40,7 +39,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         .map(|container| Outgoing {
             generation: generation_of(committed, container),
             container_id: container.id.clone(),
-            endpoints: endpoints(wanted, container),
+            endpoints: reported_endpoints(committed, container).unwrap_or_else(|| endpoints(wanted, container)),
         });
     let status = status(world, wanted, memory, split.current, outgoing.is_some());
     let serves = status.state == ReplicaState::Running;
@@ -98,21 +97,19 @@ fn generation_of(committed: Option<&ReplicaObserved>, container: &Container) -> 
 }
 
 fn endpoints(wanted: &Wanted<'_>, container: &Container) -> Vec<Endpoint> {
-    addresses(wanted.service, container, |key| network_name(&wanted.desired.deployment, key))
+    let endpoint = |network: JoinedNetwork| {
+        let address = container.networks.get(&network.scope.engine_name()).copied().flatten()?;
+        Some(Endpoint { network: network.key, address })
+    };
+    wanted.deployment.networks_of(wanted.service).into_iter().filter_map(endpoint).collect()
 }
 
-fn addresses(
-    service: &ServiceSpec,
-    container: &Container,
-    engine_name: impl Fn(&jaco_types::NetworkName) -> String,
-) -> Vec<Endpoint> {
-    joined_networks(&service.container)
-        .into_keys()
-        .filter_map(|network| {
-            let address = container.networks.get(&engine_name(&network)).copied().flatten()?;
-            Some(Endpoint { network, address })
-        })
-        .collect()
+/// The endpoints that were reported for an outgoing container, if it still has them. The wanted spec may name other networks.
+fn reported_endpoints(committed: Option<&ReplicaObserved>, container: &Container) -> Option<Vec<Endpoint>> {
+    let observed = committed?;
+    let reported = [Some(&observed.endpoints), observed.outgoing.as_ref().map(|outgoing| &outgoing.endpoints)];
+    let has = |endpoint: &Endpoint| container.networks.values().any(|address| *address == Some(endpoint.address));
+    reported.into_iter().flatten().find(|endpoints| !endpoints.is_empty() && endpoints.iter().all(has)).cloned()
 }
 
 /// A replica's state, with its reason.

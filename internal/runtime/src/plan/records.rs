@@ -1,15 +1,12 @@
-//! Reads from the store which replicas and networks this node should have, and what it has reported. Pure.
+//! Reads from the store which replicas this node should have, and what it has reported. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
     DeploymentName, DeploymentRevision, DeploymentSpec, NodeId, ReplicaDesired, ReplicaId, ReplicaObserved,
-    ReplicaState, ServiceName, ServiceSpec, Subnet, network_name,
+    ReplicaState, ServiceName, ServiceSpec,
 };
-
-use crate::container::joined_networks;
-use crate::engine::{Container, Network};
 
 /// A replica that is to run here, with its spec.
 #[derive(Debug, Clone, Copy)]
@@ -41,8 +38,6 @@ pub struct Records<'a> {
     pub deployments: BTreeSet<DeploymentName>,
     /// This node's committed observations.
     pub committed: BTreeMap<ReplicaId, &'a ReplicaObserved>,
-    /// This node's subnets with the versions of their records, by the engine name of their network.
-    pub subnets: BTreeMap<String, (Subnet, u64)>,
 }
 
 impl<'a> Records<'a> {
@@ -56,7 +51,6 @@ impl<'a> Records<'a> {
             blocked: BTreeSet::new(),
             deployments: BTreeSet::new(),
             committed: observed.map(|observed| (observed.id.clone(), observed)).collect(),
-            subnets: subnets(view, node),
         };
         for desired in view.on_node::<ReplicaDesired>(node) {
             match wanted(view, desired) {
@@ -91,42 +85,6 @@ impl<'a> Records<'a> {
         }
         missing
     }
-
-    /// Of our networks on the engine, the names of those whose range is not the recorded one, or is not recorded.
-    pub fn wrong_networks(&self, found: &BTreeMap<String, Network>) -> BTreeSet<String> {
-        let is_right = |network: &Network| {
-            self.subnets.get(&network.name).is_some_and(|(subnet, _)| subnet.cidr.to_string() == network.subnet)
-        };
-        found.values().filter(|network| !is_right(network)).map(|network| network.name.clone()).collect()
-    }
-
-    /// Whether a replica here needs the network with this engine name. Every network counts as needed while the spec of a replica is missing.
-    pub fn needs_network(&self, name: &str) -> bool {
-        !self.blocked.is_empty() || self.needed_networks().contains(name)
-    }
-
-    /// Names of networks and subnet records that no replica needs and none of our containers uses.
-    pub fn unneeded_networks(
-        &self,
-        found: &BTreeMap<String, Network>,
-        containers: &BTreeMap<String, Container>,
-    ) -> BTreeSet<String> {
-        if !self.blocked.is_empty() {
-            return BTreeSet::new();
-        }
-        let needed = self.needed_networks();
-        let used: BTreeSet<&String> = containers.values().flat_map(|container| container.networks.keys()).collect();
-        let names = found.keys().chain(self.subnets.keys());
-        names.filter(|name| !needed.contains(*name) && !used.contains(name)).cloned().collect()
-    }
-
-    fn needed_networks(&self) -> BTreeSet<String> {
-        let networks = self.wanted.values().flat_map(|wanted| {
-            let keys = joined_networks(&wanted.service.container).into_keys();
-            keys.map(|key| network_name(&wanted.desired.deployment, &key))
-        });
-        networks.collect()
-    }
 }
 
 /// A desired replica with its spec; `None` when the spec is missing in the store.
@@ -140,14 +98,4 @@ fn wanted<'a>(view: &'a View, desired: &'a ReplicaDesired) -> Option<Wanted<'a>>
         service: revision.spec.services.get(&desired.service)?,
         limited_binds: revision.limited_binds,
     })
-}
-
-fn subnets(view: &View, node: NodeId) -> BTreeMap<String, (Subnet, u64)> {
-    let own = view.on_node::<Subnet>(node);
-    own.map(|subnet| {
-        let key = Subnet::key_of(&subnet.deployment, &subnet.network, node);
-        let version = view.version::<Subnet>(&key).unwrap_or_default();
-        (network_name(&subnet.deployment, &subnet.network), (subnet.clone(), version))
-    })
-    .collect()
 }

@@ -136,7 +136,6 @@ impl Sim {
             reporting: false,
             permits: &ExclusivePermits::new(&view, NODE, self.lease, self.now, boot, self.guarded),
             containers: &self.containers,
-            networks: &BTreeMap::new(),
             busy: &BTreeSet::new(),
             retiring: &self.retiring,
         };
@@ -238,6 +237,8 @@ impl Sim {
             finished_at_ms: None,
             stop_grace: None,
             networks: BTreeMap::from([(NETWORK.to_owned(), None)]),
+            network_namespace: String::new(),
+            resolv_conf: None,
             shares: Vec::new(),
             sources: Default::default(),
             anonymous: self.volumes.clone(),

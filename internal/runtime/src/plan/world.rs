@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{ReplicaId, SpecHash, label, network_name};
+use jaco_types::{ReplicaId, SpecHash, label};
 
 use super::{Memory, OLD_SUFFIX, Records, Wanted, is_serving};
-use crate::container::joined_networks;
-use crate::engine::{Container, Health, Network, ProcessState};
+use crate::engine::{Container, Health, ProcessState};
 use crate::labels::{epoch_of, replica_of};
 use crate::lease::ExclusivePermits;
 use crate::now::Now;
@@ -26,8 +25,6 @@ pub struct Facts<'a> {
     pub permits: &'a ExclusivePermits,
     /// Our cluster's containers on this node, by engine id.
     pub containers: &'a BTreeMap<String, Container>,
-    /// Our cluster's networks on this node, by engine name.
-    pub networks: &'a BTreeMap<String, Network>,
     /// Replicas with a step under way.
     pub busy: &'a BTreeSet<ReplicaId>,
     /// Engine ids of containers that are being stopped and removed, and so cannot serve a replica again.
@@ -47,8 +44,6 @@ pub struct World<'a> {
     pub by_replica: BTreeMap<ReplicaId, Vec<&'a Container>>,
     /// The replicas that the containers' labels name.
     pub present: BTreeSet<ReplicaId>,
-    /// Engine names of our networks whose range differs from the recorded one: they are rebuilt with their containers.
-    pub wrong_networks: BTreeSet<String>,
 }
 
 impl<'a> World<'a> {
@@ -60,7 +55,6 @@ impl<'a> World<'a> {
             memory,
             by_replica: by_replica(&records.wanted, facts.containers),
             present: facts.containers.values().filter_map(replica_of).collect(),
-            wrong_networks: records.wrong_networks(facts.networks),
         };
         world.update_memory();
         world
@@ -157,7 +151,6 @@ fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -
         && !world.facts.retiring.contains(&container.id)
         && is_of_epoch(world, wanted, container)
         && (container.is_up() || is_connected(wanted, container))
-        && container.networks.keys().all(|network| !world.wrong_networks.contains(network))
         // A shared namespace is gone for good when the container that it belongs to is removed.
         && container.shares.iter().all(|peer| world.facts.containers.contains_key(peer))
 }
@@ -171,8 +164,8 @@ fn is_of_epoch(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) ->
 /// Whether the container has all networks of its spec. Older engines create a container in one network only. If the daemon ends before it
 /// has connected the others, the container would start without them.
 fn is_connected(wanted: &Wanted<'_>, container: &Container) -> bool {
-    let mut joined = joined_networks(&wanted.service.container).into_keys();
-    joined.all(|key| container.networks.contains_key(&network_name(&wanted.desired.deployment, &key)))
+    let mut joined = wanted.deployment.networks_of(wanted.service).into_iter();
+    joined.all(|network| container.networks.contains_key(&network.scope.engine_name()))
 }
 
 /// Whether a container that is up must be restarted: it is unhealthy, or the namespace that it shares has been replaced.

@@ -22,8 +22,8 @@ use super::engine_events::{self, EngineUpdate};
 use super::job::job;
 use super::{RuntimeError, Shared, relevance, report};
 use crate::act::{Inspection, Job, Outcome};
-use crate::engine::{Container, EngineError, Network};
-use crate::network::NetworkError;
+use crate::engine::{Container, EngineError};
+use crate::network::NetworkStatus;
 use crate::now::Now;
 use crate::plan::{Facts, Memory, Records, Step, World, plan};
 use crate::pull::PullError;
@@ -44,7 +44,6 @@ enum Done {
     Pulled { id: ReplicaId, generation: u64, result: Result<(), PullError> },
     Reported(Result<(), ProposeError>),
     NodeReported(Result<(), ProposeError>),
-    Cleaned { name: String, result: Result<(), NetworkError> },
 }
 
 /// The state of the loop.
@@ -60,7 +59,9 @@ pub(super) struct Reconciler {
     inspected: BTreeMap<String, u64>,
     /// Containers that are being inspected, and whether they must be inspected again after that.
     inspecting: BTreeMap<String, bool>,
-    networks: BTreeMap<String, Network>,
+    network: Option<NetworkStatus>,
+    /// The number of reconnections when the last full listing began.
+    listed_reconnections: u64,
     memory: BTreeMap<ReplicaId, Memory>,
     /// The deployments that have replicas on this node.
     deployments: BTreeSet<DeploymentName>,
@@ -68,8 +69,6 @@ pub(super) struct Reconciler {
     busy: BTreeSet<ReplicaId>,
     /// Engine ids of containers that are being stopped and removed.
     retiring: BTreeSet<String>,
-    /// Networks that are being removed (`None`), or whose removal is not to be tried again before a monotonic time.
-    cleaning: BTreeMap<String, Option<u64>>,
     caught_up: bool,
     catching_up: Activity,
     listing: Activity,
@@ -94,12 +93,12 @@ impl Reconciler {
             containers: BTreeMap::new(),
             inspected: BTreeMap::new(),
             inspecting: BTreeMap::new(),
-            networks: BTreeMap::new(),
+            network: None,
+            listed_reconnections: 0,
             memory: BTreeMap::new(),
             deployments: BTreeSet::new(),
             busy: BTreeSet::new(),
             retiring: BTreeSet::new(),
-            cleaning: BTreeMap::new(),
             caught_up: false,
             catching_up: Activity::default(),
             listing: Activity::default(),
@@ -115,6 +114,8 @@ impl Reconciler {
     pub(super) async fn run(mut self, stop: CancellationToken, pulse: Pulse) -> Result<(), RuntimeError> {
         let mut watcher = self.shared.store.watch(WatchFrom::Now);
         let mut lease = self.shared.exclusive.as_ref().map(|exclusive| exclusive.lease.subscribe());
+        let mut network = self.shared.runner.networks.status();
+        network.mark_changed();
         let mut wake_at = self.pass();
         loop {
             pulse.beat();
@@ -129,6 +130,7 @@ impl Reconciler {
                 },
                 Some(update) = self.engine_updates.recv() => self.engine_updated(update),
                 Some(done) = self.tasks.join_next() => self.finish(done)?,
+                Ok(()) = network.changed() => self.network.clone_from(&network.borrow()),
                 () = fencing::renewed(renewals) => {}
                 () = tokio::time::sleep(wait) => {}
             }
@@ -164,7 +166,6 @@ impl Reconciler {
             Done::Pulled { id, generation, result } => self.pull_ended(&id, generation, result, now),
             Done::Reported(result) => self.report_ended(result, now),
             Done::NodeReported(result) => self.node_report_ended(result, now),
-            Done::Cleaned { name, result } => self.network_cleaned(name, result, now),
         }
         Ok(())
     }
@@ -182,8 +183,8 @@ impl Reconciler {
         self.report_node(&records, now);
         let mut planned = None;
         if self.engine.is_listed() {
+            self.shared.runner.networks.follow(&self.containers);
             planned = self.reconcile(&records, cluster, now);
-            self.clean_networks(&records, cluster, now);
         } else if self.follows_lease() {
             // The engine is away, but its containers may still run: the guard must know the renewed lease.
             self.order_guard(self.guard.orders.containers.clone());
@@ -230,7 +231,6 @@ impl Reconciler {
             reporting: self.reporting.is_under_way(),
             permits: &permits,
             containers: &self.containers,
-            networks: &self.networks,
             busy: &self.busy,
             retiring: &self.retiring,
         };

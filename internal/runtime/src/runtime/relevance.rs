@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Change, Event};
 use jaco_types::{
-    DeploymentName, DeploymentRevision, ExclusiveSlot, Kind, NodeId, ReplicaDesired, ReplicaObserved, Stored, Subnet,
+    DeploymentName, DeploymentRevision, ExclusiveSlot, Kind, NodeId, ReplicaDesired, ReplicaObserved, Stored,
 };
 
 /// Whether the runtime of this node must look again. `deployments` are those with replicas here.
@@ -33,13 +33,16 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
             is_either(change, |revision: &DeploymentRevision| deployments.contains(&revision.deployment))
         }
         Kind::ExclusiveSlot => is_either(change, |slot: &ExclusiveSlot| slot.owner == node),
-        Kind::Subnet => is_either(change, |subnet: &Subnet| subnet.node == node),
         Kind::Node
         | Kind::Deployment
         | Kind::RevisionCounter
         | Kind::Route
         | Kind::PortRoute
         | Kind::Claim
+        | Kind::Subnet
+        | Kind::AddressBlock
+        | Kind::MeshPeer
+        | Kind::ExternalNetwork
         | Kind::Token
         | Kind::JoinToken
         | Kind::Authority

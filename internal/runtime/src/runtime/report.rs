@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, ExclusiveSlot, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus, ReplicaId, ReplicaObserved,
-    StateChange, Tombstone,
+    Actor, ExclusiveSlot, Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus, ReplicaId,
+    ReplicaObserved, StateChange, Tombstone,
 };
 
+use crate::network::{NetworkProblem, NetworkStatus};
 use crate::plan::{World, observe};
 
 /// States that are kept in a replica's history.
@@ -90,7 +91,13 @@ pub(super) fn release_slots(
 /// The transaction that reports whether this node can run containers; `None` when the store is up to date. States that the leader sets
 /// (draining, down, …) stay as they are. After a silence the leader makes the node `joining`, and the node makes itself `ready` when it is
 /// `clean`: no container runs here any more that is not wanted here.
-pub(super) fn node_status(view: &View, node: NodeId, engine: Result<(), &str>, clean: bool) -> Option<Transaction> {
+pub(super) fn node_status(
+    view: &View,
+    node: NodeId,
+    engine: Result<(), &str>,
+    network: &NetworkStatus,
+    clean: bool,
+) -> Option<Transaction> {
     let key = node.to_string();
     // The node was removed from the cluster, and its records with it.
     if view.get::<Tombstone>(&key).is_some() {
@@ -100,25 +107,23 @@ pub(super) fn node_status(view: &View, node: NodeId, engine: Result<(), &str>, c
     let mut status =
         before.cloned().unwrap_or_else(|| NodeStatus { id: node, state: NodeState::Joining, details: BTreeMap::new() });
     let is_ours_to_set = match status.state {
-        NodeState::Joining | NodeState::Ready => true,
-        NodeState::IsolationUnavailable
-        | NodeState::DrainTimeout
-        | NodeState::Draining
-        | NodeState::Unreachable
-        | NodeState::Down => false,
+        NodeState::Joining | NodeState::Ready | NodeState::IsolationUnavailable => true,
+        NodeState::DrainTimeout | NodeState::Draining | NodeState::Unreachable | NodeState::Down => false,
     };
-    match engine {
-        Ok(()) => {
-            status.details.remove("docker");
-        }
-        Err(reason) => {
-            status.details.insert("docker".to_owned(), reason.to_owned());
-        }
+    let of_network =
+        NetworkProblem::KEYS.map(|(problem, key)| (key, network.problems.get(&problem).map(String::as_str)));
+    for (key, reason) in of_network.into_iter().chain([("docker", engine.err())]) {
+        match reason {
+            Some(reason) => status.details.insert(key.to_owned(), reason.to_owned()),
+            None => status.details.remove(key),
+        };
     }
+    let unisolated = network.problems.get(&NetworkProblem::Isolation);
     if is_ours_to_set {
         let ready = engine.is_ok() && (clean || status.state == NodeState::Ready);
         // A node that was away during its drain continues the drain.
         status.state = match view.get::<NodeOperation>(&key) {
+            None if engine.is_ok() && unisolated.is_some() => NodeState::IsolationUnavailable,
             _ if !ready => NodeState::Joining,
             None => NodeState::Ready,
             Some(operation) if operation.timed_out => NodeState::DrainTimeout,
@@ -127,6 +132,13 @@ pub(super) fn node_status(view: &View, node: NodeId, engine: Result<(), &str>, c
     }
     let schedulable = status.state == NodeState::Ready;
     let mut transaction = Transaction::new(Actor::Runtime);
+    if let Some(reason) = unisolated.filter(|_| before.is_none_or(|before| !before.details.contains_key("isolation"))) {
+        let hostname = view.get::<Node>(&key).map(|node| node.hostname.to_string()).unwrap_or_default();
+        transaction.audit(
+            "isolation_unavailable",
+            [("node", hostname), ("action", "none".to_owned()), ("diff", reason.clone())],
+        );
+    }
     if before != Some(&status) {
         transaction.check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key)).put(status);
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use jaco_state::MemoryStore;
-use jaco_types::{ErrorCode, ExclusiveSlot, NodeState, NodeStatus, ReplicaState, Subnet};
+use jaco_types::{ErrorCode, ExclusiveSlot, NodeState, NodeStatus, ReplicaState};
 
 use super::*;
 use crate::engine::Health;
@@ -37,7 +37,7 @@ impl Fixture {
         let engine = FakeEngine::new(clock.clone());
         engine.state().images.push("image".to_owned());
         let store: Arc<dyn Store> = bench.store.clone();
-        let mut options = Options { clock, ..Options::new(engine.clone(), store, NODE) };
+        let mut options = Options { clock, ..Options::for_test(engine.clone(), store, NODE) };
         change(&mut options);
         let runtime = Arc::new(Runtime::new(options));
         let mut fixture = Fixture { bench, engine, runtime, stop: CancellationToken::new(), tasks: Default::default() };
@@ -70,23 +70,17 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_replica_gets_a_container_and_a_network_and_both_are_removed_with_it() {
+async fn a_replica_gets_a_container_which_is_removed_with_it() {
     let fixture = Fixture::new();
     fixture.want("image", 1);
     fixture.running().await;
     let observed = fixture.bench.observed("shop-web-0").unwrap();
     assert_eq!(observed.endpoints.len(), 1);
-    assert_eq!(fixture.bench.store.view().count::<Subnet>(), 1);
-    let network = fixture.engine.state().networks["jaco_shop__default"].clone();
-    assert_eq!(network.subnet, "10.244.0.0/26");
 
     fixture.bench.drop_replica("shop-web-0");
     fixture.bench.until("shop-web-0", SOON, |observed| observed.is_none()).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(fixture.engine.state().containers.is_empty());
-    assert!(fixture.engine.state().networks.is_empty());
-    assert_eq!(fixture.bench.store.view().count::<Subnet>(), 0);
-    assert_eq!(fixture.bench.store.view().count::<jaco_types::Claim>(), 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -196,20 +190,6 @@ async fn a_degraded_replica_leaves_routing_and_comes_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_network_with_another_range_is_rebuilt_with_its_containers() {
-    let fixture = Fixture::new();
-    fixture.want("image", 1);
-    fixture.running().await;
-    let before = fixture.bench.observed("shop-web-0").unwrap().container_id;
-    fixture.engine.state().networks.values_mut().for_each(|network| network.subnet = "10.9.9.0/24".to_owned());
-    // The next full listing finds the difference.
-    tokio::time::sleep(Duration::from_secs(31)).await;
-    fixture.until(|observed| observed.container_id != before && observed.state == ReplicaState::Running).await;
-    assert_eq!(fixture.engine.state().networks["jaco_shop__default"].subnet, "10.244.0.0/26");
-    assert_eq!(fixture.engine.state().containers.len(), 1);
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_container_that_shares_a_network_follows_its_target() {
     let fixture = Fixture::new();
     let (web, mut side) = (testing::service("image"), testing::service("image"));
@@ -276,7 +256,7 @@ async fn a_container_is_out_of_routing_before_it_is_stopped() {
     let options = Options {
         clock: TokioClock::start(),
         traffic: traffic.clone(),
-        ..Options::new(fixture.engine.clone(), store, NODE)
+        ..Options::for_test(fixture.engine.clone(), store, NODE)
     };
     fixture.runtime = Arc::new(Runtime::new(options));
     fixture.stop = CancellationToken::new();
@@ -380,27 +360,6 @@ async fn commands_run_only_in_containers_of_this_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_foreign_network_under_a_name_of_ours_is_left_alone() {
-    let fixture = Fixture::new();
-    fixture.want("image", 1);
-    fixture.running().await;
-    let foreign = crate::engine::Network {
-        id: "jaco_shop_extra".to_owned(),
-        name: "jaco_shop_extra".to_owned(),
-        labels: Default::default(),
-        subnet: "10.1.0.0/24".to_owned(),
-    };
-    fixture.engine.state().networks.insert(foreign.name.clone(), foreign);
-    let deployment = jaco_types::DeploymentName::new("shop").unwrap();
-    let network = jaco_types::NetworkName::new("extra").unwrap();
-    let record = crate::subnet::record(&deployment, &network, NODE, "10.244.9.0/26".parse().unwrap());
-    fixture.bench.store.commit(crate::subnet::take(record)).unwrap();
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    assert!(fixture.engine.state().networks.contains_key("jaco_shop_extra"));
-    assert_eq!(fixture.bench.store.view().count::<Subnet>(), 1, "the record that nobody needs is given back");
-}
-
-#[tokio::test(start_paused = true)]
 async fn waiting_for_a_turn_is_no_failure() {
     let fixture = Fixture::new();
     fixture.engine.state().start_takes = Duration::from_secs(100);
@@ -488,7 +447,7 @@ fn status_after(state: NodeState, engine: Result<(), &str>, clean: bool) -> Opti
     let mut transaction = jaco_state::Transaction::new("test");
     transaction.put(NodeStatus { id: NODE, state, details: Default::default() });
     store.commit(transaction).unwrap();
-    let change = report::node_status(&store.view(), NODE, engine, clean)?;
+    let change = report::node_status(&store.view(), NODE, engine, &Default::default(), clean)?;
     store.commit(change).unwrap();
     store.view().get::<NodeStatus>(&NODE.to_string()).map(|status| status.state)
 }
@@ -496,9 +455,10 @@ fn status_after(state: NodeState, engine: Result<(), &str>, clean: bool) -> Opti
 #[tokio::test]
 async fn a_node_makes_itself_ready_only_when_the_leader_has_made_it_joining_and_nothing_unwanted_runs() {
     use NodeState::{Down, Draining, IsolationUnavailable, Joining, Ready, Unreachable};
-    for state in [Down, Unreachable, Draining, IsolationUnavailable] {
+    for state in [Down, Unreachable, Draining] {
         assert!(status_after(state, Ok(()), true).is_none_or(|now| now == state), "{state}");
     }
+    assert_eq!(status_after(IsolationUnavailable, Ok(()), true), Some(Ready));
     assert_eq!(status_after(Joining, Ok(()), false), Some(Joining));
     assert_eq!(status_after(Joining, Ok(()), true), Some(Ready));
     assert_eq!(status_after(Ready, Ok(()), false), Some(Ready), "a scale-in is no reason to leave");

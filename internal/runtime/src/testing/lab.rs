@@ -90,7 +90,7 @@ impl Lab {
 
     pub(crate) fn runtime(&self, bench: &Bench) -> Arc<Runtime> {
         let store: Arc<dyn Store> = bench.store.clone();
-        Arc::new(Runtime::new(Options::new(self.engine.clone(), store, NODE)))
+        Arc::new(Runtime::new(Options::for_test(self.engine.clone(), store, NODE)))
     }
 
     /// The engine's own description of a container; `null` when it does not exist.

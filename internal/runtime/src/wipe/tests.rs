@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use bollard::models::{ContainerCreateBody, NetworkCreateRequest};
+use bollard::models::ContainerCreateBody;
 
 use super::*;
 use crate::engine::fake::FakeEngine;
@@ -11,10 +11,12 @@ fn labels(cluster: &str) -> std::collections::HashMap<String, String> {
 
 async fn fill(engine: &Arc<FakeEngine>, cluster: &str) {
     engine
-        .create_network(NetworkCreateRequest {
+        .create_network(crate::engine::NewNetwork {
             name: format!("net-{cluster}"),
-            labels: Some(labels(cluster)),
-            ..Default::default()
+            labels: labels(cluster).into_iter().collect(),
+            options: Default::default(),
+            subnet: Default::default(),
+            gateway: [10, 0, 0, 1].into(),
         })
         .await
         .unwrap();

@@ -8,7 +8,7 @@ use jaco_types::{
     RevisionKind, UserError,
 };
 
-use super::{AllowedBinds, claims, growth, host_access, judge_host_access, pending_deployment, routes};
+use super::{AllowedBinds, claims, growth, host_access, judge_host_access, networks, pending_deployment, routes};
 
 /// A request to apply a spec, after the manifests were read and checked.
 #[derive(Debug, Clone)]
@@ -64,6 +64,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     transaction.within_quota(growth::of_apply(view, spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<RevisionCounter>(name.as_str(), view.version::<RevisionCounter>(name.as_str()));
+    networks::check(&mut transaction, view, spec)?;
     claims::exchange(&mut transaction, view, name, &claims::wanted(spec))?;
     routes::replace(&mut transaction, view, name, Some(spec));
     transaction.put(RevisionCounter { deployment: name.clone(), highest: revision, deleted_at_ms: None, data_nodes });

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Claim, ClaimKind, DeploymentName, DeploymentSpec, ErrorCode, Placement, Protocol, ReplicaDesired, Route, UserError,
-    network_name, volume_name,
+    Claim, ClaimKind, DeploymentName, DeploymentSpec, ErrorCode, Placement, Protocol, ReplicaDesired, Route, Scope,
+    UserError, volume_name,
 };
 
 /// Claims by kind and key, with their detail.
@@ -27,8 +27,12 @@ pub(super) fn wanted(spec: &DeploymentSpec) -> Wanted {
             claim(ClaimKind::Port, port_key(port.protocol, port.host_port));
         }
     }
-    for network in spec.networks.keys() {
-        claim(ClaimKind::NetworkName, network_name(&spec.name, network));
+    for (key, network) in spec.networks.iter().filter(|(_, network)| network.external.is_none()) {
+        claim(ClaimKind::NetworkName, Scope::of(&spec.name, key).engine_name());
+        claim(ClaimKind::NetworkName, Scope::of(&spec.name, key).bridge_name());
+        if let Some(fixed) = network.fixed {
+            claim(ClaimKind::FixedSubnet, fixed.subnet.to_string());
+        }
     }
     for (key, volume) in spec.volumes.iter().filter(|(_, volume)| !volume.external) {
         claim(ClaimKind::VolumeName, volume_name(&spec.name, key, volume));
@@ -66,7 +70,8 @@ pub(super) fn exchange(
             | ClaimKind::ContainerName
             | ClaimKind::NetworkName
             | ClaimKind::VolumeName
-            | ClaimKind::Subnet => take(transaction, view, deployment, *kind, key)?,
+            | ClaimKind::Subnet
+            | ClaimKind::FixedSubnet => take(transaction, view, deployment, *kind, key)?,
         }
     }
     release(transaction, view, deployment, wanted);
@@ -149,7 +154,8 @@ fn release(transaction: &mut Transaction, view: &View, deployment: &DeploymentNa
             | ClaimKind::ContainerName
             | ClaimKind::NetworkName
             | ClaimKind::VolumeName
-            | ClaimKind::Subnet => None,
+            | ClaimKind::Subnet
+            | ClaimKind::FixedSubnet => None,
         };
         // Fails when another deployment has joined the domain since this view, as that writes the claim.
         transaction.check_unchanged::<Claim>(stored.as_str(), view.version::<Claim>(&stored));
@@ -219,7 +225,7 @@ fn conflict(kind: ClaimKind, key: &str, owner: &DeploymentName) -> UserError {
             "the volume name",
             "rename the volume, or declare it `external: true` to share it",
         ),
-        ClaimKind::Subnet => (ErrorCode::NameConflict, "the subnet", "choose another one"),
+        ClaimKind::Subnet | ClaimKind::FixedSubnet => (ErrorCode::NameConflict, "the subnet", "choose another one"),
     };
     UserError::new(
         code,

@@ -144,7 +144,7 @@ pub fn join(view: &View, joining: &Joining, certificate: String, copies: Vec<Dat
         transaction.check_unchanged::<DataKey>(key.clone(), view.version::<DataKey>(&key)).put(copy);
     }
     for replaced in view.list::<Node>().filter(|known| known.hostname == node.hostname) {
-        replace_by_tombstone(&mut transaction, replaced, view.now_ms());
+        replace_by_tombstone(&mut transaction, view, replaced, view.now_ms());
     }
     transaction.audit("node_join", [("hostname", node.hostname.to_string())]);
     transaction.put(node);

@@ -4,7 +4,7 @@ use jaco_state::{Transaction, View};
 use jaco_types::{Deployment, DeploymentName, DeploymentRevision, ErrorCode, Requester, RevisionKind, UserError};
 
 use super::{
-    AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, pending_deployment, routes,
+    AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, networks, pending_deployment, routes,
 };
 
 /// A rollback that can be proposed. The caller may set its request id and reply.
@@ -59,6 +59,7 @@ pub fn rollback(
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<DeploymentRevision>(key.as_str(), view.version::<DeploymentRevision>(&key));
     claims::check_container_names(view, &revision.spec)?;
+    networks::check(&mut transaction, view, &revision.spec)?;
     claims::exchange(&mut transaction, view, name, &claims::wanted(&revision.spec))?;
     routes::replace(&mut transaction, view, name, Some(&revision.spec));
     let limited_binds = !by.rights.may_reach_host();

@@ -102,8 +102,12 @@ fn a_removal_waits_for_raft_and_ends_with_the_tombstone_and_free_subnets() {
     world.settle();
     let mut subnet = Transaction::new("test");
     subnet.put(Subnet {
-        deployment: jaco_types::DeploymentName::new("web").unwrap(),
-        network: jaco_types::NetworkName::new("default").unwrap(),
+        scope: jaco_types::Scope::of(
+            &jaco_types::DeploymentName::new("web").unwrap(),
+            &jaco_types::NetworkName::new("default").unwrap(),
+        ),
+        fixed_gateway: None,
+        internal: false,
         node: node_id("b"),
         cidr: "10.244.7.0/24".parse().unwrap(),
     });
@@ -273,7 +277,7 @@ fn a_tombstone_is_small_whatever_the_nodes_record_was() {
     };
     let world = World::new(&["a", "b"]);
     let mut removal = Transaction::new("system");
-    replace_by_tombstone(&mut removal, &record, u64::MAX);
+    replace_by_tombstone(&mut removal, &View::empty(), &record, u64::MAX);
     world.commit(removal).unwrap();
     let view = world.view();
     let tombstone = view.record(jaco_types::Kind::Tombstone as u32, &node_id("b").to_string()).unwrap();

@@ -194,3 +194,29 @@ fn the_chosen_node_has_room_for_all_services_or_the_status_names_the_missing_res
     assert_eq!((fact("largest"), fact("eligible")), (Some("3000 MiB"), Some("")));
     assert_eq!(fact("message"), Some("a replica reserves 65536 MiB of memory; the largest node has 3000 MiB"));
 }
+
+#[test]
+fn with_the_mesh_only_a_fixed_subnet_keeps_services_on_one_node() {
+    let world = World::new(&["a", "b", "c"]);
+    let project = |name, subnet: &str| {
+        let mut project = spec(name, [("web", joining(service(3), &["net"])), ("db", joining(service(1), &["net"]))]);
+        let fixed = subnet.parse().ok().map(|subnet| FixedSubnet {
+            subnet,
+            gateway: ranges::first_host(subnet),
+            ip_range: subnet,
+        });
+        project.networks.insert(NetworkName::new("net").unwrap(), NetworkSpec { fixed, ..NetworkSpec::default() });
+        project
+    };
+    let refusal = |name, subnet| world.try_apply(project(name, subnet)).unwrap_err().code;
+    assert_eq!(refusal("fixed", "172.28.0.0/24"), ErrorCode::VersionIncompatible);
+    let mut upgrade = Transaction::new("test");
+    upgrade.put(ClusterMeta { feature_level: ClusterMeta::MESH_LEVEL, ..jaco_testkit::cluster_meta() });
+    world.commit(upgrade).unwrap();
+    world.apply(project("shop", "none"));
+    world.apply(project("fixed", "172.28.0.0/24"));
+    world.settle();
+    assert_eq!(["shop", "fixed"].map(|name| world.spread(name).len()), [3, 1]);
+    assert_eq!(["172.28.0.0/16", "10.244.9.0/24"].map(|subnet| refusal("other", subnet)), [ErrorCode::NameConflict; 2]);
+    assert_eq!(refusal("shop", "172.29.0.0/24"), ErrorCode::ValidationFailed, "its replicas are spread already");
+}

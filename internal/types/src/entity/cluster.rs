@@ -1,13 +1,12 @@
-//! Defines the records of the cluster, its nodes, subnets and claims.
+//! Defines the records of the cluster, its nodes and claims.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
-use crate::name::{DeploymentName, Hostname, NetworkName, NodeId, PublicName};
+use crate::name::{DeploymentName, Hostname, NodeId, PublicName};
 use crate::spec::serde_help::is_default;
 use crate::status::NodeState;
 
@@ -33,6 +32,14 @@ pub struct ClusterMeta {
 }
 
 impl ClusterMeta {
+    /// First feature level with the mesh. A node of a lower level reaches no container of another node.
+    pub const MESH_LEVEL: u32 = 3;
+
+    /// Whether networks reach from node to node.
+    pub fn has_mesh(&self) -> bool {
+        self.feature_level >= Self::MESH_LEVEL
+    }
+
     /// Silence after which a node is down.
     pub fn node_down_after(&self) -> Duration {
         Duration::from_millis(self.node_down_after_ms)
@@ -92,6 +99,13 @@ pub struct NodeStatus {
     pub details: BTreeMap<String, String>,
 }
 
+impl NodeStatus {
+    /// Whether the leader does not hear the node.
+    pub fn is_silent(&self) -> bool {
+        matches!(self.state, NodeState::Unreachable | NodeState::Down)
+    }
+}
+
 /// Whether a node takes new replicas. A placement checks the version of this record, and not of [`NodeStatus`], so that
 /// other changes of the status do not refuse it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,26 +114,6 @@ pub struct NodeSchedulability {
     pub id: NodeId,
     /// It may take new replicas.
     pub schedulable: bool,
-}
-
-/// The subnet of one (deployment, network) on one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Subnet {
-    /// Deployment.
-    pub deployment: DeploymentName,
-    /// Network key.
-    pub network: NetworkName,
-    /// Node.
-    pub node: NodeId,
-    /// Range, cut from the cluster's pool.
-    pub cidr: Ipv4Net,
-}
-
-impl Subnet {
-    /// The bridge's address: the first of the range.
-    pub fn gateway(&self) -> Ipv4Addr {
-        Ipv4Addr::from(u32::from(self.cidr.network()).saturating_add(1))
-    }
 }
 
 /// What a claim makes unique.
@@ -138,8 +132,10 @@ pub enum ClaimKind {
     NetworkName,
     /// An engine volume name.
     VolumeName,
-    /// An address range of the cluster's pool.
+    /// A subnet of the cluster's pool, below feature level 3.
     Subnet,
+    /// A subnet that a compose file fixes.
+    FixedSubnet,
 }
 
 impl ClaimKind {
@@ -153,6 +149,7 @@ impl ClaimKind {
             ClaimKind::NetworkName => "network_name",
             ClaimKind::VolumeName => "volume_name",
             ClaimKind::Subnet => "subnet",
+            ClaimKind::FixedSubnet => "fixed_subnet",
         }
     }
 }

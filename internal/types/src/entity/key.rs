@@ -51,6 +51,12 @@ pub enum Kind {
     NodeOperation = 20,
     /// [`ExclusiveSlot`].
     ExclusiveSlot = 21,
+    /// [`MeshPeer`].
+    MeshPeer = 22,
+    /// [`AddressBlock`].
+    AddressBlock = 23,
+    /// [`ExternalNetwork`].
+    ExternalNetwork = 24,
 }
 
 /// A record type of the store.
@@ -149,7 +155,7 @@ entities! {
     PortRoute, |record| PortRoute::key_of(record.protocol, record.host_port);
     ReplicaDesired, |record| record.id.to_string();
     ReplicaObserved, |record| record.id.to_string();
-    Subnet, |record| Subnet::key_of(&record.deployment, &record.network, record.node);
+    Subnet, |record| Subnet::key_of(&record.scope, record.node);
     Claim, |record| Claim::key_of(record.kind, &record.key);
     Token, |record| record.identity.to_string();
     JoinToken, |record| record.hash.clone();
@@ -159,6 +165,9 @@ entities! {
     RecoveryRecipient, |_record| "recovery".to_owned();
     NodeOperation, |record| record.node.to_string();
     ExclusiveSlot, |record| record.replica.to_string();
+    MeshPeer, |record| record.address.to_string();
+    AddressBlock, |record| record.cidr.to_string();
+    ExternalNetwork, |record| record.name.to_string();
 }
 
 impl DeploymentRevision {
@@ -184,8 +193,8 @@ impl PortRoute {
 
 impl Subnet {
     /// Key of a network's subnet on a node.
-    pub fn key_of(deployment: &crate::DeploymentName, network: &crate::NetworkName, node: crate::NodeId) -> String {
-        format!("{deployment}/{network}/{node}")
+    pub fn key_of(scope: &crate::Scope, node: crate::NodeId) -> String {
+        format!("{}/{}/{node}", scope.owner(), scope.network)
     }
 }
 

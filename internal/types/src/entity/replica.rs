@@ -180,7 +180,7 @@ pub struct ReplicaObserved {
     /// Image reference it was made from.
     #[serde(default, skip_serializing_if = "is_default")]
     pub image: String,
-    /// Its addresses; empty while it must not get traffic.
+    /// Its addresses, first the one in the network of its default route; empty while it must not get traffic.
     #[serde(default, skip_serializing_if = "is_default")]
     pub endpoints: Vec<Endpoint>,
     /// The container it replaces, while that one still serves.
@@ -202,4 +202,23 @@ pub struct ReplicaObserved {
     /// The last ten states, newest last.
     #[serde(default, skip_serializing_if = "is_default")]
     pub history: Vec<StateChange>,
+}
+
+impl ReplicaObserved {
+    /// The engine id and the addresses of the container that may get the replica's traffic.
+    ///
+    /// That is the running container of the current generation. Until a replacement runs, the old container stays in use. Otherwise the
+    /// service would have no container between the scheduler's write and the node's next report.
+    pub fn serving(&self, desired: &ReplicaDesired) -> Option<(Option<&str>, &[Endpoint])> {
+        let reported = (self.container_id.as_deref(), self.endpoints.as_slice());
+        let runs = self.state == ReplicaState::Running && !self.endpoints.is_empty();
+        if self.generation == desired.generation && runs {
+            return Some(reported);
+        }
+        if let Some(outgoing) = &self.outgoing {
+            return Some((Some(&outgoing.container_id), &outgoing.endpoints));
+        }
+        // The node has not reported the new generation yet. If the replica has moved, its old container is left out: that node may be down.
+        (self.generation < desired.generation && self.node == desired.node && runs).then_some(reported)
+    }
 }

@@ -13,6 +13,8 @@ pub enum Part {
     Membership,
     /// The routing table of each node.
     Ingress,
+    /// The firewall, the mesh, the names and the bridges of each node.
+    Discovery,
     /// The rights of callers whose streams are open.
     Access,
     /// The certificate of each node.
@@ -46,27 +48,30 @@ pub struct KindRules {
 impl Kind {
     /// The rules for records of this kind. A new kind gets its row here.
     pub const fn rules(self) -> KindRules {
-        use Part::{Access, Certificate, Ingress, Membership, Rotation, Scheduler};
+        use Part::{Access, Certificate, Discovery, Ingress, Membership, Rotation, Scheduler};
         use Role::{Admin, Deployer};
         use Visibility::{ControlSocket, Hidden, Shown};
 
         let (changed_by, visibility, wakes): (Role, Visibility, &[Part]) = match self {
-            Kind::ClusterMeta => (Admin, Shown, &[Scheduler, Membership, Ingress, Access]),
-            Kind::Node => (Admin, Shown, &[Scheduler, Membership, Access, Certificate]),
-            Kind::NodeStatus => (Admin, Shown, &[Scheduler, Membership]),
+            Kind::ClusterMeta => (Admin, Shown, &[Scheduler, Membership, Ingress, Access, Discovery]),
+            Kind::Node => (Admin, Shown, &[Scheduler, Membership, Access, Certificate, Discovery]),
+            Kind::NodeStatus => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
             Kind::NodeSchedulability => (Admin, Shown, &[Scheduler, Membership]),
             Kind::NodeOperation => (Admin, Shown, &[Scheduler, Membership]),
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
-            Kind::Deployment => (Deployer, Shown, &[Scheduler, Ingress]),
+            Kind::Deployment => (Deployer, Shown, &[Scheduler, Ingress, Discovery]),
             Kind::DeploymentRevision => (Deployer, ControlSocket, &[Scheduler, Ingress, Rotation]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
             Kind::Route => (Deployer, Shown, &[Ingress]),
             Kind::PortRoute => (Deployer, Shown, &[Ingress]),
             Kind::Claim => (Deployer, Shown, &[]),
-            Kind::ReplicaDesired => (Deployer, Shown, &[Scheduler, Membership, Ingress]),
-            Kind::ReplicaObserved => (Admin, Shown, &[Scheduler, Membership, Ingress]),
+            Kind::ReplicaDesired => (Deployer, Shown, &[Scheduler, Membership, Ingress, Discovery]),
+            Kind::ReplicaObserved => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
             Kind::ExclusiveSlot => (Admin, Shown, &[Scheduler]),
-            Kind::Subnet => (Admin, Shown, &[]),
+            Kind::Subnet => (Admin, Shown, &[Discovery]),
+            Kind::AddressBlock => (Admin, Shown, &[Discovery]),
+            Kind::MeshPeer => (Admin, Shown, &[Ingress, Discovery]),
+            Kind::ExternalNetwork => (Admin, Shown, &[]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
@@ -89,6 +94,8 @@ impl Entity {
             Entity::ReplicaDesired(record) => Some(record.node),
             Entity::ReplicaObserved(record) => Some(record.node),
             Entity::Subnet(record) => Some(record.node),
+            Entity::AddressBlock(record) => Some(record.node),
+            Entity::MeshPeer(record) => Some(record.node),
             Entity::ExclusiveSlot(record) => Some(record.owner),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
@@ -106,6 +113,7 @@ impl Entity {
             | Entity::JoinToken(_)
             | Entity::Authority(_)
             | Entity::DataKey(_)
+            | Entity::ExternalNetwork(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -120,7 +128,7 @@ impl Entity {
             Entity::PortRoute(record) => Some(&record.deployment),
             Entity::ReplicaDesired(record) => Some(&record.deployment),
             Entity::ReplicaObserved(record) => Some(&record.deployment),
-            Entity::Subnet(record) => Some(&record.deployment),
+            Entity::Subnet(record) => record.scope.deployment.as_ref(),
             Entity::Claim(record) => Some(&record.owner),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
@@ -133,6 +141,9 @@ impl Entity {
             | Entity::DataKey(_)
             | Entity::RecoveryRecipient(_)
             | Entity::NodeOperation(_)
+            | Entity::MeshPeer(_)
+            | Entity::AddressBlock(_)
+            | Entity::ExternalNetwork(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

@@ -88,7 +88,7 @@ pub struct ContainerSpec {
     /// GPUs and other requested devices.
     #[serde(skip_serializing_if = "is_default")]
     pub device_requests: Vec<DeviceRequest>,
-    /// Explicit resolvers; they replace the cluster's.
+    /// Upstream resolvers for this container, in place of the node's.
     #[serde(skip_serializing_if = "is_default")]
     pub dns: Vec<String>,
     /// DNS search domains.
@@ -333,6 +333,12 @@ pub struct NetworkAttachment {
     /// Order of connecting, highest first.
     #[serde(skip_serializing_if = "is_default")]
     pub priority: i64,
+    /// The network with the highest number has the default route.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gw_priority: i64,
+    /// A copy of [`super::NetworkSpec::external`], so that a change of it leads to a new container.
+    #[serde(skip_serializing_if = "is_default")]
+    pub external: Option<NetworkName>,
 }
 
 /// A host device in the container.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
-use super::{ContainerSpec, NetworkSpec, SpecHash, VolumeSpec};
+use super::{ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, SpecHash, VolumeSpec};
 use crate::name::{DeploymentName, Domain, Hostname, NetworkName, ServiceName, VolumeName};
+use crate::scope::Scope;
 
 /// The resolved form of one `jaco.yaml` and its compose files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,54 @@ pub struct DeploymentSpec {
     /// E-mail address for automatic certificates. Stored for later; nothing uses it yet.
     #[serde(default, skip_serializing_if = "is_default")]
     pub acme_email: Option<String>,
+}
+
+impl DeploymentSpec {
+    /// The networks that a service joins, first the one of its default route. A service that names none joins the default network.
+    pub fn networks_of(&self, service: &ServiceSpec) -> Vec<JoinedNetwork> {
+        if service.container.network_mode != NetworkMode::Networks {
+            return Vec::new();
+        }
+        let mut named = service.container.networks.clone();
+        if named.is_empty() {
+            named.extend(NetworkName::new("default").map(|key| (key, NetworkAttachment::default())));
+        }
+        let join = |(key, attachment): (NetworkName, NetworkAttachment)| {
+            let scope = attachment.external.as_ref().map_or_else(|| Scope::of(&self.name, &key), Scope::external);
+            JoinedNetwork { key, scope, attachment }
+        };
+        let mut joined: Vec<JoinedNetwork> = named.into_iter().map(join).collect();
+        joined.sort_by_key(|JoinedNetwork { key, attachment, .. }| {
+            let is_internal = self.networks.get(key).is_some_and(|network| network.internal);
+            (is_internal, std::cmp::Reverse((attachment.gw_priority, attachment.priority)))
+        });
+        joined
+    }
+
+    /// The service whose networks this service uses: itself, or the one at the end of its `network_mode: service:…`.
+    pub fn network_owner<'a>(&'a self, service: &'a ServiceSpec) -> &'a ServiceSpec {
+        let target = |service: &&'a ServiceSpec| match &service.container.network_mode {
+            NetworkMode::Service(name) => self.services.get(name),
+            NetworkMode::Networks | NetworkMode::None | NetworkMode::Host => None,
+        };
+        std::iter::successors(Some(service), target).take(self.services.len()).last().unwrap_or(service)
+    }
+
+    /// The fixed subnets of the networks that a service joins.
+    pub fn fixed_subnets_of<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = ipnet::Ipv4Net> {
+        service.container.networks.keys().filter_map(|key| Some(self.networks.get(key)?.fixed?.subnet))
+    }
+}
+
+/// A network as one service joins it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JoinedNetwork {
+    /// Its key in the compose file.
+    pub key: NetworkName,
+    /// Its scope.
+    pub scope: Scope,
+    /// The service's settings in it.
+    pub attachment: NetworkAttachment,
 }
 
 /// One service of a deployment.
@@ -55,6 +104,9 @@ pub struct ServiceSpec {
     /// Host ports that every node opens for the service.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ports: Vec<PublishedPort>,
+    /// Whether a node with a replica passes the published ports to it in the kernel, so that it sees the addresses of its clients.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keep_client_address: bool,
     /// Names of environment variables whose values are hidden in output, as they came from an environment file.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hidden_environment: Vec<String>,

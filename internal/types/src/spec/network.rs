@@ -1,10 +1,13 @@
 //! Defines the networks and named volumes of a deployment.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
+use crate::name::NetworkName;
 
 /// One network of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -13,9 +16,26 @@ pub struct NetworkSpec {
     /// Whether the network is cut off from everything outside.
     #[serde(skip_serializing_if = "is_default")]
     pub internal: bool,
+    /// The name of the external network that this key stands for.
+    #[serde(skip_serializing_if = "is_default")]
+    pub external: Option<NetworkName>,
+    /// The subnet that `ipam` gives. Such a network exists on one node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub fixed: Option<FixedSubnet>,
     /// The user's labels.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,
+}
+
+/// The addresses of a network as its compose file fixes them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FixedSubnet {
+    /// Range.
+    pub subnet: Ipv4Net,
+    /// The bridge's address.
+    pub gateway: Ipv4Addr,
+    /// The part of the range for containers without a fixed address.
+    pub ip_range: Ipv4Net,
 }
 
 /// One named volume of a deployment.

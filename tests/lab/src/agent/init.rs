@@ -22,6 +22,9 @@ use crate::unit::add_users;
 /// The folder in a host's `/run` for files of the lab.
 pub(crate) const RUN: &str = "/run/lab";
 
+/// A link to the programs of a host's engine, if that is not the machine's.
+pub(crate) const OWN_ENGINE: &str = "/etc/docker/programs";
+
 /// Mounts below these folders belong to other programs of the machine. A host that kept them would keep them busy after the machine has
 /// unmounted them.
 const FOREIGN: [&str; 6] = ["/run/", "/tmp/", "/var/tmp/", "/var/lib/docker/", "/var/lib/containerd/", "/mnt/"];
@@ -57,6 +60,10 @@ fn prepare(spec: &HostSpec) -> anyhow::Result<()> {
     for name in ["lock", "lab", "lab/disk"] {
         make_folder(&Path::new("/run").join(name))?;
     }
+    // Every user may open this device on a server, but not on every machine that runs tests.
+    make_folder(Path::new("/dev/net"))?;
+    mount_fs("tmpfs", Path::new("/dev/net"), "tmpfs", "mode=755")?;
+    call("mknod", &["-m", "666", "/dev/net/tun", "c", "10", "200"])?;
     let folder = spec.folder();
     overlay(&folder, "etc", "/etc")?;
     overlay(&folder, "lib", "/var/lib")?;
@@ -177,7 +184,7 @@ fn start_engine(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
     let path = folder.log("dockerd.log");
     let log = File::options().create(true).append(true).open(&path).with_context(|| path.display().to_string())?;
     // Reaped with everything else below.
-    Command::new("dockerd")
+    Command::new("env")
         .args(engine_arguments(spec))
         .env_remove("DOCKER_HOST")
         .stdin(Stdio::null())
@@ -189,9 +196,15 @@ fn start_engine(spec: &HostSpec, folder: &HostFolder) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Arguments of a host's engine: everything else is its default.
+/// The arguments with which `env` starts a host's engine. All other settings are its defaults.
 pub(crate) fn engine_arguments(spec: &HostSpec) -> Vec<String> {
-    let mut arguments = vec!["--log-level=warn".to_owned(), format!("--insecure-registry=10.99.{}.0/24", spec.subnet)];
+    let path = format!("PATH={OWN_ENGINE}:{}", std::env::var("PATH").unwrap_or_default());
+    let mut arguments = vec![
+        path,
+        "dockerd".to_owned(),
+        "--log-level=warn".to_owned(),
+        format!("--insecure-registry=10.99.{}.0/24", spec.subnet),
+    ];
     arguments.extend(spec.docker_args.iter().cloned());
     arguments
 }

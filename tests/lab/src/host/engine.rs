@@ -10,8 +10,12 @@ use jaco_e2e::eventually;
 use rustix::process::Signal;
 
 use super::{Host, hold};
-use crate::agent::engine_arguments;
+use crate::agent::{OWN_ENGINE, engine_arguments};
+use crate::namespace::inside_namespace;
 use crate::process::{Process, read_lossy};
+
+/// The folder into which `.ci/install` unpacks programs of Debian sid.
+pub const NEWEST_PROGRAMS: &str = "/var/cache/jaco-lab/sid";
 
 /// How long an engine may take to answer.
 const STARTING: Duration = Duration::from_secs(60);
@@ -55,12 +59,27 @@ impl Host {
     pub fn start_docker(&self) -> anyhow::Result<()> {
         self.ensure_awake()?;
         let arguments = engine_arguments(&self.spec);
-        let mut command = vec!["dockerd"];
+        let mut command = vec!["env"];
         command.extend(arguments.iter().map(String::as_str));
         let mut process = Process::start(self.enter(&command), "dockerd", self.log_folder().join("dockerd.log"))?;
         process.detach();
         hold(&self.helpers).push(process);
         Ok(())
+    }
+
+    /// Replaces the engine by the one in [`NEWEST_PROGRAMS`], with the same data. Its containers end.
+    pub fn upgrade_docker(&self) -> anyhow::Result<()> {
+        self.wait_for_docker(STARTING)?;
+        self.stop_docker()?;
+        self.run(&["ln", "-sfn", NEWEST_PROGRAMS, OWN_ENGINE])?.ok()?;
+        self.start_docker()?;
+        self.wait_for_docker(STARTING)
+    }
+
+    /// Runs `work` on a thread in the network of a container. `namespace` is the container's `SandboxKey`.
+    pub fn inside_container<T: Send>(&self, namespace: &str, work: impl FnOnce() -> T + Send) -> anyhow::Result<T> {
+        // `/var/run` is a link that would lead out of the host.
+        inside_namespace(&self.path(namespace.trim_start_matches("/var"))?, work)
     }
 
     /// Stops the engine as an operator does and waits for its end.

@@ -38,6 +38,7 @@ impl Host {
         self.ensure_awake()?;
         ensure!(!self.jacod().is_running(), "{} has a jacod already", self.name());
         std::fs::write(self.path("/etc/jaco/jacod.yaml")?, options.to_yaml())?;
+        self.start_network_helper()?;
         let line = options.command();
         let mut command = self.helper("serve", &line.iter().map(String::as_str).collect::<Vec<_>>());
         for (name, value) in options.environment() {
@@ -52,6 +53,18 @@ impl Host {
         write_json(&self.folder.jacod(), &PidRecord::of(process.pid()?)?)?;
         hold(&self.helpers).push(process);
         Ok(self.jacod())
+    }
+
+    /// Starts the network helper as root, unless it runs. On a server its socket unit does that.
+    fn start_network_helper(&self) -> anyhow::Result<()> {
+        if UnixStream::connect(self.path("/run/jaco/network.sock")?).is_ok() {
+            return Ok(());
+        }
+        let command = self.enter(&["jacod", "--config", "/dev/null", "network-helper"]);
+        let mut process = Process::start(command, "the network helper", self.log_folder().join("network-helper.log"))?;
+        process.detach();
+        hold(&self.helpers).push(process);
+        Ok(())
     }
 
     /// Its `jacod`, running or not.

@@ -1,4 +1,4 @@
-//! Tests that services which share a network or a volume run on one node, and reach each other there.
+//! Tests that services which share a volume run on one node, and reach each other there.
 
 use std::time::Duration;
 
@@ -8,24 +8,22 @@ use serde_json::{Value, json};
 
 use crate::Rig;
 use crate::cluster::{Cluster, DOWN_AFTER, options};
-use crate::workload::{answers, apply, ask, placement};
+use crate::workload::{answers, apply, placement};
 
 const LONG: Duration = Duration::from_secs(60);
 
-/// Three replicas of `web`, and a `db` with a volume that they use, all in the default network.
+/// Three replicas of `web`, and a `db` with a volume that they read.
 fn shop(name: &str) -> anyhow::Result<Project> {
-    let db = "  db:\n    image: jaco.test/web:1\n    pull_policy: never\n    tmpfs: [/tmp]\n    volumes: [data:/data]\nvolumes:\n  data: {}\n";
+    let db = "    volumes: ['data:/data:ro']\n  db:\n    image: jaco.test/web:1\n    pull_policy: never\n    tmpfs: [/tmp]\n    volumes: [data:/data]\nvolumes:\n  data: {}\n";
     Project::new(&web_jaco(name, 3), &format!("{}{db}", web_compose(name)))
 }
 
-/// Each of two projects runs on a single host, as a remark of the apply says, and waits for that host when it dies.
-pub(crate) fn services_of_a_project_stay_together(rig: &mut Rig) -> anyhow::Result<()> {
+/// Each of two projects runs on a single host, and waits for that host when it dies.
+pub(crate) fn services_with_one_volume_stay_together(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let leader = cluster.leader(&[1, 2, 3])?;
     let host = cluster.host(leader);
-    let applied = apply(host, &shop("one")?)?;
-    let is_about_networks = |remark: &Value| remark["details"]["feature"] == "networks.between_nodes";
-    ensure!(applied["remarks"].as_array().into_iter().flatten().any(is_about_networks), "{applied}");
+    apply(host, &shop("one")?)?;
     apply(host, &shop("two")?)?;
     let (one, two) = (home(&cluster, leader, "one")?, home(&cluster, leader, "two")?);
     ensure!(one != two, "both run on host{one}");
@@ -38,8 +36,7 @@ pub(crate) fn services_of_a_project_stay_together(rig: &mut Rig) -> anyhow::Resu
     let route = host.jaco_json(&["get", "route", &domain])?;
     ensure!(route["routes"][0]["hosts"] == json!([format!("host{victim}")]), "{route}");
     answers(rig.lab(), cluster.host(victim), name, LONG)?;
-    let elsewhere = ask(rig.lab(), host, name)?;
-    ensure!(elsewhere.status == 503, "{elsewhere:?}");
+    answers(rig.lab(), host, name, LONG)?;
 
     cluster.host(victim).kill()?;
     eventually(DOWN_AFTER + LONG, "every replica waits for its dead host", || {

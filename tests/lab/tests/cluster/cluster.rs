@@ -232,6 +232,6 @@ pub(crate) fn erase(host: &Host) -> anyhow::Result<()> {
     let script = "for pass in 1 2; do\n\
                   containers=$(docker ps --all --quiet)\n[ -z \"$containers\" ] || docker rm --force --volumes $containers\n\
                   networks=$(docker network ls --quiet --filter type=custom)\n[ -z \"$networks\" ] || docker network rm $networks\n\
-                  done\nip address flush dev eth0 secondary\nfind /var/lib/jaco -mindepth 1 -delete";
+                  done\njacod --config /dev/null clean-network\nip address flush dev eth0 secondary\nfind /var/lib/jaco -mindepth 1 -delete";
     host.run(&["sh", "-ec", script])?.ok().map(|_| ()).context("clearing a host")
 }

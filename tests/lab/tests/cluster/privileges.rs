@@ -27,8 +27,7 @@ pub(crate) fn a_deployer_gets_no_access_to_the_host(rig: &mut Rig) -> anyhow::Re
         ("capabilities", "cap_add: [ALL]", 5, "privilege_denied"),
         ("processes", "pid: host", 5, "privilege_denied"),
         ("device", "devices: [\"/dev/kmsg:/dev/kmsg\"]", 5, "privilege_denied"),
-        // Not supported for any role yet.
-        ("namespace", "network_mode: host", 3, "not_supported_yet"),
+        ("namespace", "network_mode: host", 5, "privilege_denied"),
     ] {
         refusal(&apply(name, line)?, exit, &[code]).with_context(|| format!("{line} by a deployer"))?;
     }

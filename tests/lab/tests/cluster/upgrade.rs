@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::Rig;
 use crate::cluster::{Cluster, cluster_status, join, options, refusal};
+use crate::workload::{answers, deploy};
 use crate::writers::{time_passes, while_writing};
 
 /// The longest time that the restart of one node may delay writes.
@@ -26,7 +27,7 @@ fn previous() -> JacodOptions {
         }
         Ok(_) | Err(_) => {
             announce(
-                "SKIPPED cluster::members_are_upgraded_one_after_the_other (the release before): JACO_PREVIOUS_JACOD names none; \
+                "SKIPPED cluster::upgrade (from the release before): JACO_PREVIOUS_JACOD names none; \
                  this version stands in for it",
             );
             options()
@@ -86,6 +87,28 @@ pub(crate) fn members_are_upgraded_one_after_the_other(rig: &mut Rig) -> anyhow:
     ensure!(log.contains("install a newer jacod"), "it does not say why: {log}");
     joiner.start_jacod(&next)?;
     cluster.settled(&[1, 2, 3, 4])
+}
+
+/// Before the mesh, the subnets of all nodes lie side by side in one block. They are replaced while their containers keep running.
+pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::Result<()> {
+    let cluster = Cluster::form_of(rig.lab(), 3, &previous().argument("--feature-level").argument("2"))?;
+    let hosts = cluster.hosts(&[1, 2, 3]);
+    deploy(cluster.host(1), "old", 2)?;
+    let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();
+    let before = containers()?;
+    for host in &hosts {
+        host.jacod().stop()?;
+        host.start_jacod(&options())?;
+        cluster.settled(&[1, 2, 3])?;
+    }
+    eventually(Duration::from_secs(30), "both nodes have a block, and their replicas reach each other", || {
+        let ask = |arguments: &[&str]| cluster.host(1).jaco_json(arguments).map_err(|error| format!("{error:#}"));
+        let (list, tried) = (ask(&["network", "list"])?, ask(&["explain", "connection", "old-web-0", "old-web-1"])?);
+        if list["used_blocks"] == 2 && tried["result"] == "answered" { Ok(()) } else { Err(format!("{list} {tried}")) }
+    })?;
+    hosts.iter().try_for_each(|host| answers(rig.lab(), host, "old", Duration::from_secs(20)))?;
+    ensure!(containers()? == before, "containers were replaced");
+    Ok(())
 }
 
 fn raised(cluster: &Cluster<'_>, wanted: u64) -> anyhow::Result<()> {

@@ -35,8 +35,12 @@ fn old_cluster() -> Founded {
             detail: String::new(),
         };
         let subnet = Subnet {
-            deployment: deployed.deployment.name.clone(),
-            network: jaco_types::NetworkName::new("default").unwrap(),
+            scope: jaco_types::Scope::of(
+                &deployed.deployment.name.clone(),
+                &jaco_types::NetworkName::new("default").unwrap(),
+            ),
+            fixed_gateway: None,
+            internal: false,
             node: node.id,
             cidr,
         };

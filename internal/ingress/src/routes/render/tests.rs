@@ -9,7 +9,7 @@ use jaco_types::{
     Endpoint, NetworkName, NodeId, Outgoing, PortRoute, Protocol, ReplicaDesired, ReplicaObserved, ReplicaState, Route,
 };
 
-use super::{UpstreamScope, render};
+use super::{MeshPeer, NodeState, NodeStatus, render};
 use crate::routes::table::{Table, UpstreamProtocol};
 
 fn endpoint(network: &str, address: &str) -> Endpoint {
@@ -27,7 +27,7 @@ fn desired(index: u32, generation: u64) -> ReplicaDesired {
 fn observed(index: u32, generation: u64, state: ReplicaState) -> ReplicaObserved {
     ReplicaObserved {
         container_id: Some(format!("c{index}g{generation}")),
-        endpoints: vec![endpoint("back", &format!("10.9.0.{index}")), endpoint("aaa", &format!("10.1.0.{index}"))],
+        endpoints: vec![endpoint("back", &format!("10.1.0.{index}")), endpoint("aaa", &format!("10.9.0.{index}"))],
         ..replica_observed(&desired(index, generation), state)
     }
 }
@@ -43,7 +43,7 @@ fn table_of(fill: impl FnOnce(&mut Transaction)) -> Table {
     transaction.put(route(""));
     fill(&mut transaction);
     store.commit(transaction).unwrap();
-    render(&store.view(), UpstreamScope::Cluster)
+    render(&store.view(), NodeId(1))
 }
 
 fn containers(table: &Table) -> Vec<&str> {
@@ -149,7 +149,7 @@ fn the_label_asks_for_h2c() {
 }
 
 #[test]
-fn without_a_mesh_only_this_nodes_containers_are_upstreams() {
+fn containers_of_other_nodes_are_upstreams_while_the_mesh_reaches_them() {
     let store = MemoryStore::new(Arc::new(SystemClock::new()));
     let mut transaction = Transaction::new("test");
     transaction.put(route(""));
@@ -161,9 +161,20 @@ fn without_a_mesh_only_this_nodes_containers_are_upstreams() {
         transaction.put(desired).put(observed);
     }
     store.commit(transaction).unwrap();
-    let of = |reach| render(&store.view(), reach).backends[0].endpoints.len();
-    assert_eq!(
-        [of(UpstreamScope::Cluster), of(UpstreamScope::Node(NodeId(1))), of(UpstreamScope::Node(NodeId(9)))],
-        [2, 1, 0]
-    );
+    let upstreams = || [1, 9].map(|own| render(&store.view(), NodeId(own)).backends[0].endpoints.len());
+    assert_eq!(upstreams(), [1, 0], "without the mesh");
+    let with_states = |states: [NodeState; 2]| {
+        let mut transaction = Transaction::new("test");
+        for (number, state) in [(1, states[0]), (2, states[1]), (9, NodeState::Ready)] {
+            let (node, address) = (NodeId(number.into()), [10, 243, 0, number].into());
+            transaction.put(MeshPeer { address, node, public_key: String::new(), port: 1, host_routes: Vec::new() });
+            transaction.put(NodeStatus { id: node, state, details: Default::default() });
+        }
+        store.commit(transaction).unwrap();
+        upstreams()
+    };
+    assert_eq!(with_states([NodeState::Ready, NodeState::Ready]), [2, 2]);
+    assert_eq!(with_states([NodeState::Ready, NodeState::Unreachable]), [1, 1]);
+    assert_eq!(with_states([NodeState::Down, NodeState::Unreachable]), [1, 1]);
+    assert_eq!(with_states([NodeState::Down, NodeState::Down]), [1, 0]);
 }

@@ -123,7 +123,7 @@ fn routes_need_a_service_with_a_network_and_note_missing_tls() {
     assert_eq!(spec.unwrap().routes.len(), 1);
     assert_eq!(verdicts(&diagnostics), ["note:jaco.routes.tls".to_owned()].into());
     let (_, diagnostics) = build_with(jaco, "services: {web: {image: a, network_mode: none}}", &Options::default());
-    assert_eq!(verdicts(&diagnostics), ["not_yet:network_mode.none".to_owned(), "validation_failed".to_owned()].into());
+    assert_eq!(verdicts(&diagnostics), ["validation_failed".to_owned()].into());
 }
 
 #[test]

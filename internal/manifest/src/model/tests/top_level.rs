@@ -26,12 +26,13 @@ fn networks() {
         ("{driver_opts: {com.docker.network.bridge.name: br0}}", &["note:network.driver_opts"]),
         ("{driver_opts: {encrypted: 'true'}}", &["not_yet:network.driver_opts.other"]),
         ("{internal: true, labels: {a: b}}", &[]),
-        ("{external: true}", &["not_yet:network.external"]),
+        ("{external: true}", &[]),
         ("{external: false}", &[]),
         ("{enable_ipv6: true}", &["not_yet:network.enable_ipv6"]),
         ("{enable_ipv6: false}", &[]),
         ("{enable_ipv4: false}", &["not_yet:network.enable_ipv4"]),
-        ("{ipam: {config: [{subnet: 10.1.0.0/16}]}}", &["not_yet:network.ipam"]),
+        ("{ipam: {config: [{subnet: 10.1.0.0/16}]}}", &["note:network.ipam"]),
+        ("{ipam: {config: [{subnet: 8.8.8.0/24}]}}", &["refused:network.ipam.public"]),
         ("{ipam: {driver: default}}", &[]),
         ("{name: shared}", &["note:network.name"]),
         ("{nam: shared}", &["validation_failed"]),
@@ -41,7 +42,7 @@ fn networks() {
     let twice = "volumes: {vol: }\nnetworks: {net: {name: x}, other: {name: x}}";
     expect(twice, &["note:network.name", "note:unused.network.name.twice"]);
     expect("volumes: {vol: }", &["unknown_network"]);
-    expect("volumes: {vol: }\nnetworks: {net: , idle: {external: true}}", &["note:unused.network.external"]);
+    expect("volumes: {vol: }\nnetworks: {net: , idle: {external: true}}", &[]);
 }
 
 #[test]
@@ -55,18 +56,18 @@ fn networks_of_a_service() {
     assert!(web("networks: [_default]").container.networks.contains_key("default"));
     assert!(web("").container.networks.contains_key("default"));
     check(&[
-        ("networks: {default: {ipv4_address: 10.0.0.5}}", &["not_yet:networks.ipv4_address"]),
+        ("networks: {default: {ipv4_address: 10.0.0.5}}", &["refused:networks.ipv4_address"]),
         ("networks: {default: {ipv6_address: '::5'}}", &["not_yet:networks.ipv6_address"]),
         ("networks: {default: {mac_address: a}}", &["refused:networks.mac_address"]),
-        ("networks: {default: {gw_priority: 1}}", &["not_yet:networks.gw_priority"]),
+        ("networks: {default: {gw_priority: 1}}", &[]),
         ("networks: {default: {driver_opts: {com.docker.network.x: 1}}}", &["note:networks.driver_opts"]),
         ("networks: [other]", &["unknown_network"]),
-        ("network_mode: none", &["not_yet:network_mode.none"]),
-        ("network_mode: host", &["not_yet:network_mode.host"]),
-        ("network_mode: service:db", &["not_yet:network_mode.service"]),
+        ("network_mode: none", &[]),
+        ("network_mode: host", &[]),
+        ("network_mode: service:db", &[]),
         ("network_mode: container:db", &["refused:network_mode.container"]),
         ("network_mode: bridge", &["refused:network_mode.other"]),
-        ("network_mode: host\nnetworks: [default]", &["not_yet:network_mode.host", "validation_failed"]),
+        ("network_mode: host\nnetworks: [default]", &["validation_failed"]),
     ]);
 }
 

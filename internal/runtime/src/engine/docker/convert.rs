@@ -10,16 +10,19 @@ use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerInspectResponse, ContainerNetworkStats, ContainerStateStatusEnum, ContainerStatsResponse, CreateImageInfo,
-    EventMessage, HealthStatusEnum, HostConfig, Ipam, MountPoint, NetworkInspect, NetworkSettings,
+    EventMessage, HealthStatusEnum, HostConfig, Ipam, IpamConfig, MountPoint, NetworkCreateRequest, NetworkInspect,
+    NetworkSettings,
 };
 use jaco_types::secret::hide_secrets;
 
 use crate::anonymous_volumes;
 use crate::engine::Counters;
 use crate::engine::{
-    Container, ContainerEvent, EngineError, Health, Network, OutputChunk, OutputStream, ProcessState, PullProgress,
+    Container, ContainerEvent, EngineError, Health, Network, NewNetwork, OutputChunk, OutputStream, ProcessState,
+    PullProgress,
 };
 use crate::last_output;
+use crate::network::{RESOLV_CONF, RESOLV_CONF_SUFFIX};
 
 /// The grace in whole seconds, as the engine takes it. Rounded up, so that a process does not get less time than its spec gives it.
 pub(super) fn whole_seconds(grace: Duration) -> i32 {
@@ -93,7 +96,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
     })?;
     let health = state.health.unwrap_or_default();
     let last_check = health.log.unwrap_or_default().pop().unwrap_or_default();
-    let mounts = answer.mounts.unwrap_or_default();
+    let (mut resolv_conf, mounts): (Vec<_>, Vec<_>) = answer.mounts.into_iter().flatten().partition(is_our_resolv_conf);
     let labels = config.labels.unwrap_or_default().into_iter().collect();
     Ok(Container {
         id,
@@ -109,6 +112,12 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         started_at_ms: time_ms(state.started_at.as_deref()),
         finished_at_ms: time_ms(state.finished_at.as_deref()),
         stop_grace: config.stop_timeout.and_then(|seconds| u64::try_from(seconds).ok()).map(Duration::from_secs),
+        network_namespace: answer
+            .network_settings
+            .as_ref()
+            .and_then(|settings| settings.sandbox_key.clone())
+            .unwrap_or_default(),
+        resolv_conf: resolv_conf.pop().and_then(|mount| mount.source),
         networks: addresses(answer.network_settings),
         shares: shares(answer.host_config.as_ref()),
         anonymous: anonymous_volumes::anonymous(&mounts, answer.host_config.as_ref()),
@@ -151,8 +160,16 @@ fn addresses(settings: Option<NetworkSettings>) -> BTreeMap<String, Option<IpAdd
     let networks = settings.and_then(|settings| settings.networks).unwrap_or_default();
     networks
         .into_iter()
-        .map(|(name, endpoint)| (name, endpoint.ip_address.and_then(|address| address.parse().ok())))
+        .map(|(name, endpoint)| {
+            let fixed = endpoint.ipam_config.and_then(|config| config.ipv4_address);
+            (name, [endpoint.ip_address, fixed].into_iter().flatten().find_map(|address| address.parse().ok()))
+        })
         .collect()
+}
+
+fn is_our_resolv_conf(mount: &MountPoint) -> bool {
+    mount.destination.as_deref() == Some(RESOLV_CONF)
+        && mount.source.as_ref().is_some_and(|source| source.ends_with(RESOLV_CONF_SUFFIX))
 }
 
 fn shares(host: Option<&HostConfig>) -> Vec<String> {
@@ -176,26 +193,42 @@ fn source(mount: MountPoint) -> Option<String> {
     }
 }
 
-fn first_subnet(ipam: Option<Ipam>) -> String {
-    let configs = ipam.and_then(|ipam| ipam.config).unwrap_or_default();
-    configs.into_iter().filter_map(|config| config.subnet).find(|subnet| subnet.contains('.')).unwrap_or_default()
+fn ipv4_config(ipam: Option<Ipam>) -> IpamConfig {
+    let mut configs = ipam.and_then(|ipam| ipam.config).into_iter().flatten();
+    configs.find(|config| config.subnet.as_ref().is_some_and(|subnet| subnet.contains('.'))).unwrap_or_default()
 }
 
-pub(super) fn inspected_network(network: NetworkInspect) -> Network {
-    Network {
-        id: network.id.unwrap_or_default(),
-        name: network.name.unwrap_or_default(),
-        labels: network.labels.unwrap_or_default().into_iter().collect(),
-        subnet: first_subnet(network.ipam),
+pub(super) fn network_request(network: NewNetwork) -> NetworkCreateRequest {
+    let (subnet, gateway) = (Some(network.subnet.to_string()), Some(network.gateway.to_string()));
+    let config = Some(vec![IpamConfig { subnet, gateway, ..Default::default() }]);
+    NetworkCreateRequest {
+        name: network.name,
+        driver: Some("bridge".to_owned()),
+        enable_ipv6: Some(false),
+        ipam: Some(Ipam { driver: Some("default".to_owned()), config, options: None }),
+        options: Some(network.options.into_iter().collect()),
+        labels: Some(network.labels.into_iter().collect()),
+        ..Default::default()
     }
 }
 
+pub(super) fn inspected_network(inspected: NetworkInspect) -> Network {
+    let NetworkInspect { id, name, labels, options, ipam, internal, containers, .. } = inspected;
+    let listed = network(bollard::models::Network { id, name, labels, options, ipam, internal, ..Default::default() });
+    Network { containers: containers.unwrap_or_default().into_keys().collect(), ..listed }
+}
+
 pub(super) fn network(network: bollard::models::Network) -> Network {
+    let config = ipv4_config(network.ipam);
     Network {
         id: network.id.unwrap_or_default(),
         name: network.name.unwrap_or_default(),
         labels: network.labels.unwrap_or_default().into_iter().collect(),
-        subnet: first_subnet(network.ipam),
+        options: network.options.unwrap_or_default().into_iter().collect(),
+        subnet: config.subnet.and_then(|subnet| subnet.parse().ok()),
+        gateway: config.gateway.and_then(|gateway| gateway.parse().ok()),
+        internal: network.internal.unwrap_or_default(),
+        containers: Vec::new(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Follows whether the engine answers, and which containers and networks it has.
+//! Follows whether the engine answers, and which containers it has.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Done, EngineUpdate, RETRY_MS, Reconciler};
 use crate::act::Inspection;
-use crate::engine::{ApiVersion, EngineError, Network};
+use crate::engine::{ApiVersion, EngineError};
 use crate::labels::replica_of;
 use crate::now::Now;
 use crate::plan::is_serving;
@@ -62,13 +62,12 @@ impl EngineState {
     }
 }
 
-/// A full listing of the engine: all containers and networks of our cluster.
+/// A full listing of the engine: all containers of our cluster.
 pub(super) struct Listing {
     sequence: u64,
     inspections: Vec<Inspection>,
     /// Containers that the engine could not describe.
     unreadable: Vec<(String, EngineError)>,
-    networks: Vec<Network>,
 }
 
 impl Reconciler {
@@ -124,10 +123,15 @@ impl Reconciler {
     }
 
     pub(super) fn list_all(&mut self, cluster: &ClusterMeta, now: Now) {
+        let reconnections = self.network.as_ref().map_or(0, |network| network.reconnections);
+        if reconnections != self.listed_reconnections {
+            self.listing.not_before = 0;
+        }
         if self.engine.up().is_none() || !self.listing.is_due(now) {
             return;
         }
         self.listing.begin();
+        self.listed_reconnections = reconnections;
         let (shared, cluster_id) = (Arc::clone(&self.shared), cluster.cluster_id.clone());
         self.tasks.spawn(async move { Done::Listed(list(&shared, &cluster_id).await) });
     }
@@ -167,7 +171,6 @@ impl Reconciler {
         let inspected = &self.inspected;
         self.containers.retain(|id, _| found.contains(id) || inspected.get(id).is_some_and(is_newer));
         self.inspected.retain(|id, sequence| found.contains(id) || is_newer(sequence));
-        self.networks = listing.networks.into_iter().map(|network| (network.name.clone(), network)).collect();
         for inspection in listing.inspections {
             self.apply_inspection(inspection, now);
         }
@@ -226,7 +229,6 @@ async fn list(shared: &Shared, cluster_id: &str) -> Result<Listing, EngineError>
     let runner = &shared.runner;
     let sequence = runner.sequence.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     let ids = runner.engine.list(label::CLUSTER_ID, cluster_id).await?;
-    let networks = runner.engine.networks(label::CLUSTER_ID, cluster_id).await?;
     let results: Vec<(String, Result<Inspection, EngineError>)> = futures_util::stream::iter(ids)
         .map(|id| async move {
             let result = runner.inspect(&id).await;
@@ -235,7 +237,7 @@ async fn list(shared: &Shared, cluster_id: &str) -> Result<Listing, EngineError>
         .buffer_unordered(INSPECTIONS_AT_ONCE)
         .collect()
         .await;
-    let mut listing = Listing { sequence, inspections: Vec::new(), unreadable: Vec::new(), networks };
+    let mut listing = Listing { sequence, inspections: Vec::new(), unreadable: Vec::new() };
     for (id, result) in results {
         match result {
             Ok(inspection) => listing.inspections.push(inspection),

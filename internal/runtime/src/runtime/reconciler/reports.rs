@@ -27,10 +27,8 @@ impl Reconciler {
         };
         let clean = engine.is_ok() && self.knows_all_containers() && !self.runs_unwanted(records);
         self.shared.reconciled.store(clean, Ordering::Relaxed);
-        if !self.node_reporting.is_due(now) {
-            return;
-        }
-        if let Some(transaction) = report::node_status(records.view, records.node, engine, clean) {
+        let Some(network) = self.network.as_ref().filter(|_| self.node_reporting.is_due(now)) else { return };
+        if let Some(transaction) = report::node_status(records.view, records.node, engine, network, clean) {
             self.node_reporting.begin();
             self.propose(transaction, Done::NodeReported);
         }

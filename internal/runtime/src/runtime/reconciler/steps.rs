@@ -1,21 +1,16 @@
-//! Starts the steps of a plan and the removal of networks, and handles their results.
+//! Starts the steps of a plan, and handles their results.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use jaco_types::{ClusterMeta, ErrorCode, ReplicaId, ReplicaState};
+use jaco_types::{ErrorCode, ReplicaId, ReplicaState};
 
 use super::{Done, Reconciler};
 use crate::act::{Job, Outcome, StepError};
-use crate::network::NetworkError;
 use crate::now::Now;
-use crate::plan::{ImageState, Problem, Records, Step};
+use crate::plan::{ImageState, Problem, Step};
 use crate::progress::count;
 use crate::pull::{PullError, PullRequest};
-use crate::runtime::Shared;
-
-/// Pause before the removal of a network that is still in use is tried again, milliseconds.
-const NETWORK_RETRY_MS: u64 = 10_000;
 
 impl Reconciler {
     pub(super) fn act(&mut self, job: Job, now: Now) {
@@ -61,10 +56,6 @@ impl Reconciler {
         }
         for inspection in outcome.inspections {
             self.apply_inspection(inspection, now);
-        }
-        for network in outcome.networks {
-            self.cleaning.remove(&network.name);
-            self.networks.insert(network.name.clone(), network);
         }
         let Some(memory) = self.memory.get_mut(&outcome.id) else { return };
         // The result of a step for another generation does not concern the wanted one.
@@ -121,44 +112,4 @@ impl Reconciler {
             }
         }
     }
-
-    pub(super) fn clean_networks(&mut self, records: &Records<'_>, cluster: &ClusterMeta, now: Now) {
-        if !self.caught_up {
-            return;
-        }
-        for name in records.unneeded_networks(&self.networks, &self.containers) {
-            if self.cleaning.get(&name).is_some_and(|at| at.is_none_or(|at| at > now.mono_ms)) {
-                continue;
-            }
-            self.cleaning.insert(name.clone(), None);
-            let record = records.subnets.get(&name).cloned();
-            let (shared, cluster_id) = (Arc::clone(&self.shared), cluster.cluster_id.clone());
-            self.tasks.spawn(async move {
-                let needed = || needs_network(&shared, &name);
-                let result = shared.runner.networks.remove(&name, &cluster_id, record, needed).await;
-                Done::Cleaned { name, result }
-            });
-        }
-    }
-
-    pub(super) fn network_cleaned(&mut self, name: String, result: Result<(), NetworkError>, now: Now) {
-        match result {
-            Ok(()) => {
-                self.cleaning.remove(&name);
-                // A network that a replica needs again was not removed.
-                if !needs_network(&self.shared, &name) {
-                    self.networks.remove(&name);
-                }
-            }
-            Err(error) => {
-                tracing::debug!(network = %name, %error, "a network that nobody needs cannot be removed yet");
-                self.cleaning.insert(name, Some(now.mono_ms + NETWORK_RETRY_MS));
-            }
-        }
-    }
-}
-
-/// Whether a replica needs the network now: checked again right before the network is removed.
-fn needs_network(shared: &Shared, name: &str) -> bool {
-    Records::read(&shared.store.view(), shared.node).needs_network(name)
 }

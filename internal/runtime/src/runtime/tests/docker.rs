@@ -144,11 +144,6 @@ async fn killed_adopted_replaced_and_deleted() {
     bench.drop_replica(&id);
     bench.until(&id, LIMIT, |observed| observed.is_none()).await;
     assert!(lab.inspect(&id).await.is_null());
-    let end = std::time::Instant::now() + LIMIT;
-    while !lab.engine.networks(jaco_types::label::CLUSTER_ID, &lab.cluster).await.unwrap().is_empty() {
-        assert!(std::time::Instant::now() < end, "the network is still there");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
     running.stop().await;
 }
 
@@ -322,7 +317,7 @@ async fn a_cut_link_to_the_engine_is_visible_and_mended_without_touching_contain
     let socket = folder.path().join("engine.sock");
     let store: Arc<dyn Store> = bench.store.clone();
     let engine = Arc::new(DockerEngine::new(socket.to_str().unwrap()));
-    let runtime = Arc::new(Runtime::new(Options::new(engine, store, NODE)));
+    let runtime = Arc::new(Runtime::new(Options::for_test(engine, store, NODE)));
     let running = Running::start(&runtime);
     let service = shell(&lab, "sleep 1000");
     let id = want(&lab, &bench, &service, 1, ReplaceOrder::StartFirst);

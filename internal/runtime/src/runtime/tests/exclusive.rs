@@ -115,7 +115,7 @@ impl ExclusiveFixture {
         let options = Options {
             clock: clock.clone(),
             exclusive: Some(exclusive),
-            ..Options::new(engine.clone(), store.clone(), NODE)
+            ..Options::for_test(engine.clone(), store.clone(), NODE)
         };
         let runtime = Arc::new(Runtime::new(options));
         let mut fixture = Fixture { bench, engine, runtime, stop: CancellationToken::new(), tasks: Default::default() };
@@ -348,7 +348,7 @@ async fn a_node_that_returns_during_its_drain_continues_the_drain() {
             timed_out,
         });
         store.commit(transaction).unwrap();
-        let change = report::node_status(&store.view(), NODE, Ok(()), true).unwrap();
+        let change = report::node_status(&store.view(), NODE, Ok(()), &Default::default(), true).unwrap();
         store.commit(change).unwrap();
         let view = store.view();
         assert_eq!(view.get::<NodeStatus>(&NODE.to_string()).unwrap().state, expected);

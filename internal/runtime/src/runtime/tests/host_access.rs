@@ -104,7 +104,7 @@ async fn a_node_binds_a_path_for_a_limited_deployment_only_if_its_own_list_allow
     fixture.stop.cancel();
     while fixture.tasks.join_next().await.is_some() {}
     let store: Arc<dyn Store> = fixture.bench.store.clone();
-    let options = Options::new(fixture.engine.clone(), store, NODE);
+    let options = Options::for_test(fixture.engine.clone(), store, NODE);
     let allowed_binds = ["/srv/media".to_owned()].into();
     fixture.runtime = Arc::new(Runtime::new(Options { clock, allowed_binds, ..options }));
     fixture.stop = CancellationToken::new();

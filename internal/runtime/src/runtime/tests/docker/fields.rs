@@ -36,6 +36,8 @@ fn everything(lab: &Lab) -> ContainerSpec {
         ipv4_address: None,
         ipv6_address: None,
         priority,
+        gw_priority: 0,
+        external: None,
     };
     ContainerSpec {
         image: lab.image.clone(),
@@ -282,12 +284,8 @@ fn loose(found: &Value, lab: &Lab, peer: &str) -> Vec<(&'static str, bool)> {
         ),
         ("volumes_from", has("/HostConfig/VolumesFrom", json!(format!("{peer}:ro")))),
         ("networks", alias("back", "other") && alias("front", "www")),
-        (
-            "networks service and container name",
-            alias("back", "web") && alias("back", &format!("{}-named", lab.deployment)),
-        ),
+        ("networks service name", alias("back", "web")),
         ("networks priority", found["HostConfig"]["NetworkMode"] == json!(format!("jaco_{}_front", lab.deployment))),
-        ("links", joined[format!("jaco_{}_front", lab.deployment)]["Links"] == json!(["peer:friend"])),
     ]
 }
 
@@ -311,8 +309,8 @@ async fn every_field_reaches_the_engine() {
         let desired = testing::desired(&lab.deployment, "web", &service);
         let peers = BTreeMap::from([(peer(), other.clone())]);
         let api = ApiVersion(1, 41);
-        let cluster = testing::cluster(&lab.cluster, &lab.pool);
         let request = config(CreateInput {
+            addressing: &Default::default(),
             epoch: None,
             cluster_id: &lab.cluster,
             desired: &desired,
@@ -324,16 +322,7 @@ async fn every_field_reaches_the_engine() {
         })
         .unwrap();
         let store: Arc<dyn Store> = bench.store.clone();
-        let networks = Networks::new(lab.engine.clone(), store, NODE, 1420);
-        for key in crate::container::joined_networks(&service.container).keys() {
-            let wanted = crate::network::WantedNetwork {
-                cluster: &cluster,
-                deployment: &desired.deployment,
-                key,
-                spec: &Default::default(),
-            };
-            networks.ensure(wanted).await.unwrap();
-        }
+        Options::for_test(lab.engine.clone(), store, NODE).networks.prepare(&desired, &deployment).await.unwrap();
         let id = lab.engine.create_container(&request.name, request.platform.as_deref(), request.body).await.unwrap();
         for (network, endpoint) in request.connect {
             lab.engine.connect(&network, &id, endpoint).await.unwrap();
@@ -356,7 +345,8 @@ async fn every_field_reaches_the_engine() {
     let (found, left_out, first) = make(spec.clone(), false).await;
     assert_eq!(left_out, ["annotations", "healthcheck.start_interval"]);
     let mut wrong = Vec::new();
-    let mut seen: Vec<&str> = vec!["annotations", "platform", "mounts"];
+    // The resolver answers `links`, so the engine does not get them.
+    let mut seen: Vec<&str> = vec!["annotations", "links", "platform", "mounts"];
     for (field, place, wanted) in table(&lab) {
         if found.pointer(place) != Some(&wanted) {
             wrong.push(format!("{field} at {place} is {:?}", found.pointer(place)));

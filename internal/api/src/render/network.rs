@@ -1,0 +1,156 @@
+//! Renders networks, and the verdict on a connection between two replicas.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::ranges::PoolUsage;
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentRevision, ErrorCode, ExternalNetwork, JoinedNetwork, MESH_DETAIL,
+    MESH_PEERS_DETAIL, NetworkMode, Node, NodeId, NodeStatus, ReplicaDesired, ReplicaObserved, Scope, Subnet,
+    UserError, rule,
+};
+
+/// All networks, or the one with this name together with its replicas.
+pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksResponse, UserError> {
+    let cluster = view.cluster().ok_or_else(crate::uninitialized)?;
+    let mut found = BTreeMap::new();
+    for external in view.list::<ExternalNetwork>() {
+        entry(&mut found, &Scope::external(&external.name));
+    }
+    let keys = view
+        .list::<Deployment>()
+        .map(|deployment| DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
+    for spec in keys.filter_map(|key| view.get::<DeploymentRevision>(&key)).map(|revision| &revision.spec) {
+        for (service, settings) in &spec.services {
+            for joined in spec.networks_of(settings) {
+                let network = entry(&mut found, &joined.scope);
+                network.internal = spec.networks.get(&joined.key).is_some_and(|network| network.internal);
+                network.services.push(format!("{}/{service}", spec.name));
+            }
+        }
+    }
+    for subnet in view.list::<Subnet>() {
+        let network = entry(&mut found, &subnet.scope);
+        let replicas = if network.name == name { replicas_in(view, subnet) } else { BTreeMap::new() };
+        network.subnets.push(v1::NetworkSubnet {
+            host: hostname(view, subnet.node),
+            subnet: subnet.cidr.to_string(),
+            gateway: subnet.gateway().to_string(),
+            replicas,
+        });
+    }
+    let mut networks: Vec<v1::Network> =
+        found.into_values().filter(|network| name.is_empty() || network.name == name).collect();
+    if networks.is_empty() && !name.is_empty() {
+        let text = format!(
+            "there is no network {name:?}; `jaco network list` shows the names, which have the form deployment/network"
+        );
+        return Err(UserError::new(ErrorCode::UnknownNetwork, text).with("network", name));
+    }
+    networks.iter_mut().for_each(|network| network.subnets.sort_by(|a, b| a.host.cmp(&b.host)));
+    let PoolUsage { pool, used, total } = PoolUsage::of(cluster.ipam_pool, view.list(), view.list());
+    Ok(v1::ListNetworksResponse {
+        networks,
+        pool: pool.to_string(),
+        used_blocks: used,
+        total_blocks: total,
+        remarks: Vec::from_iter(pool_remark(view)),
+    })
+}
+
+fn entry<'a>(found: &'a mut BTreeMap<Scope, v1::Network>, scope: &Scope) -> &'a mut v1::Network {
+    let new = || v1::Network {
+        name: scope.to_string(),
+        external: scope.deployment.is_none(),
+        bridge: scope.bridge_name(),
+        ..Default::default()
+    };
+    found.entry(scope.clone()).or_insert_with(new)
+}
+
+fn replicas_in(view: &View, subnet: &Subnet) -> BTreeMap<String, String> {
+    let is_inside = |address: &IpAddr| matches!(address, IpAddr::V4(address) if subnet.cidr.contains(address));
+    let replicas = view.on_node::<ReplicaObserved>(subnet.node).filter_map(|replica| {
+        let address = replica.endpoints.iter().map(|endpoint| endpoint.address).find(is_inside)?;
+        Some((replica.id.to_string(), address.to_string()))
+    });
+    replicas.collect()
+}
+
+/// The warning about a pool that is filling up.
+pub(crate) fn pool_remark(view: &View) -> Option<v1::Remark> {
+    let text = PoolUsage::of(view.cluster()?.ipam_pool, view.list(), view.list()).warning()?;
+    Some(jaco_proto::remark_to_wire(
+        v1::remark::Severity::Warning,
+        UserError::new(ErrorCode::SubnetPoolExhausted, text),
+    ))
+}
+
+/// The verdict, and the address to try.
+pub(crate) fn connection(
+    view: &View,
+    from: &ReplicaObserved,
+    to: &ReplicaObserved,
+) -> Result<v1::ExplainConnectionResponse, UserError> {
+    let (of_source, of_target) = (networks_of(view, from)?, networks_of(view, to)?);
+    let shared = of_source.iter().find_map(|own| of_target.iter().find(|other| other.scope == own.scope));
+    let endpoint = to.endpoints.iter().find(|endpoint| shared.is_none_or(|shared| shared.key == endpoint.network));
+    let rule = match shared {
+        Some(_) if from.node == to.node => rule::SAME_NODE,
+        Some(_) => rule::OTHER_NODE,
+        None => rule::OTHER_SCOPE,
+    };
+    let end = |replica: &ReplicaObserved, networks: &[JoinedNetwork]| v1::ConnectionEnd {
+        replica_id: replica.id.to_string(),
+        host: hostname(view, replica.node),
+        networks: networks.iter().map(|network| network.scope.to_string()).collect(),
+    };
+    Ok(v1::ExplainConnectionResponse {
+        from: Some(end(from, &of_source)),
+        to: Some(end(to, &of_target)),
+        network: shared.map(|shared| shared.scope.to_string()).unwrap_or_default(),
+        rule: rule.to_owned(),
+        address: endpoint.map(|endpoint| endpoint.address.to_string()).unwrap_or_default(),
+        ..Default::default()
+    })
+}
+
+fn networks_of(view: &View, replica: &ReplicaObserved) -> Result<Vec<JoinedNetwork>, UserError> {
+    let found = view.get::<ReplicaDesired>(replica.id.as_str()).and_then(|desired| {
+        let spec =
+            &view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&desired.deployment, desired.revision))?.spec;
+        Some((spec, spec.services.get(&desired.service)?))
+    });
+    let refusal = |reason: &str| {
+        UserError::new(ErrorCode::ValidationFailed, format!("{} {reason}", replica.id)).with("replica_id", &replica.id)
+    };
+    let (spec, service) = found.ok_or_else(|| refusal("is being removed"))?;
+    match &service.container.network_mode {
+        NetworkMode::Networks => Ok(spec.networks_of(service)),
+        NetworkMode::None => Err(refusal("has `network_mode: none`, and so no connection to anything")),
+        NetworkMode::Host => Err(refusal(
+            "has `network_mode: host`: like its node, it reaches every container by address, and none by name",
+        )),
+        NetworkMode::Service(owner) => {
+            Err(refusal(&format!("uses the network of another service; ask about {}/{owner}", spec.name)))
+        }
+    }
+}
+
+/// The status detail that names the nodes of a deployment whose mesh fails. Their replicas run, but other nodes may not reach them.
+pub(super) fn mesh_detail(view: &View, deployment: &DeploymentName) -> Option<(String, String)> {
+    let hosts: Vec<String> = view
+        .list::<NodeStatus>()
+        .filter(|status| [MESH_DETAIL, MESH_PEERS_DETAIL].iter().any(|key| status.details.contains_key(*key)))
+        .filter(|status| view.on_node::<ReplicaDesired>(status.id).any(|replica| replica.deployment == *deployment))
+        .map(|status| hostname(view, status.id))
+        .collect();
+    (!hosts.is_empty())
+        .then(|| (MESH_DETAIL.to_owned(), format!("fails on {}; run `jaco doctor` there", hosts.join(", "))))
+}
+
+fn hostname(view: &View, node: NodeId) -> String {
+    view.get::<Node>(&node.to_string()).map_or_else(|| node.to_string(), |node| node.hostname.to_string())
+}

@@ -1,0 +1,40 @@
+//! Commits the creation and the removal of external networks.
+
+use jaco_scheduler::intent;
+use jaco_state::{RequestId, Retry, Store, UpdateError, View, update};
+use jaco_types::{NetworkName, UserError};
+
+/// A change of an external network.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NetworkChange {
+    /// See [`intent::create_network`].
+    Create,
+    /// See [`intent::remove_network`].
+    Remove,
+}
+
+impl NetworkChange {
+    /// Commits the change. A repeated request succeeds as its first try did.
+    pub async fn commit(
+        self,
+        store: &dyn Store,
+        name: &NetworkName,
+        actor: &str,
+        request: Option<RequestId>,
+    ) -> Result<(), UserError> {
+        let plan = |view: &View| {
+            if request.is_some_and(|request| view.commit_of(&request).is_some()) {
+                return Ok(None);
+            }
+            let mut transaction = match self {
+                NetworkChange::Create => intent::create_network(view, name, actor)?,
+                NetworkChange::Remove => intent::remove_network(view, name, actor)?,
+            };
+            if let Some(request) = request {
+                transaction.request_id(request);
+            }
+            Ok(Some(transaction))
+        };
+        update(store, Retry::default(), plan).await.map(drop).map_err(UpdateError::<UserError>::into_user_error)
+    }
+}

@@ -1,0 +1,213 @@
+//! Decides which addresses a node takes and frees, as transactions. Pure.
+//!
+//! A node takes a block of the pool when its blocks are full, cuts its subnets from them, and frees a block with its last subnet.
+//!
+//! Invariants:
+//! - a transaction that adds or removes a subnet checks and writes its block, so no two of them can use the same range;
+//! - a record of a node that has left the cluster holds no address.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use jaco_state::{Transaction, View};
+use jaco_types::ranges::{is_part_of, overlap};
+use jaco_types::{
+    Actor, AddressBlock, Claim, ClaimKind, ClusterMeta, ErrorCode, MeshPeer, NetworkSpec, Node, NodeId, Scope, Stored,
+    Subnet, UserError,
+};
+
+pub(crate) fn is_member(view: &View, node: NodeId) -> bool {
+    view.get::<Node>(&node.to_string()).is_some()
+}
+
+/// The addresses of a cluster, as one node sees them.
+pub(crate) struct Addresses<'a> {
+    view: &'a View,
+    cluster: &'a ClusterMeta,
+    node: NodeId,
+    /// The parts of the pool and of the mesh's range that any host routes elsewhere.
+    host_routes: BTreeSet<Ipv4Net>,
+}
+
+impl<'a> Addresses<'a> {
+    pub(crate) fn new(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, own_routes: &[Ipv4Net]) -> Self {
+        let others = view.list::<MeshPeer>().filter(|peer| peer.node != node && is_member(view, peer.node));
+        let routes = others.flat_map(|peer| &peer.host_routes).chain(own_routes).copied();
+        let host_routes = routes
+            .filter(|route| is_part_of(*route, cluster.ipam_pool) || is_part_of(*route, cluster.mesh_cidr))
+            .collect();
+        Addresses { view, cluster, node, host_routes }
+    }
+
+    /// Records this node in the mesh; `None` when its record is up to date.
+    pub(crate) fn join_mesh(
+        &self,
+        public_key: String,
+        port: u16,
+        host_routes: Vec<Ipv4Net>,
+    ) -> Result<Option<Transaction>, UserError> {
+        let known = self.view.on_node::<MeshPeer>(self.node).next();
+        let is_free = |address: &Ipv4Addr| {
+            let owner = self.view.get::<MeshPeer>(&address.to_string());
+            owner.is_none_or(|owner| !is_member(self.view, owner.node)) && !self.is_routed((*address).into())
+        };
+        let range = self.cluster.mesh_cidr;
+        let address = known.map(|known| known.address).or_else(|| range.hosts().find(is_free)).ok_or_else(|| {
+            UserError::new(
+                ErrorCode::SubnetPoolExhausted,
+                format!("no address is left in mesh_cidr {range}; remove a node"),
+            )
+        })?;
+        let peer = MeshPeer { address, node: self.node, public_key, port, host_routes };
+        if known == Some(&peer) {
+            return Ok(None);
+        }
+        let mut transaction = Transaction::new(Actor::Runtime);
+        self.replace(&mut transaction, peer);
+        Ok(Some(transaction))
+    }
+
+    /// Records the subnet that a network needs on this node; `None` when its record is up to date. A recorded range that may no longer
+    /// be used is replaced. A new range overlaps none in `avoid`.
+    pub(crate) fn take(
+        &self,
+        scope: &Scope,
+        spec: &NetworkSpec,
+        avoid: &[Ipv4Net],
+    ) -> Result<Option<Transaction>, UserError> {
+        let known = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node));
+        let kept = known.map(|known| known.cidr).filter(|cidr| self.cluster.ipam_pool.contains(cidr));
+        let usable = kept.filter(|cidr| self.may_use(*cidr) && !avoid.iter().any(|range| overlap(*range, *cidr)));
+        let Some(cidr) = spec.fixed.map(|fixed| fixed.subnet).or(usable).or_else(|| self.lowest_free(avoid)) else {
+            // The pool is full, so the recorded subnet stays despite its conflict.
+            return if kept.is_some() { Ok(None) } else { Err(self.exhausted(scope)) };
+        };
+        let fixed_gateway = spec.fixed.map(|fixed| fixed.gateway);
+        let subnet = Subnet { fixed_gateway, internal: spec.internal, ..Subnet::new(scope.clone(), self.node, cidr) };
+        let block = Some(AddressBlock::around(cidr)).filter(|_| self.cluster.has_mesh() && spec.fixed.is_none());
+        if known == Some(&subnet) && block.is_none_or(|block| self.owner_of(block) == Some(self.node)) {
+            return Ok(None);
+        }
+        let mut transaction = Transaction::new(Actor::Runtime);
+        if let Some(known) = known.filter(|known| block != Some(AddressBlock::around(known.cidr))) {
+            self.leave_block(&mut transaction, known);
+        }
+        if let Some(cidr) = block {
+            self.replace(&mut transaction, AddressBlock { cidr, node: self.node });
+        } else if let Some(owner) = scope.deployment.clone().filter(|_| !self.cluster.has_mesh() && kept != Some(cidr))
+        {
+            // Nodes of an older version know no blocks, and make a range unique by a claim.
+            self.replace(
+                &mut transaction,
+                Claim { kind: ClaimKind::Subnet, key: cidr.to_string(), owner, detail: String::new() },
+            );
+        }
+        self.check(&mut transaction, self.cluster);
+        self.replace(&mut transaction, subnet);
+        Ok(Some(transaction))
+    }
+
+    /// Frees the subnet of a network whose bridge is gone; `None` when there is none.
+    pub(crate) fn free(&self, scope: &Scope) -> Option<Transaction> {
+        let subnet = self.view.get::<Subnet>(&Subnet::key_of(scope, self.node))?;
+        let mut transaction = Transaction::new(Actor::Runtime);
+        self.check(&mut transaction, subnet);
+        transaction.delete::<Subnet>(subnet.key());
+        if let Some(claim) = self.view.get::<Claim>(&Claim::key_of(ClaimKind::Subnet, &subnet.cidr.to_string())) {
+            transaction.delete::<Claim>(claim.key());
+        }
+        self.leave_block(&mut transaction, subnet);
+        Some(transaction)
+    }
+
+    /// Frees the block of a subnet, unless another subnet is in it.
+    fn leave_block(&self, transaction: &mut Transaction, subnet: &Subnet) {
+        let block = AddressBlock { cidr: AddressBlock::around(subnet.cidr), node: self.node };
+        if self.owner_of(block.cidr) != Some(self.node) {
+            return;
+        }
+        if self.view.on_node::<Subnet>(self.node).any(|other| other != subnet && block.cidr.contains(&other.cidr)) {
+            self.replace(transaction, block);
+        } else {
+            self.check(transaction, &block);
+            transaction.delete::<AddressBlock>(block.key());
+        }
+    }
+
+    /// The lowest free subnet in a block of this node, or else in a block that it can take.
+    fn lowest_free(&self, avoid: &[Ipv4Net]) -> Option<Ipv4Net> {
+        let used: BTreeSet<Ipv4Net> = self.subnets().map(|subnet| subnet.cidr).collect();
+        let own = self.view.on_node::<AddressBlock>(self.node).map(|block| block.cidr);
+        let mut candidates =
+            own.chain([self.cluster.ipam_pool]).filter_map(|range| range.subnets(Subnet::PREFIX).ok()).flatten();
+        candidates.find(|cidr| {
+            !used.contains(cidr) && !avoid.iter().any(|range| overlap(*range, *cidr)) && self.may_use(*cidr)
+        })
+    }
+
+    /// Whether a range of the pool is in a block that this node has or can take, and no host routes it elsewhere.
+    fn may_use(&self, cidr: Ipv4Net) -> bool {
+        let block = AddressBlock::around(cidr);
+        // Before the mesh, the subnets of different nodes lay side by side.
+        let is_unshared = || !self.subnets().any(|subnet| subnet.node != self.node && block.contains(&subnet.cidr));
+        !self.is_routed(cidr)
+            && (!self.cluster.has_mesh() || self.owner_of(block).map_or_else(is_unshared, |owner| owner == self.node))
+    }
+
+    fn is_routed(&self, range: Ipv4Net) -> bool {
+        self.host_routes.iter().any(|route| overlap(*route, range))
+    }
+
+    fn subnets(&self) -> impl Iterator<Item = &Subnet> {
+        let members: BTreeSet<NodeId> = self.view.list::<Node>().map(|node| node.id).collect();
+        self.view.list::<Subnet>().filter(move |subnet| members.contains(&subnet.node))
+    }
+
+    fn owner_of(&self, block: Ipv4Net) -> Option<NodeId> {
+        self.view
+            .get::<AddressBlock>(&block.to_string())
+            .map(|block| block.node)
+            .filter(|node| is_member(self.view, *node))
+    }
+
+    /// Makes the transaction fail if the record with this key has changed since the view.
+    fn check<T: Stored>(&self, transaction: &mut Transaction, record: &T) {
+        transaction.check_unchanged::<T>(record.key(), self.view.version::<T>(&record.key()));
+    }
+
+    fn replace<T: Stored>(&self, transaction: &mut Transaction, record: T) {
+        self.check(transaction, &record);
+        transaction.put(record);
+    }
+
+    fn exhausted(&self, scope: &Scope) -> UserError {
+        let routes: Vec<String> = self.host_routes.iter().take(5).map(ToString::to_string).collect();
+        let routes_attempted = if routes.is_empty() {
+            String::new()
+        } else {
+            format!(", and hosts route a part of it elsewhere ({})", routes.join(", "))
+        };
+        let text = format!(
+            "no free subnet is left in the pool {} for network {scope}{routes_attempted}; delete deployments, or begin a cluster with a larger ipam_pool",
+            self.cluster.ipam_pool
+        );
+        UserError::new(ErrorCode::SubnetPoolExhausted, text)
+    }
+}
+
+/// A free address of a subnet for a container. The search begins at a random place: clients may still have a freed address in their caches.
+pub(crate) fn container_address(
+    subnet: &Subnet,
+    range: Ipv4Net,
+    used: &BTreeSet<Ipv4Addr>,
+    random: u32,
+) -> Option<Ipv4Addr> {
+    let (first, mask) = (u32::from(range.network()), u32::from(range.hostmask()));
+    let reserved = [subnet.cidr.network(), subnet.gateway(), subnet.cidr.broadcast()];
+    let mut candidates = (0..=mask).map(|step| Ipv4Addr::from(first | (random.wrapping_add(step) & mask)));
+    candidates.find(|address| !reserved.contains(address) && !used.contains(address))
+}

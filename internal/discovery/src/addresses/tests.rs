@@ -1,0 +1,83 @@
+use proptest::prelude::*;
+
+use super::*;
+use crate::testing::{TestCluster, scope};
+
+fn range(cluster: &TestCluster, node: u64, network: &str) -> String {
+    let taken = cluster.take(node, &scope(&format!("shop/{network}")), &NetworkSpec::default());
+    taken.map_or_else(|error| error.to_string(), |subnet| subnet.cidr.to_string())
+}
+
+#[test]
+fn the_default_pool_carries_16_nodes_with_64_networks_of_61_containers() {
+    let cluster = TestCluster::new(16, "10.244.0.0/16");
+    for (network, node) in (0..64).flat_map(|network| (1..=16).map(move |node| (network, node))) {
+        assert!(range(&cluster, node, &network.to_string()).ends_with("/26"));
+    }
+    assert!(range(&cluster, 1, "more").starts_with("subnet_pool_exhausted"));
+    let subnet = cluster.view().list::<Subnet>().next().unwrap().clone();
+    let mut used = BTreeSet::new();
+    while let Some(address) = container_address(&subnet, subnet.cidr, &used, u32::MAX - 7) {
+        assert!(used.insert(address) && subnet.cidr.contains(&address) && address != subnet.gateway());
+    }
+    assert_eq!(used.len(), 61);
+}
+
+#[test]
+fn a_route_of_one_host_is_avoided_by_all_and_named_when_nothing_is_left() {
+    let cluster = TestCluster::new(2, "10.244.0.0/23");
+    assert_eq!(range(&cluster, 1, "a"), "10.244.0.0/26");
+    cluster.join_mesh(2, [2; 32], &["10.244.0.0/24", "10.244.1.0/25", "10.0.0.0/8"]);
+    assert_eq!(["a", "b"].map(|network| range(&cluster, 1, network)), ["10.244.1.128/26", "10.244.1.192/26"]);
+    assert_eq!(cluster.view().count::<AddressBlock>(), 1);
+    assert!(range(&cluster, 1, "c").contains("(10.244.0.0/24, 10.244.1.0/25)"));
+}
+
+#[test]
+fn a_subnet_of_an_older_version_is_replaced_only_if_its_block_is_shared() {
+    let cluster = TestCluster::new(2, "10.244.0.0/16");
+    let upgraded = cluster.view().cluster().unwrap().clone();
+    cluster.put(ClusterMeta { feature_level: 2, ..upgraded.clone() });
+    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.0.0/26", "10.244.0.64/26"]);
+    assert_eq!((cluster.view().count::<Claim>(), cluster.view().count::<AddressBlock>()), (2, 0));
+    cluster.put(upgraded);
+    assert_eq!([1, 2].map(|node| range(&cluster, node, "a")), ["10.244.1.0/26", "10.244.0.64/26"]);
+    assert_eq!(cluster.view().count::<AddressBlock>(), 2);
+}
+
+#[test]
+fn two_nodes_never_get_one_mesh_address_and_a_removed_node_holds_none() {
+    let cluster = TestCluster::new(2, "10.244.0.0/24");
+    let join =
+        |node| cluster.plan(node, |addresses| addresses.join_mesh(String::new(), 1, Vec::new())).unwrap().unwrap();
+    assert_eq!([join(1), join(2)].map(|transaction| cluster.0.commit(transaction).is_ok()), [true, false]);
+    let only_block = range(&cluster, 1, "a");
+    cluster.write(|transaction| transaction.delete::<Node>(NodeId(1).to_string()));
+    cluster.0.commit(join(2)).unwrap();
+    assert_eq!((cluster.view().count::<MeshPeer>(), range(&cluster, 2, "b")), (1, only_block));
+}
+
+proptest! {
+    /// Transactions are planned, and committed later in any order.
+    #[test]
+    fn no_address_has_two_owners_and_none_leaks(steps in prop::collection::vec((0..5_u8, 1..=3_u64, 0..8_usize), 0..150)) {
+        let cluster = TestCluster::new(3, "10.244.0.0/22");
+        let mut planned: Vec<Transaction> = Vec::new();
+        for (action, node, number) in steps {
+            let scope = scope(&format!("shop/n{number}"));
+            let take = |avoid: &[Ipv4Net]| cluster.plan(node, |addresses| addresses.take(&scope, &NetworkSpec::default(), avoid)).ok().flatten();
+            match action {
+                0 => planned.extend(take(&[])),
+                1 => planned.extend(take(&[format!("10.244.{}.0/25", number % 4).parse().unwrap()])),
+                2 => planned.extend(cluster.plan(node, |addresses| addresses.free(&scope))),
+                _ if planned.is_empty() => {}
+                _ => drop(cluster.0.commit(planned.remove(number % planned.len()))),
+            }
+            let view = cluster.view();
+            let ranges: BTreeSet<_> = view.list::<Subnet>().map(|subnet| subnet.cidr).collect();
+            prop_assert_eq!(ranges.len(), view.count::<Subnet>());
+            let needed: BTreeSet<_> = view.list::<Subnet>().map(|subnet| (AddressBlock::around(subnet.cidr), subnet.node)).collect();
+            prop_assert_eq!(needed, view.list::<AddressBlock>().map(|block| (block.cidr, block.node)).collect());
+        }
+    }
+}

@@ -1,0 +1,114 @@
+use std::time::Duration;
+
+use jaco_runtime::engine::fake::FakeEngine;
+use jaco_state::SystemClock;
+use jaco_testkit::deployment_spec;
+use jaco_types::AddressBlock;
+
+use super::*;
+use crate::Options;
+use crate::testing::{TestCluster, scope, service};
+
+const NAME: &str = "jaco_shop__default";
+
+/// A node on which one replica is desired.
+struct Fixture {
+    cluster: TestCluster,
+    engine: Arc<FakeEngine>,
+    bridges: Bridges,
+    _folder: tempfile::TempDir,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let (cluster, folder) = (TestCluster::new(1, "10.244.0.0/16"), tempfile::tempdir().unwrap());
+        cluster.want(deployment_spec("shop", [("web", service(1, "{}"))]));
+        let engine = FakeEngine::new(Arc::new(SystemClock::new()));
+        let shared = Shared::new(Options { engine: engine.clone(), ..cluster.options(1, folder.path()) });
+        Fixture { cluster, engine, bridges: Bridges::new(Arc::new(shared)), _folder: folder }
+    }
+
+    async fn ensure(&self) -> Result<(), NetworkError> {
+        self.bridges
+            .ensure(self.cluster.view().cluster().unwrap(), &scope("shop/default"), &NetworkSpec::default(), None)
+            .await
+    }
+
+    /// Returns the network afterwards.
+    async fn repair(&self) -> Option<Network> {
+        let view = self.cluster.view();
+        self.bridges.repair_all(&view, view.cluster().unwrap()).await.unwrap();
+        self.engine.state().networks.get(NAME).cloned()
+    }
+
+    fn add_foreign(&self, name: &str, subnet: &str) {
+        let network =
+            Network { id: name.to_owned(), name: name.to_owned(), subnet: subnet.parse().ok(), ..Network::default() };
+        self.engine.state().networks.insert(name.to_owned(), network);
+    }
+
+    fn delete_replica(&self) {
+        self.cluster.write(|transaction| transaction.delete::<ReplicaDesired>("shop-web-0"));
+    }
+
+    fn records(&self) -> usize {
+        self.cluster.view().count::<Subnet>() + self.cluster.view().count::<AddressBlock>()
+    }
+}
+
+#[tokio::test]
+async fn a_network_avoids_the_ranges_of_the_engine_and_goes_with_its_last_container() {
+    let fixture = Fixture::new();
+    fixture.add_foreign("lan", "10.244.0.0/25");
+    fixture.engine.state().refused_ranges.push("10.244.0.128/26".to_owned());
+    fixture.ensure().await.unwrap();
+    let container = LocalContainer { addresses: [(NAME.to_owned(), None)].into(), ..LocalContainer::default() };
+    fixture.bridges.shared.set_local(|local| &mut local.containers, Some(vec![container]));
+    fixture.delete_replica();
+    assert_eq!((fixture.repair().await.unwrap().subnet, fixture.records()), ("10.244.0.192/26".parse().ok(), 2));
+    fixture.bridges.shared.set_local(|local| &mut local.containers, Some(Vec::new()));
+    assert_eq!((fixture.repair().await, fixture.records()), (None, 0));
+}
+
+#[tokio::test]
+async fn a_foreign_network_under_a_name_of_ours_is_left_alone() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    fixture.add_foreign(NAME, "10.1.0.0/24");
+    assert!(fixture.ensure().await.unwrap_err().to_string().contains("remove or rename it"));
+    fixture.delete_replica();
+    assert_eq!((fixture.repair().await.is_some(), fixture.records()), (true, 0));
+}
+
+#[tokio::test]
+async fn a_network_is_made_again_when_it_does_not_suit_its_record_or_the_engine() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let right = fixture.repair().await.unwrap();
+    for wrong in
+        [Network { subnet: "10.9.9.0/24".parse().ok(), ..right.clone() }, Network { internal: true, ..right.clone() }]
+    {
+        fixture.engine.state().networks.insert(NAME.to_owned(), wrong);
+        assert_eq!(fixture.repair().await.unwrap(), right);
+    }
+    fixture.engine.state().uses_nftables = true;
+    assert!(fixture.repair().await.unwrap().options.values().any(|value| value == "nat-unprotected"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_subnet_says_so_and_reservations_end() {
+    let fixture = Fixture::new();
+    let subnet = fixture.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+    let reserve = |holder: u32| {
+        fixture.bridges.assignments.reserve(
+            &fixture.cluster.view(),
+            &holder.to_string(),
+            &subnet,
+            &NetworkSpec::default(),
+        )
+    };
+    assert_eq!((0..61).chain(0..61).map(|holder| reserve(holder).unwrap()).collect::<BTreeSet<_>>().len(), 61);
+    assert!(reserve(61).unwrap_err().to_string().starts_with("subnet_pool_exhausted"));
+    tokio::time::advance(Duration::from_secs(201)).await;
+    reserve(61).unwrap();
+}

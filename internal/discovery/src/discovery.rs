@@ -1,0 +1,149 @@
+//! Offers the network of this node to the runtime and to the daemon.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use jaco_runtime::engine::Container;
+use jaco_runtime::{Addressing, NetworkError, NetworkStatus, Networks};
+use jaco_state::BoxFuture;
+use jaco_task::Supervisor;
+use jaco_types::{DeploymentSpec, ErrorCode, NodeId, ReplicaDesired, UserError};
+use tokio::sync::watch;
+
+use crate::bridges::{Bridges, needed_by};
+use crate::helper::{Outcome, Request, Task};
+use crate::host::Host;
+use crate::local::LocalContainer;
+use crate::mesh::DeviceKind;
+use crate::probe::{self, Path};
+use crate::shared::{Options, Shared};
+
+/// Maximum number of nodes to which one check measures the speed, one after the other.
+const SPEED_TESTS: usize = 32;
+
+/// The network of this node.
+pub struct Discovery {
+    shared: Arc<Shared>,
+    host: Arc<Host>,
+    bridges: Arc<Bridges>,
+    /// One check of the mesh at a time, because each loads the links.
+    checking: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The result of a check of the mesh.
+#[derive(Debug, Clone)]
+pub struct MeshCheck {
+    /// `None` while there is no device.
+    pub device: Option<DeviceKind>,
+    /// The nodes that have answered.
+    pub answered: BTreeMap<NodeId, PeerCheck>,
+}
+
+/// The way through the mesh to one node.
+#[derive(Debug, Clone, Copy)]
+pub struct PeerCheck {
+    /// MTU and round trip.
+    pub path: Path,
+    /// A lower bound of the speed, if it was measured.
+    pub bits_per_second: Option<u64>,
+}
+
+impl Discovery {
+    /// Connects the parts; nothing runs before [`Discovery::spawn`].
+    pub fn new(options: Options) -> Self {
+        let shared = Arc::new(Shared::new(options));
+        let (host, bridges) = (Arc::new(Host::new(Arc::clone(&shared))), Arc::new(Bridges::new(Arc::clone(&shared))));
+        Discovery { shared, host, bridges, checking: Arc::default() }
+    }
+
+    /// Starts the loops, under names that match [`crate::NETWORK_LOOPS`].
+    pub fn spawn(&self, supervisor: &Supervisor) {
+        crate::loops::spawn(supervisor, &self.shared, &self.host, &self.bridges);
+    }
+
+    /// Puts the store's present state in force now, without waiting for the loop.
+    pub async fn sync(&self) -> Result<(), UserError> {
+        self.host.sync().await
+    }
+
+    /// Ends the resolver and a userspace mesh device, which outlast the loops so that requests in flight can finish. Blocks briefly.
+    pub fn close(&self) {
+        self.host.close();
+    }
+
+    /// Measures the way to every other node.
+    pub async fn check_mesh(&self) -> Result<MeshCheck, UserError> {
+        let (host, turn) = (Arc::clone(&self.host), Arc::clone(&self.checking).lock_owned().await);
+        let check = move || -> std::io::Result<MeshCheck> {
+            let (_turn, peers) = (turn, host.peers.borrow().clone());
+            let paths = probe::measure(&peers)?;
+            let mut answered = BTreeMap::new();
+            for (peer, path) in peers.iter().filter_map(|peer| Some((peer, *paths.get(&peer.address)?))) {
+                let bits_per_second =
+                    (answered.len() < SPEED_TESTS).then(|| probe::speed(peer.address, path.mtu)).transpose()?;
+                answered.insert(peer.node, PeerCheck { path, bits_per_second });
+            }
+            Ok(MeshCheck { device: host.device(), answered })
+        };
+        let checked = tokio::task::spawn_blocking(check).await.unwrap_or_else(|error| Err(error.into()));
+        checked.map_err(|error| UserError::internal("the mesh cannot be checked", error))
+    }
+
+    /// Tries an address from the network of a container on this node: a TCP port, or an echo without one.
+    pub async fn try_connection(
+        &self,
+        container: String,
+        address: Ipv4Addr,
+        port: Option<u16>,
+    ) -> Result<Outcome, UserError> {
+        let cluster_id =
+            self.shared.options.store.view().cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default();
+        let tried = self
+            .shared
+            .helper
+            .call(Request::InContainer { cluster_id, container, task: Task::Try { address, port } })
+            .await;
+        tried.map_err(|reason| UserError::new(ErrorCode::Internal, reason))
+    }
+}
+
+impl Networks for Discovery {
+    fn prepare<'a>(
+        &'a self,
+        replica: &'a ReplicaDesired,
+        spec: &'a DeploymentSpec,
+    ) -> BoxFuture<'a, Result<(), NetworkError>> {
+        Box::pin(async move {
+            let store = &self.shared.options.store;
+            let view = store.view();
+            let (Some(cluster), Some(networks), Some(service)) =
+                (view.cluster(), needed_by(&view, replica), spec.services.get(&replica.service))
+            else {
+                return Err(NetworkError::NotReady(UserError::new(
+                    ErrorCode::RevisionNotFound,
+                    "its revision is not stored any more",
+                )));
+            };
+            for (scope, settings) in &networks {
+                self.bridges.ensure(cluster, scope, settings, None).await?;
+            }
+            self.bridges.assignments.write_file(&store.view(), spec, service)?;
+            self.host.sync().await.map_err(NetworkError::NotReady)
+        })
+    }
+
+    fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, NetworkError> {
+        self.bridges.assignments.assign(replica, spec)
+    }
+
+    fn follow(&self, containers: &BTreeMap<String, Container>) {
+        self.shared
+            .set_local(|local| &mut local.containers, Some(containers.values().map(LocalContainer::from).collect()));
+        self.bridges.assignments.release_seen();
+    }
+
+    fn status(&self) -> watch::Receiver<Option<NetworkStatus>> {
+        self.shared.status.subscribe()
+    }
+}

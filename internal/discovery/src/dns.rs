@@ -1,0 +1,13 @@
+//! Resolves names for the containers of this node: those of the cluster from a table, all others by forwarding.
+
+pub(crate) mod answer;
+mod cache;
+pub(crate) mod forward;
+pub(crate) mod fuzz;
+mod queue;
+mod quotas;
+pub(crate) mod resolv_conf;
+pub(crate) mod server;
+pub(crate) mod table;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,204 @@
+//! Reads a query, answers it from the table, and encodes the reply. Pure.
+
+use std::net::Ipv4Addr;
+
+use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
+use hickory_proto::rr::rdata::{A, PTR, SOA, SRV};
+use hickory_proto::rr::{DNSClass, Name, RData, Record, RecordType};
+use hickory_proto::serialize::binary::{BinEncodable, BinEncoder};
+use jaco_types::Protocol;
+
+use super::table::{Client, DOMAIN, NameTable, Target};
+
+/// Seconds for which a client may keep an answer, and the lack of one.
+const TTL: u32 = 5;
+const NEGATIVE_TTL: u32 = 1;
+/// The largest reply over UDP, and the largest query.
+pub(super) const DATAGRAM_BYTES: u16 = 1232;
+/// Maximum number of records in an answer. Rotation gives every replica its turn.
+const MAX_RECORDS: usize = 1024;
+
+/// A query with exactly one question.
+#[derive(Debug)]
+pub(crate) struct Request {
+    metadata: Metadata,
+    pub(super) question: Query,
+    edns: Option<Edns>,
+    /// The largest reply that the client takes.
+    room: u16,
+}
+
+impl Request {
+    /// Reads a packet. The error is the reply to a malformed one, if it deserves any.
+    pub(crate) fn read(packet: &[u8], transport: Protocol) -> Result<Request, Option<Vec<u8>>> {
+        let &[id_high, id_low, flags, _, ref counts @ ..] = packet.first_chunk::<12>().ok_or(None)?;
+        // A reply to a reply could go back and forth for ever.
+        if flags & 0x80 != 0 {
+            return Err(None);
+        }
+        let refusal =
+            |code| Message::error_msg(u16::from_be_bytes([id_high, id_low]), OpCode::Query, code).to_vec().ok();
+        // One question, and at most the record of EDNS. The parser would reserve memory for any number that the header claims.
+        let is_plain = matches!(counts, [0, 1, 0, 0, 0, 0, 0, 0 | 1]);
+        let message = is_plain.then(|| Message::from_vec(packet).ok()).flatten();
+        let mut message = message.ok_or_else(|| refusal(ResponseCode::FormErr))?;
+        let question = message.queries.pop().ok_or(None)?;
+        let is_transfer = matches!(question.query_type, RecordType::AXFR | RecordType::IXFR);
+        if message.metadata.op_code != OpCode::Query || question.query_class != DNSClass::IN || is_transfer {
+            return Err(refusal(ResponseCode::NotImp));
+        }
+        let room = match transport {
+            Protocol::Udp => message.max_payload().min(DATAGRAM_BYTES),
+            Protocol::Tcp => u16::MAX,
+        };
+        Ok(Request { metadata: message.metadata, question, edns: message.edns, room })
+    }
+
+    /// The query for an upstream. It has none of the client's options, so that its answer is right for every client.
+    pub(super) fn for_upstream(&self) -> Message {
+        let mut query = Message::new(0, MessageType::Query, OpCode::Query);
+        query.metadata.recursion_desired = true;
+        query.metadata.checking_disabled = self.metadata.checking_disabled;
+        query
+            .add_query(Query::query(self.question.name.to_lowercase(), self.question.query_type))
+            .set_edns(self.own_edns());
+        query
+    }
+
+    /// The name of the question, in lower case.
+    pub(super) fn name(&self) -> String {
+        lower_case(&self.question.name)
+    }
+
+    fn own_edns(&self) -> Edns {
+        let mut edns = Edns::new();
+        edns.set_max_payload(DATAGRAM_BYTES)
+            .set_dnssec_ok(self.edns.as_ref().is_some_and(|edns| edns.flags().dnssec_ok));
+        edns
+    }
+
+    /// Encodes a reply with the code and the records of `answer`. It is marked as truncated when records do not fit.
+    pub(crate) fn reply(self, mut answer: Message) -> Option<Vec<u8>> {
+        answer.metadata.id = self.metadata.id;
+        answer.metadata.recursion_desired = self.metadata.recursion_desired;
+        answer.metadata.recursion_available = true;
+        answer.edns = self.edns.is_some().then(|| self.own_edns());
+        answer.queries = vec![self.question];
+        let mut packet = Vec::with_capacity(512);
+        let mut encoder = BinEncoder::new(&mut packet);
+        encoder.set_max_size(self.room);
+        answer.emit(&mut encoder).ok()?;
+        let length = encoder.offset();
+        packet.truncate(length);
+        Some(packet)
+    }
+}
+
+pub(super) fn failure() -> Message {
+    Message::error_msg(0, OpCode::Query, ResponseCode::ServFail)
+}
+
+/// The answer from the table; `None` when an upstream must answer. `turn` rotates the records.
+pub(crate) fn from_table(table: &NameTable, client: &Client, request: &Request, turn: usize) -> Option<Message> {
+    let Query { name: asked, query_type, .. } = &request.question;
+    let text = request.name();
+    let below_domain =
+        text.strip_suffix(DOMAIN).and_then(|rest| rest.strip_suffix('.').or(rest.is_empty().then_some(rest)));
+    let name = below_domain.unwrap_or(&text);
+    let resolve = |name| client.resolve(name).map(|targets| rotated(targets, turn));
+    // The name of another deployment's service goes upstream. Otherwise a service `github` in a deployment `com` would block that domain.
+    let is_own_service = |name: &str| {
+        table.all_services.contains(name)
+            && name.strip_suffix(&client.deployment).is_some_and(|rest| rest.ends_with('.'))
+    };
+    let is_ours =
+        |name: &str| below_domain.is_some() || is_own_service(name) || !(name.is_empty() || name.contains('.'));
+    let (kind, records) = if let Some(targets) = resolve(name) {
+        (RecordType::A, Some(targets.iter().map(|target| RData::A(A(target.address))).collect()))
+    } else if let Some(address) =
+        reversed_address(name).filter(|address| table.inside.iter().any(|range| range.contains(address)))
+    {
+        (
+            RecordType::PTR,
+            client
+                .reverse(address)
+                .and_then(|target| dns_name(&target.full_name()))
+                .map(|name| vec![RData::PTR(PTR(name))]),
+        )
+    } else if let Some((port, protocol, service)) = service_question(name) {
+        let targets = resolve(service);
+        (targets.is_some() || is_ours(service)).then_some(())?;
+        (RecordType::SRV, targets.map(|targets| service_records(&targets, port, protocol)))
+    } else if is_ours(name) {
+        (*query_type, name.is_empty().then(Vec::new))
+    } else {
+        return None;
+    };
+    let code = if records.is_some() { ResponseCode::NoError } else { ResponseCode::NXDomain };
+    let mut answer = Message::error_msg(0, OpCode::Query, code);
+    answer.metadata.authoritative = true;
+    let records = records.filter(|_| *query_type == kind).into_iter().flatten().take(MAX_RECORDS);
+    answer.answers = records.map(|data| Record::from_rdata(asked.clone(), TTL, data)).collect();
+    if answer.answers.is_empty() {
+        answer.authorities.push(start_of_authority());
+    }
+    Some(answer)
+}
+
+/// Rotates the targets of each distance among themselves.
+fn rotated(mut targets: Vec<Target<'_>>, turn: usize) -> Vec<Target<'_>> {
+    for equal in targets.chunk_by_mut(|a, b| a.distance == b.distance) {
+        equal.rotate_left(turn % equal.len());
+    }
+    targets
+}
+
+fn lower_case(name: &Name) -> String {
+    let mut text = String::with_capacity(name.len());
+    for label in name {
+        text.extend(label.iter().map(|byte| char::from(byte.to_ascii_lowercase())));
+        text.push('.');
+    }
+    text.pop();
+    text
+}
+
+fn dns_name(text: &str) -> Option<Name> {
+    Name::from_labels(text.split('.').map(str::as_bytes)).ok()
+}
+
+/// The address in `4.3.2.1.in-addr.arpa`.
+fn reversed_address(name: &str) -> Option<Ipv4Addr> {
+    let reversed: Ipv4Addr = name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
+    Some(u32::from(reversed).swap_bytes().into())
+}
+
+/// The parts of `_8080._tcp.web`. There is no port for a word, as in `_http._tcp.web`.
+fn service_question(name: &str) -> Option<(Option<u16>, Protocol, &str)> {
+    let (port, rest) = name.strip_prefix('_')?.split_once("._")?;
+    let (protocol, service) = rest.split_once('.')?;
+    let protocol = [Protocol::Tcp, Protocol::Udp].into_iter().find(|known| known.as_str() == protocol)?;
+    Some((port.parse().ok(), protocol, service))
+}
+
+fn service_records(targets: &[Target<'_>], port: Option<u16>, protocol: Protocol) -> Vec<RData> {
+    let records = targets.iter().flat_map(|target| {
+        let known = target
+            .service
+            .ports
+            .iter()
+            .filter(move |(known, _)| port.is_none() && *known == protocol)
+            .map(|(_, port)| *port);
+        known.chain(port).filter_map(|port| Some(RData::SRV(SRV::new(0, 1, port, dns_name(&target.full_name())?))))
+    });
+    records.take(MAX_RECORDS).collect()
+}
+
+/// The record that tells caches how long to keep a negative answer. It belongs to the root, which is above every name.
+fn start_of_authority() -> Record {
+    Record::from_rdata(
+        Name::root(),
+        NEGATIVE_TTL,
+        RData::SOA(SOA::new(Name::root(), Name::root(), 1, 0, 0, 0, NEGATIVE_TTL)),
+    )
+}

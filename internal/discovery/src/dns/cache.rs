@@ -1,0 +1,62 @@
+//! Keeps the answers of upstreams until their records expire, within a fixed amount of memory. Pure: time is an input.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::RData;
+
+/// Memory of each of the two generations, and the bytes that an entry costs beside its packets.
+const GENERATION_BYTES: usize = 1 << 20;
+const ENTRY_BYTES: usize = 256;
+/// No answer is kept for more seconds than this.
+const MAX_TTL: u32 = 300;
+
+/// The upstreams, and the encoded query. A container with upstreams of its own thus cannot put an answer into the cache of others.
+pub(super) type Key = (Vec<SocketAddr>, Vec<u8>);
+
+struct Entry {
+    packet: Vec<u8>,
+    stored: Instant,
+    life: Duration,
+}
+
+/// When the newer generation is full, the older one is dropped.
+#[derive(Default)]
+pub(super) struct Cache {
+    newer: HashMap<Key, Entry>,
+    older: HashMap<Key, Entry>,
+    newer_bytes: usize,
+}
+
+impl Cache {
+    /// The answer, with the time that is left in each record.
+    pub(super) fn get(&self, key: &Key, now: Instant) -> Option<Message> {
+        let entry = self.newer.get(key).or_else(|| self.older.get(key))?;
+        let age = Some(now.duration_since(entry.stored)).filter(|age| *age < entry.life)?;
+        let mut answer = Message::from_vec(&entry.packet).ok()?;
+        for record in answer.answers.iter_mut().chain(&mut answer.authorities).chain(&mut answer.additionals) {
+            record.decrement_ttl(age.as_secs() as u32);
+        }
+        Some(answer)
+    }
+
+    pub(super) fn put(&mut self, key: Key, answer: &Message, now: Instant) {
+        let ttls = answer.all_sections().map(|record| match &record.data {
+            RData::SOA(soa) => record.ttl.min(soa.minimum),
+            _ => record.ttl,
+        });
+        let is_final = matches!(answer.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain);
+        let Some((ttl, mut packet)) = ttls.min().filter(|ttl| is_final && *ttl > 0).zip(answer.to_vec().ok()) else {
+            return;
+        };
+        packet.shrink_to_fit();
+        if self.newer_bytes > GENERATION_BYTES {
+            self.older = std::mem::take(&mut self.newer);
+            self.newer_bytes = 0;
+        }
+        self.newer_bytes += ENTRY_BYTES + key.1.capacity() + packet.len();
+        self.newer.insert(key, Entry { packet, stored: now, life: Duration::from_secs(ttl.min(MAX_TTL).into()) });
+    }
+}

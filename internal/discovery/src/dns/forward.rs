@@ -1,0 +1,121 @@
+//! Asks the upstreams for names outside of the cluster, one upstream after the other.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use hickory_proto::op::{Message, MessageType, ResponseCode};
+use ipnet::Ipv4Net;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UdpSocket};
+
+use super::answer::{self, Request};
+use super::cache::Cache;
+use super::resolv_conf::HostResolver;
+use super::table::Client;
+use crate::local::ipv4;
+
+/// The host's file is read again when a query finds the last reading older than this.
+const READ_AGAIN: Duration = Duration::from_secs(1);
+
+pub(crate) struct Forwarder {
+    /// `dns.forwarders`; empty for the upstreams of the host.
+    configured: Vec<SocketAddr>,
+    /// Time limit of one upstream.
+    timeout: Duration,
+    of_host: Mutex<Option<(Instant, Vec<SocketAddr>)>>,
+    cache: Mutex<Cache>,
+}
+
+impl Forwarder {
+    pub(crate) fn new(configured: Vec<SocketAddr>, timeout: Duration) -> Self {
+        Forwarder { configured, timeout, of_host: Mutex::default(), cache: Mutex::default() }
+    }
+
+    /// The upstreams of a client. A container with only internal networks must not use the node's: its queries would carry data out.
+    pub(super) fn upstreams(&self, client: &Client, inside: &[Ipv4Net]) -> Vec<SocketAddr> {
+        if !client.upstreams.is_empty() || !client.has_way_out() {
+            return client.upstreams.clone();
+        }
+        if !self.configured.is_empty() {
+            return self.configured.clone();
+        }
+        let mut known = self.of_host.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, upstreams)) = known.as_ref().filter(|(read, _)| read.elapsed() < READ_AGAIN) {
+            return upstreams.clone();
+        }
+        let is_outside =
+            |server: &IpAddr| ipv4(*server).is_none_or(|server| !inside.iter().any(|range| range.contains(&server)));
+        let upstreams: Vec<SocketAddr> =
+            HostResolver::read().servers.into_iter().filter(is_outside).map(|server| (server, 53).into()).collect();
+        if upstreams.is_empty() && known.as_ref().is_none_or(|(_, before)| !before.is_empty()) {
+            tracing::warn!(
+                "containers resolve no outside names: /etc/resolv.conf names no usable server; set dns.forwarders in jacod.yaml"
+            );
+        }
+        *known = Some((Instant::now(), upstreams.clone()));
+        upstreams
+    }
+
+    pub(super) async fn resolve(&self, upstreams: Vec<SocketAddr>, request: &Request) -> Message {
+        let cache = || self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut query = request.for_upstream();
+        let Ok(key) = query.to_vec().map(|packet| (upstreams, packet)) else { return answer::failure() };
+        if let Some(answer) = cache().get(&key, Instant::now()) {
+            return answer;
+        }
+        for upstream in &key.0 {
+            query.metadata.id = rand::random();
+            let Ok(Ok(answer)) = tokio::time::timeout(self.timeout, ask(*upstream, &query)).await else { continue };
+            if !matches!(
+                answer.metadata.response_code,
+                ResponseCode::ServFail | ResponseCode::Refused | ResponseCode::NotImp | ResponseCode::FormErr
+            ) {
+                cache().put(key, &answer, Instant::now());
+                return answer;
+            }
+        }
+        answer::failure()
+    }
+}
+
+/// Asks over UDP from a new random port, and again over TCP when the answer is truncated.
+async fn ask(upstream: SocketAddr, query: &Message) -> io::Result<Message> {
+    let packet = query.to_vec().map_err(io::Error::other)?;
+    let any: IpAddr = if upstream.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).await?;
+    socket.connect(upstream).await?;
+    socket.send(&packet).await?;
+    let mut buffer = vec![0; 4096];
+    loop {
+        let length = socket.recv(&mut buffer).await?;
+        match answer_to(query, &buffer[..length]) {
+            Some(answer) if answer.metadata.truncation => break,
+            Some(answer) => return Ok(answer),
+            None => {}
+        }
+    }
+    let mut stream = TcpStream::connect(upstream).await?;
+    write_frame(&mut stream, &packet).await?;
+    answer_to(query, &read_frame(&mut stream, u16::MAX).await?).ok_or_else(|| io::ErrorKind::InvalidData.into())
+}
+
+fn answer_to(query: &Message, packet: &[u8]) -> Option<Message> {
+    let answer = Message::from_vec(packet).ok()?;
+    let is_answer = answer.metadata.message_type == MessageType::Response && answer.metadata.id == query.metadata.id;
+    (is_answer && answer.queries == query.queries).then_some(answer)
+}
+
+/// Reads a message from a TCP stream, where each follows its length.
+pub(super) async fn read_frame(stream: &mut TcpStream, limit: u16) -> io::Result<Vec<u8>> {
+    let length = Some(stream.read_u16().await?).filter(|length| *length <= limit).ok_or(io::ErrorKind::InvalidData)?;
+    let mut packet = vec![0; length.into()];
+    stream.read_exact(&mut packet).await?;
+    Ok(packet)
+}
+
+pub(super) async fn write_frame(stream: &mut TcpStream, packet: &[u8]) -> io::Result<()> {
+    let length = u16::try_from(packet.len()).map_err(io::Error::other)?;
+    stream.write_all(&[&length.to_be_bytes(), packet].concat()).await
+}

@@ -1,0 +1,30 @@
+//! Offers the way of a packet through the resolver to fuzzers, without sockets.
+
+use std::sync::Arc;
+
+use jaco_types::Protocol;
+
+use super::answer::{self, Request};
+use super::table::{Client, Distance, NameTable, Replica, Service, Zone};
+
+/// The reply over UDP for a client whose network has the service `web` with 100 replicas.
+#[doc(hidden)]
+pub fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
+    let request = match Request::read(packet, Protocol::Udp) {
+        Ok(request) => request,
+        Err(refusal) => return refusal,
+    };
+    let subnet = "10.244.0.0/24".parse().ok()?;
+    let replica = |index: u8| Replica {
+        id: format!("shop-web-{index}"),
+        index: index.to_string(),
+        serving: Some((Distance::Local, [10, 244, 0, index].into())),
+    };
+    let (ports, replicas) = ([(Protocol::Tcp, 80)].into(), (0..100).map(replica).collect());
+    let mut zone = Zone::new(subnet, false);
+    zone.add(Service { name: "web".to_owned(), deployment: "shop".to_owned(), ports, replicas }, []);
+    let client = Client { zones: vec![Arc::new(zone)], ..Client::default() };
+    let table = NameTable { inside: vec![subnet], ..NameTable::default() };
+    let answer = answer::from_table(&table, &client, &request, packet.len()).unwrap_or_else(answer::failure);
+    request.reply(answer)
+}

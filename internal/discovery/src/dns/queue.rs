@@ -1,0 +1,126 @@
+//! Reads queries from the UDP socket, and keeps one network from filling the queue that all networks share.
+//!
+//! A fixed rate would slow down honest clients on a fast node, and protect nobody on a slow one. So nothing is limited until the queue is
+//! about half full. Then a socket filter drops the queries of the subnet with the largest part in it, for a second.
+
+use std::collections::BTreeMap;
+use std::net::{SocketAddr, SocketAddrV4};
+use std::time::Duration;
+
+use jaco_types::Subnet;
+use libc::{BPF_ABS, BPF_ALU, BPF_AND, BPF_JEQ, BPF_JGT, BPF_JMP, BPF_LD, BPF_LEN, BPF_RET, SKF_NET_OFF};
+use socket2::{SockFilter, SockRef};
+use tokio::net::UdpSocket;
+use tokio::time::{Instant, timeout_at};
+
+use super::answer::DATAGRAM_BYTES;
+
+/// The size that is asked for the queue; the kernel grants twice as much. It also holds the queries that arrive during a restart.
+pub(super) const QUEUE_BYTES: usize = 2 << 20;
+/// The kernel's own memory for each datagram in the queue, roughly.
+const OVERHEAD_BYTES: usize = 1024;
+const MUTED_FOR: Duration = Duration::from_secs(1);
+const SUBNET_MASK: u32 = u32::MAX << (32 - Subnet::PREFIX);
+
+pub(super) struct Queue<'a> {
+    socket: &'a UdpSocket,
+    /// The first address of each muted subnet, and the time at which it is heard again.
+    muted: BTreeMap<u32, Instant>,
+    /// A full queue before this time comes from a restart, not from a flood.
+    mutes_from: Instant,
+}
+
+impl<'a> Queue<'a> {
+    /// Replaces the filter that a previous daemon has left on the socket.
+    pub(super) fn new(socket: &'a UdpSocket) -> Self {
+        let queue = Queue { socket, muted: BTreeMap::new(), mutes_from: Instant::now() + MUTED_FOR };
+        queue.set_filter();
+        queue
+    }
+
+    /// Waits, and returns the datagrams that have arrived; there may be none.
+    pub(super) async fn read(&mut self) -> Vec<(SocketAddrV4, Vec<u8>)> {
+        self.wait().await;
+        let (mut datagrams, mut bytes, mut buffer) = (Vec::new(), 0, [0; DATAGRAM_BYTES as usize]);
+        while bytes < QUEUE_BYTES {
+            let Ok((length, SocketAddr::V4(from))) = self.socket.try_recv_from(&mut buffer) else { return datagrams };
+            datagrams.push((from, buffer[..length].to_vec()));
+            bytes += length + OVERHEAD_BYTES;
+        }
+        if Instant::now() >= self.mutes_from {
+            self.muted.extend(busiest_subnet(&datagrams).map(|subnet| (subnet, Instant::now() + MUTED_FOR)));
+            self.set_filter();
+        }
+        datagrams
+    }
+
+    async fn wait(&mut self) {
+        let Some(&deadline) = self.muted.values().min() else { return drop(self.socket.readable().await) };
+        drop(timeout_at(deadline, self.socket.readable()).await);
+        if deadline <= Instant::now() {
+            self.muted.retain(|_, until| *until > deadline);
+            self.set_filter();
+        }
+    }
+
+    /// The filter drops oversized datagrams, and those of muted subnets.
+    fn set_filter(&self) {
+        let step = |code: u32, value| SockFilter::new(code as u16, 0, 0, value);
+        let drop_if = |test: u32, value| [SockFilter::new((BPF_JMP | test) as u16, 0, 1, value), step(BPF_RET, 0)];
+        let (udp_header, source_address) = (8, (SKF_NET_OFF + 12).cast_unsigned());
+        let mut program = vec![step(BPF_LD | BPF_LEN, 0)];
+        program.extend(drop_if(BPF_JGT, u32::from(DATAGRAM_BYTES) + udp_header));
+        program.extend([step(BPF_LD | BPF_ABS, source_address), step(BPF_ALU | BPF_AND, SUBNET_MASK)]);
+        program.extend(self.muted.keys().flat_map(|subnet| drop_if(BPF_JEQ, *subnet)));
+        program.push(step(BPF_RET, u32::MAX));
+        if let Err(error) = SockRef::from(self.socket).attach_filter(&program) {
+            tracing::debug!(%error, "the resolver cannot filter floods");
+        }
+    }
+}
+
+fn busiest_subnet(datagrams: &[(SocketAddrV4, Vec<u8>)]) -> Option<u32> {
+    let mut counts = BTreeMap::<u32, usize>::new();
+    for (from, _) in datagrams {
+        *counts.entry(from.ip().to_bits() & SUBNET_MASK).or_default() += 1;
+    }
+    counts.into_iter().max_by_key(|(_, count)| *count).map(|(subnet, _)| subnet)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::DnsSockets;
+    use crate::testing::Namespace;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flooding_subnet_is_muted_for_a_second_and_others_are_heard() {
+        let Some(namespace) = Namespace::new("a_flooding_subnet_is_muted_for_a_second_and_others_are_heard") else {
+            return;
+        };
+        namespace.shell("ip link set lo up");
+        let socket = namespace.inside(|| DnsSockets::bind(653)).unwrap().udp;
+        socket.set_nonblocking(true).unwrap();
+        let socket = UdpSocket::from_std(socket).unwrap();
+        let [loud, quiet] =
+            namespace.inside(|| ["127.0.0.2:0", "127.0.0.66:0"].map(|from| std::net::UdpSocket::bind(from).unwrap()));
+        let mut queue = Queue::new(&socket);
+        // Returns how many datagrams of the loud client arrive before that of the quiet one.
+        let mut heard = async |count| {
+            for client in std::iter::repeat_n(&loud, count).chain([&quiet]) {
+                client.send_to(b"query", "127.0.0.1:653").unwrap();
+            }
+            let mut senders = Vec::new();
+            while senders.last() != quiet.local_addr().ok().as_ref() {
+                senders.extend(queue.read().await.into_iter().map(|(from, _)| SocketAddr::from(from)));
+            }
+            senders.len() - 1
+        };
+        assert_eq!([heard(2500).await, heard(1).await], [2500, 1], "the backlog of a restart");
+        tokio::time::advance(MUTED_FOR).await;
+        assert_eq!([heard(1000).await, heard(2500).await, heard(100).await], [1000, 2500, 0]);
+        tokio::time::advance(MUTED_FOR).await;
+        heard(0).await;
+        assert_eq!(heard(100).await, 100);
+    }
+}

@@ -1,0 +1,42 @@
+//! Limits the queries and connections that wait in the resolver, for each network and in all.
+//!
+//! The limit is for a network and not for an address, because a container can send from every address of its subnet.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use ipnet::Ipv4Net;
+
+/// The limit of one network.
+pub(super) const PER_NETWORK: usize = 256;
+/// Above this number in all, a network gets only [`RESERVED`] permits. So a few networks cannot use up the permits of the others.
+const CROWDED: usize = 1024;
+const RESERVED: usize = 8;
+
+#[derive(Default)]
+pub(super) struct Quotas(Arc<Mutex<HashMap<Ipv4Net, usize>>>);
+
+/// Counts against the quota of a network until it is dropped.
+pub(super) struct Permit(Arc<Mutex<HashMap<Ipv4Net, usize>>>, Ipv4Net);
+
+impl Quotas {
+    pub(super) fn take(&self, subnet: Ipv4Net) -> Option<Permit> {
+        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let limit = if counts.values().sum::<usize>() < CROWDED { PER_NETWORK } else { RESERVED };
+        let count = counts.entry(subnet).or_default();
+        if *count >= limit {
+            return None;
+        }
+        *count += 1;
+        Some(Permit(Arc::clone(&self.0), subnet))
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(count) = counts.remove(&self.1).filter(|count| *count > 1) {
+            counts.insert(self.1, count - 1);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Reads the host's `resolv.conf`, and writes those of containers.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::path::Path;
+
+use jaco_types::ContainerSpec;
+
+/// The engine's resolver, which exists only inside containers.
+const OF_ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+/// Maximum number of search domains, and of options, in a container's file.
+const MAX_WORDS: usize = 32;
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct HostResolver {
+    pub(crate) servers: Vec<IpAddr>,
+    pub(crate) search: Vec<String>,
+}
+
+impl HostResolver {
+    pub(crate) fn read() -> Self {
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        HostResolver::of(&read("/etc/resolv.conf"), &read("/run/systemd/resolve/resolv.conf"))
+    }
+
+    /// `behind_stub` is the file in which systemd-resolved names its own upstreams. Any other resolver on loopback is used as it is.
+    pub(super) fn of(text: &str, behind_stub: &str) -> Self {
+        let (own, behind_stub) = (HostResolver::parse(text), HostResolver::parse(behind_stub));
+        if own.servers.iter().all(IpAddr::is_loopback) && !behind_stub.servers.is_empty() { behind_stub } else { own }
+    }
+
+    fn parse(text: &str) -> Self {
+        let mut found = HostResolver::default();
+        for mut words in text.lines().map(str::split_whitespace) {
+            match words.next() {
+                Some("nameserver") => found.servers.extend(
+                    words.next().and_then(|word| word.parse::<IpAddr>().ok()).filter(|server| *server != OF_ENGINE),
+                ),
+                Some("search" | "domain") => found.search = words.map(str::to_owned).collect(),
+                _ => {}
+            }
+        }
+        found
+    }
+}
+
+/// The file of a container. With `ndots:0` the name of a service is tried before any search domain.
+pub(crate) fn text(gateway: Ipv4Addr, container: &ContainerSpec, host: &HostResolver) -> String {
+    let words = |texts: &[String]| -> String {
+        let words =
+            texts.iter().flat_map(|text| text.split_whitespace()).filter(|word| *word != "." && word.len() < 256);
+        words.take(MAX_WORDS).map(|word| format!(" {word}")).collect()
+    };
+    let search = words(if container.dns_search.is_empty() { &host.search } else { &container.dns_search });
+    let search = if search.is_empty() { search } else { format!("search{search}\n") };
+    let options = words(&container.dns_options);
+    let ndots = if options.contains(" ndots:") { "" } else { " ndots:0" };
+    format!("nameserver {gateway}\n{search}options{ndots}{options}\n")
+}
+
+/// Writes a file in place, because running containers have its inode mounted.
+pub(crate) fn write(path: &Path, text: &str) -> io::Result<()> {
+    if fs::read_to_string(path).is_ok_and(|found| found == text) {
+        return Ok(());
+    }
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    let file = File::options().write(true).create(true).truncate(false).open(path)?;
+    file.set_permissions(Permissions::from_mode(0o644))?;
+    file.write_all_at(text.as_bytes(), 0)?;
+    file.set_len(text.len() as u64)
+}

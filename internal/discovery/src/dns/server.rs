@@ -1,0 +1,229 @@
+//! Serves DNS on a thread of its own, so that a flood of queries cannot slow down the rest of the daemon.
+//!
+//! One pair of sockets serves all bridges: the firewall leads port 53 of each gateway to it. The source address tells which container asks.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use hickory_proto::op::{Message, ResponseCode};
+use jaco_task::CancellationToken;
+use jaco_types::Protocol;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::answer::{self, DATAGRAM_BYTES, Request};
+use super::forward::{Forwarder, read_frame, write_frame};
+use super::queue::{QUEUE_BYTES, Queue};
+use super::quotas::Quotas;
+use super::table::NameTable;
+use crate::local::ipv4;
+
+/// Longest wait of a query for the routes of its container. It is shorter than the time after which clients ask again.
+const ROUTES_LIMIT: Duration = Duration::from_secs(2);
+/// A TCP connection is closed when it sends no query, or takes no reply, for this long.
+const IDLE_LIMIT: Duration = Duration::from_secs(10);
+/// Time for forwarded queries at a stop.
+const STOP_LIMIT: Duration = Duration::from_millis(200);
+/// Pause after the system had no descriptor for a new connection.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
+
+/// The sockets of the resolver.
+#[derive(Debug)]
+pub struct DnsSockets {
+    /// For UDP.
+    pub udp: std::net::UdpSocket,
+    /// For TCP.
+    pub tcp: std::net::TcpListener,
+}
+
+impl DnsSockets {
+    /// Binds this port on every IPv4 address.
+    pub fn bind(port: u16) -> io::Result<Self> {
+        let tcp = std::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port))?;
+        let udp = std::net::UdpSocket::bind(tcp.local_addr()?)?;
+        let _optional = rustix::net::sockopt::set_socket_recv_buffer_size_force(&udp, QUEUE_BYTES);
+        Ok(DnsSockets { udp, tcp })
+    }
+
+    /// Duplicates both sockets.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        Ok(DnsSockets { udp: self.udp.try_clone()?, tcp: self.tcp.try_clone()? })
+    }
+}
+
+/// Owns the thread, and ends it when it is dropped.
+pub(crate) struct Resolver {
+    stop: CancellationToken,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Resolver {
+    pub(crate) fn start(
+        sockets: DnsSockets,
+        table: watch::Receiver<Arc<NameTable>>,
+        forwarder: Forwarder,
+    ) -> io::Result<Self> {
+        sockets.udp.set_nonblocking(true)?;
+        sockets.tcp.set_nonblocking(true)?;
+        let stop = CancellationToken::new();
+        let stopped = stop.clone();
+        let serve = async move {
+            let (udp, tcp) = (UdpSocket::from_std(sockets.udp)?, TcpListener::from_std(sockets.tcp)?);
+            let server =
+                Arc::new(Server { udp, table, forwarder, queries: Quotas::default(), connections: Quotas::default() });
+            let mut waiting = JoinSet::new();
+            stopped
+                .run_until_cancelled(async { tokio::join!(server.serve_udp(&mut waiting), server.serve_tcp(tcp)) })
+                .await;
+            let _in_time = timeout(STOP_LIMIT, async { while waiting.join_next().await.is_some() {} }).await;
+            io::Result::Ok(())
+        };
+        let thread = std::thread::Builder::new().name("dns".to_owned()).spawn(|| {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            if let Err(error) = runtime.and_then(|runtime| runtime.block_on(serve)) {
+                tracing::error!(%error, "the resolver cannot serve");
+            }
+        })?;
+        Ok(Resolver { stop, thread: Some(thread) })
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.thread.as_ref().is_some_and(|thread| !thread.is_finished())
+    }
+}
+
+impl Drop for Resolver {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+            tracing::error!("the thread of the resolver panicked");
+        }
+    }
+}
+
+struct Server {
+    udp: UdpSocket,
+    table: watch::Receiver<Arc<NameTable>>,
+    forwarder: Forwarder,
+    queries: Quotas,
+    connections: Quotas,
+}
+
+impl Server {
+    async fn serve_udp(self: &Arc<Self>, waiting: &mut JoinSet<()>) {
+        let mut queue = Queue::new(&self.udp);
+        loop {
+            for (from, packet) in queue.read().await {
+                self.send(self.handle_datagram(&packet, from.into(), waiting), from.into());
+                // Forwarded queries and TCP clients get their turn even if the queue is never empty.
+                tokio::task::coop::consume_budget().await;
+            }
+        }
+    }
+
+    /// Returns the reply, if it is known at once. A stranger gets none.
+    fn handle_datagram(
+        self: &Arc<Self>,
+        packet: &[u8],
+        from: SocketAddr,
+        waiting: &mut JoinSet<()>,
+    ) -> Option<Vec<u8>> {
+        let (table, source) = (self.table.borrow(), ipv4(from.ip())?);
+        let (client, subnet) = table.client(source)?;
+        let request = match Request::read(packet, Protocol::Udp) {
+            Ok(request) => request,
+            Err(refusal) => return refusal,
+        };
+        if !client.waits_for_routes
+            && let Some(answer) = answer::from_table(&table, client, &request, random_turn())
+        {
+            return request.reply(answer);
+        }
+        let Some(permit) = self.queries.take(subnet) else { return request.reply(answer::failure()) };
+        while waiting.try_join_next().is_some() {}
+        let server = Arc::clone(self);
+        waiting.spawn(async move {
+            let answer = server.resolve(source, &request).await;
+            server.send(request.reply(answer), from);
+            drop(permit);
+        });
+        None
+    }
+
+    /// A reply that cannot be sent now is lost, and the client asks again.
+    fn send(&self, reply: Option<Vec<u8>>, to: SocketAddr) {
+        let _lost = reply.map(|reply| socket2::SockRef::from(&self.udp).send_to(&reply, &to.into()));
+    }
+
+    async fn serve_tcp(self: &Arc<Self>, listener: TcpListener) {
+        let mut connections = JoinSet::new();
+        loop {
+            let Ok((stream, SocketAddr::V4(from))) = listener.accept().await else {
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
+                continue;
+            };
+            let Some(permit) =
+                self.table.borrow().client(*from.ip()).and_then(|(_, subnet)| self.connections.take(subnet))
+            else {
+                continue;
+            };
+            while connections.try_join_next().is_some() {}
+            let server = Arc::clone(self);
+            connections.spawn(async move {
+                let _ended = server.converse(stream, *from.ip()).await;
+                drop(permit);
+            });
+        }
+    }
+
+    async fn converse(&self, mut stream: TcpStream, source: Ipv4Addr) -> io::Result<()> {
+        stream.set_nodelay(true)?;
+        loop {
+            let packet = timeout(IDLE_LIMIT, read_frame(&mut stream, DATAGRAM_BYTES)).await??;
+            let reply = match Request::read(&packet, Protocol::Tcp) {
+                Ok(request) => {
+                    let answer = self.resolve(source, &request).await;
+                    request.reply(answer)
+                }
+                Err(refusal) => refusal,
+            };
+            timeout(IDLE_LIMIT, write_frame(&mut stream, &reply.ok_or(io::ErrorKind::InvalidData)?)).await??;
+            // A connection with many queries in its buffer must not keep the other clients waiting.
+            tokio::task::yield_now().await;
+        }
+    }
+
+    async fn resolve(&self, source: Ipv4Addr, request: &Request) -> Message {
+        let has_routes =
+            |table: &Arc<NameTable>| table.client(source).is_none_or(|(client, _)| !client.waits_for_routes);
+        drop(timeout(ROUTES_LIMIT, self.table.clone().wait_for(has_routes)).await);
+        let (upstreams, is_foreign_service) = {
+            let table = self.table.borrow();
+            let Some((client, subnet)) = table.client(source) else { return answer::failure() };
+            if let Some(answer) = answer::from_table(&table, client, request, random_turn()) {
+                return answer;
+            }
+            let upstreams = if client.may_forward_from(subnet) {
+                self.forwarder.upstreams(client, &table.inside)
+            } else {
+                Vec::new()
+            };
+            (upstreams, table.all_services.contains(&request.name()))
+        };
+        let mut answer = self.forwarder.resolve(upstreams, request).await;
+        if is_foreign_service && answer.metadata.response_code == ResponseCode::ServFail {
+            answer.metadata.response_code = ResponseCode::NXDomain;
+        }
+        answer
+    }
+}
+
+/// A counter would not do: a client that asks for A and AAAA in turn would see only every second rotation.
+fn random_turn() -> usize {
+    rand::random::<u16>().into()
+}

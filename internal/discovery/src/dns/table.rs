@@ -1,0 +1,202 @@
+//! Defines the table from which the resolver answers, and looks up names in it. Pure. All names in it are lower case.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use ipnet::Ipv4Net;
+use jaco_types::Protocol;
+
+/// The domain below which the cluster's names are found too.
+pub(crate) const DOMAIN: &str = "jaco.internal";
+
+#[derive(Debug, Default)]
+pub(crate) struct NameTable {
+    /// The containers of this node, by each of their addresses.
+    pub(crate) by_address: HashMap<Ipv4Addr, Arc<Client>>,
+    /// The subnets of this node by their first address, each with the client that stands for its unknown containers.
+    pub(crate) by_subnet: BTreeMap<Ipv4Addr, (Ipv4Net, Arc<Client>)>,
+    /// `<service>.<deployment>` of every service in the cluster.
+    pub(crate) all_services: HashSet<String>,
+    /// All addresses of the cluster. Their reverse names are never forwarded.
+    pub(crate) inside: Vec<Ipv4Net>,
+}
+
+/// A container that asks.
+#[derive(Debug, Default)]
+pub(crate) struct Client {
+    pub(crate) deployment: String,
+    pub(crate) replica: String,
+    pub(crate) addresses: Vec<Ipv4Addr>,
+    /// The zones of its networks, first that of its default route.
+    pub(crate) zones: Vec<Arc<Zone>>,
+    /// Its `links`: services by their aliases.
+    pub(crate) links: HashMap<String, String>,
+    /// Its `dns`; empty for the upstreams of the node.
+    pub(crate) upstreams: Vec<SocketAddr>,
+    /// It has several networks and no routes yet. A connection that it opened now would have the wrong source address, and hang.
+    pub(crate) waits_for_routes: bool,
+}
+
+/// The names of one scope.
+#[derive(Debug)]
+pub(crate) struct Zone {
+    /// The scope's subnet on this node.
+    pub(crate) subnet: Ipv4Net,
+    internal: bool,
+    services: Vec<Service>,
+    /// For each name: positions in `services`, each with the position of one replica or `None` for all.
+    names: HashMap<String, Vec<(usize, Option<usize>)>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Service {
+    pub(crate) name: String,
+    pub(crate) deployment: String,
+    pub(crate) ports: BTreeSet<(Protocol, u16)>,
+    pub(crate) replicas: Vec<Replica>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub(crate) id: String,
+    pub(crate) index: String,
+    /// Its address in the zone's scope; `None` while it must get no traffic.
+    pub(crate) serving: Option<(Distance, Ipv4Addr)>,
+}
+
+/// Where a replica runs, nearest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Distance {
+    Local,
+    Remote,
+    /// The leader does not hear the node. Its containers may still answer, so they are named when no others are left.
+    Unreachable,
+}
+
+/// A replica that a name stands for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Target<'a> {
+    pub(crate) service: &'a Service,
+    replica: &'a Replica,
+    pub(crate) distance: Distance,
+    pub(crate) address: Ipv4Addr,
+}
+
+impl Target<'_> {
+    pub(crate) fn full_name(&self) -> String {
+        format!("{}.{}.{}.{DOMAIN}", self.replica.index, self.service.name, self.service.deployment)
+    }
+}
+
+impl NameTable {
+    pub(crate) fn add_client(&mut self, client: Client) {
+        let client = Arc::new(client);
+        self.by_address.extend(client.addresses.iter().map(|address| (*address, Arc::clone(&client))));
+    }
+
+    /// The owner of a source address, and its subnet; `None` for a stranger.
+    pub(crate) fn client(&self, source: Ipv4Addr) -> Option<(&Client, Ipv4Net)> {
+        let (_, (subnet, unknown)) = self.by_subnet.range(..=source).next_back()?;
+        subnet.contains(&source).then(|| (&**self.by_address.get(&source).unwrap_or(unknown), *subnet))
+    }
+}
+
+impl Zone {
+    pub(crate) fn new(subnet: Ipv4Net, internal: bool) -> Self {
+        Zone { subnet, internal, services: Vec::new(), names: HashMap::new() }
+    }
+
+    pub(crate) fn add<'a>(&mut self, service: Service, aliases: impl IntoIterator<Item = &'a String>) {
+        let of_all: BTreeSet<String> =
+            aliases.into_iter().map(|alias| alias.to_ascii_lowercase()).chain([service.name.clone()]).collect();
+        let of_one = service.replicas.iter().enumerate().flat_map(|(position, replica)| {
+            [format!("{}.{}", replica.index, service.name), replica.id.to_ascii_lowercase()]
+                .map(|name| (name, Some(position)))
+        });
+        for (name, replica) in of_all.into_iter().map(|name| (name, None)).chain(of_one) {
+            for name in [format!("{name}.{}", service.deployment), name] {
+                self.names.entry(name).or_default().push((self.services.len(), replica));
+            }
+        }
+        self.services.push(service);
+    }
+
+    /// The services with this name, each with the replicas that the name stands for.
+    fn named(&self, name: &str) -> impl Iterator<Item = (&Service, &[Replica])> + use<'_> {
+        self.names.get(name).into_iter().flatten().filter_map(|(service, replica)| {
+            let service = self.services.get(*service)?;
+            Some((service, replica.map_or(Some(&service.replicas[..]), |one| service.replicas.get(one..=one))?))
+        })
+    }
+}
+
+impl Client {
+    /// Whether any of its networks leads out of the cluster.
+    pub(crate) fn has_way_out(&self) -> bool {
+        self.zones.iter().any(|zone| !zone.internal)
+    }
+
+    /// A container with a way out asks on that network. A query in its name from an internal one may be forged by a neighbour.
+    pub(crate) fn may_forward_from(&self, subnet: Ipv4Net) -> bool {
+        !self.has_way_out() || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal)
+    }
+
+    /// The replicas behind a name, nearest first; `None` when no network of the client has the name.
+    ///
+    /// A name of the client's own deployment wins, so that another deployment in an external network cannot take it over.
+    pub(crate) fn resolve(&self, name: &str) -> Option<Vec<Target<'_>>> {
+        let name = self.links.get(name).map_or(name, String::as_str);
+        let of_own = |service: &Service| service.deployment == self.deployment;
+        let of_named =
+            |service: &Service| name.strip_suffix(&service.deployment).is_some_and(|rest| rest.ends_with('.'));
+        let mut targets = self
+            .search(name, of_own)
+            .or_else(|| self.search(name, of_named))
+            .or_else(|| self.search(name, |_| true))?;
+        targets.sort_unstable_by_key(|target| (target.distance, target.address));
+        targets.dedup_by_key(|target| target.address);
+        if targets.first().is_some_and(|nearest| nearest.distance != Distance::Unreachable) {
+            targets.retain(|target| target.distance != Distance::Unreachable);
+        }
+        Some(targets)
+    }
+
+    /// The targets in the first zone that has any.
+    fn search(&self, name: &str, counts: impl Fn(&Service) -> bool) -> Option<Vec<Target<'_>>> {
+        let mut found = None;
+        for zone in &self.zones {
+            let mut itself = None;
+            for (service, replicas) in zone.named(name).filter(|(service, _)| counts(service)) {
+                found
+                    .get_or_insert_with(Vec::new)
+                    .extend(replicas.iter().filter_map(|replica| target(service, replica, replica.serving)));
+                itself = itself
+                    .or(replicas.iter().find(|replica| replica.id == self.replica).map(|replica| (service, replica)));
+            }
+            let Some(targets) = &mut found else { continue };
+            // A health check that uses the service's name could never pass without this.
+            if let Some((service, replica)) = itself.filter(|_| targets.is_empty()) {
+                let address = self.addresses.iter().find(|address| zone.subnet.contains(*address));
+                targets.extend(target(service, replica, address.map(|address| (Distance::Local, *address))));
+            }
+            if !targets.is_empty() {
+                break;
+            }
+        }
+        found
+    }
+
+    /// The replica with this address, in a network of the client.
+    pub(crate) fn reverse(&self, address: Ipv4Addr) -> Option<Target<'_>> {
+        let services = self.zones.iter().flat_map(|zone| &zone.services);
+        let mut targets = services.flat_map(|service| {
+            service.replicas.iter().filter_map(move |replica| target(service, replica, replica.serving))
+        });
+        targets.find(|target| target.address == address)
+    }
+}
+
+fn target<'a>(service: &'a Service, replica: &'a Replica, at: Option<(Distance, Ipv4Addr)>) -> Option<Target<'a>> {
+    at.map(|(distance, address)| Target { service, replica, distance, address })
+}

@@ -1,0 +1,128 @@
+mod forwarding;
+
+use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::{Name, RecordType};
+use jaco_testkit::deployment_spec;
+use jaco_types::{NodeId, NodeState, NodeStatus, Protocol};
+use proptest::prelude::*;
+
+use super::answer::{Request, from_table};
+use super::fuzz::answer_any_packet;
+use super::resolv_conf::{self, HostResolver};
+use crate::testing::{TestCluster, service};
+
+fn query(name: &str, kind: RecordType) -> Vec<u8> {
+    Message::query().add_query(Query::query(Name::from_ascii(name).unwrap(), kind)).to_vec().unwrap()
+}
+
+/// The records of an answer as text, or its code when it has none.
+fn shown(answer: &Message) -> String {
+    let records: Vec<String> = answer.answers.iter().map(|record| record.data.to_string()).collect();
+    if records.is_empty() { format!("{:?}", answer.metadata.response_code) } else { records.join(" ") }
+}
+
+/// Asks as `shop-web-0`.
+fn ask(cluster: &TestCluster, name: &str, kind: RecordType, turn: usize) -> String {
+    let table = cluster.world(&Default::default()).names;
+    let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();
+    let answer = from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, turn);
+    answer.map_or("forwarded".to_owned(), |answer| shown(&Message::from_vec(&request.reply(answer).unwrap()).unwrap()))
+}
+
+fn shop() -> TestCluster {
+    let cluster = TestCluster::new(3, "10.244.0.0/16");
+    let web = r#"{"networks": {"default": {"aliases": ["www.example.org"]}, "x": {"external": "x"}}, "expose": ["80"], "links": [["web", "me"]]}"#;
+    cluster.run(deployment_spec(
+        "shop",
+        [("web", service(3, web)), ("idle", service(0, "{}")), ("zdb", service(1, r#"{"networks": {"back": {}}}"#))],
+    ));
+    let thief = r#"{"networks": {"x": {"external": "x", "aliases": ["web", "idle", "web.shop"]}}}"#;
+    cluster.run(deployment_spec("blog", [("app", service(1, "{}")), ("thief", service(1, thief))]));
+    cluster
+}
+
+#[test]
+fn names_of_the_own_networks_are_answered_and_those_of_others_are_not() {
+    use RecordType::{A, AAAA, PTR, SRV};
+    let cluster = shop();
+    for (names, kind, expected) in [
+        (
+            "web WEB.Shop web.jaco.internal web.shop.jaco.internal www.example.org me",
+            A,
+            "10.244.0.2 10.244.1.3 10.244.2.4",
+        ),
+        ("1.web 1.web.shop.jaco.internal shop-web-1", A, "10.244.1.3"),
+        ("thief thief.blog", A, "10.244.0.71"),
+        ("web idle", AAAA, "NoError"),
+        ("idle", A, "NoError"),
+        ("zdb zdb.shop app app.blog.jaco.internal nothing x.y.jaco.internal", A, "NXDomain"),
+        (
+            "example.org app.blog other.shop notjaco.internal _sip._udp.example.org 1.2.0.192.in-addr.arpa",
+            A,
+            "forwarded",
+        ),
+        ("_http._tcp.1.web _80._tcp.1.web", SRV, "0 1 80 1.web.shop.jaco.internal."),
+        ("_http._tcp.zdb.shop", SRV, "NXDomain"),
+        ("3.1.244.10.in-addr.arpa", PTR, "1.web.shop.jaco.internal."),
+        ("133.0.244.10.in-addr.arpa", PTR, "NXDomain"),
+    ] {
+        names.split(' ').for_each(|name| assert_eq!(ask(&cluster, name, kind, 0), expected, "{name} {kind}"));
+    }
+    assert_eq!(ask(&cluster, "web", A, 1), "10.244.0.2 10.244.2.4 10.244.1.3");
+    assert!(
+        cluster.world(&Default::default()).names.client(cluster.address("shop-web-1")).is_none(),
+        "a container of another node"
+    );
+}
+
+#[test]
+fn a_replica_on_an_unreachable_node_is_a_last_resort_and_one_on_a_dead_node_none() {
+    let cluster = shop();
+    for (node, state) in [(2, NodeState::Unreachable), (3, NodeState::Down)] {
+        cluster.put(NodeStatus { id: NodeId(node), state, details: Default::default() });
+    }
+    assert_eq!(
+        ["web", "1.web", "2.web"].map(|name| ask(&cluster, name, RecordType::A, 0)),
+        ["10.244.0.2", "10.244.1.3", "NoError"]
+    );
+}
+
+#[test]
+fn a_large_answer_is_truncated_and_a_looping_name_is_refused() {
+    let reply = answer_any_packet(&query("web", RecordType::A)).unwrap();
+    let answer = Message::from_vec(&reply).unwrap();
+    assert!(reply.len() <= 512 && answer.metadata.truncation && answer.answers.len() > 20, "{answer}");
+    assert_eq!(answer_any_packet(&reply), None);
+    let looping = [0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0xc0, 12, 0, 1, 0, 1];
+    assert_eq!(shown(&Message::from_vec(&answer_any_packet(&looping).unwrap()).unwrap()), "FormErr");
+}
+
+#[test]
+fn a_stub_is_replaced_by_the_servers_behind_it_and_a_container_gets_the_search_domains() {
+    let behind = "nameserver 192.0.2.1\nnameserver 127.0.0.11\n# nameserver 1.1.1.1\nsearch lan";
+    let servers = |own, behind| format!("{:?}", HostResolver::of(own, behind).servers);
+    assert_eq!(servers("nameserver 127.0.0.53", behind), "[192.0.2.1]");
+    assert_eq!(servers("nameserver 127.0.0.1", ""), "[127.0.0.1]");
+    assert_eq!(servers("nameserver 192.0.2.2", behind), "[192.0.2.2]");
+    let file = |container| {
+        resolv_conf::text([10, 244, 0, 1].into(), &service(1, container).container, &HostResolver::of(behind, ""))
+    };
+    assert_eq!(file("{}"), "nameserver 10.244.0.1\nsearch lan\noptions ndots:0\n");
+    assert_eq!(
+        file(r#"{"dns_search": ["."], "dns_options": ["ndots:2"]}"#),
+        "nameserver 10.244.0.1\noptions ndots:2\n"
+    );
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(2000))]
+
+    #[test]
+    fn a_damaged_query_gets_a_valid_reply_or_none(changes in prop::collection::vec((0..64_usize, any::<u8>()), 0..4), length in 0..90_usize) {
+        let mut packet = query("_80._tcp.web.shop", RecordType::SRV);
+        packet.resize(64, 0);
+        changes.into_iter().for_each(|(position, byte)| packet[position] = byte);
+        packet.truncate(length);
+        prop_assert!(answer_any_packet(&packet).is_none_or(|reply| reply.len() <= 1232 && Message::from_vec(&reply).is_ok()));
+    }
+}

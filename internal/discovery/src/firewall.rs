@@ -1,0 +1,167 @@
+//! Keeps the table `inet jaco` in the kernel as it is wanted, and notices when another program has changed it.
+
+pub(crate) mod accept_rules;
+mod conntrack;
+mod encode;
+mod expressions;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::io;
+
+use jaco_types::ErrorCode;
+
+use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket, if_present, text};
+use encode::{TABLE, message};
+pub use table::{Bridge, KernelPort, Policy};
+use table::{Set, Table};
+
+/// How often the table is read before it counts as different. A listing can miss entries while any program changes its own table.
+const READINGS: usize = 3;
+
+/// Why the table is not in force.
+#[derive(Debug, thiserror::Error)]
+pub enum FirewallError {
+    /// The kernel has refused it.
+    #[error(
+        "the kernel does not take the table `inet jaco`: {0}; jacod needs nftables with nat and fib, and CAP_NET_ADMIN"
+    )]
+    Refused(#[from] io::Error),
+    /// The kernel has taken it, but lists something else.
+    #[error(
+        "the table `inet jaco` differs from what jacod has just written; stop the program that changes it (`nft monitor`)"
+    )]
+    SelfTest,
+}
+
+impl FirewallError {
+    pub(crate) fn code(&self) -> ErrorCode {
+        match self {
+            FirewallError::Refused(_) => ErrorCode::IsolationUnavailable,
+            FirewallError::SelfTest => ErrorCode::IsolationSelfTestFailed,
+        }
+    }
+}
+
+/// The firewall of the calling thread's network namespace. The table stays when this value is dropped.
+#[derive(Debug)]
+pub struct Firewall {
+    socket: Socket,
+    /// The policy in force; `None` at the start and after a failure.
+    applied: Option<Policy>,
+}
+
+impl Firewall {
+    /// Connects to the kernel.
+    pub fn open() -> io::Result<Self> {
+        Ok(Firewall { socket: Socket::netfilter()?, applied: None })
+    }
+
+    /// Puts a policy in force, in one transaction. When only bridges and subnets have changed, only their elements are written.
+    pub fn apply(&mut self, policy: Policy) -> Result<(), FirewallError> {
+        let before = self.applied.take();
+        let changes = before.as_ref().and_then(|before| policy.changed_elements(before));
+        if changes.is_none_or(|(removed, added)| self.change_elements(&removed, &added).is_err()) {
+            self.replace(&policy.table())?;
+            if let Err(error) = conntrack::forget_udp_flows(&self.socket, before.as_ref(), &policy) {
+                tracing::warn!(%error, "UDP flows to removed replicas stay until they are idle");
+            }
+        }
+        self.applied = Some(policy);
+        Ok(())
+    }
+
+    /// Whether another program has changed the table. The next [`Firewall::apply`] then replaces it.
+    pub fn has_drifted(&mut self) -> bool {
+        let has_drifted = self.applied.as_ref().is_some_and(|policy| !self.holds(&policy.table()));
+        if has_drifted {
+            self.applied = None;
+        }
+        has_drifted
+    }
+
+    /// Deletes the table, if it exists.
+    pub(crate) fn remove(self) -> io::Result<()> {
+        if_present(self.commit(vec![message(libc::NFT_MSG_DELTABLE, 0, encode::table())])).map(drop)
+    }
+
+    /// Whether firewalld filters on this host. It has a table of its own, in which our accept rules have no effect.
+    pub(crate) fn has_firewalld(&self) -> bool {
+        self.socket.call(&[message(libc::NFT_MSG_GETTABLE, 0, vec![text(encode::TABLE_NAME, "firewalld")])]).is_ok()
+    }
+
+    fn change_elements(&self, removed: &[Set], added: &[Set]) -> io::Result<()> {
+        let removals = removed.iter().flat_map(|set| encode::elements(libc::NFT_MSG_DELSETELEM, set));
+        let additions = added.iter().flat_map(|set| encode::elements(libc::NFT_MSG_NEWSETELEM, set));
+        self.commit(removals.chain(additions).collect())
+    }
+
+    fn replace(&self, table: &Table) -> Result<(), FirewallError> {
+        if self.holds(table) {
+            return Ok(());
+        }
+        // The first message makes sure that the second has a table to delete.
+        let mut messages = vec![
+            message(libc::NFT_MSG_NEWTABLE, CREATE, vec![text(encode::TABLE_NAME, TABLE)]),
+            message(libc::NFT_MSG_DELTABLE, 0, encode::table()),
+            message(libc::NFT_MSG_NEWTABLE, CREATE, encode::table()),
+        ];
+        for (set, id) in table.sets.iter().zip(1..) {
+            messages.push(message(libc::NFT_MSG_NEWSET, CREATE, encode::set(set, id)));
+            messages.extend(encode::elements(libc::NFT_MSG_NEWSETELEM, set));
+        }
+        messages.extend(encode::chains(table).map(|chain| message(libc::NFT_MSG_NEWCHAIN, CREATE, chain)));
+        messages.extend(encode::rules(table).map(|rule| message(libc::NFT_MSG_NEWRULE, CREATE | APPEND, rule)));
+        self.commit(messages)?;
+        if self.holds(table) { Ok(()) } else { Err(FirewallError::SelfTest) }
+    }
+
+    fn commit(&self, messages: Vec<Message>) -> io::Result<()> {
+        if messages.is_empty() {
+            return Ok(());
+        }
+        self.socket.call(&encode::transaction(messages)).map(drop)
+    }
+
+    /// Whether the kernel has exactly this table: every chain, every rule in its order, and every element.
+    fn holds(&self, table: &Table) -> bool {
+        (0..READINGS).any(|_| {
+            self.lists(libc::NFT_MSG_GETTABLE, [encode::table()].into_iter())
+                && self.lists(libc::NFT_MSG_GETCHAIN, encode::chains(table))
+                && self.lists(libc::NFT_MSG_GETRULE, encode::rules(table))
+                && table.sets.iter().all(|set| self.lists_elements(set))
+        })
+    }
+
+    fn lists(&self, request: i32, mut expected: impl Iterator<Item = Vec<Attribute>>) -> bool {
+        let Ok(answers) = self.socket.call(&[message(request, DUMP, vec![text(encode::TABLE_NAME, TABLE)])]) else {
+            return false;
+        };
+        let mut found = answers.iter().map(|body| Received(body)).filter(|body| is_about_our_table(*body));
+        let is_next =
+            |expected: Vec<Attribute>| found.next().is_some_and(|body| body.after(encode::HEADER).has_all(&expected));
+        expected.all(is_next) && found.next().is_none()
+    }
+
+    fn lists_elements(&self, set: &Set) -> bool {
+        let Ok(answers) = self.socket.call(&[message(libc::NFT_MSG_GETSETELEM, DUMP, encode::set_name(set))]) else {
+            return false;
+        };
+        let found: BTreeSet<_> = answers.iter().flat_map(|body| encode::read_elements(Received(body))).collect();
+        found.iter().eq(set.elements.keys())
+    }
+}
+
+/// Whether a message of nftables is about our table.
+pub(crate) fn is_about_our_table(body: Received<'_>) -> bool {
+    body.after(encode::HEADER).get(encode::TABLE_NAME).text() == TABLE
+}
+
+/// Whether a message of nftables announces that a table, a chain or a rule was deleted that may have had one of the [`accept_rules`].
+pub(crate) fn may_remove_accept_rule(kind: u16, body: Received<'_>) -> bool {
+    let chain = body.after(encode::HEADER).get(encode::RULE_CHAIN).text();
+    kind == encode::kind(libc::NFT_MSG_DELTABLE)
+        || (kind == encode::kind(libc::NFT_MSG_DELRULE) && accept_rules::RULES.iter().any(|rule| rule.chain == chain))
+}

@@ -1,0 +1,138 @@
+//! Translates a table to netlink attributes. Pure. The same attributes are written, and compared with the kernel's listing.
+//!
+//! The numbers are those of `linux/netfilter/nf_tables.h`.
+
+use super::expressions::data;
+use super::table::{Element, Set, SetKind, Table};
+use crate::netlink::{Attribute, Message, Received, big_endian, bytes, nested, text};
+
+pub(super) const TABLE: &str = "jaco";
+/// Size of `struct nfgenmsg`.
+pub(super) const HEADER: usize = 4;
+
+/// Every kind of object names its table in this attribute.
+pub(super) const TABLE_NAME: u16 = 1;
+const TABLE_FLAGS: u16 = 2;
+const CHAIN_NAME: u16 = 3;
+const CHAIN_HOOK: u16 = 4;
+const CHAIN_POLICY: u16 = 5;
+const CHAIN_TYPE: u16 = 7;
+pub(super) const RULE_CHAIN: u16 = 2;
+const RULE_EXPRESSIONS: u16 = 4;
+const RULE_USERDATA: u16 = 7;
+const SET_NAME: u16 = 2;
+const SET_FLAGS: u16 = 3;
+const SET_KEY_TYPE: u16 = 4;
+const SET_KEY_LENGTH: u16 = 5;
+const SET_ID: u16 = 10;
+const SET_USERDATA: u16 = 13;
+const ELEMENTS: u16 = 3;
+const ELEMENT_KEY: u16 = 1;
+const ELEMENT_FLAGS: u16 = 3;
+const ELEMENT_USERDATA: u16 = 6;
+
+/// Elements in one message, whose list must stay below 64 KiB.
+const ELEMENTS_AT_ONCE: usize = 256;
+/// `nft` reads no longer comment.
+const COMMENT_BYTES: usize = 127;
+
+/// The kind of a message of nftables.
+pub(super) fn kind(request: i32) -> u16 {
+    (libc::NFNL_SUBSYS_NFTABLES << 8 | request) as u16
+}
+
+pub(super) fn message(request: i32, flags: u16, attributes: Vec<Attribute>) -> Message {
+    Message { kind: kind(request), flags, header: vec![libc::NFPROTO_INET as u8, 0, 0, 0], attributes }
+}
+
+/// Wraps messages, so that the kernel applies all of them or none.
+pub(super) fn transaction(messages: Vec<Message>) -> Vec<Message> {
+    let mark = |kind: i32| {
+        [Message {
+            kind: kind as u16,
+            flags: 0,
+            header: vec![0, 0, 0, libc::NFNL_SUBSYS_NFTABLES as u8],
+            attributes: Vec::new(),
+        }]
+    };
+    mark(libc::NFNL_MSG_BATCH_BEGIN).into_iter().chain(messages).chain(mark(libc::NFNL_MSG_BATCH_END)).collect()
+}
+
+pub(super) fn table() -> Vec<Attribute> {
+    vec![text(TABLE_NAME, TABLE), big_endian(TABLE_FLAGS, 0)]
+}
+
+pub(super) fn chains(table: &Table) -> impl Iterator<Item = Vec<Attribute>> {
+    table.chains.iter().map(|chain| {
+        let mut attributes = vec![text(TABLE_NAME, TABLE), text(CHAIN_NAME, chain.name)];
+        if let Some((kind, hook, priority)) = chain.hook {
+            let hook = nested(CHAIN_HOOK, [big_endian(1, hook), big_endian(2, priority)]);
+            attributes.extend([text(CHAIN_TYPE, kind), hook, big_endian(CHAIN_POLICY, libc::NF_ACCEPT)]);
+        }
+        attributes
+    })
+}
+
+pub(super) fn rules(table: &Table) -> impl Iterator<Item = Vec<Attribute>> {
+    table.chains.iter().flat_map(|chain| {
+        chain.rules.iter().map(|rule| {
+            let expressions = nested(RULE_EXPRESSIONS, rule.expressions());
+            vec![
+                text(TABLE_NAME, TABLE),
+                text(RULE_CHAIN, chain.name),
+                expressions,
+                comment(RULE_USERDATA, rule.comment),
+            ]
+        })
+    })
+}
+
+pub(super) fn set_name(set: &Set) -> Vec<Attribute> {
+    vec![text(TABLE_NAME, TABLE), text(SET_NAME, set.name)]
+}
+
+/// The definition of a set. Only `nft` reads the type and the byte order, to print the elements.
+pub(super) fn set(set: &Set, id: i32) -> Vec<Attribute> {
+    let (address, interface) = (7, 41);
+    let (key_type, length, flags) = match set.kind {
+        SetKind::Ranges => (address, 4, libc::NFT_SET_INTERVAL),
+        SetKind::Interfaces => (interface, 16, 0),
+        SetKind::InterfaceAndAddress => (interface << 6 | address, 20, 0),
+        SetKind::InterfacePairs => (interface << 6 | interface, 32, 0),
+    };
+    let numbers = [(SET_FLAGS, flags), (SET_KEY_TYPE, key_type), (SET_KEY_LENGTH, length), (SET_ID, id)];
+    let host_byte_order = (set.kind == SetKind::Interfaces).then(|| userdata(SET_USERDATA, &1_u32.to_ne_bytes()));
+    set_name(set)
+        .into_iter()
+        .chain(numbers.map(|(kind, value)| big_endian(kind, value)))
+        .chain(host_byte_order)
+        .collect()
+}
+
+/// The messages that add or delete all elements of this set.
+pub(super) fn elements(request: i32, set: &Set) -> Vec<Message> {
+    let encode = |(element, remark): (&Element, &String)| {
+        let end = element.ends_range.then(|| big_endian(ELEMENT_FLAGS, libc::NFT_SET_ELEM_INTERVAL_END));
+        let remark = (!remark.is_empty()).then(|| comment(ELEMENT_USERDATA, remark));
+        nested(1, [data(ELEMENT_KEY, &element.key)].into_iter().chain(end).chain(remark))
+    };
+    let all: Vec<Attribute> = set.elements.iter().map(encode).collect();
+    let lists = all.chunks(ELEMENTS_AT_ONCE).map(|list| nested(ELEMENTS, list.to_vec()));
+    lists.map(|list| message(request, 0, set_name(set).into_iter().chain([list]).collect())).collect()
+}
+
+pub(super) fn read_elements(body: Received<'_>) -> impl Iterator<Item = Element> {
+    body.after(HEADER).get(ELEMENTS).attributes().map(|(_, element)| Element {
+        key: element.get(ELEMENT_KEY).get(1).0.to_vec(),
+        ends_range: element.get(ELEMENT_FLAGS).number().is_some_and(|flags| flags != 0),
+    })
+}
+
+fn comment(kind: u16, comment: &str) -> Attribute {
+    userdata(kind, &comment.bytes().take(COMMENT_BYTES).chain([0]).collect::<Vec<u8>>())
+}
+
+/// Data that the kernel keeps for `nft`: one field of type 0, with its length.
+fn userdata(kind: u16, value: &[u8]) -> Attribute {
+    bytes(kind, [&[0, value.len() as u8], value].concat())
+}

@@ -1,0 +1,263 @@
+//! Defines what a rule can match and do, and translates it to the kernel's expressions. Pure.
+//!
+//! An expression loads a value into a register, or compares one. The numbers of attributes are those of `linux/netfilter/nf_tables.h`.
+
+use std::net::SocketAddrV4;
+
+use ipnet::Ipv4Net;
+use jaco_types::{Protocol, Subnet};
+
+use crate::interfaces::{BRIDGE_PREFIX, MESH, OUR_PREFIX};
+use crate::netlink::{Attribute, big_endian, bytes, nested, text};
+
+/// Two registers of 16 bytes. A lookup of a pair reads on from the first into the second.
+const FIRST: i32 = libc::NFT_REG_1;
+const SECOND: i32 = libc::NFT_REG_2;
+/// Bits of a connection's state and status.
+const ESTABLISHED_OR_RELATED: u32 = 2 | 4;
+const DESTINATION_NAT: u32 = 32;
+
+pub(super) struct Rule {
+    pub(super) matches: Vec<Match>,
+    pub(super) action: Action,
+    pub(super) comment: &'static str,
+}
+
+/// The interface by which a packet has come in, or by which it goes out.
+#[derive(Clone, Copy)]
+pub(super) enum Side {
+    In,
+    Out,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Interface {
+    Loopback,
+    Mesh,
+    AnyBridge,
+    /// The mesh or a bridge.
+    AnyOfOurs,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Address {
+    Source,
+    Destination,
+}
+
+/// A condition, with its form in the language of `nft`.
+#[derive(Clone, Copy)]
+pub(super) enum Match {
+    /// `iifname "jaco0"`
+    Is(Side, Interface),
+    /// `iifname != "jaco0"`
+    IsNot(Side, Interface),
+    /// `iifname @set`
+    InterfaceIn(&'static str),
+    /// `iifname . oifname @set`
+    InterfacePairIn(&'static str),
+    /// `iifname . ip daddr & 255.255.255.192 @set`
+    SubnetIn(Side, Address, &'static str),
+    /// `ip daddr @set`
+    InSet(Address, &'static str),
+    /// `ip daddr 10.243.0.0/16`
+    InRange(Address, Ipv4Net),
+    /// `meta nfproto ipv6`
+    Ipv6,
+    /// `meta nfproto ipv4 tcp dport 53`
+    ToPort(Protocol, u16),
+    /// `fib daddr type local`
+    ToThisHost,
+    /// `fib saddr . iif oif missing`
+    NoRouteBack,
+    /// `ct state established,related`
+    Established,
+    /// `ct status dnat`
+    Translated,
+    /// `numgen random mod 3 0`
+    OneIn(i32),
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Action {
+    Accept,
+    /// `counter drop`
+    Drop,
+    Jump(&'static str),
+    Dnat(SocketAddrV4),
+    /// `dnat to :653`
+    DnatToPort(u16),
+    /// `snat to ip saddr`. The first translation of a connection wins, even if it changes nothing.
+    KeepSource,
+    Masquerade,
+}
+
+impl Rule {
+    pub(super) fn expressions(&self) -> impl Iterator<Item = Attribute> {
+        self.matches.iter().flat_map(|condition| condition.expressions()).chain(self.action.expressions())
+    }
+}
+
+impl Match {
+    fn expressions(self) -> Vec<Attribute> {
+        let family = |family: i32| vec![meta(libc::NFT_META_NFPROTO, FIRST), equals([family as u8])];
+        let of_ipv4 = |rest: &[Attribute]| [&family(libc::NFPROTO_IPV4), rest].concat();
+        match self {
+            Match::Is(side, interface) => vec![side.load(FIRST), equals(interface.pattern())],
+            Match::IsNot(side, interface) => vec![side.load(FIRST), compare(libc::NFT_CMP_NEQ, interface.pattern())],
+            Match::InterfaceIn(set) => vec![Side::In.load(FIRST), lookup(set)],
+            Match::InterfacePairIn(set) => vec![Side::In.load(FIRST), Side::Out.load(SECOND), lookup(set)],
+            Match::SubnetIn(side, address, set) => {
+                let netmask = u32::MAX << (32 - Subnet::PREFIX);
+                of_ipv4(&[side.load(FIRST), address.load(SECOND), mask(SECOND, netmask.to_be_bytes()), lookup(set)])
+            }
+            Match::InSet(address, set) => of_ipv4(&[address.load(FIRST), lookup(set)]),
+            Match::InRange(address, range) => {
+                of_ipv4(&[address.load(FIRST), mask(FIRST, range.netmask().octets()), equals(range.network().octets())])
+            }
+            Match::Ipv6 => family(libc::NFPROTO_IPV6),
+            Match::ToPort(protocol, port) => of_ipv4(&[
+                meta(libc::NFT_META_L4PROTO, FIRST),
+                equals([protocol_number(protocol)]),
+                payload(FIRST, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2),
+                equals(port.to_be_bytes()),
+            ]),
+            Match::ToThisHost => {
+                let (address_type, of_destination) = (3, 2);
+                vec![
+                    numbers("fib", [FIRST, address_type, of_destination]),
+                    equals(u32::from(libc::RTN_LOCAL).to_ne_bytes()),
+                ]
+            }
+            Match::NoRouteBack => {
+                let (interface, of_source, by_way_in, whether_present) = (1, 1, 8, 32);
+                vec![numbers("fib", [FIRST, interface, of_source | by_way_in | whether_present]), equals([0; 4])]
+            }
+            Match::Established => connection_has(libc::NFT_CT_STATE, ESTABLISHED_OR_RELATED),
+            Match::Translated => connection_has(libc::NFT_CT_STATUS, DESTINATION_NAT),
+            Match::OneIn(count) => vec![numbers("numgen", [FIRST, count, libc::NFT_NG_RANDOM]), equals([0; 4])],
+        }
+    }
+}
+
+impl Action {
+    fn expressions(self) -> Vec<Attribute> {
+        let (address_register, port_register) = (big_endian(3, FIRST), big_endian(5, SECOND));
+        let nat = |kind, registers: &[Attribute]| {
+            expression("nat", [&[big_endian(1, kind), big_endian(2, libc::NFPROTO_IPV4)], registers].concat())
+        };
+        match self {
+            Action::Accept => vec![verdict(libc::NF_ACCEPT, None)],
+            Action::Drop => vec![expression("counter", []), verdict(libc::NF_DROP, None)],
+            Action::Jump(chain) => vec![verdict(libc::NFT_JUMP, Some(chain))],
+            Action::Dnat(target) => vec![
+                constant(FIRST, target.ip().octets()),
+                constant(SECOND, target.port().to_be_bytes()),
+                nat(libc::NFT_NAT_DNAT, &[address_register, port_register]),
+            ],
+            Action::DnatToPort(port) => {
+                vec![constant(SECOND, port.to_be_bytes()), nat(libc::NFT_NAT_DNAT, &[port_register])]
+            }
+            Action::KeepSource => vec![Address::Source.load(FIRST), nat(libc::NFT_NAT_SNAT, &[address_register])],
+            Action::Masquerade => vec![expression("masq", [])],
+        }
+    }
+}
+
+impl Side {
+    fn load(self, register: i32) -> Attribute {
+        match self {
+            Side::In => meta(libc::NFT_META_IIFNAME, register),
+            Side::Out => meta(libc::NFT_META_OIFNAME, register),
+        }
+    }
+}
+
+impl Address {
+    fn load(self, register: i32) -> Attribute {
+        let offset = match self {
+            Address::Source => 12,
+            Address::Destination => 16,
+        };
+        payload(register, libc::NFT_PAYLOAD_NETWORK_HEADER, offset, 4)
+    }
+}
+
+impl Interface {
+    /// The bytes to compare. Without the zeros at its end, a name matches as a prefix.
+    fn pattern(self) -> Vec<u8> {
+        match self {
+            Interface::Loopback => interface_key("lo"),
+            Interface::Mesh => interface_key(MESH),
+            Interface::AnyBridge => BRIDGE_PREFIX.into(),
+            Interface::AnyOfOurs => OUR_PREFIX.into(),
+        }
+    }
+}
+
+/// The name of an interface as a register holds it.
+pub(super) fn interface_key(name: &str) -> Vec<u8> {
+    name.bytes().chain(std::iter::repeat(0)).take(libc::IFNAMSIZ).collect()
+}
+
+pub(super) fn protocol_number(protocol: Protocol) -> u8 {
+    match protocol {
+        Protocol::Tcp => libc::IPPROTO_TCP as u8,
+        Protocol::Udp => libc::IPPROTO_UDP as u8,
+    }
+}
+
+fn expression(name: &str, attributes: impl IntoIterator<Item = Attribute>) -> Attribute {
+    nested(1, [text(1, name), nested(2, attributes)])
+}
+
+/// An expression whose attributes 1, 2, … are these numbers.
+fn numbers<const N: usize>(name: &str, values: [i32; N]) -> Attribute {
+    expression(name, values.into_iter().zip(1..).map(|(value, kind)| big_endian(kind, value)))
+}
+
+/// An attribute with a constant.
+pub(super) fn data(kind: u16, value: impl AsRef<[u8]>) -> Attribute {
+    nested(kind, [bytes(1, value)])
+}
+
+fn meta(key: i32, register: i32) -> Attribute {
+    numbers("meta", [register, key])
+}
+
+fn payload(register: i32, header: i32, offset: i32, length: i32) -> Attribute {
+    numbers("payload", [register, header, offset, length])
+}
+
+fn constant(register: i32, value: impl AsRef<[u8]>) -> Attribute {
+    expression("immediate", [big_endian(1, register), data(2, value)])
+}
+
+fn mask(register: i32, bits: [u8; 4]) -> Attribute {
+    let (from, to, length, and, xor) =
+        (big_endian(1, register), big_endian(2, register), big_endian(3, 4), data(4, bits), data(5, [0; 4]));
+    expression("bitwise", [from, to, length, and, xor])
+}
+
+fn compare(operator: i32, value: impl AsRef<[u8]>) -> Attribute {
+    expression("cmp", [big_endian(1, FIRST), big_endian(2, operator), data(3, value)])
+}
+
+fn equals(value: impl AsRef<[u8]>) -> Attribute {
+    compare(libc::NFT_CMP_EQ, value)
+}
+
+fn lookup(set: &str) -> Attribute {
+    // This default is written out, so that the self-test notices an inverted lookup.
+    let not_inverted = big_endian(5, 0);
+    expression("lookup", [text(1, set), big_endian(2, FIRST), not_inverted])
+}
+
+fn connection_has(key: i32, bits: u32) -> Vec<Attribute> {
+    vec![numbers("ct", [FIRST, key]), mask(FIRST, bits.to_ne_bytes()), compare(libc::NFT_CMP_NEQ, [0; 4])]
+}
+
+fn verdict(code: i32, chain: Option<&str>) -> Attribute {
+    let verdict = nested(2, [big_endian(1, code)].into_iter().chain(chain.map(|chain| text(2, chain))));
+    expression("immediate", [big_endian(1, libc::NFT_REG_VERDICT), nested(2, [verdict])])
+}

@@ -1,0 +1,253 @@
+//! Builds the table `inet jaco` from a policy. Pure. `docs/concepts/isolation.md` explains the rules.
+//!
+//! The rules do not depend on the scopes: those are elements of hash sets, so a packet costs the same with any number of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use ipnet::Ipv4Net;
+use jaco_types::{Protocol, rule};
+
+use super::expressions::Action::{self, Accept, Dnat, DnatToPort, Drop, Jump, KeepSource, Masquerade};
+use super::expressions::Address::{Destination, Source};
+use super::expressions::Interface::{AnyBridge, AnyOfOurs, Loopback, Mesh};
+use super::expressions::Match::{self, *};
+use super::expressions::Side::{In, Out};
+use super::expressions::{Rule, interface_key};
+
+/// All addresses of the cluster.
+const INSIDE: &str = "inside";
+/// A bridge of this node, together with a subnet of its scope on another node.
+const SCOPE: &str = "scope";
+/// Each bridge of this node, paired with itself.
+const SAME_BRIDGE: &str = "same_bridge";
+/// The bridges of internal networks.
+const INTERNAL: &str = "internal";
+
+/// Everything that the table is made from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Policy {
+    /// All addresses of the cluster: pool, mesh and fixed subnets. In order, and without overlaps.
+    pub inside: Vec<Ipv4Net>,
+    /// The addresses of the nodes in the mesh.
+    pub mesh: Ipv4Net,
+    /// The port on which the resolver listens.
+    pub dns_port: u16,
+    /// The bridges of this node, by their names.
+    pub bridges: BTreeMap<String, Bridge>,
+    /// Published ports that the kernel passes to replicas of this node.
+    pub ports: Vec<KernelPort>,
+}
+
+/// A bridge of this node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Bridge {
+    /// Its scope, for operators who read the table.
+    pub comment: String,
+    /// Whether its containers reach nothing but their scope.
+    pub internal: bool,
+    /// The first address of each subnet that its scope has on another node.
+    pub remote_subnets: BTreeSet<Ipv4Addr>,
+}
+
+/// A published port of a service with `keep_client_address`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KernelPort {
+    /// Transport.
+    pub protocol: Protocol,
+    /// Port on the node.
+    pub port: u16,
+    /// The replicas on this node.
+    pub targets: Vec<SocketAddrV4>,
+}
+
+pub(super) struct Table {
+    pub(super) sets: Vec<Set>,
+    pub(super) chains: Vec<Chain>,
+}
+
+pub(super) struct Set {
+    pub(super) name: &'static str,
+    pub(super) kind: SetKind,
+    /// The elements with their comments.
+    pub(super) elements: BTreeMap<Element, String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum SetKind {
+    Ranges,
+    Interfaces,
+    InterfaceAndAddress,
+    InterfacePairs,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Element {
+    pub(super) key: Vec<u8>,
+    /// Whether the key is the first address behind a range.
+    pub(super) ends_range: bool,
+}
+
+pub(super) struct Chain {
+    pub(super) name: &'static str,
+    /// Type, hook and priority; `None` for a chain that rules jump to.
+    pub(super) hook: Option<(&'static str, i32, i32)>,
+    pub(super) rules: Vec<Rule>,
+}
+
+fn rule(matches: &[Match], action: Action, comment: &'static str) -> Rule {
+    Rule { matches: matches.to_vec(), action, comment }
+}
+
+impl Policy {
+    pub(super) fn table(&self) -> Table {
+        // Each chain runs just before the engine's chain on the same hook.
+        let base = |name, kind, hook, engine_priority: i32, rules| Chain {
+            name,
+            hook: Some((kind, hook, engine_priority - 10)),
+            rules,
+        };
+        let chains = vec![
+            base("prerouting", "filter", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_RAW, prerouting()),
+            base("input", "filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER, self.input()),
+            base("forward", "filter", libc::NF_INET_FORWARD, libc::NF_IP_PRI_FILTER, forward()),
+            Chain { name: "to_inside", hook: None, rules: self.to_inside() },
+            base("dstnat", "nat", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_NAT_DST, self.destination_nat()),
+            Chain { name: "ports", hook: None, rules: self.ports.iter().flat_map(port_rules).collect() },
+            base("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, source_nat()),
+        ];
+        let mut sets = bridge_sets(&self.bridges);
+        sets.push(ranges(INSIDE, &self.inside));
+        Table { sets, chains }
+    }
+
+    /// The elements to remove and to add, if the tables of the two policies differ in nothing else.
+    pub(super) fn changed_elements(&self, before: &Policy) -> Option<(Vec<Set>, Vec<Set>)> {
+        let Policy { inside, mesh, dns_port, ports, bridges: _ } = before;
+        if (inside, mesh, dns_port, ports) != (&self.inside, &self.mesh, &self.dns_port, &self.ports) {
+            return None;
+        }
+        let only_in = |a: &Policy, b: &Policy| {
+            bridge_sets(a.bridges.iter().filter(|(name, bridge)| b.bridges.get(*name) != Some(bridge)))
+        };
+        let (mut removed, mut added) = (only_in(before, self), only_in(self, before));
+        for (removed, added) in removed.iter_mut().zip(&mut added) {
+            removed.elements.retain(|element, _| added.elements.remove(element).is_none());
+        }
+        Some((removed, added))
+    }
+
+    fn input(&self) -> Vec<Rule> {
+        let mut rules = vec![
+            rule(&[Is(In, Loopback)], Accept, "the host itself"),
+            rule(&[IsNot(In, AnyOfOurs), InSet(Destination, INSIDE)], Drop, "a gateway or mesh address, from outside"),
+            rule(&[Established], Accept, "answers to the host"),
+            rule(&[Is(In, AnyBridge), InRange(Destination, self.mesh)], Drop, "from a container to a mesh address"),
+            rule(&[Is(In, Mesh), InRange(Source, self.mesh)], Accept, "another node"),
+            rule(&[Is(In, Mesh)], Drop, "a container of another node"),
+        ];
+        for protocol in [Protocol::Udp, Protocol::Tcp] {
+            rules.push(rule(&[Is(In, AnyBridge), ToPort(protocol, self.dns_port)], Accept, "the resolver"));
+            rules.push(rule(&[ToPort(protocol, self.dns_port)], Drop, "the resolver, from outside"));
+        }
+        rules.push(rule(&[InterfaceIn(INTERNAL)], Drop, "from an internal network to the host"));
+        rules
+    }
+
+    /// Traffic between containers is looked up packet by packet. Otherwise an old connection would stay open when its subnet has gone to
+    /// another scope.
+    fn to_inside(&self) -> Vec<Rule> {
+        vec![
+            rule(&[IsNot(Out, AnyOfOurs)], Drop, "no tunnel: never in clear"),
+            rule(&[Is(Out, Mesh), SubnetIn(In, Destination, SCOPE)], Accept, rule::OTHER_NODE),
+            rule(&[Is(In, Mesh), SubnetIn(Out, Source, SCOPE)], Accept, "from the same scope on another node"),
+            rule(
+                &[Is(In, Mesh), Is(Out, AnyBridge), InRange(Source, self.mesh)],
+                Accept,
+                "the ingress of another node",
+            ),
+            rule(&[InRange(Destination, self.mesh), Established], Accept, "answers to another node"),
+            rule(&[IsNot(In, AnyOfOurs), Established], Accept, "answers from outside"),
+            rule(&[IsNot(In, AnyOfOurs), Is(Out, AnyBridge), Translated], Accept, "published ports"),
+            rule(&[], Drop, rule::OTHER_SCOPE),
+        ]
+    }
+
+    fn destination_nat(&self) -> Vec<Rule> {
+        let to_resolver = |protocol| {
+            let to_gateway = [Is(In, AnyBridge), ToPort(protocol, 53), InSet(Destination, INSIDE), ToThisHost];
+            rule(&to_gateway, DnatToPort(self.dns_port), "the resolver at each gateway")
+        };
+        let ports = rule(&[IsNot(In, AnyOfOurs), ToThisHost], Jump("ports"), "containers use the listener");
+        vec![to_resolver(Protocol::Udp), to_resolver(Protocol::Tcp), ports]
+    }
+}
+
+fn prerouting() -> Vec<Rule> {
+    vec![
+        rule(&[Is(In, AnyOfOurs), Ipv6], Drop, "containers have IPv4 only"),
+        rule(&[Is(In, AnyBridge), NoRouteBack], Drop, "a source that a container has forged"),
+        rule(
+            &[IsNot(In, AnyOfOurs), IsNot(In, Loopback), InSet(Source, INSIDE)],
+            Drop,
+            "an inside source from outside",
+        ),
+    ]
+}
+
+fn forward() -> Vec<Rule> {
+    vec![
+        rule(&[InterfacePairIn(SAME_BRIDGE)], Accept, rule::SAME_NODE),
+        rule(&[InSet(Destination, INSIDE)], Jump("to_inside"), "to an address of the cluster"),
+        rule(&[Is(Out, AnyOfOurs)], Drop, "to a bridge that the cluster does not know"),
+        rule(&[SubnetIn(In, Destination, SCOPE)], Drop, "a route of the host hides the subnet: never in clear"),
+        rule(&[Is(In, Mesh)], Drop, "the mesh is no way out"),
+        rule(&[InterfaceIn(INTERNAL), Established], Accept, "answers to published ports"),
+        rule(&[InterfaceIn(INTERNAL)], Drop, "out of an internal network"),
+    ]
+}
+
+fn source_nat() -> Vec<Rule> {
+    vec![
+        rule(&[Is(Out, Mesh), InSet(Source, INSIDE)], KeepSource, "keeps the engine from masquerading"),
+        rule(&[IsNot(Out, AnyOfOurs), IsNot(Out, Loopback), InSet(Source, INSIDE)], Masquerade, "the way out"),
+    ]
+}
+
+/// Each rule takes its share of the connections that the rules before it have left.
+fn port_rules(port: &KernelPort) -> impl Iterator<Item = Rule> {
+    port.targets.iter().enumerate().map(|(position, target)| {
+        let left = i32::try_from(port.targets.len() - position).unwrap_or(1);
+        let matches = [ToPort(port.protocol, port.port)].into_iter().chain((left > 1).then_some(OneIn(left)));
+        Rule { matches: matches.collect(), action: Dnat(*target), comment: "keep_client_address" }
+    })
+}
+
+fn bridge_sets<'a>(bridges: impl IntoIterator<Item = (&'a String, &'a Bridge)>) -> Vec<Set> {
+    let empty = |name, kind| Set { name, kind, elements: BTreeMap::new() };
+    let mut scope = empty(SCOPE, SetKind::InterfaceAndAddress);
+    let mut same_bridge = empty(SAME_BRIDGE, SetKind::InterfacePairs);
+    let mut internal = empty(INTERNAL, SetKind::Interfaces);
+    for (name, bridge) in bridges {
+        let name = interface_key(name);
+        let element =
+            |second: &[u8]| (Element { key: [&name[..], second].concat(), ends_range: false }, bridge.comment.clone());
+        scope.elements.extend(bridge.remote_subnets.iter().map(|subnet| element(&subnet.octets())));
+        same_bridge.elements.extend([element(&name)]);
+        internal.elements.extend(bridge.internal.then(|| element(&[])));
+    }
+    vec![scope, same_bridge, internal]
+}
+
+fn ranges(name: &'static str, ranges: &[Ipv4Net]) -> Set {
+    let element = |address: u32, ends_range| Element { key: address.to_be_bytes().to_vec(), ends_range };
+    let mut elements = BTreeMap::new();
+    for range in ranges {
+        // Two ranges that touch become one.
+        if elements.remove(&element(range.network().into(), true)).is_none() {
+            elements.insert(element(range.network().into(), false), String::new());
+        }
+        elements.extend(u32::from(range.broadcast()).checked_add(1).map(|end| (element(end, true), String::new())));
+    }
+    Set { name, kind: SetKind::Ranges, elements }
+}

@@ -1,0 +1,180 @@
+//! Does the two things for which the daemon's unit has no right: entering a container's network, and locking `iptables-legacy`.
+//!
+//! `jaco-network.service` runs [`serve`] as root. A request and its answer are one line of JSON each. A daemon that has the rights, or finds
+//! no helper, does the work itself.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, TcpStream};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ipnet::Ipv4Net;
+use jaco_runtime::Engine;
+use jaco_types::label;
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::firewall::accept_rules;
+use crate::netlink::Socket;
+use crate::netlink::routes::{NextHop, Route};
+use crate::probe;
+
+/// Limits of one request, and the number of requests at a time.
+const TIME_LIMIT: Duration = Duration::from_secs(15);
+const LINE_BYTES: u64 = 1 << 20;
+const AT_ONCE: usize = 16;
+/// Time limit of a connection that is tried for an operator.
+const CONNECT_LIMIT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Request {
+    EnsureAcceptRules,
+    RemoveAcceptRules,
+    InContainer { cluster_id: String, container: String, task: Task },
+}
+
+/// Work in the network namespace of a container.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum Task {
+    SetRoutes(ContainerRoutes),
+    /// Opens a TCP connection, or sends an echo when there is no port.
+    Try {
+        address: Ipv4Addr,
+        port: Option<u16>,
+    },
+}
+
+/// For each network of a container: its gateway, and its subnets on other nodes. The first network has the default route.
+pub(crate) type ContainerRoutes = Vec<(Ipv4Addr, Vec<Ipv4Net>)>;
+
+/// The result of a request that was carried out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Outcome {
+    /// The work is done, or the address has answered.
+    Done,
+    /// The address was reached, but no program listens on the port.
+    Refused,
+    /// The address has not answered.
+    NoAnswer,
+}
+
+/// The daemon's side.
+pub(crate) struct Helper {
+    pub(crate) socket: PathBuf,
+    pub(crate) engine: Arc<dyn Engine>,
+}
+
+impl Helper {
+    /// The daemon tries first by itself, so that most nodes never start the helper.
+    pub(crate) async fn call(&self, request: Request) -> Result<Outcome, String> {
+        let own_error = match carry_out(self.engine.as_ref(), request.clone()).await {
+            Ok(outcome) => return Ok(outcome),
+            Err(error) => error,
+        };
+        let asked = async {
+            let mut stream = UnixStream::connect(&self.socket).await?;
+            write_line(&mut stream, &request).await?;
+            read_line(&mut stream).await
+        };
+        let answer = timeout(TIME_LIMIT, asked).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        answer.map_err(|error| {
+            format!(
+                "{own_error}, and the network helper does not answer ({error}): systemctl start jaco-network.socket"
+            )
+        })?
+    }
+}
+
+/// Answers requests until none has come for the time `idle`. The socket's permissions decide who may ask.
+pub async fn serve(listener: UnixListener, engine: Arc<dyn Engine>, idle: Duration) -> io::Result<()> {
+    let mut requests = JoinSet::new();
+    loop {
+        let (mut stream, _) = tokio::select! {
+            accepted = listener.accept(), if requests.len() < AT_ONCE => accepted?,
+            Some(_) = requests.join_next() => continue,
+            () = tokio::time::sleep(idle) => return Ok(()),
+        };
+        let engine = Arc::clone(&engine);
+        requests.spawn(timeout(TIME_LIMIT, async move {
+            let answer = carry_out(engine.as_ref(), read_line(&mut stream).await?).await;
+            write_line(&mut stream, &answer.map_err(|error| error.to_string())).await
+        }));
+    }
+}
+
+async fn write_line(stream: &mut UnixStream, value: &impl Serialize) -> io::Result<()> {
+    stream.write_all((serde_json::to_string(value)? + "\n").as_bytes()).await
+}
+
+async fn read_line<T: DeserializeOwned>(stream: &mut UnixStream) -> io::Result<T> {
+    let mut line = String::new();
+    BufReader::new(stream.take(LINE_BYTES)).read_line(&mut line).await?;
+    Ok(serde_json::from_str(&line)?)
+}
+
+async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome> {
+    let (namespace, task) = match request {
+        Request::EnsureAcceptRules => return accept_rules::ensure().await.map(|()| Outcome::Done),
+        Request::RemoveAcceptRules => return accept_rules::remove().await.map(|()| Outcome::Done),
+        Request::InContainer { cluster_id, container, task } => {
+            (namespace_of(engine, &cluster_id, &container).await?, task)
+        }
+    };
+    let work = move || {
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
+        match task {
+            Task::SetRoutes(routes) => set_routes(&routes).map(|()| Outcome::Done),
+            Task::Try { address, port } => try_address(address, port),
+        }
+    };
+    // A thread of the pool must not stay in the namespace, so the work gets a thread that ends with it.
+    tokio::task::spawn_blocking(|| {
+        std::thread::Builder::new().spawn(work)?.join().map_err(|_| io::Error::other("the work panicked"))?
+    })
+    .await?
+}
+
+/// The network namespace of a running container of this cluster. The engine names it, so a request cannot name any other.
+async fn namespace_of(engine: &dyn Engine, cluster_id: &str, container: &str) -> io::Result<File> {
+    let found = engine.inspect(container).await.map_err(io::Error::other)?;
+    let found =
+        found.filter(|found| found.is_up() && found.labels.get(label::CLUSTER_ID).is_some_and(|id| id == cluster_id));
+    let found = found.ok_or_else(|| io::Error::other("no such container of this cluster runs"))?;
+    let namespace = File::open(&found.network_namespace)?;
+    if namespace.metadata()?.ino() == std::fs::metadata("/proc/self/ns/net")?.ino() {
+        return Err(io::Error::other("the container has the network of the host"));
+    }
+    Ok(namespace)
+}
+
+fn set_routes(networks: &ContainerRoutes) -> io::Result<()> {
+    let socket = Socket::routing()?;
+    let via = |gateway: Ipv4Addr, to: Ipv4Net| Route { to, metric: 0, next: NextHop::Gateway(gateway) };
+    let mut wanted: BTreeSet<Route> =
+        networks.iter().flat_map(|(gateway, subnets)| subnets.iter().map(|to| via(*gateway, *to))).collect();
+    // The engine does not know which networks are internal, so its default route may be wrong. One that a VPN in the container has set stays.
+    let is_by_bridge = |route: &Route| networks.iter().any(|(gateway, _)| route.next == NextHop::Gateway(*gateway));
+    if socket.routes()?.foreign.iter().filter(|route| route.to.prefix_len() == 0).all(is_by_bridge) {
+        wanted.extend(networks.first().map(|(gateway, _)| via(*gateway, Ipv4Net::default())));
+    }
+    socket.set_routes(&wanted)
+}
+
+fn try_address(address: Ipv4Addr, port: Option<u16>) -> io::Result<Outcome> {
+    let Some(port) = port else { return Ok(probe::ping(address)?.map_or(Outcome::NoAnswer, |_| Outcome::Done)) };
+    Ok(match TcpStream::connect_timeout(&(address, port).into(), CONNECT_LIMIT) {
+        Ok(_) => Outcome::Done,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Outcome::Refused,
+        Err(_) => Outcome::NoAnswer,
+    })
+}

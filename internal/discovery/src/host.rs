@@ -1,0 +1,186 @@
+//! Puts the rendered network in force on this host: names, firewall, mesh and routes.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use ipnet::Ipv4Net;
+use jaco_runtime::{Engine, NetworkProblem};
+use jaco_types::{ClusterMeta, ErrorCode, UserError};
+use tokio::sync::watch;
+
+use crate::dns::forward::Forwarder;
+use crate::dns::server::Resolver;
+use crate::dns::table::NameTable;
+use crate::firewall::{Firewall, FirewallError, Policy};
+use crate::helper::{ContainerRoutes, Helper, Request};
+use crate::interfaces::{MESH, host_routes};
+use crate::local::Run;
+use crate::mesh::config::{MeshConfig, Peer};
+use crate::mesh::{DeviceKind, Mesh};
+use crate::netlink::Socket;
+use crate::render::render;
+use crate::shared::{Shared, replace};
+
+pub(crate) struct Host {
+    shared: Arc<Shared>,
+    drivers: Mutex<Drivers>,
+    /// Set when the table, or the links and routes, may have been changed. The next pass then reads them from the kernel.
+    pub(crate) check_table: AtomicBool,
+    pub(crate) check_routes: AtomicBool,
+    names: watch::Sender<Arc<NameTable>>,
+    /// Results of the last pass, for the other loops.
+    pub(crate) peers: watch::Sender<Vec<Peer>>,
+    pub(crate) container_routes: watch::Sender<BTreeMap<Run, ContainerRoutes>>,
+    /// How often the table was repaired after another program had changed it.
+    pub(crate) repairs: watch::Sender<u64>,
+}
+
+struct Drivers {
+    firewall: Option<Firewall>,
+    mesh: Mesh,
+    /// The mesh and the unreachable ranges in force.
+    applied: Option<(Option<MeshConfig>, Vec<Ipv4Net>)>,
+    resolver: Option<Resolver>,
+    is_closed: bool,
+}
+
+impl Host {
+    pub(crate) fn new(shared: Arc<Shared>) -> Self {
+        let mesh = Mesh::new(shared.key_file(), shared.options.mesh_port, shared.options.mesh_offload);
+        Host {
+            shared,
+            drivers: Mutex::new(Drivers { firewall: None, mesh, applied: None, resolver: None, is_closed: false }),
+            check_table: AtomicBool::new(true),
+            check_routes: AtomicBool::new(true),
+            names: watch::Sender::default(),
+            peers: watch::Sender::default(),
+            container_routes: watch::Sender::default(),
+            repairs: watch::Sender::default(),
+        }
+    }
+
+    fn drivers(&self) -> MutexGuard<'_, Drivers> {
+        self.drivers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Brings the host up to date with the store and the local facts as they are now. Fails when containers would not be isolated.
+    pub(crate) async fn sync(self: &Arc<Self>) -> Result<(), UserError> {
+        let host = Arc::clone(self);
+        let pass = tokio::task::spawn_blocking(move || host.pass(&mut host.drivers())).await;
+        pass.map_err(|error| UserError::internal("the network cannot be set up", error))?
+    }
+
+    fn pass(&self, drivers: &mut Drivers) -> Result<(), UserError> {
+        let options = &self.shared.options;
+        let view = options.store.view();
+        let Some(cluster) = view.cluster().filter(|_| !drivers.is_closed) else { return Ok(()) };
+        let reported = |result: Result<(), UserError>| {
+            self.shared.report(NetworkProblem::Isolation, result.as_ref().err().map(|error| error.message.as_str()));
+            result
+        };
+        if let Err(error) = self.read_routes(drivers, cluster) {
+            return reported(Err(unavailable(format!("the routes of the host cannot be read: {error}"))));
+        }
+        self.shared.set_local(|local| &mut local.unavailable_ports, options.unavailable_ports.borrow().clone());
+        let local = self.shared.local.borrow().clone();
+        let world = render(&view, cluster, options.node, options.dns_port, &local);
+        self.names.send_replace(Arc::new(world.names));
+        // The resolver's port also keeps a second daemon on this host from writing over the table and the routes of the first.
+        if let Err(error) = self.start_resolver(drivers) {
+            let port = options.dns_port;
+            let advice =
+                format!("stop the program that has it (`ss -lntup sport = :{port}`), or set dns.port in jacod.yaml");
+            return reported(Err(unavailable(format!("the resolver cannot listen on port {port}: {error}; {advice}"))));
+        }
+        let isolated = reported(
+            self.apply_firewall(drivers, world.policy).map_err(|error| UserError::new(error.code(), error.to_string())),
+        );
+        // Without the table, remote containers of any scope could reach this node's containers.
+        self.apply_mesh(drivers, world.mesh.filter(|_| isolated.is_ok()), world.unreachable);
+        self.container_routes.send_if_modified(|routes| replace(routes, world.container_routes));
+        isolated
+    }
+
+    fn read_routes(&self, drivers: &mut Drivers, cluster: &ClusterMeta) -> io::Result<()> {
+        if self.check_routes.swap(false, Ordering::Relaxed) || drivers.applied.is_none() {
+            drivers.applied = None;
+            self.shared.set_local(|local| &mut local.host_routes, host_routes(cluster)?);
+        }
+        Ok(())
+    }
+
+    fn start_resolver(&self, drivers: &mut Drivers) -> io::Result<()> {
+        if !drivers.resolver.as_ref().is_some_and(Resolver::is_running) {
+            let options = &self.shared.options;
+            let forwarder = Forwarder::new(options.dns_forwarders.clone(), options.dns_forwarder_timeout);
+            drivers.resolver = Some(Resolver::start((options.dns_sockets)()?, self.names.subscribe(), forwarder)?);
+        }
+        Ok(())
+    }
+
+    fn apply_firewall(&self, drivers: &mut Drivers, policy: Policy) -> Result<(), FirewallError> {
+        let firewall = drivers.firewall.take().map_or_else(Firewall::open, Ok)?;
+        let firewall = drivers.firewall.insert(firewall);
+        let has_drifted = self.check_table.swap(false, Ordering::Relaxed) && firewall.has_drifted();
+        // The second attempt covers a program that reloads all rules at this very moment.
+        firewall.apply(policy.clone()).or_else(|_| firewall.apply(policy))?;
+        if has_drifted {
+            tracing::warn!("another program has changed the table `inet jaco`; it was written again");
+            self.repairs.send_modify(|repairs| *repairs += 1);
+        }
+        Ok(())
+    }
+
+    fn apply_mesh(&self, drivers: &mut Drivers, config: Option<MeshConfig>, unreachable: Vec<Ipv4Net>) {
+        let wanted = (config, unreachable);
+        if drivers.applied.as_ref() == Some(&wanted) {
+            return;
+        }
+        let problem = drivers.mesh.apply(wanted.0.as_ref(), &wanted.1).err().map(|error| match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                format!("another program has UDP port {}; set wg_port in jacod.yaml", self.shared.options.mesh_port)
+            }
+            _ => format!("the device {MESH} cannot be set up: {error}"),
+        });
+        self.shared.report(NetworkProblem::Mesh, problem.as_deref());
+        let peers = wanted.0.iter().filter(|_| problem.is_none()).flat_map(|config| config.peers.clone()).collect();
+        self.peers.send_if_modified(|known| replace(known, peers));
+        drivers.applied = problem.is_none().then_some(wanted);
+    }
+
+    pub(crate) fn device(&self) -> Option<DeviceKind> {
+        self.drivers().mesh.kind()
+    }
+
+    pub(crate) fn has_firewalld(&self) -> bool {
+        self.drivers().firewall.as_ref().is_some_and(Firewall::has_firewalld)
+    }
+
+    /// Ends the resolver and a userspace device. Everything in the kernel stays.
+    pub(crate) fn close(&self) {
+        let mut drivers = self.drivers();
+        drivers.is_closed = true;
+        drivers.resolver = None;
+        drivers.firewall = None;
+        drivers.mesh.close();
+    }
+}
+
+fn unavailable(reason: String) -> UserError {
+    UserError::new(ErrorCode::IsolationUnavailable, reason)
+}
+
+/// Removes the mesh, the routes and the rules from this host. Containers that are left are not isolated afterwards.
+pub async fn remove_from_host(engine: Arc<dyn Engine>, helper_socket: PathBuf) -> io::Result<()> {
+    let socket = Socket::routing()?;
+    socket.delete_link(MESH)?;
+    socket.set_routes(&[].into())?;
+    Firewall::open()?.remove()?;
+    Helper { socket: helper_socket, engine }.call(Request::RemoveAcceptRules).await.map(drop).map_err(io::Error::other)
+}

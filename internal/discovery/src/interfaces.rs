@@ -1,0 +1,33 @@
+//! Names our network interfaces, and finds the routes of the host that lead elsewhere.
+
+use std::io;
+
+use ipnet::Ipv4Net;
+use jaco_types::{ClusterMeta, MeshPeer, ranges};
+
+use crate::netlink::Socket;
+use crate::netlink::routes::{NextHop, Route};
+
+/// The mesh device.
+pub(crate) const MESH: &str = "jaco0";
+/// The beginning of the name of every bridge.
+pub(crate) const BRIDGE_PREFIX: &str = "jaco-";
+/// The beginning of both.
+pub(crate) const OUR_PREFIX: &str = "jaco";
+
+/// The ranges that this host routes to other networks than ours, as far as a cluster could want them: private ranges, and those that
+/// overlap the cluster's. The latter come first, because the list has a limit.
+pub fn host_routes(cluster: &ClusterMeta) -> io::Result<Vec<Ipv4Net>> {
+    let socket = Socket::routing()?;
+    let is_of_bridge = |route: &Route| matches!(route.next, NextHop::Link { index, .. } if socket.link_name(index).starts_with(OUR_PREFIX));
+    let collides =
+        |range: &Ipv4Net| ranges::overlap(*range, cluster.ipam_pool) || ranges::overlap(*range, cluster.mesh_cidr);
+    // Many VPNs write their default route as two halves.
+    let specific = socket.routes()?.foreign.into_iter().filter(|route| route.to.prefix_len() > 1);
+    let relevant = specific.filter(|route| route.to.network().is_private() || collides(&route.to));
+    let mut found: Vec<Ipv4Net> = relevant.filter(|route| !is_of_bridge(route)).map(|route| route.to).collect();
+    found.sort_by_key(|range| (!collides(range), range.prefix_len(), *range));
+    found.dedup();
+    found.truncate(MeshPeer::MAX_HOST_ROUTES);
+    Ok(found)
+}

@@ -1,0 +1,110 @@
+//! Holds what this node knows beside the store, and finds the specs of its containers. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+
+use ipnet::Ipv4Net;
+use jaco_runtime::engine::Container;
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, NodeId, ReplicaDesired, ServiceSpec,
+    UnavailablePorts, label,
+};
+
+/// The facts about this node that are not in the store.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Local {
+    /// The cluster's containers; `None` until the engine has listed them.
+    pub(crate) containers: Option<Vec<LocalContainer>>,
+    /// The runs whose routes were set, or could not be set.
+    pub(crate) routes_attempted: BTreeSet<Run>,
+    /// See [`crate::host_routes`].
+    pub(crate) host_routes: Vec<Ipv4Net>,
+    /// The measured MTU of the way to each node.
+    pub(crate) mtus: BTreeMap<NodeId, u16>,
+    /// Published ports that another program has.
+    pub(crate) unavailable_ports: UnavailablePorts,
+}
+
+impl Local {
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &LocalContainer> {
+        self.containers.iter().flatten()
+    }
+}
+
+/// One run of a container. Each has a new network namespace.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Run {
+    pub(crate) container: String,
+    pub(crate) started_at_ms: u64,
+}
+
+/// A container of this node, as far as the network is concerned.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct LocalContainer {
+    pub(crate) id: String,
+    pub(crate) replica: String,
+    pub(crate) deployment: String,
+    pub(crate) service: String,
+    pub(crate) spec_hash: String,
+    /// `None` while it is down.
+    pub(crate) run: Option<Run>,
+    /// Its addresses, by the engine's names of its networks.
+    pub(crate) addresses: BTreeMap<String, Option<Ipv4Addr>>,
+    pub(crate) resolv_conf: Option<String>,
+}
+
+impl From<&Container> for LocalContainer {
+    fn from(container: &Container) -> Self {
+        let started = container.started_at_ms.filter(|_| container.is_up());
+        LocalContainer {
+            id: container.id.clone(),
+            replica: container.label(label::REPLICA_ID).to_owned(),
+            deployment: container.label(label::DEPLOYMENT).to_owned(),
+            service: container.label(label::SERVICE).to_owned(),
+            spec_hash: container.label(label::SPEC_HASH).to_owned(),
+            run: started.map(|started_at_ms| Run { container: container.id.clone(), started_at_ms }),
+            addresses: container
+                .networks
+                .iter()
+                .map(|(name, address)| (name.clone(), address.and_then(ipv4)))
+                .collect(),
+            resolv_conf: container.resolv_conf.clone(),
+        }
+    }
+}
+
+impl LocalContainer {
+    /// The spec that the container was made from, while the store has it.
+    pub(crate) fn spec<'a>(&self, view: &'a View) -> Option<(&'a DeploymentSpec, &'a ServiceSpec)> {
+        let desired =
+            view.get::<ReplicaDesired>(&self.replica).filter(|desired| desired.deployment.as_str() == self.deployment);
+        if let Some(desired) = desired.filter(|desired| desired.spec_hash.as_str() == self.spec_hash) {
+            return spec_of(view, desired);
+        }
+        let revisions =
+            view.list::<DeploymentRevision>().filter(|revision| revision.deployment.as_str() == self.deployment);
+        let specs = revisions
+            .filter_map(|revision| Some((&*revision.spec, revision.spec.services.get(self.service.as_str())?)));
+        specs.filter(|(_, service)| service.hash().as_str() == self.spec_hash).last()
+    }
+}
+
+pub(crate) fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}
+
+/// The spec of a desired replica.
+pub(crate) fn spec_of<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<(&'a DeploymentSpec, &'a ServiceSpec)> {
+    let revision =
+        view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&replica.deployment, replica.revision))?;
+    Some((&revision.spec, revision.spec.services.get(&replica.service)?))
+}
+
+pub(crate) fn active_spec<'a>(view: &'a View, deployment: &DeploymentName) -> Option<&'a DeploymentSpec> {
+    let active = view.get::<Deployment>(deployment.as_str())?.active_revision;
+    Some(&view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, active))?.spec)
+}

@@ -1,0 +1,164 @@
+//! Starts the loops of the network, and says what wakes each.
+//!
+//! The main loop compares and repairs firewall, mesh and names. Work that waits for another party has a loop of its own, so that a slow
+//! engine, a missing leader or a silent node never holds up the main loop.
+
+mod accept_rules;
+mod bridges;
+mod container_routes;
+mod paths;
+mod records;
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use jaco_runtime::NetworkProblem;
+use jaco_state::WatchFrom;
+use jaco_task::{Backoff, LoopBody, LoopSpec, Supervisor, Wake};
+use jaco_types::Part;
+use tokio::sync::watch;
+
+use crate::bridges::Bridges;
+use crate::firewall;
+use crate::host::Host;
+use crate::interfaces::MESH;
+use crate::netlink::Received;
+use crate::netlink::events::Events;
+use crate::netlink::links::announced_link;
+use crate::shared::Shared;
+
+/// The names of all loops, as a pattern for the order of a stop.
+pub const NETWORK_LOOPS: &str = "network*";
+
+/// Everything is compared this often, in case an event was missed.
+const TICK: Duration = Duration::from_secs(30);
+/// Pauses after failures. The main loop retries at least once a second.
+const QUICK: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+const SLOW: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
+
+/// The parts that every loop has.
+#[derive(Clone)]
+struct Parts {
+    shared: Arc<Shared>,
+    host: Arc<Host>,
+}
+
+pub(crate) fn spawn(supervisor: &Supervisor, shared: &Arc<Shared>, host: &Arc<Host>, bridges: &Arc<Bridges>) {
+    let parts = Parts { shared: Arc::clone(shared), host: Arc::clone(host) };
+    let slow = |name| LoopSpec::new(name, TICK).backoff(SLOW);
+    let quick =
+        |name| LoopSpec::new(name, TICK).backoff(QUICK).debounce(Duration::from_millis(5), Duration::from_millis(50));
+    let own = parts.clone();
+    parts.spawn(supervisor, quick("network"), move |_context| own.clone().sync(), Parts::wake_host);
+    let body = bridges::Pass::new(Arc::clone(shared), Arc::clone(bridges), TICK);
+    parts.spawn(supervisor, slow("network-bridges"), body, async |parts, wake| {
+        tokio::join!(parts.on_store(&wake), on_change(parts.shared.local.subscribe(), &wake));
+    });
+    let body = records::Pass::new(Arc::clone(shared), Arc::clone(host));
+    parts.spawn(supervisor, slow("network-records"), body, async |parts, wake| {
+        let repairs = on_change(parts.host.repairs.subscribe(), &wake);
+        let first_pass = on_change(parts.shared.status.subscribe(), &wake);
+        tokio::join!(parts.on_store(&wake), on_change(parts.shared.local.subscribe(), &wake), repairs, first_pass);
+    });
+    let body = container_routes::Pass::new(Arc::clone(shared), Arc::clone(host));
+    parts.spawn(supervisor, quick("network-routes"), body, async |parts, wake| {
+        tokio::join!(
+            on_change(parts.host.container_routes.subscribe(), &wake),
+            on_change(parts.shared.status.subscribe(), &wake)
+        );
+    });
+    let body = accept_rules::Pass { shared: Arc::clone(shared), host: Arc::clone(host) };
+    let spec = slow("network-iptables").debounce(Duration::from_millis(100), Duration::from_millis(500));
+    parts.spawn(supervisor, spec, body, async |parts, wake| {
+        let deletions = on_events(Events::nftables, firewall::may_remove_accept_rule, || wake.notify());
+        tokio::join!(deletions, on_change(parts.shared.status.subscribe(), &wake));
+    });
+    let body = paths::Pass::new(Arc::clone(shared), Arc::clone(host));
+    parts.spawn(supervisor, slow("network-paths"), body, async |parts, wake| {
+        on_change(parts.host.peers.subscribe(), &wake).await
+    });
+}
+
+impl Parts {
+    fn spawn<F>(
+        &self,
+        supervisor: &Supervisor,
+        spec: LoopSpec,
+        body: impl LoopBody,
+        waker: impl Fn(Parts, Wake) -> F + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let parts = self.clone();
+        supervisor.spawn_woken_loop(spec, body, move |wake| waker(parts.clone(), wake));
+    }
+
+    /// A problem of the mesh counts as a failure too, so that the pass is repeated soon.
+    async fn sync(self) -> Result<(), String> {
+        self.host.sync().await.map_err(|error| error.to_string())?;
+        let status = self.shared.status.borrow();
+        status.as_ref().and_then(|status| status.problems.get(&NetworkProblem::Mesh).cloned()).map_or(Ok(()), Err)
+    }
+
+    async fn wake_host(self, wake: Wake) {
+        let [check_table, check_routes] = [&self.host.check_table, &self.host.check_routes].map(|flag| {
+            || {
+                flag.store(true, Ordering::Relaxed);
+                wake.notify();
+            }
+        });
+        let tick = async {
+            loop {
+                tokio::time::sleep(TICK).await;
+                check_table();
+                check_routes();
+            }
+        };
+        tokio::join!(
+            self.on_store(&wake),
+            on_change(self.shared.local.subscribe(), &wake),
+            on_change(self.shared.options.unavailable_ports.clone(), &wake),
+            on_events(Events::nftables, |_, body| firewall::is_about_our_table(body), check_table),
+            on_events(
+                Events::routing,
+                |kind, body| announced_link(kind, body).is_none_or(|name| name == MESH),
+                check_routes
+            ),
+            tick,
+        );
+    }
+
+    async fn on_store(&self, wake: &Wake) {
+        let mut watcher = self.shared.options.store.watch(WatchFrom::Now);
+        while let Some(event) = watcher.next().await {
+            if event.wakes(Part::Discovery) {
+                wake.notify();
+            }
+        }
+    }
+}
+
+/// Wakes once at the beginning too, for a change between the loop's first pass and the subscription.
+async fn on_change<T>(mut value: watch::Receiver<T>, wake: &Wake) {
+    value.mark_changed();
+    while value.changed().await.is_ok() {
+        wake.notify();
+    }
+}
+
+async fn on_events(subscribe: fn() -> io::Result<Events>, matters: fn(u16, Received<'_>) -> bool, notify: impl Fn()) {
+    loop {
+        let follow = async {
+            let mut events = subscribe()?;
+            loop {
+                events.next(matters).await?;
+                notify();
+            }
+        };
+        let Err(error): io::Result<std::convert::Infallible> = follow.await;
+        tracing::debug!(%error, "the kernel announces no changes; they are found at the next tick");
+        tokio::time::sleep(TICK).await;
+    }
+}

@@ -1,0 +1,49 @@
+//! Makes and keeps the node's WireGuard key, in the format of `wg`. The private half never leaves the node.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::Path;
+
+use base64::prelude::{BASE64_STANDARD, Engine};
+use gotatun::x25519::{self, StaticSecret};
+use zeroize::Zeroizing;
+
+use super::config::PublicKey;
+
+/// Has no `Debug`, so that it cannot get into a log.
+pub(crate) struct PrivateKey(pub(super) StaticSecret);
+
+impl PrivateKey {
+    pub(crate) fn load(path: &Path) -> io::Result<Self> {
+        let text = Zeroizing::new(fs::read_to_string(path)?);
+        Ok(PrivateKey(decode(text.trim()).ok_or(io::ErrorKind::InvalidData)?.into()))
+    }
+
+    /// Makes a new key when the file is missing or damaged. That loses nothing: the other nodes learn the new one from the store.
+    pub(crate) fn load_or_create(path: &Path) -> io::Result<Self> {
+        match PrivateKey::load(path) {
+            Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidData) => {}
+            loaded => return loaded,
+        }
+        let mut secret = Zeroizing::new([0; 32]);
+        getrandom::fill(&mut *secret).map_err(io::Error::other)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap_or(path))?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+        file.write_all(Zeroizing::new(encode(&secret)).as_bytes())?;
+        file.sync_all()?;
+        Ok(PrivateKey((*secret).into()))
+    }
+
+    pub(crate) fn public(&self) -> PublicKey {
+        x25519::PublicKey::from(&self.0).to_bytes()
+    }
+}
+
+pub(crate) fn encode(key: &[u8; 32]) -> String {
+    BASE64_STANDARD.encode(key)
+}
+
+pub(crate) fn decode(text: &str) -> Option<[u8; 32]> {
+    Zeroizing::new(BASE64_STANDARD.decode(text).ok()?).as_slice().try_into().ok()
+}

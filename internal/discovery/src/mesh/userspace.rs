@@ -1,0 +1,217 @@
+//! Runs WireGuard in this process, for kernels without it: one thread moves packets between a tun device and a UDP socket.
+//!
+//! With offloads, the kernel hands over and takes TCP segments of up to 64 KiB, so its share of the work is paid once for about 45 packets.
+
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::mpsc::{self, Receiver, Sender, TryRecvError};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
+use tun_rs::{DeviceBuilder, GROTable, IDEAL_BATCH_SIZE, SyncDevice, VIRTIO_NET_HDR_LEN};
+
+use super::config::{MTU, Peer};
+use super::key::PrivateKey;
+use super::sessions::Sessions;
+use super::udp::{self, BATCH_BYTES, Udp};
+use crate::interfaces::MESH;
+
+/// Time between two looks at the timers of the protocol.
+const TICK: Duration = Duration::from_millis(500);
+/// Reads in one direction before the other one has its turn.
+const READS_PER_TURN: usize = 16;
+/// Decrypted packets that are merged and written together.
+const WRITES_AT_ONCE: usize = 64;
+
+/// Owns the thread. Dropping it ends the traffic; the interface stays.
+pub(super) struct UserspaceDevice {
+    pub(super) listen: SocketAddr,
+    orders: Sender<Order>,
+    /// Wakes the thread after an order.
+    wake: OwnedFd,
+    thread: Option<JoinHandle<()>>,
+}
+
+enum Order {
+    SetPeers(Vec<Peer>),
+    Stop,
+}
+
+impl UserspaceDevice {
+    pub(super) fn open(key: PrivateKey, listen: SocketAddr, offload: bool) -> io::Result<Self> {
+        let offload = offload
+            && udp::check_offload()
+                .inspect_err(|error| tracing::warn!(%error, "the mesh does without offloads"))
+                .is_ok();
+        let udp = Udp::bind(listen, offload)?;
+        let tun = DeviceBuilder::new().name(MESH).mtu(MTU).offload(offload).build_sync().map_err(|error| {
+            io::Error::new(
+                error.kind(),
+                format!("the kernel has no WireGuard, and /dev/net/tun cannot be used: {error}"),
+            )
+        })?;
+        tun.persist()?;
+        tun.set_nonblocking(true)?;
+        let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let (woken, (orders, received)) = (wake.try_clone()?, mpsc::channel());
+        let thread = std::thread::Builder::new().name("mesh".to_owned()).spawn(move || {
+            if let Err(error) = Worker::new(tun, udp, Sessions::new(key)).run(&received, &woken) {
+                tracing::warn!(%error, "the mesh device has failed, and is set up again");
+            }
+        })?;
+        Ok(UserspaceDevice { listen, orders, wake, thread: Some(thread) })
+    }
+
+    /// Fails when the thread has ended.
+    pub(super) fn set_peers(&self, peers: &[Peer]) -> io::Result<()> {
+        self.order(Order::SetPeers(peers.to_vec()))
+    }
+
+    fn order(&self, order: Order) -> io::Result<()> {
+        self.orders.send(order).map_err(|_| ErrorKind::BrokenPipe)?;
+        rustix::io::write(&self.wake, &1_u64.to_ne_bytes())?;
+        Ok(())
+    }
+}
+
+impl Drop for UserspaceDevice {
+    fn drop(&mut self) {
+        let _has_ended = self.order(Order::Stop);
+        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+            tracing::error!("the thread of the mesh device panicked");
+        }
+    }
+}
+
+struct Worker {
+    tun: TunWriter,
+    udp: Udp,
+    sessions: Sessions,
+    /// One read from either side.
+    buffer: Vec<u8>,
+    /// The packets into which a large segment is cut.
+    segments: Vec<Vec<u8>>,
+}
+
+impl Worker {
+    fn new(device: SyncDevice, udp: Udp, sessions: Sessions) -> Self {
+        Worker {
+            tun: TunWriter {
+                device,
+                flows: GROTable::default(),
+                packets: Vec::new(),
+                waiting: 0,
+                at_once: WRITES_AT_ONCE,
+            },
+            udp,
+            sessions,
+            buffer: vec![0; VIRTIO_NET_HDR_LEN + BATCH_BYTES],
+            segments: vec![vec![0; MTU.into()]; IDEAL_BATCH_SIZE],
+        }
+    }
+
+    fn run(mut self, orders: &Receiver<Order>, wake: &OwnedFd) -> io::Result<()> {
+        let mut next_tick = Instant::now();
+        loop {
+            let [from_host, from_peers, woken] = self.wait(wake, next_tick)?;
+            if woken {
+                rustix::io::read(wake, &mut [0; 8])?;
+                loop {
+                    match orders.try_recv() {
+                        Ok(Order::SetPeers(peers)) => self.sessions.set_peers(peers),
+                        Ok(Order::Stop) | Err(TryRecvError::Disconnected) => return Ok(()),
+                        Err(TryRecvError::Empty) => break,
+                    }
+                }
+            }
+            if woken || Instant::now() >= next_tick {
+                self.sessions.tick(&mut self.udp);
+                next_tick = Instant::now() + TICK;
+            }
+            if from_peers {
+                self.receive();
+            }
+            // The host mostly answers a packet while it is being written.
+            if from_host || from_peers {
+                self.send()?;
+            }
+            self.udp.flush();
+        }
+    }
+
+    /// Returns which of device, socket and `wake` can be read.
+    fn wait(&self, wake: &OwnedFd, until: Instant) -> io::Result<[bool; 3]> {
+        let mut sources = [
+            PollFd::new(&self.tun.device, PollFlags::IN),
+            PollFd::new(&self.udp.socket, PollFlags::IN),
+            PollFd::new(wake, PollFlags::IN),
+        ];
+        let timeout = Timespec::try_from(until.saturating_duration_since(Instant::now())).map_err(io::Error::other)?;
+        rustix::io::retry_on_intr(|| poll(&mut sources, Some(&timeout)))?;
+        Ok(sources.map(|source| !source.revents().is_empty()))
+    }
+
+    fn send(&mut self) -> io::Result<()> {
+        let mut sizes = [0; IDEAL_BATCH_SIZE];
+        for _ in 0..READS_PER_TURN {
+            let count = match self.tun.device.recv_multiple(&mut self.buffer, &mut self.segments, &mut sizes, 0) {
+                Ok(count) => count,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                // The interface was deleted.
+                Err(error) if error.raw_os_error() == Some(libc::EBADFD) => return Err(error),
+                // A container has sent a segment that cannot be cut.
+                Err(_) => 0,
+            };
+            for (segment, size) in self.segments.iter().zip(sizes).take(count) {
+                self.sessions.encrypt(segment.get(..size).unwrap_or_default(), &mut self.udp);
+            }
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self) {
+        for _ in 0..READS_PER_TURN {
+            let Some((from, datagrams)) = self.udp.receive(&mut self.buffer) else { break };
+            for packet in datagrams.filter_map(|datagram| self.sessions.decrypt(from, datagram, &mut self.udp)) {
+                self.tun.push(&packet);
+            }
+        }
+        self.tun.flush();
+    }
+}
+
+/// Collects packets for the host, so that those of one connection can be merged.
+struct TunWriter {
+    device: SyncDevice,
+    flows: GROTable,
+    /// Buffers, of which the first `waiting` hold a packet. Each has room for the packets that are merged into it.
+    packets: Vec<Vec<u8>>,
+    waiting: usize,
+    at_once: usize,
+}
+
+impl TunWriter {
+    fn push(&mut self, packet: &[u8]) {
+        if self.waiting == self.packets.len() {
+            self.packets.push(Vec::with_capacity(VIRTIO_NET_HDR_LEN + BATCH_BYTES));
+        }
+        let buffer = &mut self.packets[self.waiting];
+        buffer.resize(VIRTIO_NET_HDR_LEN, 0);
+        buffer.extend_from_slice(packet);
+        self.waiting += 1;
+        if self.waiting >= self.at_once {
+            self.flush();
+        }
+    }
+
+    fn flush(&mut self) {
+        let waiting = std::mem::take(&mut self.waiting);
+        let written = self.device.send_multiple(&mut self.flows, &mut self.packets[..waiting], VIRTIO_NET_HDR_LEN);
+        if waiting > 1 && written.is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL)) {
+            tracing::warn!("the kernel refuses merged packets; the mesh writes them one by one from now on");
+            self.at_once = 1;
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! Sends netlink messages to the kernel and reads its answers: one codec for routes, nftables, WireGuard and connection tracking.
+//!
+//! The kernel handles a request inside the system call that sends it. So its answers are queued when that call returns, and no read waits.
+
+pub(crate) mod events;
+pub(crate) mod links;
+pub(crate) mod routes;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
+
+use rustix::io::Errno;
+use rustix::net::{AddressFamily, Protocol, RecvFlags, SendFlags, SocketFlags, SocketType, sockopt};
+
+/// Flags of a request, as in `linux/netlink.h`.
+pub(crate) const DUMP: u16 = 0x300;
+pub(crate) const REPLACE: u16 = 0x100;
+pub(crate) const CREATE: u16 = 0x400;
+pub(crate) const APPEND: u16 = 0x800;
+const REQUEST: u16 = 1;
+/// Kinds of answers that end a request. Both begin with an error number.
+const ERROR: u16 = 2;
+const DONE: u16 = 3;
+/// The bit of an attribute's kind that marks a list of attributes, and the bits of the kind itself.
+const NESTED: u16 = 0x8000;
+const KIND_BITS: u16 = 0x3fff;
+const HEADER_BYTES: usize = 16;
+/// The kernel sends no larger datagram.
+const DATAGRAM_BYTES: usize = 32 * 1024;
+/// The address family of IPv4, as the headers of messages have it.
+pub(crate) const IPV4: u8 = libc::AF_INET as u8;
+
+/// A field of a message, with its kind.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Attribute {
+    Bytes(u16, Vec<u8>),
+    Nested(u16, Vec<Attribute>),
+}
+
+pub(crate) fn bytes(kind: u16, value: impl AsRef<[u8]>) -> Attribute {
+    Attribute::Bytes(kind, value.as_ref().to_vec())
+}
+
+pub(crate) fn text(kind: u16, value: &str) -> Attribute {
+    Attribute::Bytes(kind, value.bytes().chain([0]).collect())
+}
+
+/// A number in the byte order of the network, which nftables uses.
+pub(crate) fn big_endian(kind: u16, value: i32) -> Attribute {
+    bytes(kind, value.to_be_bytes())
+}
+
+pub(crate) fn nested(kind: u16, inner: impl IntoIterator<Item = Attribute>) -> Attribute {
+    Attribute::Nested(kind, inner.into_iter().collect())
+}
+
+impl Attribute {
+    fn kind(&self) -> u16 {
+        let (Attribute::Bytes(kind, _) | Attribute::Nested(kind, _)) = self;
+        *kind
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        let start = out.len();
+        out.extend([0, 0]);
+        match self {
+            Attribute::Bytes(kind, value) => out.extend(kind.to_ne_bytes().iter().chain(value)),
+            Attribute::Nested(kind, inner) => {
+                out.extend((kind | NESTED).to_ne_bytes());
+                inner.iter().try_for_each(|attribute| attribute.encode(out))?;
+            }
+        }
+        let length = u16::try_from(out.len() - start).map_err(|_| Errno::MSGSIZE)?;
+        out[start..start + 2].copy_from_slice(&length.to_ne_bytes());
+        out.resize(out.len().next_multiple_of(4), 0);
+        Ok(())
+    }
+}
+
+/// Bytes that the kernel has sent: a plain value, or a list of attributes. A missing attribute reads as empty.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Received<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Received<'a> {
+    /// The bytes from this offset on, such as the attributes behind a header.
+    pub(crate) fn after(self, offset: usize) -> Self {
+        Received(self.0.get(offset..).unwrap_or_default())
+    }
+
+    pub(crate) fn attributes(mut self) -> impl Iterator<Item = (u16, Received<'a>)> {
+        std::iter::from_fn(move || {
+            let length = usize::from(u16::from_ne_bytes(self.array()?));
+            let kind = u16::from_ne_bytes(self.after(2).array()?) & KIND_BITS;
+            let value = self.0.get(4..length)?;
+            self = self.after(length.next_multiple_of(4));
+            Some((kind, Received(value)))
+        })
+    }
+
+    pub(crate) fn get(self, kind: u16) -> Self {
+        self.attributes().find(|(found, _)| *found == kind).map(|(_, value)| value).unwrap_or_default()
+    }
+
+    pub(crate) fn array<const N: usize>(self) -> Option<[u8; N]> {
+        self.0.first_chunk().copied()
+    }
+
+    /// A number in the byte order of the machine.
+    pub(crate) fn number(self) -> Option<u32> {
+        self.array().map(u32::from_ne_bytes)
+    }
+
+    pub(crate) fn address(self) -> Option<Ipv4Addr> {
+        self.array::<4>().map(Ipv4Addr::from)
+    }
+
+    pub(crate) fn text(self) -> &'a str {
+        std::str::from_utf8(self.0).unwrap_or_default().trim_end_matches('\0')
+    }
+
+    /// Whether these attributes are there, in their order and number. Other kinds do not count: the kernel adds handles and counters.
+    pub(crate) fn has_all(self, expected: &[Attribute]) -> bool {
+        let mut by_kind: BTreeMap<u16, Vec<&Attribute>> = BTreeMap::new();
+        for attribute in expected {
+            by_kind.entry(attribute.kind()).or_default().push(attribute);
+        }
+        by_kind.into_iter().all(|(kind, expected)| {
+            let mut found = self.attributes().filter(|(found, _)| *found == kind);
+            let is_next = |attribute: &Attribute| match (attribute, found.next()) {
+                (Attribute::Bytes(_, value), Some((_, found))) => value == found.0,
+                (Attribute::Nested(_, inner), Some((_, found))) => found.has_all(inner),
+                (_, None) => false,
+            };
+            expected.into_iter().all(is_next) && found.next().is_none()
+        })
+    }
+
+    /// The messages of a datagram: their kinds and bodies.
+    fn messages(mut self) -> impl Iterator<Item = (u16, Received<'a>)> {
+        std::iter::from_fn(move || {
+            let length = self.number()? as usize;
+            let kind = u16::from_ne_bytes(self.after(4).array()?);
+            let body = self.0.get(HEADER_BYTES..length)?;
+            self = self.after(length.next_multiple_of(4));
+            Some((kind, Received(body)))
+        })
+    }
+}
+
+/// A request. `header` is the fixed structure with which the messages of its family begin.
+pub(crate) struct Message {
+    pub(crate) kind: u16,
+    pub(crate) flags: u16,
+    pub(crate) header: Vec<u8>,
+    pub(crate) attributes: Vec<Attribute>,
+}
+
+impl Message {
+    fn encode(&self, out: &mut Vec<u8>) -> io::Result<()> {
+        let start = out.len();
+        out.extend([0; 4]);
+        out.extend(self.kind.to_ne_bytes());
+        out.extend((self.flags | REQUEST).to_ne_bytes());
+        // Sequence number and sender: a socket has one request at a time.
+        out.extend([0; 8]);
+        out.extend(&self.header);
+        self.attributes.iter().try_for_each(|attribute| attribute.encode(out))?;
+        let length = u32::try_from(out.len() - start).map_err(|_| Errno::MSGSIZE)?;
+        out[start..start + 4].copy_from_slice(&length.to_ne_bytes());
+        Ok(())
+    }
+}
+
+/// A socket in the network namespace of the thread that opened it.
+#[derive(Debug)]
+pub(crate) struct Socket(OwnedFd);
+
+impl Socket {
+    /// A socket for links, addresses and routes.
+    pub(crate) fn routing() -> io::Result<Self> {
+        Socket::open(None)
+    }
+
+    pub(crate) fn netfilter() -> io::Result<Self> {
+        Socket::open(Some(rustix::net::netlink::NETFILTER))
+    }
+
+    pub(crate) fn generic() -> io::Result<Self> {
+        Socket::open(Some(rustix::net::netlink::GENERIC))
+    }
+
+    fn open(protocol: Option<Protocol>) -> io::Result<Self> {
+        let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+        Ok(Socket(rustix::net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol)?))
+    }
+
+    /// Sends the messages in one datagram. Returns the bodies of the answers, or the first error.
+    pub(crate) fn call(&self, messages: &[Message]) -> io::Result<Vec<Vec<u8>>> {
+        let mut buffer = Vec::with_capacity(DATAGRAM_BYTES);
+        messages.iter().try_for_each(|message| message.encode(&mut buffer))?;
+        if buffer.len() > DATAGRAM_BYTES && buffer.len() * 2 > sockopt::socket_send_buffer_size(&self.0)? {
+            sockopt::set_socket_send_buffer_size_force(&self.0, buffer.len() * 2)?;
+        }
+        rustix::net::send(&self.0, &buffer, SendFlags::empty())?;
+        buffer.resize(DATAGRAM_BYTES, 0);
+        let (mut bodies, mut failure) = (Vec::new(), None);
+        // The queue is emptied after an error too, so that the next call does not read old answers.
+        loop {
+            let length = match rustix::net::recv(&self.0, &mut buffer[..], RecvFlags::empty()) {
+                Ok((length, _)) => length,
+                Err(Errno::AGAIN) => return failure.map_or(Ok(bodies), Err),
+                // More errors came than the queue holds. The first ones are still in it.
+                Err(Errno::NOBUFS) => continue,
+                Err(error) => return Err(error.into()),
+            };
+            for (kind, body) in Received(&buffer[..length]).messages() {
+                if kind != ERROR && kind != DONE {
+                    bodies.push(body.0.to_vec());
+                } else if let Some(code) = body.array().map(i32::from_ne_bytes).filter(|code| *code < 0) {
+                    failure.get_or_insert(io::Error::from_raw_os_error(code.saturating_neg()));
+                }
+            }
+        }
+    }
+}
+
+/// Turns the error of a missing object into `None`.
+pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENODEV | libc::ESRCH)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}

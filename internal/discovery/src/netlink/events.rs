@@ -1,0 +1,45 @@
+//! Receives the kernel's announcements of changed routes and rules.
+
+use std::io;
+
+use rustix::net::netlink::SocketAddrNetlink;
+use tokio::net::UdpSocket;
+
+use super::{DATAGRAM_BYTES, Received, Socket};
+
+/// A subscription to announcements.
+pub(crate) struct Events {
+    /// A netlink socket. Receiving works the same on every datagram socket, and this type needs no unsafe code.
+    socket: UdpSocket,
+    buffer: Vec<u8>,
+}
+
+impl Events {
+    /// Changes of links, and of IPv4 addresses and routes.
+    pub(crate) fn routing() -> io::Result<Self> {
+        Events::subscribe(Socket::routing()?, libc::RTMGRP_LINK | libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV4_ROUTE)
+    }
+
+    /// Changes of any table of nftables.
+    pub(crate) fn nftables() -> io::Result<Self> {
+        Events::subscribe(Socket::netfilter()?, 1 << (libc::NFNLGRP_NFTABLES - 1))
+    }
+
+    fn subscribe(socket: Socket, groups: i32) -> io::Result<Self> {
+        rustix::net::bind(&socket.0, &SocketAddrNetlink::new(0, groups.cast_unsigned()))?;
+        Ok(Events { socket: UdpSocket::from_std(socket.0.into())?, buffer: vec![0; DATAGRAM_BYTES] })
+    }
+
+    /// Waits for an announcement that matters, by its kind and body. Also returns when announcements were lost.
+    pub(crate) async fn next(&mut self, matters: impl Fn(u16, Received<'_>) -> bool) -> io::Result<()> {
+        loop {
+            let length = match self.socket.recv(&mut self.buffer).await {
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => return Ok(()),
+                read => read?,
+            };
+            if Received(&self.buffer[..length]).messages().any(|(kind, body)| matters(kind, body)) {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Finds, creates, sets up and deletes network interfaces.
+
+use std::io;
+use std::net::Ipv4Addr;
+
+use super::{Attribute, CREATE, DUMP, IPV4, Message, Received, Socket, bytes, if_present, nested, text};
+
+/// Sizes of `struct ifinfomsg` and `struct ifaddrmsg`.
+const LINK_HEADER: usize = 16;
+const ADDRESS_HEADER: usize = 8;
+const UP: u32 = libc::IFF_UP as u32;
+
+/// A network interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub(crate) index: u32,
+    /// Its driver, such as `wireguard` or `tun`.
+    pub(crate) kind: String,
+    is_up: bool,
+    mtu: u32,
+}
+
+fn link_message(kind: u16, flags: u16, index: u32, set: u32, attributes: Vec<Attribute>) -> [Message; 1] {
+    // Family and type, index, flags, and the mask of the flags that change.
+    [Message { kind, flags, header: [0, index, set, set].map(u32::to_ne_bytes).concat(), attributes }]
+}
+
+impl Socket {
+    pub(crate) fn link(&self, name: &str) -> io::Result<Option<Link>> {
+        let request = link_message(libc::RTM_GETLINK, 0, 0, 0, vec![text(libc::IFLA_IFNAME, name)]);
+        let answers = if_present(self.call(&request))?.unwrap_or_default();
+        Ok(answers.first().and_then(|body| {
+            let (header, attributes) = (Received(body), Received(body).after(LINK_HEADER));
+            Some(Link {
+                index: header.after(4).number()?,
+                kind: attributes.get(libc::IFLA_LINKINFO).get(libc::IFLA_INFO_KIND).text().to_owned(),
+                is_up: header.after(8).number()? & UP != 0,
+                mtu: attributes.get(libc::IFLA_MTU).number()?,
+            })
+        }))
+    }
+
+    /// The name of an interface; empty when it is gone.
+    pub(crate) fn link_name(&self, index: u32) -> String {
+        rustix::net::netdevice::index_to_name(&self.0, index).unwrap_or_default()
+    }
+
+    pub(crate) fn create_link(&self, name: &str, kind: &str) -> io::Result<()> {
+        let attributes =
+            vec![text(libc::IFLA_IFNAME, name), nested(libc::IFLA_LINKINFO, [text(libc::IFLA_INFO_KIND, kind)])];
+        self.call(&link_message(libc::RTM_NEWLINK, CREATE, 0, 0, attributes)).map(drop)
+    }
+
+    /// Deletes an interface, if it exists.
+    pub(crate) fn delete_link(&self, name: &str) -> io::Result<()> {
+        if_present(self.call(&link_message(libc::RTM_DELLINK, 0, 0, 0, vec![text(libc::IFLA_IFNAME, name)]))).map(drop)
+    }
+
+    pub(crate) fn set_up(&self, link: &Link, mtu: u16) -> io::Result<()> {
+        if link.is_up && link.mtu == u32::from(mtu) {
+            return Ok(());
+        }
+        let attributes = vec![bytes(libc::IFLA_MTU, u32::from(mtu).to_ne_bytes())];
+        self.call(&link_message(libc::RTM_NEWLINK, 0, link.index, UP, attributes)).map(drop)
+    }
+
+    /// Gives an interface this IPv4 address and no other.
+    pub(crate) fn set_address(&self, link: &Link, address: Ipv4Addr) -> io::Result<()> {
+        let call = |kind, flags, address: Option<Ipv4Addr>| {
+            // Family, prefix length, flags, scope, index.
+            let header = [[IPV4, 32, 0, 0], link.index.to_ne_bytes()].concat();
+            let attributes = Vec::from_iter(address.map(|address| bytes(libc::IFA_LOCAL, address.octets())));
+            self.call(&[Message { kind, flags, header, attributes }])
+        };
+        let all = call(libc::RTM_GETADDR, DUMP, None)?;
+        let of_link = all.iter().map(|body| Received(body)).filter(|body| body.after(4).number() == Some(link.index));
+        let found: Vec<_> =
+            of_link.filter_map(|body| body.after(ADDRESS_HEADER).get(libc::IFA_LOCAL).address()).collect();
+        for other in found.iter().filter(|other| **other != address) {
+            call(libc::RTM_DELADDR, 0, Some(*other))?;
+        }
+        if !found.contains(&address) {
+            call(libc::RTM_NEWADDR, CREATE, Some(address))?;
+        }
+        Ok(())
+    }
+}
+
+/// The name of the interface that an announcement is about, if it is about an interface.
+pub(crate) fn announced_link(kind: u16, body: Received<'_>) -> Option<&str> {
+    matches!(kind, libc::RTM_NEWLINK | libc::RTM_DELLINK).then(|| body.after(LINK_HEADER).get(libc::IFLA_IFNAME).text())
+}

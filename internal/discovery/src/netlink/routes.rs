@@ -1,0 +1,109 @@
+//! Reads the IPv4 routes of the main table, and keeps our own routes in it as wanted.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+
+use super::{CREATE, DUMP, IPV4, Message, REPLACE, Received, Socket, bytes, if_present, nested};
+
+/// The number that marks our routes: `ip route show proto 74`.
+const PROTOCOL: u8 = 74;
+/// Size of `struct rtmsg`.
+const HEADER: usize = 12;
+const RTAX_MTU: u16 = 2;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Route {
+    pub(crate) to: Ipv4Net,
+    pub(crate) metric: u32,
+    pub(crate) next: NextHop,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum NextHop {
+    Link { index: u32, source: Option<Ipv4Addr>, mtu: Option<u32> },
+    Gateway(Ipv4Addr),
+    Unreachable,
+}
+
+/// The routes of the main table.
+#[derive(Debug, Default)]
+pub(crate) struct Routes {
+    pub(crate) ours: BTreeSet<Route>,
+    pub(crate) foreign: Vec<Route>,
+}
+
+impl Socket {
+    pub(crate) fn routes(&self) -> io::Result<Routes> {
+        let header = [[IPV4, 0, 0, 0], [0; 4], [0; 4]].concat();
+        let answers =
+            self.call(&[Message { kind: libc::RTM_GETROUTE, flags: DUMP, header, attributes: Vec::new() }])?;
+        let mut routes = Routes::default();
+        for (route, protocol) in answers.iter().filter_map(|body| read(Received(body))) {
+            if protocol == PROTOCOL {
+                routes.ours.insert(route);
+            } else {
+                routes.foreign.push(route);
+            }
+        }
+        Ok(routes)
+    }
+
+    /// Makes our routes exactly these. A route that the kernel refuses does not hold up the others.
+    pub(crate) fn set_routes(&self, wanted: &BTreeSet<Route>) -> io::Result<()> {
+        let found = self.routes()?.ours;
+        let mut result = Ok(());
+        for route in wanted.difference(&found) {
+            result = result.and(self.call(&[message(libc::RTM_NEWROUTE, CREATE | REPLACE, route)]).map(drop));
+        }
+        let was_replaced = |old: &Route| wanted.iter().any(|new| (new.to, new.metric) == (old.to, old.metric));
+        for route in found.difference(wanted).filter(|route| !was_replaced(route)) {
+            result = result.and(if_present(self.call(&[message(libc::RTM_DELROUTE, 0, route)])).map(drop));
+        }
+        result
+    }
+}
+
+/// A route of the main table, and the number of its maker.
+fn read(body: Received<'_>) -> Option<(Route, u8)> {
+    let [_family, prefix, _source_prefix, _tos, table, protocol, _scope, _kind] = body.array()?;
+    // The kernel also lists what it has learned about single addresses, such as their path MTU.
+    if table != libc::RT_TABLE_MAIN || body.after(8).number()? & libc::RTM_F_CLONED != 0 {
+        return None;
+    }
+    let attributes = body.after(HEADER);
+    let next = match (attributes.get(libc::RTA_GATEWAY).address(), attributes.get(libc::RTA_OIF).number()) {
+        (Some(gateway), _) => NextHop::Gateway(gateway),
+        (None, Some(index)) => NextHop::Link {
+            index,
+            source: attributes.get(libc::RTA_PREFSRC).address(),
+            mtu: attributes.get(libc::RTA_METRICS).get(RTAX_MTU).number(),
+        },
+        (None, None) => NextHop::Unreachable,
+    };
+    let to = Ipv4Net::new(attributes.get(libc::RTA_DST).address().unwrap_or(Ipv4Addr::UNSPECIFIED), prefix).ok()?;
+    Some((Route { to, metric: attributes.get(libc::RTA_PRIORITY).number().unwrap_or(0), next }, protocol))
+}
+
+fn message(kind: u16, flags: u16, route: &Route) -> Message {
+    let mut attributes =
+        vec![bytes(libc::RTA_DST, route.to.network().octets()), bytes(libc::RTA_PRIORITY, route.metric.to_ne_bytes())];
+    let (scope, route_kind) = match route.next {
+        NextHop::Link { index, source, mtu } => {
+            attributes.push(bytes(libc::RTA_OIF, index.to_ne_bytes()));
+            attributes.extend(source.map(|source| bytes(libc::RTA_PREFSRC, source.octets())));
+            attributes.extend(mtu.map(|mtu| nested(libc::RTA_METRICS, [bytes(RTAX_MTU, mtu.to_ne_bytes())])));
+            (libc::RT_SCOPE_LINK, libc::RTN_UNICAST)
+        }
+        NextHop::Gateway(gateway) => {
+            attributes.push(bytes(libc::RTA_GATEWAY, gateway.octets()));
+            (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNICAST)
+        }
+        NextHop::Unreachable => (libc::RT_SCOPE_UNIVERSE, libc::RTN_UNREACHABLE),
+    };
+    let header =
+        [[IPV4, route.to.prefix_len(), 0, 0], [libc::RT_TABLE_MAIN, PROTOCOL, scope, route_kind], [0; 4]].concat();
+    Message { kind, flags, header, attributes }
+}

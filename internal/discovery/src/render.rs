@@ -1,0 +1,209 @@
+//! Derives the firewall, the mesh, the routes and the names that a node must have. Pure.
+
+mod names;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
+
+use ipnet::Ipv4Net;
+use jaco_state::View;
+use jaco_types::ranges::{is_part_of, overlap};
+use jaco_types::{
+    AddressBlock, ClusterMeta, MeshPeer, Node, NodeId, NodeStatus, PortRoute, ReplicaDesired, ReplicaObserved, Scope,
+    Stored, Subnet,
+};
+
+use crate::addresses::is_member;
+use crate::dns::table::NameTable;
+use crate::firewall::{Bridge, KernelPort, Policy};
+use crate::helper::ContainerRoutes;
+use crate::local::{Local, LocalContainer, Run, active_spec, ipv4};
+use crate::mesh::config::{MTU, MeshConfig, Peer};
+use crate::mesh::key;
+
+/// Maximum number of rules for `keep_client_address`, one for each port and replica. The listener serves further ports.
+const MAX_PORT_RULES: usize = 1024;
+
+/// The network as one node must have it.
+pub(crate) struct World {
+    pub(crate) policy: Policy,
+    /// `None` while the node has no peer.
+    pub(crate) mesh: Option<MeshConfig>,
+    /// Ranges that must never follow the default route.
+    pub(crate) unreachable: Vec<Ipv4Net>,
+    pub(crate) names: NameTable,
+    /// The routes of each running container that has several networks.
+    pub(crate) container_routes: BTreeMap<Run, ContainerRoutes>,
+}
+
+pub(crate) fn render(view: &View, cluster: &ClusterMeta, node: NodeId, dns_port: u16, local: &Local) -> World {
+    let input = Input::read(view, cluster, node, local);
+    let bridges = input.scopes.iter().map(|(scope, subnets)| {
+        let remote_subnets = subnets.remote.iter().map(Ipv4Net::network).collect();
+        (scope.bridge_name(), Bridge { comment: scope.to_string(), internal: subnets.own.internal, remote_subnets })
+    });
+    let policy = Policy {
+        inside: input.inside(),
+        mesh: cluster.mesh_cidr,
+        dns_port,
+        bridges: bridges.collect(),
+        ports: input.kernel_ports(),
+    };
+    let routes =
+        local.containers().filter_map(|container| Some((container.run.clone()?, input.container_routes(container)?)));
+    World {
+        mesh: input.mesh(),
+        unreachable: [cluster.ipam_pool, cluster.mesh_cidr].into_iter().chain(input.fixed.keys().copied()).collect(),
+        names: names::render(&input, &policy.inside),
+        container_routes: routes.collect(),
+        policy,
+    }
+}
+
+/// The subnets of a scope that has a bridge on this node.
+struct ScopeSubnets<'a> {
+    own: &'a Subnet,
+    remote: Vec<Ipv4Net>,
+}
+
+impl ScopeSubnets<'_> {
+    fn contains(&self, address: Ipv4Addr) -> bool {
+        self.own.cidr.contains(&address) || self.remote.iter().any(|subnet| subnet.contains(&address))
+    }
+}
+
+struct Input<'a> {
+    view: &'a View,
+    cluster: &'a ClusterMeta,
+    node: NodeId,
+    local: &'a Local,
+    scopes: BTreeMap<&'a Scope, ScopeSubnets<'a>>,
+    /// The subnets that compose files fix, each with the node that serves it.
+    fixed: BTreeMap<Ipv4Net, NodeId>,
+}
+
+impl<'a> Input<'a> {
+    fn read(view: &'a View, cluster: &'a ClusterMeta, node: NodeId, local: &'a Local) -> Self {
+        let subnets = view.list::<Subnet>().filter(|subnet| is_member(view, subnet.node));
+        let (of_pool, mut fixed): (Vec<_>, Vec<_>) =
+            subnets.partition(|subnet| cluster.ipam_pool.contains(&subnet.cidr));
+        let own = view.on_node::<Subnet>(node);
+        let mut scopes: BTreeMap<_, _> =
+            own.map(|own| (&own.scope, ScopeSubnets { own, remote: Vec::new() })).collect();
+        for subnet in of_pool.iter().filter(|subnet| subnet.node != node) {
+            if let Some(scope) = scopes.get_mut(&subnet.scope) {
+                scope.remote.push(subnet.cidr);
+            }
+        }
+        // A network of the host wins over a fixed subnet.
+        fixed.retain(|subnet| !local.host_routes.iter().any(|route| overlap(*route, subnet.cidr)));
+        // Two nodes have a fixed subnet while its services move. The last one in this order gets the traffic.
+        fixed.sort_by_cached_key(|subnet| (!is_silent(view, subnet.node), view.version::<Subnet>(&subnet.key())));
+        let fixed = fixed.into_iter().map(|subnet| (subnet.cidr, subnet.node)).collect();
+        Input { view, cluster, node, local, scopes, fixed }
+    }
+
+    /// The addresses that the firewall guards. Networks of the host inside the pool are left out.
+    fn inside(&self) -> Vec<Ipv4Net> {
+        let holes: Vec<Ipv4Net> = self.holes().collect();
+        let mut inside = [self.cluster.ipam_pool, self.cluster.mesh_cidr].map(|range| without(range, &holes)).concat();
+        inside.extend(self.fixed.keys());
+        Ipv4Net::aggregate(&inside)
+    }
+
+    /// The parts of the cluster's ranges that this host routes elsewhere.
+    fn holes(&self) -> impl Iterator<Item = Ipv4Net> {
+        let routes = self.local.host_routes.iter().copied();
+        routes.filter(|route| is_part_of(*route, self.cluster.ipam_pool) || is_part_of(*route, self.cluster.mesh_cidr))
+    }
+
+    fn mesh(&self) -> Option<MeshConfig> {
+        let own = self.view.on_node::<MeshPeer>(self.node).next()?;
+        let others = self.view.list::<MeshPeer>().filter(|peer| peer.node != self.node);
+        let peers: Vec<Peer> = others.filter_map(|peer| self.peer(peer)).collect();
+        let has_ipv6 = peers.iter().any(|peer| peer.endpoint.is_ipv6());
+        let listen = if has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() };
+        (!peers.is_empty()).then_some(MeshConfig { address: own.address, listen, peers })
+    }
+
+    fn peer(&self, record: &MeshPeer) -> Option<Peer> {
+        let node = record.node;
+        let host: IpAddr = self.view.get::<Node>(&node.to_string())?.address.parse().ok()?;
+        let mut ranges: BTreeSet<Ipv4Net> = self.view.on_node::<AddressBlock>(node).map(|block| block.cidr).collect();
+        // A subnet of an older version may be in no block, until its node has replaced it.
+        let subnets = self.view.on_node::<Subnet>(node).map(|subnet| subnet.cidr);
+        let is_in_no_block =
+            |cidr: &Ipv4Net| self.cluster.ipam_pool.contains(cidr) && !ranges.contains(&AddressBlock::around(*cidr));
+        let single: Vec<Ipv4Net> =
+            subnets.filter(|cidr| is_in_no_block(cidr) || self.fixed.get(cidr) == Some(&node)).collect();
+        ranges.extend(single.into_iter().chain([record.address.into()]));
+        // The host keeps its own networks, also while the other node still has a subnet in one of them.
+        ranges.retain(|range| !self.holes().any(|hole| hole.contains(range)));
+        let mtu = self.local.mtus.get(&node).copied().unwrap_or(MTU);
+        Some(Peer {
+            node,
+            key: key::decode(&record.public_key)?,
+            endpoint: (host, record.port).into(),
+            address: record.address,
+            ranges,
+            mtu,
+        })
+    }
+
+    fn kernel_ports(&self) -> Vec<KernelPort> {
+        let wants_kernel = |port: &&PortRoute| {
+            let service = active_spec(self.view, &port.deployment).and_then(|spec| spec.services.get(&port.service));
+            // A rule would take the port away from the program that has it.
+            let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port));
+            service.is_some_and(|service| service.keep_client_address) && !is_taken
+        };
+        let ports = self.view.list::<PortRoute>().filter(wants_kernel).map(|port| {
+            let here = self.view.on_node::<ReplicaDesired>(self.node);
+            let targets = here
+                .filter(|replica| replica.deployment == port.deployment && replica.service == port.service)
+                .filter_map(|replica| {
+                    let observed = self
+                        .view
+                        .get::<ReplicaObserved>(replica.id.as_str())
+                        .filter(|observed| observed.node == self.node)?;
+                    let (_, endpoints) = observed.serving(replica)?;
+                    Some(SocketAddrV4::new(ipv4(endpoints.first()?.address)?, port.target))
+                });
+            KernelPort { protocol: port.protocol, port: port.host_port, targets: targets.collect() }
+        });
+        let mut rules = 0;
+        let within_limit = |port: &KernelPort| {
+            rules += port.targets.len();
+            rules <= MAX_PORT_RULES
+        };
+        ports.filter(|port| !port.targets.is_empty()).take_while(within_limit).collect()
+    }
+
+    /// `None` for a container with one network, whose default route leads everywhere.
+    fn container_routes(&self, container: &LocalContainer) -> Option<ContainerRoutes> {
+        let (spec, service) = (container.addresses.len() > 1).then(|| container.spec(self.view))??;
+        let routes = spec.networks_of(service).into_iter().filter_map(|network| {
+            let subnets = self.scopes.get(&network.scope)?;
+            let address = (*container.addresses.get(&network.scope.engine_name())?)?;
+            subnets.own.cidr.contains(&address).then(|| (subnets.own.gateway(), subnets.remote.clone()))
+        });
+        Some(routes.collect())
+    }
+}
+
+fn is_silent(view: &View, node: NodeId) -> bool {
+    view.get::<NodeStatus>(&node.to_string()).is_some_and(NodeStatus::is_silent)
+}
+
+/// The parts of a range that are in none of the holes.
+fn without(range: Ipv4Net, holes: &[Ipv4Net]) -> Vec<Ipv4Net> {
+    if holes.iter().any(|hole| hole.contains(&range)) {
+        return Vec::new();
+    }
+    if !holes.iter().any(|hole| range.contains(hole)) {
+        return vec![range];
+    }
+    range.subnets(range.prefix_len() + 1).into_iter().flatten().flat_map(|half| without(half, holes)).collect()
+}

@@ -1,0 +1,85 @@
+//! Holds the options, and the state that the loops share.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_runtime::{Engine, NetworkProblem, NetworkStatus};
+use jaco_state::Store;
+use jaco_types::{NodeId, UnavailablePorts};
+use tokio::sync::watch;
+
+use crate::dns::server::DnsSockets;
+use crate::helper::Helper;
+use crate::local::Local;
+
+/// The parts and settings of a node's network.
+pub struct Options {
+    /// The container engine.
+    pub engine: Arc<dyn Engine>,
+    /// The store.
+    pub store: Arc<dyn Store>,
+    /// This node.
+    pub node: NodeId,
+    /// The daemon's data directory, which gets the mesh key and the containers' `resolv.conf`.
+    pub data_dir: PathBuf,
+    /// The socket of the network helper.
+    pub helper_socket: PathBuf,
+    /// UDP port of the mesh.
+    pub mesh_port: u16,
+    /// Whether the userspace device moves large segments.
+    pub mesh_offload: bool,
+    /// The port on which the resolver listens.
+    pub dns_port: u16,
+    /// Returns the sockets on that port: those of the previous process, or new ones.
+    pub dns_sockets: Box<dyn Fn() -> io::Result<DnsSockets> + Send + Sync>,
+    /// Upstream resolvers; empty for those of the host.
+    pub dns_forwarders: Vec<SocketAddr>,
+    /// Time limit of one upstream.
+    pub dns_forwarder_timeout: Duration,
+    /// Published ports that another program has.
+    pub unavailable_ports: watch::Receiver<UnavailablePorts>,
+}
+
+pub(crate) struct Shared {
+    pub(crate) options: Options,
+    pub(crate) helper: Helper,
+    pub(crate) local: watch::Sender<Local>,
+    pub(crate) status: watch::Sender<Option<NetworkStatus>>,
+}
+
+impl Shared {
+    pub(crate) fn new(options: Options) -> Self {
+        let helper = Helper { socket: options.helper_socket.clone(), engine: Arc::clone(&options.engine) };
+        Shared { options, helper, local: watch::Sender::default(), status: watch::Sender::default() }
+    }
+
+    pub(crate) fn key_file(&self) -> PathBuf {
+        self.options.data_dir.join("wg/private.key")
+    }
+
+    /// Changes one local fact. The loops are woken only if it is new.
+    pub(crate) fn set_local<T: PartialEq>(&self, field: impl FnOnce(&mut Local) -> &mut T, value: T) {
+        self.local.send_if_modified(|local| replace(field(local), value));
+    }
+
+    /// Reports a problem, or its end. Until the first report about isolation the status is unknown, and other reports are dropped.
+    pub(crate) fn report(&self, problem: NetworkProblem, reason: Option<&str>) {
+        self.status.send_if_modified(|status| {
+            let first = (problem == NetworkProblem::Isolation).then(NetworkStatus::default);
+            let Some(mut next) = status.clone().or(first) else { return false };
+            match reason {
+                Some(reason) => next.problems.insert(problem, reason.to_owned()),
+                None => next.problems.remove(&problem),
+            };
+            replace(status, Some(next))
+        });
+    }
+}
+
+/// Sets a value, and returns whether it has changed.
+pub(crate) fn replace<T: PartialEq>(place: &mut T, value: T) -> bool {
+    std::mem::replace(place, value) != *place
+}

@@ -1,0 +1,120 @@
+//! Reads the `ipam` of a network, and checks the fixed addresses of services against it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::str::FromStr;
+
+use ipnet::{IpNet, Ipv4Net};
+use jaco_types::ranges::first_host;
+use jaco_types::{FixedSubnet, NetworkName, NetworkSpec};
+
+use super::draft::Draft;
+use crate::reading::read;
+use crate::reading::report::{Field, Report};
+
+/// A subnet with a longer prefix has no address for a container.
+const LONGEST_PREFIX: u8 = 30;
+
+/// The subnet that `ipam` fixes, if it fixes one.
+pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
+    let mut fixed = None;
+    for entry in report.entries(field) {
+        let child = field.child(entry);
+        match entry.key.as_str() {
+            "driver" if read::text(report, &child).is_none_or(|driver| driver == "default") => {}
+            "config" | "options" if child.is_off() => {}
+            "driver" | "options" => {
+                report.refused("network.ipam.driver", &child, "other address drivers are not offered; remove it")
+            }
+            "config" => {
+                for item in report.items(&child) {
+                    if config(report, &item).and_then(|subnet| fixed.replace(subnet)).is_some() {
+                        report.invalid(&item, "a network has one IPv4 subnet; remove this one");
+                    }
+                }
+            }
+            key if key.starts_with("x-") => {}
+            key => report.unknown_key(&child, key, ["driver", "config", "options"]),
+        }
+    }
+    fixed
+}
+
+/// One entry of `config`.
+fn config(report: &mut Report<'_>, field: &Field<'_>) -> Option<FixedSubnet> {
+    let mut keys = BTreeMap::new();
+    for entry in report.entries(field) {
+        let child = field.child(entry);
+        match entry.key.as_str() {
+            key @ ("subnet" | "gateway" | "ip_range") => drop(keys.insert(key, child)),
+            "aux_addresses" => {
+                report.not_yet("network.ipam.aux_addresses", &child, "keep addresses free with `ip_range`")
+            }
+            key if key.starts_with("x-") => {}
+            key => report.unknown_key(&child, key, ["subnet", "gateway", "ip_range", "aux_addresses"]),
+        }
+    }
+    if !keys.is_empty() && !keys.contains_key("subnet") {
+        report.invalid(field, "`gateway` and `ip_range` need a `subnet`");
+    }
+    let IpNet::V4(subnet) = parsed::<IpNet>(report, keys.get("subnet")?, "a subnet such as 172.28.0.0/24")?.trunc()
+    else {
+        report.note("network.ipam.ipv6", field, "an IPv6 subnet has no effect: containers have IPv4");
+        return None;
+    };
+    let gateway =
+        keys.get("gateway").and_then(|value| parsed(report, value, "an IPv4 address")).unwrap_or(first_host(subnet));
+    let ip_range =
+        keys.get("ip_range").and_then(|value| parsed(report, value, "an IPv4 subnet")).unwrap_or(subnet).trunc();
+    if !subnet.network().is_private() || !subnet.broadcast().is_private() || subnet.prefix_len() > LONGEST_PREFIX {
+        let text = format!(
+            "every node would route {subnet} here; use a part of 10.0.0.0/8, 172.16.0.0/12 or 192.168.0.0/16, /30 or larger"
+        );
+        report.refused("network.ipam.public", field, text);
+    } else if !is_host_of(subnet, gateway) || !subnet.contains(&ip_range) {
+        report.invalid(field, format!("`gateway` and `ip_range` must be inside {subnet}"));
+    } else {
+        report.note(
+            "network.ipam",
+            field,
+            "a network with a fixed subnet exists on one node, and its services run there together",
+        );
+    }
+    Some(FixedSubnet { subnet, gateway, ip_range })
+}
+
+/// Checks that each fixed address of a service is in the subnet of its network, and not in `taken`.
+pub(super) fn check_addresses(
+    report: &mut Report<'_>,
+    draft: &Draft,
+    networks: &BTreeMap<NetworkName, NetworkSpec>,
+    taken: &mut BTreeSet<Ipv4Addr>,
+) {
+    for (key, spot) in &draft.networks {
+        let Some(address) = draft.container.networks.get(key).and_then(|network| network.ipv4_address) else {
+            continue;
+        };
+        let problem = match networks.get(key).and_then(|network| network.fixed) {
+            None => format!(
+                "{address} needs a subnet under `networks.{key}.ipam.config`; or remove it, and use the service's name"
+            ),
+            Some(fixed) if !is_host_of(fixed.subnet, address) => {
+                format!("{address} is no address of the subnet {}", fixed.subnet)
+            }
+            Some(fixed) if fixed.gateway == address || !taken.insert(address) => {
+                format!("{address} belongs to the gateway or another service")
+            }
+            Some(_) => continue,
+        };
+        report.refused("networks.ipv4_address", spot, problem);
+    }
+}
+
+fn is_host_of(subnet: Ipv4Net, address: Ipv4Addr) -> bool {
+    subnet.network() < address && address < subnet.broadcast()
+}
+
+/// A text as a value of this type. `wanted` describes the type in an error.
+pub(super) fn parsed<T: FromStr>(report: &mut Report<'_>, field: &Field<'_>, wanted: &str) -> Option<T> {
+    read::text(report, field)?.parse().map_err(|_| report.wrong_type(field, wanted)).ok()
+}

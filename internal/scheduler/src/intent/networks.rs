@@ -1,0 +1,212 @@
+//! Creates and removes external networks, and checks the networks of a spec against the cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use jaco_state::{Transaction, View};
+use jaco_types::ranges::overlap;
+use jaco_types::{
+    Claim, ClaimKind, ClusterMeta, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode,
+    ExternalNetwork, Hostname, MeshPeer, NetworkName, Node, Placement, ReplicaDesired, Scope, ServiceSpec, Subnet,
+    UserError,
+};
+
+/// Maximum number of external networks.
+const MAX_EXTERNAL_NETWORKS: usize = 1024;
+/// Maximum number of aliases in a deployment. Every node with one of its networks keeps them in its name table.
+const MAX_ALIASES: usize = 2000;
+
+/// Creates an external network.
+///
+/// Errors: `name_conflict`, `validation_failed`, `request_too_large`, and `version_incompatible` during an upgrade.
+pub fn create_network(view: &View, name: &NetworkName, actor: &str) -> Result<Transaction, UserError> {
+    require_mesh(view, "external networks")?;
+    if !name.as_str().starts_with(|first: char| first.is_ascii_alphanumeric()) {
+        return Err(invalid(format!("the network name {name:?} must start with a letter or digit")));
+    }
+    if view.get::<ExternalNetwork>(name.as_str()).is_some() {
+        return Err(UserError::new(ErrorCode::NameConflict, format!("the network {name:?} exists already"))
+            .with("network", name));
+    }
+    if view.count::<ExternalNetwork>() >= MAX_EXTERNAL_NETWORKS {
+        let text = format!(
+            "a cluster has at most {MAX_EXTERNAL_NETWORKS} external networks; remove one with `jaco network remove`"
+        );
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+    }
+    check_bridge_names(view, [Scope::external(name)].into_iter())?;
+    let mut transaction = Transaction::new(actor);
+    transaction.check_absent::<ExternalNetwork>(name.as_str()).put(ExternalNetwork { name: name.clone() });
+    transaction.audit("network_create", [("network", name.as_str())]);
+    Ok(transaction)
+}
+
+/// Removes an external network.
+///
+/// Errors: `unknown_network`, and `name_conflict` while a deployment names it.
+pub fn remove_network(view: &View, name: &NetworkName, actor: &str) -> Result<Transaction, UserError> {
+    let version = view
+        .version::<ExternalNetwork>(name.as_str())
+        .ok_or_else(|| unknown(name, "`jaco network list` shows those there are"))?;
+    let mut specs = view.list::<Deployment>().filter_map(|deployment| active_spec(view, &deployment.name));
+    if let Some(user) = specs.find(|spec| spec.networks.values().any(|network| network.external.as_ref() == Some(name)))
+    {
+        let text = format!(
+            "deployment {:?} uses the network {name:?}; take it out of that compose file, or delete the deployment",
+            user.name
+        );
+        return Err(UserError::new(ErrorCode::NameConflict, text).with("network", name).with("owner", &user.name));
+    }
+    let mut transaction = Transaction::new(actor);
+    transaction.check_version::<ExternalNetwork>(name.as_str(), version).delete::<ExternalNetwork>(name.as_str());
+    transaction.audit("network_remove", [("network", name.as_str())]);
+    Ok(transaction)
+}
+
+/// Refuses networks that the cluster cannot give to this spec.
+pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    check_aliases(spec)?;
+    check_bridge_names(view, spec.networks.keys().map(|key| Scope::of(&spec.name, key)))?;
+    for (name, service) in &spec.services {
+        let attachments = || service.container.networks.values();
+        if service.keep_client_address || attachments().any(|network| network.gw_priority != 0) {
+            require_mesh(view, "`keep_client_address` and `gw_priority`")?;
+        }
+        if service.replicas > 1 && attachments().any(|network| network.ipv4_address.is_some()) {
+            let text = format!(
+                "service {name:?} has an `ipv4_address` and more than one replica; remove the address, or set `replicas: 1`"
+            );
+            return Err(invalid(text).with("service", name));
+        }
+    }
+    for (key, network) in &spec.networks {
+        if let Some(name) = &network.external {
+            let version = view.version::<ExternalNetwork>(name.as_str());
+            let version = version
+                .ok_or_else(|| unknown(name, &format!("an admin creates it with `jaco network create {name}`, and every deployment that shares it declares it with `external: true`: \
+                     the own networks of a deployment cannot be joined")))?;
+            transaction.check_version::<ExternalNetwork>(name.as_str(), version);
+        }
+        if let Some(fixed) = network.fixed {
+            check_subnet(view, require_mesh(view, "`ipam` subnets")?, spec, fixed.subnet)
+                .map_err(|error| error.with("network", key))?;
+            check_one_node(view, spec, key)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_aliases(spec: &DeploymentSpec) -> Result<(), UserError> {
+    let attachments = spec.services.values().flat_map(|service| service.container.networks.values());
+    if attachments.map(|attachment| attachment.aliases.len()).sum::<usize>() <= MAX_ALIASES {
+        return Ok(());
+    }
+    let text = format!("a deployment has at most {MAX_ALIASES} network aliases; remove some");
+    Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_ALIASES).with("unit", "aliases"))
+}
+
+/// The firewall knows a scope by the name of its bridge, and that hash is short enough for an attacker to find a second scope with it.
+/// Claims keep deployments apart; external networks, and the bridges of deleted or older deployments, have none.
+fn check_bridge_names(view: &View, wanted: impl Iterator<Item = Scope>) -> Result<(), UserError> {
+    let external = view.list::<ExternalNetwork>().map(|network| Scope::external(&network.name));
+    let known = view.list::<Subnet>().map(|subnet| subnet.scope.clone()).chain(external);
+    let mut by_bridge: BTreeMap<String, Scope> = known.map(|scope| (scope.bridge_name(), scope)).collect();
+    for scope in wanted {
+        let bridge = scope.bridge_name();
+        let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::NetworkName, &bridge));
+        let is_claimed = claim.is_some_and(|claim| claim.owner.as_str() != scope.owner());
+        if is_claimed || by_bridge.insert(bridge.clone(), scope.clone()).is_some_and(|other| other != scope) {
+            let text =
+                format!("the network {scope} would get the bridge {bridge}, which another network has; rename it");
+            return Err(UserError::new(ErrorCode::NameConflict, text).with("network", &scope.network));
+        }
+    }
+    Ok(())
+}
+
+/// Every node routes a fixed subnet, so a new one must be free on all of them.
+fn check_subnet(view: &View, cluster: &ClusterMeta, spec: &DeploymentSpec, subnet: Ipv4Net) -> Result<(), UserError> {
+    if view
+        .get::<Claim>(&Claim::key_of(ClaimKind::FixedSubnet, &subnet.to_string()))
+        .is_some_and(|claim| claim.owner == spec.name)
+    {
+        return Ok(());
+    }
+    let mut taken = vec![
+        (cluster.ipam_pool, "the cluster's ipam_pool".to_owned()),
+        (cluster.mesh_cidr, "the cluster's mesh_cidr".to_owned()),
+    ];
+    let claims = view.list::<Claim>().filter(|claim| claim.kind == ClaimKind::FixedSubnet && claim.owner != spec.name);
+    taken.extend(
+        claims
+            .filter_map(|claim| Some((claim.key.parse().ok()?, format!("a network of deployment {:?}", claim.owner)))),
+    );
+    for node in view.list::<Node>() {
+        let routes = view.on_node::<MeshPeer>(node.id).flat_map(|peer| peer.host_routes.iter().copied());
+        let ranges = routes.chain(node.address.parse::<Ipv4Addr>().map(Ipv4Net::from));
+        taken.extend(ranges.map(|range| (range, format!("a network of host {}", node.hostname))));
+    }
+    let Some((range, owner)) = taken.into_iter().find(|(range, _)| overlap(*range, subnet)) else { return Ok(()) };
+    let text = format!("the subnet {subnet} overlaps {range}, {owner}; choose another one, or remove `ipam`");
+    Err(UserError::new(ErrorCode::NameConflict, text).with("subnet", subnet))
+}
+
+/// A network with a fixed subnet is on one node, and running replicas are not moved there.
+fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Result<(), UserError> {
+    let active = active_spec(view, &spec.name)
+        .filter(|active| active.networks.get(key).is_some_and(|network| network.fixed.is_some()));
+    let is_member = |service: &ServiceSpec| service.container.networks.contains_key(key);
+    let mut hosts: BTreeSet<&Hostname> = BTreeSet::new();
+    let mut has_changed = false;
+    for (name, service) in spec.services.iter().filter(|(_, service)| is_member(service) && service.replicas > 0) {
+        let before = active.and_then(|active| active.services.get(name)).filter(|before| is_member(before));
+        has_changed |= before.is_none_or(|before| before.placement != service.placement);
+        match &service.placement {
+            Placement::Hosts(pinned) => hosts.extend(pinned),
+            Placement::Global => {
+                return Err(invalid(format!(
+                    "service {name:?} is global, but network {key:?} has an `ipam` subnet and so exists on one node"
+                )));
+            }
+            Placement::Spread | Placement::Pack => {
+                let replicas = view
+                    .list::<ReplicaDesired>()
+                    .filter(|replica| replica.deployment == spec.name && replica.service == *name);
+                hosts.extend(replicas.map(|replica| &replica.hostname));
+            }
+        }
+    }
+    if hosts.len() < 2 || !has_changed {
+        return Ok(());
+    }
+    let hosts = hosts.into_iter().map(Hostname::as_str).collect::<Vec<_>>().join(", ");
+    let text = format!(
+        "network {key:?} has an `ipam` subnet and so exists on one node, but its services are on {hosts}; pin them to one host, or remove `ipam`"
+    );
+    Err(invalid(text).with("network", key))
+}
+
+fn active_spec<'a>(view: &'a View, name: &DeploymentName) -> Option<&'a DeploymentSpec> {
+    let active = view.get::<Deployment>(name.as_str())?.active_revision;
+    Some(&view.get::<DeploymentRevision>(&DeploymentRevision::key_of(name, active))?.spec)
+}
+
+fn require_mesh<'a>(view: &'a View, what: &str) -> Result<&'a ClusterMeta, UserError> {
+    let refusal = || {
+        UserError::new(
+            ErrorCode::VersionIncompatible,
+            format!("a node runs a version without {what}: upgrade every node first"),
+        )
+    };
+    view.cluster().filter(|cluster| cluster.has_mesh()).ok_or_else(refusal)
+}
+
+fn unknown(name: &NetworkName, advice: &str) -> UserError {
+    UserError::new(ErrorCode::UnknownNetwork, format!("there is no external network {name:?}; {advice}"))
+        .with("network", name)
+}
+
+fn invalid(text: String) -> UserError {
+    UserError::new(ErrorCode::ValidationFailed, text)
+}

@@ -1,0 +1,59 @@
+//! `network`: lists and inspects networks, and creates and removes external ones.
+
+use clap::Subcommand;
+use jaco_proto::v1::{ChangeNetworkRequest, ListNetworksRequest};
+
+use super::{NORMAL, print_remarks};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::view::network::{Changed, List};
+
+/// The commands below `network`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// All networks, and how full the address pool is.
+    #[command(alias = "ls")]
+    List,
+    /// The subnets of a network, and the addresses of its replicas.
+    Inspect {
+        /// deployment/network, or the name of an external network.
+        network: String,
+    },
+    /// Make a network that deployments join with `external: true`.
+    Create {
+        /// Its name.
+        network: String,
+    },
+    /// Remove an external network that no deployment names.
+    #[command(alias = "rm")]
+    Remove {
+        /// Its name.
+        network: String,
+    },
+}
+
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let (deadline, mut printer) = (invocation.deadline(NORMAL), invocation.printer());
+    let change = |name: &String| ChangeNetworkRequest { name: name.clone(), request_id: None };
+    match command {
+        Command::List => {
+            let list = List::try_from(client.network_list(ListNetworksRequest::default(), deadline).await?)?;
+            print_remarks(invocation, &list.remarks);
+            printer.show(&list)
+        }
+        Command::Inspect { network } => {
+            let list =
+                List::try_from(client.network_list(ListNetworksRequest { name: network.clone() }, deadline).await?)?;
+            list.networks.iter().try_for_each(|network| printer.show(network))
+        }
+        Command::Create { network } => {
+            client.network_create(change(network), deadline).await?;
+            printer.show(&Changed { network: network.clone(), exists: true })
+        }
+        Command::Remove { network } => {
+            client.network_remove(change(network), deadline).await?;
+            printer.show(&Changed { network: network.clone(), exists: false })
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Turns the daemon's test of its network into checks. Pure.
+
+use jaco_proto::v1::check_mesh_response::Device;
+use jaco_proto::v1::{CheckMeshResponse, MeshPath};
+use jaco_types::{ErrorCode, UserError};
+
+use super::report::{Check, Severity};
+
+fn check(name: &str, result: Severity, details: impl Into<String>, fix: Option<String>) -> Check {
+    Check { name: name.to_owned(), result, details: details.into(), fix }
+}
+
+/// `has_device` tells whether this machine has `jaco0`. Without it and without an answer, the machine is no node yet.
+pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: bool) -> Vec<Check> {
+    let answer = match answer {
+        Ok(answer) => answer,
+        Err(error) if !has_device || error.code == ErrorCode::ClusterUninitialized => return Vec::new(),
+        Err(error) => {
+            let fix = format!(
+                "{}. Without WireGuard in the kernel, no traffic reaches other nodes while jacod is stopped",
+                error.message
+            );
+            return vec![check("mesh", Severity::Warning, "not tested: jacod does not answer", Some(fix))];
+        }
+    };
+    let device = match answer.device() {
+        Device::Unspecified => None,
+        Device::Kernel => Some(check("mesh", Severity::Ok, "WireGuard in the kernel", None)),
+        Device::Userspace => {
+            let fix = "traffic between nodes pauses while jacod is stopped. Where `modprobe wireguard` works, switch with `ip link delete jaco0`";
+            Some(check("mesh", Severity::Warning, "WireGuard in jacod, not in the kernel", Some(fix.to_owned())))
+        }
+    };
+    let isolation = (!answer.problems.contains_key("isolation"))
+        .then(|| check("isolation", Severity::Ok, "table inet jaco is in force", None));
+    let problems = answer.problems.iter().map(|(name, reason)| {
+        let severity = if name == "host_firewall" { Severity::Warning } else { Severity::Missing };
+        check(name, severity, "see below", Some(reason.clone()))
+    });
+    isolation.into_iter().chain(problems).chain(device).chain(answer.paths.iter().map(path)).collect()
+}
+
+fn path(path: &MeshPath) -> Check {
+    let (name, host) = (format!("mesh {}", path.hostname), &path.hostname);
+    match path.mtu {
+        Some(mtu) => {
+            let speed =
+                path.bits_per_second.map(|bits| format!(", over {} Mbit/s", bits / 1_000_000)).unwrap_or_default();
+            let millis = path.round_trip_micros as f64 / 1000.0;
+            check(&name, Severity::Ok, format!("encrypted, {millis:.1} ms, MTU {mtu}{speed}"), None)
+        }
+        None if path.endpoint.is_empty() => {
+            let fix = "the mesh begins when every node runs a version that has it: see `jaco node list`";
+            check(&name, Severity::Warning, "not in the mesh yet", Some(fix.to_owned()))
+        }
+        None => {
+            let fix = format!("see that jacod runs on {host}, and that firewalls let UDP through to {}", path.endpoint);
+            check(&name, Severity::Missing, "no answer", Some(fix))
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Builds the node's network, and gives the API its checks.
+
+pub(crate) mod commands;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_api::NodeNetwork;
+use jaco_discovery::{DeviceKind, Discovery, Options, Outcome, PeerCheck};
+use jaco_ingress::Ingress;
+use jaco_proto::v1::{self, check_mesh_response::Device};
+use jaco_runtime::{NetworkProblem, Networks};
+use jaco_state::{BoxFuture, Store, View};
+use jaco_types::{ErrorCode, MeshPeer, Node, NodeId, UserError};
+
+use crate::config::Config;
+use crate::sockets::KeptDns;
+
+pub(crate) fn build(
+    config: &Config,
+    store: Arc<dyn Store>,
+    node: NodeId,
+    ingress: &Ingress,
+    dns: Arc<KeptDns>,
+) -> Discovery {
+    Discovery::new(Options {
+        engine: config.engine(),
+        store,
+        node,
+        data_dir: config.data_dir.clone(),
+        helper_socket: config.helper_socket(),
+        mesh_port: config.wg_port,
+        mesh_offload: config.mesh_offload,
+        dns_port: config.dns_port,
+        dns_sockets: Box::new(move || dns.sockets()),
+        dns_forwarders: config.dns_forwarders.clone(),
+        dns_forwarder_timeout: config.dns_forwarder_timeout,
+        unavailable_ports: ingress.unavailable_ports(),
+    })
+}
+
+pub(crate) struct OwnNetwork {
+    pub(crate) discovery: Arc<Discovery>,
+    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) node: NodeId,
+}
+
+impl NodeNetwork for OwnNetwork {
+    fn check_mesh(&self) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
+        Box::pin(async {
+            let check = self.discovery.check_mesh().await?;
+            let view = self.store.view();
+            let others = view.list::<Node>().filter(|node| node.id != self.node);
+            let mut paths: Vec<_> = others.map(|node| path(&view, node, check.answered.get(&node.id))).collect();
+            paths.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+            let device = match check.device {
+                Some(DeviceKind::Kernel) => Device::Kernel,
+                Some(DeviceKind::Userspace) => Device::Userspace,
+                None => Device::Unspecified,
+            };
+            let mut problems = self.discovery.status().borrow().clone().unwrap_or_default().problems;
+            // The paths tell the same, and are newer.
+            problems.remove(&NetworkProblem::MeshPeers);
+            let problems = NetworkProblem::KEYS
+                .iter()
+                .filter_map(|(problem, key)| Some(((*key).to_owned(), problems.remove(problem)?)));
+            Ok(v1::CheckMeshResponse { device: device.into(), paths, problems: problems.collect() })
+        })
+    }
+
+    fn try_connection(
+        &self,
+        request: v1::TryConnectionRequest,
+    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>> {
+        Box::pin(async move {
+            let (Ok(address), Ok(port)) = (request.address.parse(), request.port.map(u16::try_from).transpose()) else {
+                return Err(UserError::new(
+                    ErrorCode::ValidationFailed,
+                    "an IPv4 address and a port below 65536 are needed",
+                ));
+            };
+            let result = match self.discovery.try_connection(request.container_id, address, port).await? {
+                Outcome::Done => v1::ConnectionResult::Answered,
+                Outcome::Refused => v1::ConnectionResult::Refused,
+                Outcome::NoAnswer => v1::ConnectionResult::NoAnswer,
+            };
+            Ok(v1::TryConnectionResponse { result: result.into() })
+        })
+    }
+
+    fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move { self.ingress.withdraw_remote(&container_id, limit).await })
+    }
+}
+
+fn path(view: &View, node: &Node, check: Option<&PeerCheck>) -> v1::MeshPath {
+    v1::MeshPath {
+        hostname: node.hostname.to_string(),
+        endpoint: view
+            .on_node::<MeshPeer>(node.id)
+            .next()
+            .map(|peer| format!("{}:{}", node.address, peer.port))
+            .unwrap_or_default(),
+        mtu: check.map(|check| check.path.mtu.into()),
+        round_trip_micros: check.map_or(0, |check| check.path.round_trip.as_micros() as u64),
+        bits_per_second: check.and_then(|check| check.bits_per_second),
+    }
+}

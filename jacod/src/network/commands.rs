@@ -1,0 +1,33 @@
+//! Runs `jacod network-helper` and `jacod clean-network`.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use jaco_discovery::{DnsSockets, remove_from_host, serve_helper};
+
+use crate::config::Config;
+use crate::sockets::Inherited;
+
+/// A helper that its socket has started ends after this time without a request. It is longer than the daemon's tick.
+const IDLE: Duration = Duration::from_secs(120);
+
+pub(crate) fn helper(config: &Config) -> anyhow::Result<()> {
+    let (listener, idle) = match Inherited::take()?.helper() {
+        Some(listener) => (listener, IDLE),
+        None => (crate::sockets::bind_control(&config.helper_socket())?, Duration::MAX),
+    };
+    listener.set_nonblocking(true)?;
+    block_on(async { serve_helper(listener.try_into()?, config.engine(), idle).await })
+}
+
+pub(crate) fn clean(config: &Config) -> anyhow::Result<()> {
+    // A daemon that manages the network of this host has this port.
+    let port = config.dns_port;
+    let _lock = DnsSockets::bind(port)
+        .with_context(|| format!("port {port} cannot be had: stop jacod first, and run this as root"))?;
+    block_on(remove_from_host(config.engine(), config.helper_socket()))
+}
+
+fn block_on(work: impl Future<Output = std::io::Result<()>>) -> anyhow::Result<()> {
+    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work)?)
+}

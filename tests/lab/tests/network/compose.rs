@@ -1,0 +1,98 @@
+//! Tests the kinds of networks that a compose file can ask for.
+
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use jaco_e2e::{Traffic, announce, get};
+
+use crate::cluster::refused;
+use crate::fixture::{Fixture, project, setting, shell, within};
+use crate::names::look_up;
+use crate::serving::{all_answer, route};
+
+pub(crate) fn an_external_network_joins_two_deployments(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let compose =
+        "services: {web: {$, networks: [default, common]}}\nnetworks: {common: {external: true, name: proxy}}";
+    let on = |host| format!("services: [{{name: web, placement: hosts, hosts: [{host}]}}]");
+    let host = fixture.host(3);
+    refused(host, &["apply", &project("one", "", compose)?.jaco()], 3, &["unknown_network"])?;
+    host.jaco_json(&["network", "create", "proxy"])?;
+    fixture.deploy("one", &on("host1"), compose)?;
+    fixture.deploy("two", &on("host2"), compose)?;
+    let [one, two] = fixture.named(["one-web-0", "two-web-0"])?;
+    for (name, answerer) in [("web.two", &two), ("web", &one)] {
+        ensure!(one.fetch(name)?.starts_with(&answerer.id[..12]), "{name}");
+    }
+    let network = host.jaco_json(&["network", "inspect", "proxy"])?;
+    ensure!(network["subnets"][1]["replicas"]["two-web-0"] == two.addresses["jaco__proxy"].to_string(), "{network}");
+    refused(host, &["network", "remove", "proxy"], 7, &["name_conflict"])?;
+    for arguments in [["delete", "one", "--wait"], ["delete", "two", "--wait"], ["network", "remove", "proxy"]] {
+        host.jaco_json(&arguments)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn a_fixed_subnet_is_on_one_node_and_served_by_all(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let compose = "
+services:
+  web: {$, deploy: {replicas: 2}}
+  db: {$, networks: {default: {ipv4_address: 172.28.0.10}}}
+networks: {default: {ipam: {config: [{subnet: 172.28.0.0/24, gateway: 172.28.0.254}]}}}";
+    fixture.deploy("fixed", &route("fixed", "web"), compose)?;
+    all_answer(fixture, "fixed")?;
+    let [db, webs @ ..] = fixture.named(["fixed-db-0", "fixed-web-0", "fixed-web-1"])?;
+    for web in webs {
+        ensure!(web.host.number() == db.host.number() && look_up(&web, "db")?.1 == [Ipv4Addr::new(172, 28, 0, 10)]);
+        web.fetch("db")?;
+    }
+    crate::matrix::by_address(fixture, None)?;
+    // The first is the subnet above, the second that of docker0.
+    for taken in ["172.28.", "172.17."] {
+        refused(
+            fixture.host(1),
+            &["apply", &project("second", "", &compose.replace("172.28.", taken))?.jaco()],
+            7,
+            &["name_conflict"],
+        )?;
+    }
+    Ok(())
+}
+
+pub(crate) fn network_modes_work(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let compose = "
+services:
+  web: {$, deploy: {mode: global}}
+  side: {$, deploy: {mode: global}, network_mode: 'service:web', command: sleep 1000, stop_signal: SIGKILL}
+  alone: {$, network_mode: none}
+  node: {$, network_mode: host}";
+    fixture.deploy("modes", "", compose)?;
+    let [alone, node, sides @ ..] =
+        fixture.named(["modes-alone-0", "modes-node-0", "modes-side-host1", "modes-side-host2"])?;
+    ensure!(alone.addresses.is_empty());
+    ensure!(fixture.lab.network().inside(|| get((node.host.address(), 8080).into(), "any", "/"))??.status == 200);
+    sides.iter().try_for_each(|side| side.fetch("127.0.0.1").and(side.fetch("host3.web")).map(drop))
+}
+
+/// Each container is in five networks. `make soak` has 200 scopes.
+pub(crate) fn many_scopes_come_and_go_beside_a_busy_one(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let scopes = setting("JACO_SOAK_SCOPES", 30);
+    let [client, server] = fixture.named(["blog-web-host1", "blog-web-host2"])?;
+    let traffic = client.inside(|| Ok(Traffic::start(1, (server.address(), 8080).into(), "any", "/")))?;
+    let names: Vec<String> = (0..scopes).map(|number| format!("n{number}")).collect();
+    let services: String =
+        names.chunks(5).map(|own| format!("  {}: {{$, networks: [{}]}}\n", own[0], own.join(", "))).collect();
+    let many = project("many", "", &format!("services:\n{services}networks: {{{}}}", names.join(", ")))?;
+    let began = Instant::now();
+    fixture.host(1).jaco_within(Duration::from_secs(600), &["apply", &many.jaco(), "--wait"])?.ok()?;
+    announce(&format!("{scopes} scopes after {:.1?}", began.elapsed()));
+    traffic.end_without_failure()?;
+    let [first] = fixture.named(["many-n0-0"])?;
+    ensure!(first.fetch("n0").is_ok() && look_up(&first, "n5")?.1.is_empty());
+    fixture.host(1).jaco_json(&["delete", "many"])?;
+    within(scopes * 2, "bridges, subnets and blocks are freed", || {
+        let list = fixture.host(1).jaco_json(&["network", "list"])?;
+        ensure!(list["networks"].as_array().map(Vec::len) == Some(3) && list["used_blocks"] == 3, "{list}");
+        fixture.lab.each(|host| shell(host, "[ $(ip -brief link | grep -c ^jaco-) = 3 ]").map(drop))
+    })
+}

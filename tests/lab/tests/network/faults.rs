@@ -1,0 +1,189 @@
+//! Breaks daemons, rules, cables, engines and hosts, and checks the matrix afterwards.
+
+use std::net::{Ipv4Addr, UdpSocket};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use jaco_e2e::{announce, pause};
+
+use crate::cluster::{cluster_status, condition_becomes, options};
+use crate::fixture::{Fixture, setting, shell, upgrade_engine, within};
+use crate::wire::{connect, transfer};
+use crate::{matrix, names};
+
+/// Names, ids and addresses of the cluster's containers.
+fn identities(fixture: &Fixture) -> anyhow::Result<Vec<(String, String, Ipv4Addr)>> {
+    let ours = fixture.containers()?.into_iter().filter(|container| container.service.is_some());
+    Ok(ours.map(|container| (container.name.clone(), container.id.clone(), container.address())).collect())
+}
+
+pub(crate) fn a_stopped_daemon_leaves_its_containers_isolated(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let host = fixture.host(1);
+    let is_userspace = host.path("/sys/class/net/jaco0/tun_flags")?.exists();
+    host.jacod().stop()?;
+    matrix::by_address(fixture, is_userspace.then_some(1))?;
+    host.start_jacod(&options())?;
+    matrix::holds(fixture)
+}
+
+/// The pause is printed but not limited here: these programs are not optimised. `make bench` holds it against its bar.
+pub(crate) fn a_restart_of_the_daemon_breaks_no_connection(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let [from, to] = fixture.named(["shop-web-host1", "shop-web-host2"])?;
+    let mut connection = connect(&from, &to)?;
+    for is_killed in [false, true] {
+        if is_killed {
+            to.host.jacod().kill9()?
+        } else {
+            to.host.jacod().stop().map(drop)?
+        }
+        let ended = Instant::now();
+        let daemon = to.host.spawn_jacod(&options())?;
+        transfer(&mut connection, b"still there")?;
+        announce(&format!("the connection goes on after {:.2?}", ended.elapsed()));
+        daemon.wait_until_up(Duration::from_secs(30))?;
+    }
+    matrix::holds(fixture)
+}
+
+pub(crate) fn rules_and_device_come_back_when_they_are_deleted(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let repairs = || {
+        anyhow::Ok(
+            fixture
+                .host(1)
+                .jaco_json(&["audit", "--type", "isolation_ruleset_reconciled"])?
+                .as_array()
+                .map_or(0, Vec::len),
+        )
+    };
+    ensure!(repairs()? == 0, "a repair without any damage");
+    shell(fixture.host(1), "nft delete table inet jaco; ip link delete jaco0")?;
+    shell(
+        fixture.host(2),
+        "iptables -F DOCKER-USER; iptables -t raw -D PREROUTING -i jaco0 -j ACCEPT; ip route flush proto 74",
+    )?;
+    shell(fixture.host(3), "nft insert rule inet jaco forward accept")?;
+    within(5, "both repairs are in the audit log", || {
+        repairs().and_then(|count| (count == 2).then_some(()).ok_or(anyhow::anyhow!("{count}")))
+    })?;
+    matrix::holds(fixture)
+}
+
+pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let host = fixture.host(2);
+    // No other program can change a table while its owner runs.
+    let script = "(echo 'delete table inet jaco; add table inet jaco { flags owner; }'; until [ -e /run/free ]; do sleep 0.1; done) | nft -i";
+    let _owner = host.spawn(&["sh", "-c", script])?;
+    let held = condition_becomes(fixture.host(1), 2, "isolation", true).and_then(|_| {
+        ensure!(cluster_status(host)?.to_string().contains("isolation_unavailable"));
+        host.docker(&["kill", "blog-web-host2"])?;
+        within(15, "the replica waits", || {
+            shell(host, "jaco -o json get replica blog-web-host2 | grep isolation_unavailable")
+        })?;
+        ensure!(fixture.named(["shop-web-host2"]).is_ok() && fixture.named(["blog-web-host2"]).is_err());
+        Ok(())
+    });
+    shell(host, "touch /run/free")?;
+    held.and_then(|()| matrix::holds(fixture))
+}
+
+/// The other node replaces its subnets, while their containers keep running.
+pub(crate) fn a_route_of_one_host_takes_its_addresses_out_of_use(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let ids = || anyhow::Ok(identities(fixture)?.into_iter().map(|(_, id, _)| id).collect::<Vec<_>>());
+    let before = ids()?;
+    // A container that was attached by hand must not block the replacement.
+    let [web] = fixture.named(["shop-web-host1"])?;
+    let network = web.addresses.keys().next().context("no network")?;
+    web.host.docker(&["run", "--detach", "--name", "guest", "--network", network, jaco_e2e::WEB_IMAGE])?;
+    for (number, web) in fixture.named(["shop-web-host1", "shop-web-host2"])?.iter().enumerate() {
+        let [a, b, c, _] = web.address().octets();
+        fixture.host(3).docker(&[
+            "network",
+            "create",
+            "--subnet",
+            &format!("{a}.{b}.{c}.0/24"),
+            &format!("foreign{number}"),
+        ])?;
+        within(30, "the block is out of use", || {
+            shell(web.host, &format!("! ip -brief address | grep -F {a}.{b}.{c}."))
+        })?;
+    }
+    web.host.docker(&["rm", "--force", "guest"])?;
+    within(20, "every container has its networks again", || {
+        let addresses: usize = fixture.containers()?.iter().map(|container| container.addresses.len()).sum();
+        ensure!(addresses == 18, "{addresses} addresses");
+        Ok(())
+    })?;
+    matrix::holds(fixture)?;
+    ensure!(ids()? == before, "containers were replaced");
+    fixture.host(3).docker(&["network", "rm", "foreign0", "foreign1"]).map(drop)
+}
+
+pub(crate) fn a_pulled_cable_leaves_no_stale_name(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let length = Duration::from_secs(setting("JACO_SOAK_PULL_SECONDS", 12));
+    for round in 0..setting("JACO_SOAK_PULLS", 3) {
+        let host = fixture.host(round as usize % 3 + 1);
+        let all = fixture.containers()?;
+        let others: Vec<_> = all.iter().filter(|container| container.host.number() != host.number()).cloned().collect();
+        let [cut_off] = fixture.named([&format!("shop-web-{}", host.name())])?;
+        let pulled = Instant::now();
+        fixture.lab.network().isolate(host)?;
+        within(length.as_secs(), "the others name none of its replicas", || names::are_right(&others))?;
+        while pulled.elapsed() < length {
+            pause();
+        }
+        cut_off.fetch("api")?;
+        fixture.lab.network().heal()?;
+        let mended = Instant::now();
+        within(30, "all names are back", || {
+            names::are_right(&all)
+                .or_else(|_| fixture.settled().and_then(|()| names::are_right(&fixture.containers()?)))
+        })?;
+        announce(&format!("{} is back: all names are checked after {:.1?}", host.name(), mended.elapsed()));
+        matrix::holds(fixture)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn engines_restart_and_are_upgraded(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let before = identities(fixture)?;
+    fixture.lab.each(|host| {
+        if host.number() == 3 { upgrade_engine(host) } else { host.stop_docker().and_then(|()| host.start_docker()) }
+    })?;
+    matrix::holds(fixture)?;
+    ensure!(identities(fixture)? == before, "containers or addresses have changed");
+    Ok(())
+}
+
+/// At first another program has the resolver's port, and then the mesh's.
+pub(crate) fn a_host_reboots(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let host = fixture.host(2);
+    host.kill()?;
+    host.boot()?;
+    let [dns, mesh] = host.inside(|| [653, 51820].map(|port| UdpSocket::bind(("0.0.0.0", port))))?;
+    host.start_jacod(&options())?;
+    condition_becomes(fixture.host(1), 2, "isolation", true)?;
+    ensure!(
+        host.docker(&["ps", "--quiet", "--filter", "label=jaco.service"])?.is_empty(),
+        "a container runs before the table"
+    );
+    drop(dns?);
+    condition_becomes(fixture.host(1), 2, "mesh", true)?;
+    within(20, "the status names the fault", || {
+        shell(fixture.host(1), "jaco -o json status shop | grep 'fails on.*host2'")
+    })?;
+    drop(mesh?);
+    matrix::holds(fixture)
+}
+
+/// Host 3 gets the same policy by hand: with iptables-legacy, ufw needs modules that not every test machine has.
+pub(crate) fn ufw_is_switched_on(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let ufw = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw; ufw logging off
+        ufw allow 7000:7001/tcp; ufw allow 51820/udp; ufw --force enable";
+    let by_hand = "for match in '-i lo' '-i eth0' '-m conntrack --ctstate ESTABLISHED'; do iptables -w -A INPUT $match -j ACCEPT; done
+        iptables -w -P INPUT DROP";
+    fixture.lab.each(|host| {
+        shell(host, if host.number() == 3 { by_hand } else { ufw })?;
+        shell(host, "iptables -w -S INPUT | grep 'INPUT DROP'").map(drop)
+    })?;
+    matrix::holds(fixture)
+}

@@ -1,0 +1,220 @@
+//! Forms the cluster that all cases share, and finds its containers by asking the engines.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use jaco_e2e::{Project, Shared, WEB_IMAGE, announce, eventually};
+use jaco_lab::{Host, Lab, LabOptions, NEWEST_PROGRAMS};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
+use crate::workload::apply;
+
+/// Every service has a replica on each host. The internal network is first by name, so the engine would give it the default route.
+const SHOP: &str = "
+services:
+  web: {$, deploy: {mode: global}, networks: [front]}
+  api: {$, deploy: {mode: global}, networks: [back, front]}
+  db: {$, deploy: {mode: global}, networks: [back]}
+networks: {front: {}, back: {internal: true}}";
+const BLOG: &str = "services: {web: {$, deploy: {mode: global}}}";
+const REPLICAS: usize = 12;
+
+pub(crate) struct Fixture {
+    pub(crate) lab: Lab,
+}
+
+/// A running container.
+#[derive(Debug, Clone)]
+pub(crate) struct Container<'a> {
+    pub(crate) host: &'a Host,
+    pub(crate) id: String,
+    pub(crate) name: String,
+    /// `<service>.<deployment>`; `None` for a container that is not the cluster's.
+    pub(crate) service: Option<String>,
+    /// By the engine's names of its networks.
+    pub(crate) addresses: BTreeMap<String, Ipv4Addr>,
+    pub(crate) resolv_conf: String,
+    namespace: String,
+}
+
+impl Container<'_> {
+    pub(crate) fn inside<T: Send>(&self, work: impl FnOnce() -> std::io::Result<T> + Send) -> anyhow::Result<T> {
+        self.host.inside_container(&self.namespace, work)?.with_context(|| format!("in {}", self.name))
+    }
+
+    /// Its address in the last of its networks by name, which in these tests has the default route.
+    pub(crate) fn address(&self) -> Ipv4Addr {
+        self.addresses.values().last().copied().unwrap_or(Ipv4Addr::UNSPECIFIED)
+    }
+
+    /// Fetches a page with the container's own resolver library.
+    pub(crate) fn fetch(&self, name: &str) -> anyhow::Result<String> {
+        self.host.docker(&[
+            "exec",
+            &self.name,
+            "timeout",
+            "4",
+            "wget",
+            "-qO-",
+            &format!("http://{name}:8080/cgi-bin/show"),
+        ])
+    }
+}
+
+/// A project in whose compose file `$` stands for the test image.
+pub(crate) fn project(name: &str, jaco: &str, compose: &str) -> anyhow::Result<Project> {
+    Project::new(
+        &format!("deployment: {name}\n{jaco}"),
+        &compose.replace('$', &format!("image: '{WEB_IMAGE}', pull_policy: never")),
+    )
+}
+
+pub(crate) fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
+    host.run(&["sh", "-ec", script])?.ok().with_context(|| format!("{script} on {}", host.name()))
+}
+
+pub(crate) fn within<T>(seconds: u64, what: &str, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    eventually(Duration::from_secs(seconds), what, || look().map_err(|error| format!("{error:#}")))
+}
+
+/// A number that `make soak` raises.
+pub(crate) fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
+}
+
+/// Gives a host the newest engine, or says that this is skipped.
+pub(crate) fn upgrade_engine(host: &Host) -> anyhow::Result<()> {
+    if !Path::new(NEWEST_PROGRAMS).exists() {
+        announce(&format!(
+            "SKIPPED network (the newest engine on {}): .ci/install could not get it from Debian sid",
+            host.name()
+        ));
+        return Ok(());
+    }
+    let version = || host.docker(&["version", "--format", "{{.Server.Version}}"]);
+    let before = version()?;
+    host.upgrade_docker()?;
+    announce(&format!("{} has engine {} in place of {before}", host.name(), version()?));
+    Ok(())
+}
+
+impl Shared for Fixture {
+    fn start() -> anyhow::Result<Self> {
+        let fixture = Fixture { lab: Lab::start(LabOptions::default())? };
+        fixture.form().with_context(|| fixture.evidence())?;
+        Ok(fixture)
+    }
+
+    fn evidence(&self) -> String {
+        self.lab.hosts().iter().map(|host| host.jacod().log_tail(6) + "\n").collect()
+    }
+
+    fn clear(&mut self) -> anyhow::Result<()> {
+        self.lab.network().heal()?;
+        for host in self.lab.hosts().iter().filter(|host| !host.jacod().is_running()) {
+            host.start_jacod(&options())?;
+        }
+        let names = self.host(1).jaco(&["get", "deployments", "--quiet"])?.ok()?;
+        for name in names.lines().filter(|name| !["shop", "blog"].contains(name)) {
+            self.host(1).jaco_json(&["delete", name, "--wait", "--timeout", "110s"])?;
+        }
+        self.settled()
+    }
+}
+
+impl Fixture {
+    pub(crate) fn host(&self, number: usize) -> &Host {
+        self.lab.host(number)
+    }
+
+    fn form(&self) -> anyhow::Result<()> {
+        self.lab.build_web_image()?;
+        upgrade_engine(self.host(2))?;
+        self.host(3).stop_docker()?;
+        shell(self.host(3), "nft flush ruleset; ln -sf /usr/sbin/iptables-legacy /etc/alternatives/iptables")?;
+        self.host(3).start_docker()?;
+        self.lab.each(|host| {
+            host.docker(&["run", "--detach", "--restart", "always", "--name", "stranger", WEB_IMAGE])?;
+            // An engine does this when it has switched forwarding on. Host 1 stays open, so that only our table protects it.
+            if host.number() > 1 {
+                shell(host, "iptables --wait -P FORWARD DROP")?;
+            }
+            shell(host, "ip route add 10.240.0.0/12 dev eth0")?;
+            host.start_jacod(&options()).map(drop)
+        })?;
+        let founding = refused(self.host(1), &["cluster", "init", "--no-systemd-enable"], 3, &["validation_failed"])?;
+        shell(self.host(1), "ip route delete 10.240.0.0/12")?;
+        let cluster = Cluster::found(&self.lab, &[])?;
+        let joining = refusal(&join(self.host(2), self.host(1), &cluster.token(1, &[])?)?, 3, &["validation_failed"])?;
+        ensure!(
+            [founding, joining].iter().all(|error| error["details"]["route"] == "10.240.0.0/12"),
+            "the wide route is not named"
+        );
+        for number in [2, 3] {
+            shell(self.host(number), "ip route delete 10.240.0.0/12")?;
+            cluster.add(number, 1)?;
+        }
+        cluster.settled(&[1, 2, 3])?;
+        self.deploy("shop", "", SHOP)?;
+        self.deploy("blog", "", BLOG)?;
+        self.settled()
+    }
+
+    pub(crate) fn deploy(&self, name: &str, jaco: &str, compose: &str) -> anyhow::Result<()> {
+        apply(self.host(1), &project(name, jaco, compose)?).map(drop)
+    }
+
+    /// Waits until all nodes are ready, and the replicas of the shared deployments run.
+    pub(crate) fn settled(&self) -> anyhow::Result<()> {
+        within(60, "the cluster is whole", || {
+            let cluster = cluster_status(self.host(1))?;
+            ensure!(nodes(&cluster).iter().all(|node| node["status"] == "ready"), "{cluster}");
+            let status = self.host(1).jaco_json(&["status"])?;
+            let running =
+                status["replicas"].as_array().into_iter().flatten().filter(|replica| replica["state"] == "running");
+            ensure!(running.count() == REPLICAS, "{status}");
+            let containers = self.containers()?.len();
+            ensure!(containers == REPLICAS + 3, "{containers} containers run");
+            Ok(())
+        })
+    }
+
+    pub(crate) fn containers(&self) -> anyhow::Result<Vec<Container<'_>>> {
+        let mut found = Vec::new();
+        for host in self.lab.hosts() {
+            let inspected: Vec<Value> = serde_json::from_str(&shell(host, "docker inspect $(docker ps --quiet)")?)?;
+            found.extend(inspected.iter().map(|inspected| container(host, inspected)));
+        }
+        Ok(found)
+    }
+
+    pub(crate) fn named<const N: usize>(&self, names: [&str; N]) -> anyhow::Result<[Container<'_>; N]> {
+        let all = self.containers()?;
+        let found: Vec<_> =
+            names.iter().filter_map(|name| all.iter().find(|container| container.name == *name).cloned()).collect();
+        found.try_into().ok().with_context(|| format!("not all of {names:?} run"))
+    }
+}
+
+fn container<'a>(host: &'a Host, inspected: &Value) -> Container<'a> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let (labels, settings) = (&inspected["Config"]["Labels"], &inspected["NetworkSettings"]);
+    let networks = settings["Networks"].as_object().into_iter().flatten();
+    Container {
+        host,
+        id: text(&inspected["Id"]),
+        name: text(&inspected["Name"]).replace('/', ""),
+        service: labels["jaco.service"]
+            .as_str()
+            .map(|service| format!("{service}.{}", text(&labels["jaco.deployment"]))),
+        addresses: networks
+            .filter_map(|(name, network)| Some((name.clone(), network["IPAddress"].as_str()?.parse().ok()?)))
+            .collect(),
+        resolv_conf: text(&inspected["ResolvConfPath"]),
+        namespace: text(&settings["SandboxKey"]),
+    }
+}

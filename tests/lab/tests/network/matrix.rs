@@ -1,0 +1,220 @@
+//! Tries every pair of sender and address with TCP, UDP and ICMP.
+//!
+//! Senders are the containers of the cluster and of docker0, the hosts, and a neighbour in the LAN with static routes. UDP and ICMP are
+//! counted where they arrive, so that a leak in one direction shows too.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use jaco_e2e::{announce, pause};
+use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::fixture::{Container, Fixture, shell, within};
+use crate::names;
+
+const PORT: u16 = 7777;
+const TRANSPORTS: [&str; 3] = ["TCP", "UDP", "ICMP"];
+/// Forbidden packets get at least the first time to arrive, and allowed ones at most the second.
+const WAIT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(1500));
+
+#[derive(Clone, Copy)]
+enum Place<'a> {
+    Container(&'a Container<'a>),
+    Host(usize),
+    Neighbour,
+}
+
+struct Target<'a> {
+    place: Place<'a>,
+    network: &'a str,
+    address: Ipv4Addr,
+}
+
+impl Place<'_> {
+    fn inside<T: Send>(self, fixture: &Fixture, work: impl FnOnce() -> io::Result<T> + Send) -> anyhow::Result<T> {
+        match self {
+            Place::Container(container) => container.inside(work),
+            Place::Host(number) => Ok(fixture.host(number).inside(work)??),
+            Place::Neighbour => Ok(fixture.lab.network().inside(work)??),
+        }
+    }
+
+    fn host(self) -> Option<usize> {
+        match self {
+            Place::Container(container) => Some(container.host.number()),
+            Place::Host(number) => Some(number),
+            Place::Neighbour => None,
+        }
+    }
+
+    fn name(self) -> String {
+        match self {
+            Place::Container(container) => format!("{} on {}", container.name, container.host.name()),
+            Place::Host(number) => format!("host{number}"),
+            Place::Neighbour => "the neighbour".to_owned(),
+        }
+    }
+}
+
+/// Whether a packet must arrive; `None` where nothing is promised. `cut_off` is a host without its mesh.
+fn expected(from: Place<'_>, to: &Target<'_>, cut_off: Option<usize>) -> Option<bool> {
+    let is_near = from.host() == to.place.host();
+    let has_way = is_near || ![from.host(), to.place.host()].contains(&cut_off);
+    match (from, to.place) {
+        (Place::Container(from), _) => Some(has_way && from.addresses.contains_key(to.network)),
+        (Place::Host(_), Place::Container(target)) => (is_near || target.address() == to.address).then_some(has_way),
+        (Place::Host(_), Place::Host(_) | Place::Neighbour) => None,
+        (Place::Neighbour, _) => Some(false),
+    }
+}
+
+/// The sockets of one place.
+struct Sockets {
+    _listener: TcpListener,
+    /// UDP and ICMP.
+    datagrams: [UdpSocket; 2],
+    /// Sends UDP from another port, so that no packet counts as the answer to an allowed one.
+    sender: UdpSocket,
+    /// One for each target.
+    connections: Vec<Socket>,
+}
+
+impl Sockets {
+    fn open(targets: usize) -> io::Result<Self> {
+        let any = (Ipv4Addr::UNSPECIFIED, PORT);
+        let datagrams = [UdpSocket::bind(any)?, Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::ICMPV4))?.into()];
+        datagrams.iter().try_for_each(|socket| socket.set_nonblocking(true))?;
+        let connections = (0..targets)
+            .map(|_| Socket::new(Domain::IPV4, Type::STREAM.nonblocking(), None))
+            .collect::<io::Result<_>>()?;
+        Ok(Sockets {
+            _listener: TcpListener::bind(any)?,
+            datagrams,
+            sender: UdpSocket::bind("0.0.0.0:7776")?,
+            connections,
+        })
+    }
+
+    /// An error, such as a missing route, means that nothing arrives.
+    fn send(&self, from: usize, to: usize, address: Ipv4Addr) {
+        let address = SocketAddr::from((address, PORT));
+        let _ = self.connections[to].connect(&address.into());
+        // An echo request whose identifier names the pair.
+        let packet = [8, 0, !(8 + from as u8), !(to as u8), from as u8, to as u8, 0, 0];
+        [&self.sender, &self.datagrams[1]].iter().for_each(|socket| drop(socket.send_to(&packet, address)));
+    }
+
+    /// Adds sender, target and transport of everything that has arrived.
+    fn collect(&self, own: usize, arrived: &mut BTreeSet<(usize, usize, usize)>) {
+        let connected = self.connections.iter().enumerate().filter(|(_, socket)| socket.peer_addr().is_ok());
+        arrived.extend(connected.map(|(to, _)| (own, to, 0)));
+        let mut buffer = [0; 64];
+        for (socket, (transport, header)) in self.datagrams.iter().zip([(1, 0), (2, 20)]) {
+            while let Ok(length) = socket.recv(&mut buffer) {
+                if let Some(&[8, 0, _, _, from, to, 0, 0]) = buffer.get(header..length) {
+                    arrived.insert((from.into(), to.into(), transport));
+                }
+            }
+        }
+    }
+}
+
+fn targets<'a>(fixture: &Fixture, containers: &'a [Container<'a>]) -> anyhow::Result<Vec<Target<'a>>> {
+    let mut targets = Vec::new();
+    for container in containers.iter().filter(|container| container.service.is_some()) {
+        targets.extend(container.addresses.iter().map(|(network, address)| Target {
+            place: Place::Container(container),
+            network,
+            address: *address,
+        }));
+    }
+    for host in fixture.lab.hosts() {
+        let address = shell(host, "ip -4 -brief address show jaco0 | grep -o '10[.0-9]*'")?.trim().parse()?;
+        targets.push(Target { place: Place::Host(host.number()), network: "the mesh", address });
+    }
+    let route = |target: &Target<'_>| {
+        Some(format!("ip route replace {} via {}\n", target.address, fixture.host(target.place.host()?).address()))
+    };
+    let routes: String = targets.iter().filter_map(route).collect();
+    ensure!(Place::Neighbour.inside(fixture, || Command::new("sh").args(["-ec", &routes]).status())?.success());
+    Ok(targets)
+}
+
+/// Tries all pairs once. Returns the number of checks, the packets that have arrived though forbidden, and the missing ones.
+fn try_all(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<(usize, Vec<String>, Vec<String>)> {
+    let containers = fixture.containers()?;
+    let targets = targets(fixture, &containers)?;
+    let places: Vec<Place<'_>> =
+        containers.iter().map(Place::Container).chain((1..=3).map(Place::Host)).chain([Place::Neighbour]).collect();
+    let sockets = places
+        .iter()
+        .map(|place| place.inside(fixture, || Sockets::open(targets.len())))
+        .collect::<anyhow::Result<Vec<_>>>()?;
+    let (mut allowed, mut arrived, mut checks) = (BTreeSet::new(), BTreeSet::new(), 0);
+    for (from, place) in places.iter().enumerate() {
+        for (to, target) in targets.iter().enumerate() {
+            let Some(is_allowed) = expected(*place, target, cut_off) else { continue };
+            sockets[from].send(from, to, target.address);
+            allowed.extend((0..TRANSPORTS.len()).filter(|_| is_allowed).map(|transport| (from, to, transport)));
+            checks += TRANSPORTS.len();
+        }
+    }
+    let sent = Instant::now();
+    while sent.elapsed() < if arrived.is_superset(&allowed) { WAIT.0 } else { WAIT.1 } {
+        pause();
+        sockets.iter().enumerate().for_each(|(own, sockets)| sockets.collect(own, &mut arrived));
+    }
+    let describe = |&(from, to, transport): &(usize, usize, usize)| {
+        format!(
+            "{} from {} to {} in {}",
+            TRANSPORTS[transport],
+            places[from].name(),
+            targets[to].place.name(),
+            targets[to].network
+        )
+    };
+    Ok((
+        checks,
+        arrived.difference(&allowed).take(12).map(describe).collect(),
+        allowed.difference(&arrived).take(12).map(describe).collect(),
+    ))
+}
+
+/// Waits until every allowed packet arrives. A forbidden one fails the test at once.
+pub(crate) fn by_address(fixture: &Fixture, cut_off: Option<usize>) -> anyhow::Result<usize> {
+    let (checks, leaks) = within(10, "all allowed packets arrive", || {
+        let (checks, leaks, missing) = try_all(fixture, cut_off)?;
+        ensure!(missing.is_empty() || !leaks.is_empty(), "missing: {missing:#?}");
+        Ok((checks, leaks))
+    })?;
+    ensure!(leaks.is_empty(), "forbidden packets have arrived: {leaks:#?}");
+    Ok(checks)
+}
+
+/// The whole matrix, by address and by name.
+pub(crate) fn holds(fixture: &Fixture) -> anyhow::Result<()> {
+    fixture.settled()?;
+    by_address(fixture, None)?;
+    within(10, "the names are right", || names::are_right(&fixture.containers()?))
+}
+
+pub(crate) fn only_containers_of_one_scope_reach_each_other(fixture: &mut Fixture) -> anyhow::Result<()> {
+    announce(&format!("the matrix has {} checks by address", by_address(fixture, None)?));
+    holds(fixture)?;
+    for (to, port, allowed, result) in [
+        ("shop-api-host3", "8080", true, "answered"),
+        ("shop-web-host1", "1", true, "refused"),
+        ("shop/db", "8080", false, "no_answer"),
+    ] {
+        let output =
+            fixture.host(1).jaco(&["-o", "json", "explain", "connection", "shop-web-host2", to, "--port", port])?;
+        ensure!(output.is_success() == (result == "answered"), "{}", output.stderr);
+        let explained: serde_json::Value = serde_json::from_str(&output.stdout)?;
+        ensure!(explained["allowed"] == allowed && explained["result"] == result, "{explained}");
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! Tests that the ingress and the published ports of every node reach replicas on any node.
+
+use std::net::{IpAddr, TcpListener, TcpStream, UdpSocket};
+use std::time::Duration;
+
+use anyhow::ensure;
+use jaco_e2e::{Traffic, get};
+use jaco_lab::Host;
+
+use crate::fixture::{Container, Fixture, within};
+use crate::workload::answers;
+
+/// The `routes` of a jaco.yaml for one service.
+pub(crate) fn route(deployment: &str, service: &str) -> String {
+    format!("routes: [{{domain: {deployment}.test, service: {service}, port: 8080, tls: off}}]\n")
+}
+
+pub(crate) fn all_answer(fixture: &Fixture, deployment: &str) -> anyhow::Result<()> {
+    fixture.lab.each(|host| answers(&fixture.lab, host, deployment, Duration::from_secs(5)))
+}
+
+/// Sends a datagram to port 9001 of a host, and answers it from port 7 of a container. Returns the source that the container saw.
+fn udp_exchange(client: &UdpSocket, host: &Host, container: &Container<'_>) -> anyhow::Result<IpAddr> {
+    let server = container.inside(|| UdpSocket::bind("0.0.0.0:7"))?;
+    [client, &server].iter().try_for_each(|socket| socket.set_read_timeout(Some(Duration::from_secs(1))))?;
+    within(5, &format!("UDP through {}", host.name()), || {
+        client.send_to(b"?", (host.address(), 9001))?;
+        let (_, source) = server.recv_from(&mut [0])?;
+        server.send_to(b"!", source)?;
+        client.recv(&mut [0])?;
+        Ok(source.ip())
+    })
+}
+
+/// An ordinary project, in which one port is taken on host 3.
+pub(crate) fn every_node_serves_routes_and_ports(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let _taken = fixture.host(3).inside(|| TcpListener::bind("0.0.0.0:9000"))??;
+    let compose = "
+services:
+  web: {$, deploy: {replicas: 3}, depends_on: [db], links: ['cache:redis']}
+  cache: {$, ports: ['9000:8080', '9001:7/udp'], container_name: memory}
+  db: {$, volumes: ['data:/data'], healthcheck: {test: 'wget -qO- http://db:8080/', interval: 1s}}
+  worker: {$, networks: {default: {aliases: [jobs]}}}
+volumes: {data: {}}";
+    fixture.deploy("app", &route("app", "worker"), compose)?;
+    all_answer(fixture, "app")?;
+    let [cache, webs @ ..] = fixture.named(["memory", "app-web-0", "app-web-1", "app-web-2"])?;
+    ensure!(
+        fixture.lab.hosts().iter().all(|host| webs.iter().any(|web| web.host.number() == host.number())),
+        "web is not spread"
+    );
+    let outside = fixture.lab.network();
+    for web in &webs {
+        ["db", "redis", "memory", "jobs", "0.web"].iter().try_for_each(|name| web.fetch(name).map(drop))?;
+        udp_exchange(&outside.inside(|| UdpSocket::bind("0.0.0.0:0"))??, web.host, &cache)?;
+    }
+    for host in [fixture.host(1), fixture.host(2)] {
+        ensure!(outside.inside(|| get((host.address(), 9000).into(), "any", "/"))??.status == 200);
+    }
+    let status = fixture.host(1).jaco_json(&["status", "app"])?.to_string();
+    ensure!(status.contains("tcp/9000 is not open on host3"), "{status}");
+    Ok(())
+}
+
+/// Requests of two seconds are in flight through every node when the old container is stopped.
+pub(crate) fn a_rollout_fails_no_request_on_any_node(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let deploy = |value| {
+        let compose = format!(
+            "services: {{web: {{$, environment: [VALUE={value}], networks: [a, b]}}}}\nnetworks: {{a: {{internal: true}}, b: {{}}}}"
+        );
+        fixture.deploy("roll", &route("roll", "web"), &compose)
+    };
+    deploy(1)?;
+    all_answer(fixture, "roll")?;
+    let [old] = fixture.named(["roll-web-0"])?;
+    let others = fixture.lab.hosts().iter().filter(|host| host.number() != old.host.number());
+    let start = |host: &Host| {
+        ["/", "/cgi-bin/slow"].map(|path| Traffic::start(1, (host.address(), 80).into(), "roll.test", path))
+    };
+    let traffic: Vec<Traffic> = fixture.lab.network().inside(|| others.flat_map(start).collect())?;
+    deploy(2)?;
+    within(20, "the old container is gone", || {
+        old.host.docker(&["inspect", &old.id]).err().ok_or(anyhow::anyhow!("it is there"))
+    })?;
+    traffic.into_iter().try_for_each(|traffic| traffic.end_without_failure().map(drop))
+}
+
+pub(crate) fn the_kernel_path_keeps_the_address_of_the_client(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let jaco =
+        "services: [{name: web, keep_client_address: true, replicas: 2, placement: hosts, hosts: [host2, host3]}]";
+    let outside = fixture.lab.network();
+    // One flow over both revisions: it must follow to the new container.
+    let client = outside.inside(|| UdpSocket::bind("0.0.0.0:0"))??;
+    for value in [1, 2] {
+        fixture.deploy(
+            "keep",
+            jaco,
+            &format!(
+                "services: {{web: {{$, environment: [VALUE={value}], ports: ['9000:7', '9001:7/udp', '9002:8080']}}}}"
+            ),
+        )?;
+        for web in within(5, "both replicas run", || fixture.named(["keep-web-0", "keep-web-1"]))? {
+            ensure!(udp_exchange(&client, web.host, &web)? == outside.address());
+            let listener = web.inside(|| TcpListener::bind("0.0.0.0:7"))?;
+            listener.set_nonblocking(true)?;
+            let _client = outside
+                .inside(|| TcpStream::connect_timeout(&(web.host.address(), 9000).into(), Duration::from_secs(3)))??;
+            ensure!(within(3, "the connection arrives", || Ok(listener.accept()?))?.1.ip() == outside.address());
+        }
+    }
+    ensure!(outside.inside(|| get((fixture.host(1).address(), 9002).into(), "any", "/"))??.status == 200);
+    let status = fixture.host(1).jaco(&["status", "keep"])?.ok()?;
+    ensure!(status.contains("not kept on host1"), "{status}");
+    Ok(())
+}
