@@ -12,9 +12,10 @@ use jaco_e2e::{Engine as TestEngine, WEB_IMAGE, build_web_image};
 use jaco_manifest::model::Options;
 use jaco_manifest::{SourceNames, resolve};
 use jaco_runtime::container::{CreateInput, CreateRequest, config};
+use jaco_runtime::engine::NewNetwork;
 use jaco_runtime::{DockerEngine, Engine};
 use jaco_testkit::{ready_node, replica_desired, revision_of, service_name};
-use jaco_types::{DeploymentSpec, NetworkName, bridge_name, network_name};
+use jaco_types::{DeploymentSpec, NetworkName, Scope};
 use serde_json::json;
 
 use crate::node::Node;
@@ -130,17 +131,14 @@ async fn direct(socket: &Path) -> anyhow::Result<f64> {
     let resolved = resolve(&jaco_yaml, &compose_yaml, &SourceNames::default(), &Options::default());
     let spec = resolved.spec.context("the floor's manifests are refused")?;
     let requests = (0..REPLICAS).map(|index| request(&spec, index, api)).collect::<anyhow::Result<Vec<_>>>()?;
-    let default = NetworkName::new("default")?;
-    let network = network_name(&spec.name, &default);
-    let bridge = bridge_name(&spec.name, &default);
-    let network_request = json!({
-        "Name": network,
-        "Driver": "bridge",
-        "IPAM": { "Driver": "default", "Config": [{ "Subnet": "10.197.0.0/24", "Gateway": "10.197.0.1" }] },
-        "Options": { "com.docker.network.bridge.name": bridge, "com.docker.network.driver.mtu": "1420" },
-    });
+    let scope = Scope::of(&spec.name, &NetworkName::new("default")?);
+    let network = scope.engine_name();
+    let options = [("com.docker.network.bridge.name".to_owned(), scope.bridge_name())].into();
+    let (subnet, gateway) = ("10.197.0.0/24".parse()?, "10.197.0.1".parse()?);
     let begun = Instant::now();
-    engine.create_network(serde_json::from_value(network_request)?).await?;
+    engine
+        .create_network(NewNetwork { name: network.clone(), labels: BTreeMap::new(), options, subnet, gateway })
+        .await?;
     let containers: Vec<String> =
         stream::iter(requests).map(|request| started(&engine, request)).buffer_unordered(AT_ONCE).try_collect().await?;
     let took = begun.elapsed();
@@ -161,6 +159,7 @@ fn request(spec: &DeploymentSpec, index: u32, api: jaco_runtime::engine::ApiVers
         deployment: spec,
         service,
         peers: &BTreeMap::new(),
+        addressing: &Default::default(),
         epoch: None,
         api,
     };

@@ -21,19 +21,7 @@ const LONG: Duration = Duration::from_secs(90);
 const TITLE: &str = "(k) joins, and a killed host";
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if !can_run(TITLE, &[Capability::Docker, Capability::Busybox]) {
-        report.skip(TITLE, "it needs root, namespaces, dockerd and busybox");
-        return Ok(());
-    }
-    let lab = match Lab::start(LabOptions { hosts: HOSTS, ..LabOptions::default() }) {
-        Ok(lab) => lab,
-        Err(error) if error.is::<LockError>() => {
-            report.skip(TITLE, "another lab is up on this machine");
-            return Ok(());
-        }
-        Err(error) => return Err(error),
-    };
-    lab.build_web_image()?;
+    let Some(lab) = start_lab(TITLE, HOSTS, report)? else { return Ok(()) };
     let joins = form(&lab)?;
     let project = Project::new(&web_jaco("bench", REPLICAS as u32), &web_compose("bench"))?;
     lab.host(1).jaco_json(&["apply", &project.jaco(), "--wait", "--timeout", "90s"])?;
@@ -47,6 +35,24 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     }
     add_figures(report, &joins, &[(Victim::Follower, followers), (Victim::Leader, leaders)]);
     Ok(())
+}
+
+/// Starts hosts that have the web image. `None` when the part is skipped.
+pub(crate) fn start_lab(title: &str, hosts: usize, report: &mut Report) -> anyhow::Result<Option<Lab>> {
+    if !can_run(title, &[Capability::Docker, Capability::Busybox]) {
+        report.skip(title, "it needs root, namespaces, dockerd and busybox");
+        return Ok(None);
+    }
+    let lab = match Lab::start(LabOptions { hosts, ..LabOptions::default() }) {
+        Ok(lab) => lab,
+        Err(error) if error.is::<LockError>() => {
+            report.skip(title, "another lab is up on this machine");
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    };
+    lab.build_web_image()?;
+    Ok(Some(lab))
 }
 
 /// Which host is killed.
@@ -66,12 +72,13 @@ impl Victim {
 }
 
 /// One join: seconds until the command returns, and until the first host reports the node as ready.
-struct Join {
+pub(crate) struct Join {
     command: f64,
     ready: f64,
 }
 
-fn form(lab: &Lab) -> anyhow::Result<Vec<Join>> {
+/// Makes a cluster of the first three hosts.
+pub(crate) fn form(lab: &Lab) -> anyhow::Result<Vec<Join>> {
     let first = lab.host(1);
     first.start_jacod(&JacodOptions::default())?;
     first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;

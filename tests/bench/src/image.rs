@@ -31,7 +31,7 @@ pub(crate) fn build(engine: &Engine) -> anyhow::Result<()> {
     }
     std::fs::write(root.join("etc/passwd"), "root:x:0:0:root:/:/none\n")?;
     std::fs::write(root.join("etc/group"), "root:x:0:\n")?;
-    std::fs::write(root.join("etc/nginx.conf"), configuration())?;
+    std::fs::write(root.join("etc/nginx.conf"), configuration(UPSTREAM_PORT))?;
     let tar = folder.path().join("root.tar");
     let output = Command::new("tar").arg("-C").arg(&root).arg("-cf").arg(&tar).arg(".").output()?;
     ensure!(output.status.success(), "tar: {}", String::from_utf8_lossy(&output.stderr));
@@ -39,12 +39,13 @@ pub(crate) fn build(engine: &Engine) -> anyhow::Result<()> {
     engine.import(&tar, UPSTREAM_IMAGE, &[&command])
 }
 
-fn configuration() -> String {
+/// The configuration of nginx as the upstream.
+pub(crate) fn configuration(port: u16) -> String {
     format!(
         "user root;\ndaemon off;\nworker_processes 1;\nerror_log stderr warn;\npid /run/nginx.pid;\n\
          events {{ worker_connections 4096; }}\n\
          http {{\n  access_log off;\n  default_type text/plain;\n  keepalive_requests 1000000000;\n  keepalive_timeout 1h;\n\
-         server {{\n  listen {UPSTREAM_PORT};\n  location / {{ return 200 \"{}\"; }}\n  }}\n}}\n",
+         server {{\n  listen {port};\n  location / {{ return 200 \"{}\"; }}\n  }}\n}}\n",
         "a".repeat(ANSWER)
     )
 }

@@ -117,7 +117,7 @@ fn wrk(address: SocketAddr, length: Duration) -> anyhow::Result<Load> {
 }
 
 /// Reads wrk's report. It is an error if wrk counted errors, or answers other than 2xx and 3xx.
-fn load_of(text: &str) -> anyhow::Result<Load> {
+pub(crate) fn load_of(text: &str) -> anyhow::Result<Load> {
     let after = |key: &str| text.lines().find_map(|line| line.trim().strip_prefix(key)).map(str::trim);
     for spoiled in ["Non-2xx or 3xx responses:", "Socket errors:"] {
         if let Some(rest) = after(spoiled) {

@@ -1,6 +1,6 @@
 //! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
 //!
-//! Usage: `jaco-bench [a b c d e f g h i j k]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
+//! Usage: `jaco-bench [a b c d e f g h i j k l]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
 //! whether a part runs, but gives no useful figures. The programs under test come from `JACO_BIN_DIR`. The table goes to standard output,
 //! and the same as JSON to the file that `BENCH_JSON` names.
 //!
@@ -19,6 +19,7 @@ mod idle;
 mod image;
 mod ingress;
 mod install;
+mod network;
 mod node;
 mod peers;
 mod process;
@@ -69,6 +70,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('i', "an idle cluster", quiet::run),
     ('j', "a snapshot for a fresh member", install::run),
     ('k', "joins, and a killed host", hosts::run),
+    ('l', "the network", network::run),
 ];
 
 fn main() -> ExitCode {
@@ -79,7 +81,7 @@ fn main() -> ExitCode {
         return run_member(Path::new(folder));
     }
     if let Some(unknown) = wanted.iter().find(|name| !PARTS.iter().any(|(part, ..)| part.to_string() == **name)) {
-        say(&format!("there is no part {unknown}: the parts are a to k"));
+        say(&format!("there is no part {unknown}: the parts are a to l"));
         return ExitCode::from(2);
     }
     let settings = Settings { quick: std::env::var_os("BENCH_QUICK").is_some_and(|value| value != "0") };

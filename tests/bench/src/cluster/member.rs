@@ -48,7 +48,7 @@ pub(super) enum Order {
     /// Make a snapshot, and drop the log before it.
     Compact,
     /// Answer when this index is applied.
-    UpstreamScope { index: u64 },
+    Reach { index: u64 },
 }
 
 /// The condition of a member after an order.
@@ -158,7 +158,7 @@ async fn carry_out(store: &ReplicatedStore, order: Order) -> anyhow::Result<()> 
         }
         Order::Fill { bytes } => fill(store, bytes).await?,
         Order::Compact => store.compact().await?,
-        Order::UpstreamScope { index } => {
+        Order::Reach { index } => {
             store.reached(index).await?;
         }
     }

@@ -152,7 +152,7 @@ impl Cluster for Ours {
     fn restart(&mut self, which: usize) -> anyhow::Result<()> {
         self.members.get_mut(which).context("no such member")?.run()?;
         let last = self.last_index()?;
-        self.member(which)?.order(&Order::UpstreamScope { index: last }).map(|_| ())
+        self.member(which)?.order(&Order::Reach { index: last }).map(|_| ())
     }
 
     fn writer(&self, which: usize) -> anyhow::Result<super::Writer> {
@@ -243,7 +243,7 @@ impl Single {
         let before = (processor(&self.first)?, processor(&learner)?);
         let begun = std::time::Instant::now();
         self.first.add(&learner)?;
-        let condition = learner.order(&Order::UpstreamScope { index })?;
+        let condition = learner.order(&Order::Reach { index })?;
         let took = begun.elapsed();
         if condition.snapshot == 0 {
             bail!("the learner was brought up by entries, not by a snapshot");
