@@ -74,6 +74,7 @@ fn an_apply_writes_everything_of_the_revision() {
         [
             "container_name:shop-web=shop",
             "domain:shop.test=shop",
+            "network_name:jaco-ddb8058938=shop",
             "network_name:jaco_shop__default=shop",
             "port:tcp/8080=shop",
             "route:shop.test=shop",
@@ -109,6 +110,7 @@ fn an_apply_replaces_the_routes_ports_and_claims_of_the_revision_before() {
         [
             "container_name:shop-web=shop",
             "domain:two.test=shop",
+            "network_name:jaco-ddb8058938=shop",
             "network_name:jaco_shop__default=shop",
             "port:tcp/8081=shop",
             "route:two.test=shop"
@@ -303,7 +305,14 @@ fn a_delete_leaves_only_the_revision_counter() {
     assert_eq!(deleted.revision, 1);
     world.commit(deleted.transaction).unwrap();
     let view = world.view();
-    assert_eq!(claims(&world), ["container_name:shop-2-web=shop-2", "network_name:jaco_shop-2__default=shop-2"]);
+    assert_eq!(
+        claims(&world),
+        [
+            "container_name:shop-2-web=shop-2",
+            "network_name:jaco-b9349c0d1b=shop-2",
+            "network_name:jaco_shop-2__default=shop-2"
+        ]
+    );
     assert_eq!((view.count::<Route>(), view.count::<PortRoute>()), (0, 0));
     assert!(world.ids("shop").is_empty());
     assert_eq!(
