@@ -17,7 +17,7 @@ use jaco_types::{ClusterMeta, ErrorCode, NetworkSpec, NodeId, ReplicaDesired, Sc
 use tokio::sync::OwnedMutexGuard;
 
 use crate::addresses::Addresses;
-use crate::local::{LocalContainer, active_spec, spec_of};
+use crate::local::{LocalContainer, spec_of};
 use crate::mesh::config::MTU;
 use crate::shared::Shared;
 pub(crate) use assign::Assignments;
@@ -45,7 +45,7 @@ pub(crate) fn needed(view: &View, node: NodeId) -> Option<BTreeMap<Scope, Networ
 pub(crate) fn needed_by(view: &View, replica: &ReplicaDesired) -> Option<Vec<(Scope, NetworkSpec)>> {
     let (spec, service) = spec_of(view, replica)?;
     let networks = spec.networks_of(service).into_iter().map(|network| {
-        let revisions = active_spec(view, &spec.name).into_iter().chain([spec]);
+        let revisions = view.active_spec(&spec.name).into_iter().chain([spec]);
         let mut settings = revisions.filter_map(|spec| spec.networks.get(&network.key));
         (
             network.scope,

@@ -6,10 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use ipnet::Ipv4Net;
 use jaco_runtime::engine::Container;
 use jaco_state::View;
-use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, NodeId, ReplicaDesired, ServiceSpec,
-    UnavailablePorts, label,
-};
+use jaco_types::{DeploymentRevision, DeploymentSpec, NodeId, ReplicaDesired, ServiceSpec, UnavailablePorts, label};
 
 /// The facts about this node that are not in the store.
 #[derive(Debug, Clone, Default)]
@@ -102,9 +99,4 @@ pub(crate) fn spec_of<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<(&
     let revision =
         view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&replica.deployment, replica.revision))?;
     Some((&revision.spec, revision.spec.services.get(&replica.service)?))
-}
-
-pub(crate) fn active_spec<'a>(view: &'a View, deployment: &DeploymentName) -> Option<&'a DeploymentSpec> {
-    let active = view.get::<Deployment>(deployment.as_str())?.active_revision;
-    Some(&view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, active))?.spec)
 }

@@ -19,7 +19,7 @@ use crate::addresses::is_member;
 use crate::dns::table::NameTable;
 use crate::firewall::{Bridge, KernelPort, Policy};
 use crate::helper::ContainerRoutes;
-use crate::local::{Local, LocalContainer, Run, active_spec, ipv4};
+use crate::local::{Local, LocalContainer, Run, ipv4};
 use crate::mesh::config::{MTU, MeshConfig, Peer};
 use crate::mesh::key;
 
@@ -154,7 +154,7 @@ impl<'a> Input<'a> {
 
     fn kernel_ports(&self) -> Vec<KernelPort> {
         let wants_kernel = |port: &&PortRoute| {
-            let service = active_spec(self.view, &port.deployment).and_then(|spec| spec.services.get(&port.service));
+            let service = self.view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
             // A rule would take the port away from the program that has it.
             let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port));
             service.is_some_and(|service| service.keep_client_address) && !is_taken

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use jaco_types::{ClusterMeta, NodeId, Stored};
+use jaco_types::{ClusterMeta, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, NodeId, Stored};
 
 use crate::audit::{AuditLog, AuditRecord};
 use crate::record::{Change, Record};
@@ -183,6 +183,12 @@ impl View {
     pub fn cluster(&self) -> Option<&ClusterMeta> {
         // Key of the only record of its kind.
         self.get("cluster")
+    }
+
+    /// The spec of a deployment's active revision.
+    pub fn active_spec(&self, deployment: &DeploymentName) -> Option<&DeploymentSpec> {
+        let active = self.get::<Deployment>(deployment.as_str())?.active_revision;
+        Some(&self.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, active))?.spec)
     }
 
     /// Incarnation of the cluster, 0 before it is initialised.

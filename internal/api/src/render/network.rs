@@ -19,10 +19,7 @@ pub(crate) fn networks(view: &View, name: &str) -> Result<v1::ListNetworksRespon
     for external in view.list::<ExternalNetwork>() {
         entry(&mut found, &Scope::external(&external.name));
     }
-    let keys = view
-        .list::<Deployment>()
-        .map(|deployment| DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
-    for spec in keys.filter_map(|key| view.get::<DeploymentRevision>(&key)).map(|revision| &revision.spec) {
+    for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {
         for (service, settings) in &spec.services {
             for joined in spec.networks_of(settings) {
                 let network = entry(&mut found, &joined.scope);
@@ -151,6 +148,7 @@ pub(super) fn mesh_detail(view: &View, deployment: &DeploymentName) -> Option<(S
         .then(|| (MESH_DETAIL.to_owned(), format!("fails on {}; run `jaco doctor` there", hosts.join(", "))))
 }
 
-fn hostname(view: &View, node: NodeId) -> String {
+/// The host name of a node, or its id when it has left the cluster.
+pub(super) fn hostname(view: &View, node: NodeId) -> String {
     view.get::<Node>(&node.to_string()).map_or_else(|| node.to_string(), |node| node.hostname.to_string())
 }

@@ -8,6 +8,8 @@ use jaco_types::{
     UnavailablePorts, read_unavailable_ports,
 };
 
+use super::network::hostname;
+
 /// Maximum number of ports that a message names; a range may have thousands.
 const NAMED: usize = 5;
 
@@ -19,7 +21,8 @@ pub(super) fn add_taken_ports(view: &View, deployment: &DeploymentName, details:
         return;
     }
     let ready = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Ready);
-    let nodes: Vec<(String, UnavailablePorts)> = ready.map(|status| (hostname(view, status), taken(status))).collect();
+    let nodes: Vec<(String, UnavailablePorts)> =
+        ready.map(|status| (hostname(view, status.id), taken(status))).collect();
     let (mut texts, mut is_open_nowhere) = (Vec::new(), false);
     for port in own {
         let key = (port.protocol, port.host_port);
@@ -63,9 +66,4 @@ pub(super) fn client_address_detail(view: &View, spec: &DeploymentSpec) -> Optio
 
 fn taken(status: &NodeStatus) -> UnavailablePorts {
     status.details.get(PORTS_DETAIL).map(|text| read_unavailable_ports(text)).unwrap_or_default()
-}
-
-fn hostname(view: &View, status: &NodeStatus) -> String {
-    let id = status.id.to_string();
-    view.get::<Node>(&id).map_or(id, |node| node.hostname.to_string())
 }

@@ -15,7 +15,6 @@ use tokio::time::Instant;
 
 use crate::addresses::container_address;
 use crate::dns::resolv_conf::{self, HostResolver};
-use crate::local::active_spec;
 use crate::shared::Shared;
 
 /// How long an address stays reserved for a container that does not appear. No step of the runtime takes longer.
@@ -72,7 +71,7 @@ impl Assignments {
             .scope
             .deployment
             .iter()
-            .filter_map(|name| active_spec(view, name))
+            .filter_map(|name| view.active_spec(name))
             .flat_map(|spec| spec.services.values());
         used.extend(services.filter_map(|service| service.container.networks.get(&subnet.scope.network)?.ipv4_address));
         let range = settings

@@ -12,7 +12,7 @@ use jaco_types::{
 
 use super::{Input, ScopeSubnets};
 use crate::dns::table::{Client, Distance, NameTable, Replica, Service, Zone};
-use crate::local::{LocalContainer, active_spec, ipv4, spec_of};
+use crate::local::{LocalContainer, ipv4, spec_of};
 
 /// Maximum number of ports of a service in its SRV records.
 const MAX_PORTS: usize = 16;
@@ -22,7 +22,7 @@ type Zones<'a> = BTreeMap<&'a Scope, Arc<Zone>>;
 pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net]) -> NameTable {
     let view = input.view;
     let specs: Vec<&DeploymentSpec> =
-        view.list::<Deployment>().filter_map(|deployment| active_spec(view, &deployment.name)).collect();
+        view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)).collect();
     let zones = zones(input, &specs);
     let mut table = NameTable { inside: inside.to_vec(), ..NameTable::default() };
     for spec in &specs {

@@ -7,9 +7,8 @@ use ipnet::Ipv4Net;
 use jaco_state::{Transaction, View};
 use jaco_types::ranges::overlap;
 use jaco_types::{
-    Claim, ClaimKind, ClusterMeta, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode,
-    ExternalNetwork, Hostname, MeshPeer, NetworkName, Node, Placement, ReplicaDesired, Scope, ServiceSpec, Subnet,
-    UserError,
+    Claim, ClaimKind, ClusterMeta, Deployment, DeploymentSpec, ErrorCode, ExternalNetwork, Hostname, MeshPeer,
+    NetworkName, Node, Placement, ReplicaDesired, Scope, ServiceSpec, Subnet, UserError,
 };
 
 /// Maximum number of external networks.
@@ -49,7 +48,7 @@ pub fn remove_network(view: &View, name: &NetworkName, actor: &str) -> Result<Tr
     let version = view
         .version::<ExternalNetwork>(name.as_str())
         .ok_or_else(|| unknown(name, "`jaco network list` shows those there are"))?;
-    let mut specs = view.list::<Deployment>().filter_map(|deployment| active_spec(view, &deployment.name));
+    let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
     if let Some(user) = specs.find(|spec| spec.networks.values().any(|network| network.external.as_ref() == Some(name)))
     {
         let text = format!(
@@ -154,7 +153,8 @@ fn check_subnet(view: &View, cluster: &ClusterMeta, spec: &DeploymentSpec, subne
 
 /// A network with a fixed subnet is on one node, and running replicas are not moved there.
 fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Result<(), UserError> {
-    let active = active_spec(view, &spec.name)
+    let active = view
+        .active_spec(&spec.name)
         .filter(|active| active.networks.get(key).is_some_and(|network| network.fixed.is_some()));
     let is_member = |service: &ServiceSpec| service.container.networks.contains_key(key);
     let mut hosts: BTreeSet<&Hostname> = BTreeSet::new();
@@ -185,11 +185,6 @@ fn check_one_node(view: &View, spec: &DeploymentSpec, key: &NetworkName) -> Resu
         "network {key:?} has an `ipam` subnet and so exists on one node, but its services are on {hosts}; pin them to one host, or remove `ipam`"
     );
     Err(invalid(text).with("network", key))
-}
-
-fn active_spec<'a>(view: &'a View, name: &DeploymentName) -> Option<&'a DeploymentSpec> {
-    let active = view.get::<Deployment>(name.as_str())?.active_revision;
-    Some(&view.get::<DeploymentRevision>(&DeploymentRevision::key_of(name, active))?.spec)
 }
 
 fn require_mesh<'a>(view: &'a View, what: &str) -> Result<&'a ClusterMeta, UserError> {
