@@ -128,3 +128,17 @@ fn a_missing_or_old_compiler_is_reported_with_the_way_to_a_newer_one() {
     program(&folder.path().join("rustup"), "");
     assert!(without_compiler(&path).contains("rustup update stable"));
 }
+
+/// In a mount namespace of its own the helper would not see the networks of containers that start after it.
+#[test]
+fn the_network_helper_stays_in_the_mount_namespace_of_the_host() {
+    let unit = fs::read_to_string(root().join("systemd/jaco-network.service")).unwrap();
+    let makes_one = |line: &&str| {
+        ["Protect", "Private", "ReadOnly", "ReadWrite", "Bind"].iter().any(|start| line.starts_with(start))
+    };
+    assert_eq!(
+        unit.lines().filter(makes_one).collect::<Vec<_>>(),
+        ["ProtectClock=yes"],
+        "only this one needs no mounts"
+    );
+}

@@ -126,3 +126,12 @@ proptest! {
         prop_assert!(answer_any_packet(&packet).is_none_or(|reply| reply.len() <= 1232 && Message::from_vec(&reply).is_ok()));
     }
 }
+
+#[test]
+fn a_query_from_an_internal_network_is_not_forwarded_in_the_name_of_a_container_with_a_way_out() {
+    use super::table::{Client, Zone};
+    let [front, back] = ["10.244.0.0/26", "10.244.0.64/26"].map(|subnet| subnet.parse().unwrap());
+    let client =
+        Client { zones: vec![Zone::new(front, false).into(), Zone::new(back, true).into()], ..Client::default() };
+    assert!(client.may_forward_from(front) && !client.may_forward_from(back));
+}
