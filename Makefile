@@ -65,7 +65,7 @@ integration:
 e2e:
 	@.ci/install test
 	$(CARGO) build --locked --workspace --bins
-	JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test one_node --test restart --test crash --test bad_input --test lab --test cluster --test network --test soak -- --nocapture
+	JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test one_node --test restart --test crash --test bad_input --test lab --test cluster --test network --test https --test soak -- --nocapture
 
 # NODES=3: several hosts, one of which is killed.
 NODES ?= 1

@@ -3,6 +3,7 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "jaco/v1/audit.proto",
+        "jaco/v1/certificates.proto",
         "jaco/v1/cluster.proto",
         "jaco/v1/common.proto",
         "jaco/v1/deploy.proto",
@@ -31,6 +32,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // BTreeMap: maps are printed in sorted key order.
     // Bytes: messages between members are passed on as they came, and records as the store holds them.
     let configured = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
+    // These requests carry secrets.
+    let configured = configured.skip_debug([".jaco.v1.AddCertificateRequest", ".jaco.v1.SetSettingsRequest"]);
     configured.bytes(".jaco.v1.Change").compile_fds(descriptors)?;
     Ok(())
 }

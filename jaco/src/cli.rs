@@ -12,8 +12,8 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::command::version::VERSION;
 use crate::command::{
-    apply, audit, backup, cluster, completions, context, debug, delete, doctor, events, exec, explain, get, history,
-    logs, network, node, ps, restore, rollback, services, status, token, top, validate, version,
+    apply, audit, backup, certificate, cluster, completions, context, debug, delete, doctor, events, exec, explain,
+    get, history, logs, network, node, ps, restore, rollback, services, status, token, top, validate, version,
 };
 use crate::global::Global;
 use crate::names;
@@ -37,6 +37,9 @@ pub enum Command {
     /// Nodes and their daemons.
     #[command(subcommand)]
     Node(node::Command),
+    /// Certificates of domains: automatic, internal, or your own.
+    #[command(subcommand, alias = "cert")]
+    Certificate(certificate::Command),
     /// Networks, their subnets and addresses.
     #[command(subcommand)]
     Network(network::Command),

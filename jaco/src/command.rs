@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod audit;
 pub mod backup;
+pub mod certificate;
 pub mod cluster;
 pub mod completions;
 pub mod context;
@@ -24,6 +25,7 @@ pub mod rollback;
 pub mod rotate_ca;
 pub mod rotate_key;
 pub mod services;
+pub mod settings;
 pub mod status;
 pub mod token;
 pub mod top;
@@ -62,6 +64,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Cluster(command) => cluster::run(command, invocation).await,
         Command::Node(command) => node::run(command, invocation).await,
         Command::Network(command) => network::run(command, invocation).await,
+        Command::Certificate(command) => certificate::run(command, invocation).await,
         Command::Explain(command) => explain::run(command, invocation).await,
         Command::Token(command) => token::run(command, invocation).await,
         Command::Context(command) => context::run(command, invocation),

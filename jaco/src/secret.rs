@@ -5,7 +5,7 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::str::FromStr;
 
@@ -13,6 +13,27 @@ use jaco_types::{ErrorCode, UserError};
 
 /// Longest first line that is accepted, bytes. All our secrets are shorter. The limit keeps a wrong file from being read whole.
 const MAX_BYTES: u64 = 4096;
+
+/// Largest file of keys or certificates, bytes.
+const MAX_FILE_BYTES: usize = 32 * 1024;
+
+/// Reads a whole file of keys or certificates; `-` is standard input.
+pub fn read_whole(path: &Path) -> Result<String, UserError> {
+    let read = |input: &mut dyn Read| io::read_to_string(input.take(MAX_FILE_BYTES as u64 + 1));
+    let text = if path == Path::new("-") {
+        read(&mut io::stdin())
+    } else {
+        File::open(path).and_then(|mut file| read(&mut file))
+    };
+    let problem = match text {
+        Ok(text) if text.len() <= MAX_FILE_BYTES => return Ok(text),
+        Ok(_) => format!("it has more than {MAX_FILE_BYTES} bytes"),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => "it is not text in PEM form".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(UserError::new(ErrorCode::Usage, format!("{} cannot be read: {problem}", path.display()))
+        .with("path", path.display()))
+}
 
 /// A secret that the user gave. `Debug` does not show it.
 #[derive(Clone, PartialEq, Eq)]

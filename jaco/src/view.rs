@@ -3,6 +3,7 @@
 pub mod audit;
 pub mod authority;
 pub mod backup;
+pub mod certificate;
 pub mod change;
 pub mod cluster;
 pub mod connection;

@@ -9,6 +9,7 @@ mod cluster;
 mod file;
 #[cfg(test)]
 mod tests;
+mod values;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -16,12 +17,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::{IpNet, Ipv4Net};
+use jaco_ingress::AccessLogOptions;
 use jaco_runtime::DockerEngine;
-use jaco_types::{Hostname, PublicName};
+use jaco_types::{AcmeSettings, Hostname, PublicName};
 
 pub(crate) use address::{Interface, choose_address, interfaces};
-pub(crate) use cluster::{ClusterSettings, keep};
+pub(crate) use cluster::ClusterSettings;
 pub(crate) use file::default_path;
 
 /// The level of the daemon's log.
@@ -85,23 +87,23 @@ pub(crate) struct Config {
     pub(crate) mesh_cidr: Ipv4Net,
     /// Interval of the pressure samples.
     pub(crate) node_status_interval: Duration,
-    /// Contact of the ACME account; empty: none.
-    pub(crate) acme_email: String,
-    /// ACME directory.
-    pub(crate) acme_ca: String,
-    /// PEM file of a private ACME server's root.
+    /// The ACME settings with which a cluster begins.
+    pub(crate) acme: AcmeSettings,
+    /// The file from which the root in `acme` was read.
     pub(crate) acme_ca_root: Option<PathBuf>,
-    /// Whether any ACME traffic may leave the node.
-    pub(crate) acme_enabled: bool,
-    /// Whether new domains go straight to the production directory.
-    pub(crate) acme_skip_staging: bool,
+    /// The program that sets the records of DNS-01.
+    pub(crate) acme_dns_hook: Option<PathBuf>,
+    /// Proxies in front of this node, which may name their clients.
+    pub(crate) trusted_proxies: Vec<IpNet>,
+    /// `None`: requests are not logged.
+    pub(crate) access_log: Option<AccessLogOptions>,
     /// The port on which the resolver listens. Containers ask at port 53 all the same.
     pub(crate) dns_port: u16,
     /// Upstream resolvers; empty: the host's.
     pub(crate) dns_forwarders: Vec<SocketAddr>,
     /// Deadline of one upstream.
     pub(crate) dns_forwarder_timeout: Duration,
-    /// Silence after which a node is down; fixed at init.
+    /// Silence after which a node is down, for a cluster that begins here.
     pub(crate) node_down_after: Duration,
     /// Bytes of records from which on an operator's changes must not make the store larger.
     pub(crate) store_quota: u64,
@@ -109,7 +111,7 @@ pub(crate) struct Config {
     pub(crate) hostname: Hostname,
     /// The ingress's HTTP listener.
     pub(crate) http_addr: SocketAddr,
-    /// The ingress's HTTPS listener; nothing listens there yet.
+    /// The ingress's HTTPS listener.
     pub(crate) https_addr: SocketAddr,
     /// The engine's socket.
     pub(crate) docker_socket: PathBuf,

@@ -48,6 +48,7 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
         // Routes that cannot be read are reported once the node is in its cluster.
         host_routes: jaco_discovery::host_routes(&cluster).unwrap_or_default(),
         cluster,
+        acme: config.acme.clone(),
         certificate_validity: config.certificate_validity,
         clock,
     }

@@ -15,7 +15,7 @@ use jaco_client::NodeClient;
 use jaco_consensus::{DataDirLock, ReplicatedStore};
 use jaco_controlplane::{Enrolment, Scheduling, SessionTable};
 use jaco_discovery::Discovery;
-use jaco_ingress::Ingress;
+use jaco_ingress::{Ingress, Scheme};
 use jaco_runtime::{LeaseHandle, Runtime};
 use jaco_state::{Clock, SystemClock};
 use jaco_task::Supervisor;
@@ -67,6 +67,7 @@ struct Process {
     listeners: Listeners,
     /// The HTTP listeners of the ingress, once it has run. They stay open between two rounds, so that no request is refused.
     http: Vec<std::net::TcpListener>,
+    https: Vec<std::net::TcpListener>,
     /// Kept over all rounds, because a signal between two of them must not be lost.
     signals: StopSignals,
     watchdog: Watchdog,
@@ -164,7 +165,8 @@ fn load(loaded: Loaded) -> anyhow::Result<Process> {
     let control = inherited.control(&config.unix_socket)?;
     control.set_nonblocking(true)?;
     let listeners = Listeners::bind(&config)?;
-    let http = inherited.http(config.http_addr);
+    let http = inherited.http(Scheme::Http, config.http_addr);
+    let https = inherited.http(Scheme::Https, config.https_addr);
     let dns = Arc::new(inherited.dns(config.dns_port));
     let signals =
         StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };
@@ -178,6 +180,7 @@ fn load(loaded: Loaded) -> anyhow::Result<Process> {
         control,
         listeners,
         http,
+        https,
         signals,
         watchdog,
         _lock: lock,

@@ -12,14 +12,14 @@ use hyper::{Method, Request, Response, StatusCode, header};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jaco_consensus::{Observer, ReplicatedStore};
 use jaco_controlplane::Scheduling;
-use jaco_ingress::{DURATION_BUCKETS_MICROS, Ingress, Stats};
+use jaco_ingress::Ingress;
 use jaco_runtime::Runtime;
-use jaco_state::Store;
+use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::{Supervisor, TaskContext};
 use jaco_types::{ReplicaObserved, ReplicaState};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::encode;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, NoLabelSet};
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -28,6 +28,7 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+mod ingress;
 mod revocations;
 #[cfg(test)]
 mod tests;
@@ -191,7 +192,9 @@ impl Collector for Figures {
         self.consensus(&mut encoder)?;
         self.replicas(&mut encoder)?;
         self.containers(&mut encoder)?;
-        ingress(&mut encoder, &self.0.ingress.stats())?;
+        ingress::ingress(&mut encoder, &self.0.ingress.stats())?;
+        let (view, now_ms) = (self.0.replicated_store.view(), SystemClock::new().now_ms());
+        ingress::certificates(&mut encoder, &jaco_certificates::statuses(&view, now_ms), now_ms)?;
         self.loops(&mut encoder)
     }
 }
@@ -204,32 +207,6 @@ fn counter(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u
 fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64) -> Result<(), std::fmt::Error> {
     let metric = ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
-}
-
-/// Durations of HTTP requests as the ingress counts them: per bucket, the last one without a bound.
-fn durations(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result<(), std::fmt::Error> {
-    let bounds = DURATION_BUCKETS_MICROS.iter().map(|micros| *micros as f64 / 1e6).chain([f64::INFINITY]);
-    let buckets: Vec<(f64, u64)> = bounds.zip(stats.durations.iter().copied()).collect();
-    let requests = stats.durations.iter().sum();
-    encoder
-        .encode_descriptor("ingress_duration_seconds", "Time of a request", None, MetricType::Histogram)?
-        .encode_histogram::<NoLabelSet>(stats.duration_micros as f64 / 1e6, requests, &buckets, None)
-}
-
-/// The counters of the ingress.
-fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result<(), std::fmt::Error> {
-    let mut family =
-        encoder.encode_descriptor("ingress_requests", "Finished requests by class", None, MetricType::Counter)?;
-    for (class, count) in stats.requests.iter().enumerate() {
-        let label = format!("{}xx", class + 1);
-        ConstCounter::new(*count).encode(family.encode_family(&[("class", label.as_str())])?)?;
-    }
-    durations(encoder, stats)?;
-    gauge(encoder, "ingress_connections", "Open client connections", stats.active_connections)?;
-    gauge(encoder, "ingress_waiting_bytes", "Bytes of answers that clients have not taken", stats.waiting_bytes)?;
-    counter(encoder, "ingress_refused_connections", "Connections over a limit", stats.refused_connections)?;
-    counter(encoder, "ingress_retries", "Requests sent again", stats.retries)?;
-    counter(encoder, "ingress_upstream_failures", "Failures of upstreams", stats.upstream_failures)
 }
 
 impl Figures {

@@ -13,6 +13,7 @@ use jaco_runtime::{NetworkProblem, Networks};
 use jaco_state::{BoxFuture, Store, View};
 use jaco_types::{ErrorCode, MeshPeer, Node, NodeId, UserError};
 
+use crate::certificates::ROUTES_WAIT;
 use crate::config::Config;
 use crate::sockets::KeptDns;
 
@@ -86,6 +87,12 @@ impl NodeNetwork for OwnNetwork {
                 Outcome::NoAnswer => v1::ConnectionResult::NoAnswer,
             };
             Ok(v1::TryConnectionResponse { result: result.into() })
+        })
+    }
+
+    fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::time::timeout(ROUTES_WAIT, self.ingress.until_applied(index)).await.unwrap_or_default()
         })
     }
 

@@ -4,7 +4,8 @@
 //! its descriptor store, so that an upgrade of `jacod` refuses no connection: they wait in the kernel's queue until the next process
 //! accepts them.
 //!
-//! A descriptor is known by its name alone: `ingress-http`, `dns-udp` and `dns-tcp`, or `port-tcp-8080` and `port-udp-53` for published ports.
+//! A descriptor is known by its name alone: `ingress-http`, `ingress-https`, `dns-udp` and `dns-tcp`, or
+//! `port-tcp-8080` and `port-udp-53` for published ports.
 
 use std::collections::BTreeMap;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -14,14 +15,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use jaco_discovery::DnsSockets;
-use jaco_ingress::{PortKeeper, PortSocket};
+use jaco_ingress::{PortKeeper, PortSocket, Scheme};
 use jaco_types::Protocol;
 use sd_notify::NotifyState;
 
 /// Name of the control socket among inherited descriptors (`FileDescriptorName=` of the unit, or its default).
 const CONTROL: &[&str] = &["jaco.socket", "control"];
-/// Name of a kept ingress listener.
-const HTTP: &str = "ingress-http";
 /// Names of the resolver's sockets, and of the network helper's.
 const DNS: [&str; 2] = ["dns-udp", "dns-tcp"];
 const HELPER: &str = "network-helper";
@@ -92,16 +91,17 @@ impl Inherited {
     }
 
     /// Ingress listeners kept by the service manager that are bound to this address.
-    pub(crate) fn http(&mut self, address: SocketAddr) -> Vec<TcpListener> {
+    pub(crate) fn http(&mut self, scheme: Scheme, address: SocketAddr) -> Vec<TcpListener> {
         let (matching, stale): (Vec<TcpListener>, Vec<TcpListener>) = self
-            .take_named(&[HTTP])
+            .take_named(&[&listener_name(scheme)])
             .into_iter()
             .map(TcpListener::from)
             .partition(|listener| listener.local_addr().is_ok_and(|bound| bound == address));
         if !stale.is_empty() {
             tracing::info!(
                 listeners = stale.len(),
-                "kept listeners of another address are closed: http_addr was changed"
+                "kept listeners of another address are closed: {}_addr was changed",
+                scheme.as_str()
             );
             for listener in stale {
                 // Shut down, not just closed: the manager still has a duplicate, and until that is closed, too, the new
@@ -111,7 +111,7 @@ impl Inherited {
                 }
             }
             // This closes every descriptor with the name. Those in use are handed over again.
-            give_up(HTTP);
+            give_up(&listener_name(scheme));
         }
         matching
     }
@@ -146,6 +146,11 @@ impl Inherited {
         }
         ports
     }
+}
+
+/// Name of the kept listeners of the ingress.
+fn listener_name(scheme: Scheme) -> String {
+    format!("ingress-{}", scheme.as_str())
 }
 
 /// Name of the kept socket of a published port.
@@ -186,9 +191,9 @@ pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListen
 }
 
 /// Hands the ingress's HTTP listeners to the service manager to keep. Without a manager that can do so, nothing happens.
-pub(crate) fn keep_http(listeners: &[impl AsFd]) {
+pub(crate) fn keep_http(scheme: Scheme, listeners: &[impl AsFd]) {
     for listener in listeners {
-        hand_over(HTTP, listener.as_fd());
+        hand_over(&listener_name(scheme), listener.as_fd());
     }
 }
 

@@ -1,5 +1,6 @@
 //! Names the daemon's tasks, and defines the order in which they stop.
 
+use jaco_certificates::ISSUER;
 use jaco_controlplane::{CERTIFICATE, DATA_KEY, LEADER_LOOPS};
 use jaco_discovery::NETWORK_LOOPS;
 
@@ -24,7 +25,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     LEADER_LOOPS,
     // Tasks that take requests stop before those that carry them out.
     &[API, API_TLS],
-    &[SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
+    &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
     // All others need the connections between nodes, and the store.
     &[SESSION, NODE_PORT, STORE],
 ];

@@ -27,11 +27,11 @@ impl Daemon {
     /// Writes the configuration of a daemon that uses the engine behind this socket; nothing is started yet.
     pub fn prepare(engine_socket: &Path) -> anyhow::Result<Daemon> {
         let folder = tempfile::Builder::new().prefix("jaco-node-").tempdir()?;
-        let ports = free_ports(4)?;
+        let ports = free_ports(5)?;
         let address = |index: usize| SocketAddr::from(([127, 0, 0, 1], ports[index]));
         let config = format!(
             "ipam_pool: {pool}\ndata_dir: {data}\nunix_socket: {socket}\ndocker_socket: {engine}\nhostname: node-a\nlisten_addr: {listen}\n\
-             cluster_addr: {cluster}\nhttp_addr: {http}\nmetrics_addr: {metrics}\nlog_level: debug\n",
+             cluster_addr: {cluster}\nhttp_addr: {http}\nhttps_addr: {https}\nmetrics_addr: {metrics}\nlog_level: debug\n",
             pool = pool(),
             data = folder.path().join("data").display(),
             socket = folder.path().join("jaco.sock").display(),
@@ -39,6 +39,7 @@ impl Daemon {
             listen = address(0),
             cluster = address(1),
             http = address(2),
+            https = address(4),
             metrics = address(3),
         );
         std::fs::write(folder.path().join("jacod.yaml"), config)?;

@@ -39,10 +39,12 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ),
     ("jaco-runtime", &["jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-discovery", &["jaco-runtime", "jaco-state", "jaco-task", "jaco-types"]),
-    ("jaco-ingress", &["jaco-state", "jaco-types"]),
+    ("jaco-ingress", &["jaco-identity", "jaco-state", "jaco-types"]),
+    ("jaco-certificates", &["jaco-controlplane", "jaco-identity", "jaco-state", "jaco-task", "jaco-types"]),
     (
         "jaco-api",
         &[
+            "jaco-certificates",
             "jaco-consensus",
             "jaco-controlplane",
             "jaco-state",
@@ -58,6 +60,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
         &[
             "jaco-api",
             "jaco-client",
+            "jaco-certificates",
             "jaco-consensus",
             "jaco-controlplane",
             "jaco-discovery",
@@ -81,7 +84,8 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("raft-log", &["jaco-consensus"]),
     ("bollard", &["jaco-runtime"]),
     ("gotatun", &["jaco-discovery"]),
-    ("hyper", &["jaco-ingress", "jacod"]),
+    ("instant-acme", &["jaco-certificates"]),
+    ("hyper", &["jaco-certificates", "jaco-ingress", "jacod"]),
     ("mimalloc", &["jacod", "jaco-bench"]),
     ("saphyr-parser", &["jaco-manifest"]),
 ];

@@ -154,6 +154,9 @@ pub trait NodeNetwork: Send + Sync + 'static {
         request: v1::TryConnectionRequest,
     ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>>;
 
+    /// Waits, for a limited time, until the ingress has applied this log index.
+    fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()>;
+
     /// Waits, at most for `limit`, until the ingress has nothing in flight to a container of another node.
     fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()>;
 }

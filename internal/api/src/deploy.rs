@@ -11,7 +11,7 @@ use jaco_controlplane::{Applied, ApplyCommand, ServiceChange, ServicesCommand};
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
 use jaco_state::{RequestId, View};
-use jaco_types::{DeploymentSpec, ErrorCode, ServiceName, UserError};
+use jaco_types::{ErrorCode, ServiceName, UserError};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
@@ -48,7 +48,7 @@ impl Deploy for Api {
             diff: Some(manifest::diff(&view, &applied)),
             index: applied.index,
             attempt: applied.attempt,
-            remarks: plain_http(&applied.after).into_iter().collect(),
+            remarks: render::certificate_remarks(&view, &applied.after),
         }))
     }
 
@@ -163,6 +163,7 @@ impl Api {
         let resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
         let mut remarks = resolved.remarks;
         remarks.extend(render::pool_remark(&view));
+        remarks.extend(render::certificate_remarks(&view, &resolved.spec));
         remarks.extend(render::host_port_remarks(&resolved.spec));
         remarks.extend(render::left_data_remarks(&view, &resolved.spec));
         let command = ApplyCommand {
@@ -232,8 +233,4 @@ pub(crate) fn request_id(id: Option<v1::RequestId>) -> Result<Option<RequestId>,
         )
     })?;
     Ok(Some(RequestId { base_index: id.base_index, token }))
-}
-
-fn plain_http(spec: &DeploymentSpec) -> Option<v1::Remark> {
-    render::plain_http_remark(spec.routes.iter().map(|route| (route.domain.as_str(), route.tls)))
 }

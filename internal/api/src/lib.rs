@@ -10,6 +10,7 @@ mod answer_stream;
 mod audit;
 mod backup;
 mod caller;
+mod certificates;
 mod cluster;
 mod connections;
 mod daemon;

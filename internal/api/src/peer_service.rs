@@ -279,6 +279,15 @@ impl Internal for InternalApi {
         Ok(Response::new(self.daemon()?.api.parts().containers.measure().await))
     }
 
+    async fn routes_applied(
+        &self,
+        request: Request<v1::RoutesAppliedRequest>,
+    ) -> Result<Response<v1::RoutesAppliedResponse>, Status> {
+        self.caller(&request)?;
+        self.daemon()?.api.parts().network.routes_applied(request.get_ref().index).await;
+        Ok(Response::new(v1::RoutesAppliedResponse {}))
+    }
+
     async fn withdraw(&self, request: Request<v1::WithdrawRequest>) -> Result<Response<v1::WithdrawResponse>, Status> {
         self.caller(&request)?;
         let v1::WithdrawRequest { container_id, limit_ms } = request.into_inner();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jaco_proto::{to_status, v1};
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentRevision, Domain, ErrorCode, Route, UserError};
+use jaco_types::{Deployment, DeploymentRevision, Domain, ErrorCode, UserError};
 use tonic::Status;
 
 use crate::Api;
@@ -88,11 +88,8 @@ impl Api {
             .filter(|route| wanted(&route.deployment) && filter.service.is_none_or(|service| service == route.service))
             .collect();
         let shown: BTreeSet<&str> = routes.iter().map(|route| route.domain.as_str()).collect();
-        let remark = render::plain_http_remark(
-            view.list::<Route>()
-                .map(|route| (route.domain.as_str(), route.tls))
-                .filter(|(domain, _)| shown.contains(domain)),
-        );
+        let mut certificates = render::certificates(&view, self.parts().deployments.now_ms());
+        certificates.retain(|certificate| shown.contains(certificate.domain.as_str()));
         Ok(v1::StatusResponse {
             deployments: view
                 .list::<Deployment>()
@@ -101,7 +98,8 @@ impl Api {
                 .collect(),
             replicas,
             index: view.index(),
-            remarks: render::lost_nodes_remark(&view).into_iter().chain(remark).collect(),
+            remarks: render::lost_nodes_remark(&view).into_iter().collect(),
+            certificates,
             routes,
             stale_ms: stale_ms(&*self.parts().consensus),
         })
@@ -139,7 +137,11 @@ impl Api {
             revision: number,
             acme_email: revision.spec.acme_email.clone(),
             services: render::services(revision),
-            jaco_yaml: redact::jaco(&clear.jaco_yaml, reader),
+            jaco_yaml: redact::jaco(
+                &clear.jaco_yaml,
+                reader,
+                clear.spec.routes.iter().any(|route| route.options.has_secrets()),
+            ),
             compose_yaml: redact::compose(&clear.compose_yaml, reader),
         })
     }

@@ -51,11 +51,29 @@ pub(crate) fn compose(text: &str, reader: Reader) -> String {
     })
 }
 
-/// `jaco.yaml` as this reader may see it. No key of it is for secrets, but a comment may hold one, so viewers get no comments.
-pub(crate) fn jaco(text: &str, reader: Reader) -> String {
+/// `jaco.yaml` as this reader may see it. Only the socket gets the secrets of routes. A comment may hold one, so viewers get no comments.
+pub(crate) fn jaco(text: &str, reader: Reader, has_secrets: bool) -> String {
     match reader {
-        Reader::Socket | Reader::Operator => text.to_owned(),
-        Reader::Viewer => rewritten(text, |_| {}),
+        Reader::Socket => text.to_owned(),
+        Reader::Operator if !has_secrets => text.to_owned(),
+        Reader::Operator | Reader::Viewer => rewritten(text, |document| hide_route_secrets(document, "", false)),
+    }
+}
+
+/// Hides the values of `basic_auth` and `request.set`, and those of `x-` keys, where their anchors may be.
+fn hide_route_secrets(node: &mut Node, parent: &str, is_secret: bool) {
+    match &mut node.value {
+        Value::Scalar(scalar) if is_secret => HIDDEN.clone_into(&mut scalar.text),
+        Value::Scalar(_) => {}
+        Value::List(items) => items.iter_mut().for_each(|item| hide_route_secrets(item, parent, is_secret)),
+        Value::Map(entries) => {
+            for entry in entries {
+                let key = entry.key.as_str();
+                let holds_secrets = matches!((parent, key), (_, "basic_auth") | ("request", "set"))
+                    || (key.starts_with("x-") && parent != "set");
+                hide_route_secrets(&mut entry.value, key, is_secret || holds_secrets);
+            }
+        }
     }
 }
 
@@ -208,10 +226,21 @@ x-jaco-interpolated:
     #[test]
     fn a_viewer_gets_no_comments_and_no_part_of_a_broken_text() {
         let text = "deployment: shop # planted\nenvironment: prod.env\n";
-        assert_eq!(jaco(text, Reader::Operator), text);
-        assert_eq!(jaco(text, Reader::Viewer), "deployment: shop\nenvironment: prod.env\n");
+        assert_eq!(jaco(text, Reader::Operator, false), text);
+        assert_eq!(jaco(text, Reader::Viewer, false), "deployment: shop\nenvironment: prod.env\n");
         for reader in [Reader::Operator, Reader::Viewer] {
             assert!(!compose("services: [planted", reader).contains("planted"));
         }
+    }
+
+    #[test]
+    fn only_the_socket_sees_the_secrets_of_routes() {
+        let text = "x-users: &u [hunter2]
+routes: [{domain: a.org, basic_auth: *u, headers: {request: {set: {k: hunter2}}}}]";
+        let shown = [Reader::Socket, Reader::Operator, Reader::Viewer].map(|reader| jaco(text, reader, true));
+        assert_eq!(
+            shown.map(|text| (text.contains("a.org"), text.contains("hunter2"))),
+            [(true, true), (true, false), (true, false)]
+        );
     }
 }

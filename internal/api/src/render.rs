@@ -1,12 +1,14 @@
 //! Renders a view of the store as messages of the API. Pure.
 
+mod certificate;
 mod deployment;
 mod network;
 mod ports;
 mod replica;
 mod route;
 
+pub(crate) use certificate::{certificate_remarks, certificates};
 pub(crate) use deployment::{deployment, history, left_data_remarks, services};
 pub(crate) use network::{connection, networks, pool_remark};
 pub(crate) use replica::{ReplicaFilter, is_lost, nodes_of, replicas};
-pub(crate) use route::{host_port_remarks, lost_nodes_remark, plain_http_remark, routes};
+pub(crate) use route::{host_port_remarks, lost_nodes_remark, routes};

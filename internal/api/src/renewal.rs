@@ -114,6 +114,13 @@ impl Internal for Renewal {
         not_here()
     }
 
+    async fn routes_applied(
+        &self,
+        _: Request<v1::RoutesAppliedRequest>,
+    ) -> Result<Response<v1::RoutesAppliedResponse>, Status> {
+        not_here()
+    }
+
     async fn withdraw(&self, _: Request<v1::WithdrawRequest>) -> Result<Response<v1::WithdrawResponse>, Status> {
         not_here()
     }

@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use jaco_identity::Acceptor;
 use jaco_proto::v1::audit_server::AuditServer;
+use jaco_proto::v1::certificates_server::CertificatesServer;
 use jaco_proto::v1::cluster_server::ClusterServer;
 use jaco_proto::v1::deploy_server::DeployServer;
 use jaco_proto::v1::internal_server::InternalServer;
 use jaco_proto::v1::networks_server::NetworksServer;
 use jaco_proto::v1::node_server::NodeServer;
+use jaco_proto::v1::settings_server::SettingsServer;
 use jaco_proto::v1::tokens_server::TokensServer;
 use jaco_proto::v1::watch_server::WatchServer;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -129,6 +131,8 @@ where
         .add_service(deploy)
         .add_service(InternalServer::new(Renewal(api.clone())).max_decoding_message_size(largest))
         .add_service(NodeServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(CertificatesServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(SettingsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(NetworksServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(TokensServer::new(api).max_decoding_message_size(largest))
         .add_service(watch)

@@ -95,10 +95,14 @@ fn is_shown(event: &Event, deployment: &str) -> bool {
     };
     batch.changes.iter().any(|change| {
         let records = [&change.before, &change.after].into_iter().flatten();
-        matches!(change.known_kind(), Some(Kind::Node | Kind::NodeStatus))
-            || records
-                .filter_map(|record| record.entity.as_ref().and_then(Entity::deployment))
-                .any(|name| deployment.is_empty() || name.as_str() == deployment)
+        matches!(
+            change.known_kind(),
+            Some(
+                Kind::Node | Kind::NodeStatus | Kind::ManagedCertificate | Kind::CustomCertificate | Kind::AcmeSettings
+            )
+        ) || records
+            .filter_map(|record| record.entity.as_ref().and_then(Entity::deployment))
+            .any(|name| deployment.is_empty() || name.as_str() == deployment)
     })
 }
 

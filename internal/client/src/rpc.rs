@@ -2,10 +2,12 @@
 
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::audit_client::AuditClient;
+use jaco_proto::v1::certificates_client::CertificatesClient;
 use jaco_proto::v1::cluster_client::ClusterClient;
 use jaco_proto::v1::deploy_client::DeployClient;
 use jaco_proto::v1::networks_client::NetworksClient;
 use jaco_proto::v1::node_client::NodeClient;
+use jaco_proto::v1::settings_client::SettingsClient;
 use jaco_proto::v1::tokens_client::TokensClient;
 use jaco_proto::v1::watch_client::WatchClient;
 use jaco_proto::v1::*;
@@ -85,6 +87,17 @@ calls! {
     pub check_mesh = NetworksClient.check_mesh(CheckMeshRequest) -> CheckMeshResponse, Read;
     /// Whether one replica may reach another, and whether it does.
     pub explain_connection = NetworksClient.explain_connection(ExplainConnectionRequest) -> ExplainConnectionResponse, Read;
+    /// The certificates of all domains.
+    pub certificate_list = CertificatesClient.list(ListCertificatesRequest) -> ListCertificatesResponse, Read;
+    /// The internal authority.
+    pub get_authority = CertificatesClient.get_authority(GetAuthorityRequest) -> InternalAuthority, Read;
+    /// The settings of the cluster.
+    pub get_settings = SettingsClient.get(GetSettingsRequest) -> SettingsResponse, Read;
+    pub(crate) certificate_add_with_id = CertificatesClient.add(AddCertificateRequest) -> AddCertificateResponse, Deduplicated;
+    pub(crate) certificate_remove_with_id = CertificatesClient.remove(ChangeCertificateRequest) -> ChangeCertificateResponse, Deduplicated;
+    pub(crate) certificate_retry_with_id = CertificatesClient.retry(ChangeCertificateRequest) -> ChangeCertificateResponse, Deduplicated;
+    pub(crate) create_authority_with_id = CertificatesClient.create_authority(CreateAuthorityRequest) -> InternalAuthority, Deduplicated;
+    pub(crate) set_settings_with_id = SettingsClient.set(SetSettingsRequest) -> SettingsResponse, Deduplicated;
     pub(crate) network_create_with_id = NetworksClient.create(ChangeNetworkRequest) -> ChangeNetworkResponse, Deduplicated;
     pub(crate) network_remove_with_id = NetworksClient.remove(ChangeNetworkRequest) -> ChangeNetworkResponse, Deduplicated;
     pub(crate) open_backup = ClusterClient.backup(BackupRequest) -> tonic::Streaming<BackupResponse>, Stream;
@@ -114,6 +127,16 @@ macro_rules! changes {
 }
 
 changes! {
+    /// Adds a custom certificate.
+    certificate_add = certificate_add_with_id(AddCertificateRequest) -> AddCertificateResponse;
+    /// Removes a custom certificate.
+    certificate_remove = certificate_remove_with_id(ChangeCertificateRequest) -> ChangeCertificateResponse;
+    /// Ends the backoff after a failed order.
+    certificate_retry = certificate_retry_with_id(ChangeCertificateRequest) -> ChangeCertificateResponse;
+    /// Creates the internal authority.
+    create_authority = create_authority_with_id(CreateAuthorityRequest) -> InternalAuthority;
+    /// Changes settings of the cluster.
+    set_settings = set_settings_with_id(SetSettingsRequest) -> SettingsResponse;
     /// Creates an external network.
     network_create = network_create_with_id(ChangeNetworkRequest) -> ChangeNetworkResponse;
     /// Removes an external network.

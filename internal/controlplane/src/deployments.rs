@@ -99,6 +99,11 @@ impl Deployments {
         Deployments { store, clock, sealing: None }
     }
 
+    /// This node's wall time.
+    pub fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
     /// Seals new revisions, and opens sealed ones.
     #[must_use]
     pub fn with_sealing(self, sealing: Option<Sealing>) -> Self {

@@ -218,6 +218,12 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         | Kind::DataKey
         | Kind::RecoveryRecipient
         | Kind::ExternalNetwork
+        | Kind::ManagedCertificate
+        | Kind::CustomCertificate
+        | Kind::AcmeAccount
+        | Kind::AcmeSettings
+        | Kind::InternalAuthority
+        | Kind::TicketSecrets
         | Kind::NodeOperation => false,
     }
 }

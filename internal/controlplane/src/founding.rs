@@ -37,6 +37,8 @@ pub struct JoiningMachine {
     pub node: Node,
     /// Settings of a cluster that is founded here. Its ids and times are set here.
     pub cluster: ClusterMeta,
+    /// The ACME settings of a cluster that is founded here.
+    pub acme: jaco_types::AcmeSettings,
     /// The ranges that the machine routes to other networks.
     pub host_routes: Vec<ipnet::Ipv4Net>,
     /// Validity of the node's certificate.
@@ -134,6 +136,9 @@ impl JoiningMachine {
             operator,
         };
         intent::found(&mut first, founding, now_ms);
+        if meta.has_https() {
+            first.put(self.acme.clone());
+        }
         let cluster =
             JoinedCluster { cluster_id: meta.cluster_id.clone(), incarnation: meta.incarnation, nodes: Vec::new() };
         self.install(&directory, &certificate, authority.certificate(), cluster)?;

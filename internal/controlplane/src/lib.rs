@@ -32,6 +32,7 @@ pub use enrolment::{
     Enrolment, JoinRequest, Joined, NODE_CERTIFICATE_VALIDITY, OPERATOR_CERTIFICATE_VALIDITY, authority_certificate,
     has_names, sign_node, sign_operator,
 };
+pub use follow::wake_on_changes;
 pub use forwarded_writes::ClusterWrites;
 pub use founding::JoiningMachine;
 pub use jaco_scheduler::intent::{NewToken, judge_exec};

@@ -119,6 +119,11 @@ fn check_authority(transaction: &mut Transaction, view: &View) {
 }
 
 impl Enrolment {
+    /// This node's key for sealed values.
+    pub fn sealing(&self) -> &Sealing {
+        &self.sealing
+    }
+
     /// One pass of the leader's loop for the data key: carries out the steps of [`plan_rotation`], each with a check of
     /// the term. Does nothing on a node that does not lead.
     ///

@@ -83,6 +83,15 @@ pub(crate) fn entities(view: &View) -> impl Iterator<Item = (&Arc<Record>, &Enti
 }
 
 impl Sealing {
+    /// The data keys with which this transaction seals its values. It is refused if the newest key is replaced meanwhile.
+    ///
+    /// # Errors
+    /// `internal` while this node has no copy of the newest data key.
+    pub fn keyring_for(&self, transaction: &mut Transaction, view: &View) -> Result<Keyring, UserError> {
+        check_newest(transaction, view);
+        self.newest_keyring(view)
+    }
+
     /// The data keys, which must include the newest one.
     ///
     /// # Errors

@@ -156,7 +156,8 @@ impl<'a> Input<'a> {
         let wants_kernel = |port: &&PortRoute| {
             let service = self.view.active_spec(&port.deployment).and_then(|spec| spec.services.get(&port.service));
             // A rule would take the port away from the program that has it.
-            let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port));
+            let is_taken = self.local.unavailable_ports.contains_key(&(port.protocol, port.host_port))
+                || jaco_types::is_ingress_port(port.protocol, port.host_port);
             service.is_some_and(|service| service.keep_client_address) && !is_taken
         };
         let ports = self.view.list::<PortRoute>().filter(wants_kernel).map(|port| {

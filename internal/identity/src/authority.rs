@@ -39,7 +39,7 @@ const AUTHORITY_BACK_DATING: Duration = MAX_VALIDITY;
 const MAX_ADDRESSES: usize = 64;
 
 /// The year 2500. A clock beyond it is wrong, and dates could overflow.
-const LATEST_MS: u64 = 16_725_225_600_000;
+pub(crate) const LATEST_MS: u64 = 16_725_225_600_000;
 
 /// The content of a node's certificate. The cluster is that of the authority.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -330,7 +330,7 @@ fn parameters(
 }
 
 /// A random serial number: positive, and without a zero byte at the start (RFC 5280, 4.1.2.2).
-fn serial() -> Result<SerialNumber, RandomError> {
+pub(crate) fn serial() -> Result<SerialNumber, RandomError> {
     let mut bytes = random::bytes::<16>()?;
     bytes[0] = bytes[0] & 0x7f | 0x40;
     Ok(SerialNumber::from_slice(bytes.as_slice()))

@@ -134,7 +134,7 @@ fn read(der: &[u8]) -> Result<Facts, CertificateError> {
     })
 }
 
-fn dns_names_of(certificate: &X509Certificate<'_>) -> Vec<String> {
+pub(crate) fn dns_names_of(certificate: &X509Certificate<'_>) -> Vec<String> {
     let names = certificate.subject_alternative_name().ok().flatten();
     let names = names.iter().flat_map(|names| &names.value.general_names);
     names
@@ -178,7 +178,7 @@ fn subject_of(certificate: &X509Certificate<'_>) -> Result<Subject, CertificateE
     }
 }
 
-fn milliseconds(seconds: i64) -> u64 {
+pub(crate) fn milliseconds(seconds: i64) -> u64 {
     u64::try_from(seconds).unwrap_or(0).saturating_mul(1000)
 }
 

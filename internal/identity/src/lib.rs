@@ -1,8 +1,8 @@
 //! Makes and verifies the cluster's certificates, tokens and sealed secrets, and makes every TLS configuration.
 //!
 //! Invariants:
-//! - No other crate makes a TLS configuration; `clippy.toml` and a policy test enforce that. Every configuration made
-//!   here verifies the peer's certificate against the cluster's authority.
+//! - No other crate makes a TLS configuration; `clippy.toml` and a policy test enforce that. Every configuration for the
+//!   cluster's own connections verifies the peer against the cluster's authority. The types named `Web…` are for the ingress and ACME.
 //! - Private keys, tokens and data keys are wiped from memory when dropped, and no `Debug` or `Display` shows them. The
 //!   TLS and certificate libraries keep copies while they sign; those are not wiped.
 //! - This crate does not decide about membership or permission. A [`PeerIdentity`] only names the holder of a verified
@@ -28,6 +28,7 @@ mod seal;
 mod subject;
 mod tls;
 mod token;
+mod web;
 
 #[cfg(test)]
 mod fixture;
@@ -51,8 +52,10 @@ pub use seal::{
 };
 pub use subject::{InvalidSubject, Subject};
 pub use tls::{
-    AcceptError, Acceptor, ClientOptions, ConfigError, ConnectError, Connector, Credential, CredentialError,
-    EXPIRED_NODE_GRACE, ExpectedNode, InvalidNodeName, LiveAuthorities, LiveCredential, NodeName, PeerIdentity,
-    Refusal, ServerOptions, TlsStream, Trust,
+    AcceptError, Acceptor, ClientHello, ClientOptions, ConfigError, ConnectError, Connector, Credential,
+    CredentialError, EXPIRED_NODE_GRACE, ExpectedNode, HelloReader, InvalidNodeName, LiveAuthorities, LiveCredential,
+    NodeName, PeerIdentity, Refusal, ServerOptions, SessionTickets, TlsStream, Trust, WebAcceptor, WebConnector,
+    WebStream,
 };
 pub use token::{InvalidJoinToken, InvalidToken, JoinSecret, JoinToken, OperatorToken, TokenHash};
+pub use web::{WebCertificate, WebError, WebFacts};

@@ -1,5 +1,6 @@
 //! Makes the TLS configurations of all connections. No other module may.
 //!
+//! [`web`] has those of the ingress and of ACME. For the cluster's own connections:
 //! - Connections use TLS 1.3 and HTTP/2 (ALPN `h2`) only. Both sides are verified against the cluster's authority; only
 //!   on the API port may a client have no certificate (bearer token, join).
 //! - A client names the node that it expects ([`ExpectedNode`]). Nodes expect each other by id, so they can use addresses
@@ -23,7 +24,9 @@ mod name;
 mod peer;
 mod refusal;
 mod stream;
+mod tickets;
 mod verify;
+mod web;
 
 pub use accept::{AcceptError, Acceptor, ServerOptions};
 pub use authorities::LiveAuthorities;
@@ -33,7 +36,10 @@ pub use name::{InvalidNodeName, NodeName};
 pub use peer::PeerIdentity;
 pub use refusal::Refusal;
 pub use stream::TlsStream;
+pub use tickets::SessionTickets;
 pub use verify::{EXPIRED_NODE_GRACE, ExpectedNode};
+pub(crate) use web::certified_key;
+pub use web::{ClientHello, HelloReader, WebAcceptor, WebConnector, WebStream};
 
 use std::fmt;
 use std::sync::Arc;

@@ -20,7 +20,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let ingress = Ingress::start(Options { workers, ..Options::new(vec![HttpListener::Bind(listen)]) })?;
     ingress.apply(&Table {
         down_nodes: Vec::new(),
-        routes: vec![RouteRule { domain: listen.ip().to_string(), path: String::new(), strip_path: false, backend: 0 }],
+        routes: vec![RouteRule {
+            domain: listen.ip().to_string(),
+            path: String::new(),
+            strip_path: false,
+            backend: 0,
+            ..RouteRule::default()
+        }],
         ports: Vec::new(),
         backends: vec![Backend {
             deployment: DeploymentName::new("bench")?,
@@ -28,7 +34,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             port: upstream.port(),
             protocol: UpstreamProtocol::Http1,
             endpoints: vec![Endpoint { remote: None, address: upstream, container: "upstream".to_owned() }],
+            is_starting: false,
         }],
+        ..Table::default()
     });
     // Runs until the process is killed.
     loop {

@@ -2,21 +2,25 @@
 //!
 //! This is the client's side of the ingress; [`proxy`](crate::proxy) handles the single requests.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 
 use http::HeaderValue;
 
+use crate::routes::live_route::RouteState;
 use crate::worker::Worker;
 use activity::Activity;
-use admission::ClientGuard;
+use opening::Peer;
 use unread_frames::UnreadFrames;
 
 pub(crate) mod accept;
 pub(crate) mod activity;
 pub(crate) mod admission;
 mod connection;
+mod opening;
+pub(crate) mod rates;
 mod small_writes;
+mod transport;
 pub(crate) mod unread_frames;
 
 /// A client's connection, shared by its requests and by the tunnel that one of them may open.
@@ -25,8 +29,9 @@ pub(crate) struct ClientConnection {
     pub(crate) activity: Arc<Activity>,
     /// The client's address as `X-Forwarded-For` has it.
     pub(crate) address: HeaderValue,
-    /// Keeps the connection counted until it, or the tunnel made from it, has ended.
-    pub(crate) guard: ClientGuard,
+    pub(crate) peer: Peer,
+    /// The route for which the connection is counted.
+    pub(crate) first_route: OnceLock<Arc<RouteState>>,
     /// Only for HTTP/2.
     pub(crate) unread: UnreadFrames,
 }
@@ -35,19 +40,20 @@ impl ClientConnection {
     /// Reserves memory for a request. Returns false if this client, or all clients together, hold too much already.
     pub(crate) fn reserve(&self, bytes: usize) -> bool {
         let shared = &self.worker.shared;
-        shared.memory.take(self.guard.memory(), bytes, (shared.limits.memory, shared.limits.memory_per_client))
+        shared.memory.take(self.peer.guard.memory(), bytes, (shared.limits.memory, shared.limits.memory_per_client))
     }
 
     pub(crate) fn give_back(&self, bytes: usize) {
-        self.worker.shared.memory.give_back(self.guard.memory(), bytes);
+        self.worker.shared.memory.give_back(self.peer.guard.memory(), bytes);
     }
 }
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
         self.give_back(self.unread.reserved_bytes());
-        if let Some(stats) = self.worker.stats() {
-            stats.closed.fetch_add(1, Relaxed);
+        self.worker.closed();
+        if let Some(counters) = self.first_route.get().and_then(|route| route.counters.get(self.worker.index)) {
+            counters.connections.fetch_sub(1, Relaxed);
         }
     }
 }

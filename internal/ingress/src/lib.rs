@@ -1,4 +1,4 @@
-//! Forwards a node's HTTP requests and the traffic of its published ports to running replicas.
+//! Forwards a node's HTTP and HTTPS requests and the traffic of its published ports to running replicas.
 //!
 //! # How it is put together
 //!
@@ -23,6 +23,7 @@
 //! Each thread owns its runtime, and the runtime owns every task started on it. [`Ingress::stop`] ends them within a deadline. The
 //! caller runs only [`Ingress::route_loop`].
 
+mod access_log;
 mod client;
 mod clock;
 mod limits;
@@ -30,6 +31,7 @@ mod listen;
 mod options;
 mod ports;
 mod proxy;
+mod proxy_protocol;
 mod routes;
 mod server;
 mod shared;
@@ -37,10 +39,14 @@ mod stats;
 mod upstream;
 mod worker;
 
+pub use access_log::AccessLogOptions;
 pub use limits::Limits;
-pub use listen::HttpListener;
+pub use listen::{HttpListener, Scheme};
 pub use options::Options;
 pub use ports::{PortKeeper, PortSocket, unavailable_ports_report};
-pub use routes::{Backend, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, UpstreamProtocol, render};
+pub use routes::{
+    Backend, Endpoint, Found, H2C_LABEL, PortRule, RouteRule, Router, Table, TableSecrets, Unseal, UpstreamProtocol,
+    render,
+};
 pub use server::{Ingress, RouteReport, StartError, WithdrawalResult};
-pub use stats::{DURATION_BUCKETS_MICROS, Stats};
+pub use stats::{DURATION_BUCKETS_MICROS, Finished, RouteStats, Stats};

@@ -4,6 +4,8 @@
 
 use std::time::Duration;
 
+use jaco_types::RateLimit;
+
 #[cfg(test)]
 mod tests;
 
@@ -53,6 +55,18 @@ pub struct Limits {
     pub eject_for: Duration,
     /// Further tries after a failed one. Few, so that a request that crashes a service does not reach all of its replicas.
     pub retries: u32,
+    /// TLS handshakes of one client; further connections are closed. The lasting rate takes a few hundredths of a core.
+    pub handshakes: RateLimit,
+    /// Passwords of one client that bcrypt checks. A right one is checked only once.
+    pub password_checks: RateLimit,
+    /// Time for the answer of `forward_auth`, and for a password's turn: only one is checked at a time.
+    pub auth_timeout: Duration,
+    /// Time for which a request waits for a replica that is starting.
+    pub hold_for: Duration,
+    /// Requests that wait in this way; one client may have an eighth. Further ones are answered with 503.
+    pub held_requests: u32,
+    /// Answers that are being compressed, each with up to 1 MiB. Further ones are sent as they are.
+    pub encoders: usize,
     /// TCP connections through all published ports, each with 64 KiB of buffers.
     pub port_connections: u32,
     /// The same for one client; further ones are closed at once. An eighth of what one port allows, so that one client cannot shut
@@ -98,6 +112,12 @@ impl Default for Limits {
             upstream_idle_timeout: Duration::from_secs(30),
             eject_for: Duration::from_secs(10),
             retries: 2,
+            handshakes: RateLimit { per_second: 200, burst: 2000 },
+            password_checks: RateLimit { per_second: 1, burst: 30 },
+            auth_timeout: Duration::from_secs(10),
+            hold_for: Duration::from_secs(10),
+            held_requests: 4096,
+            encoders: 64,
             port_connections: 32_768,
             port_connections_per_client: 1024,
             tcp_connections: 8192,

@@ -21,7 +21,26 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&KEEPALIVE)
 }
 
-/// Where HTTP is served.
+/// The two kinds of listeners.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scheme {
+    /// Plain HTTP.
+    Http,
+    /// TLS.
+    Https,
+}
+
+impl Scheme {
+    /// As in a URL.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Scheme::Http => "http",
+            Scheme::Https => "https",
+        }
+    }
+}
+
+/// Where HTTP or HTTPS is served.
 #[derive(Debug)]
 pub enum HttpListener {
     /// Bind this address: one socket per worker, by `SO_REUSEPORT`.
@@ -85,6 +104,18 @@ pub(crate) fn spread(http: Vec<HttpListener>, workers: usize) -> io::Result<Vec<
         }
     }
     Ok(spread)
+}
+
+/// Duplicates each socket once, also those that several workers share.
+pub(crate) fn distinct(spread: &[Vec<TcpListener>]) -> io::Result<Vec<TcpListener>> {
+    let mut sockets: Vec<(u64, TcpListener)> = Vec::new();
+    for socket in spread.iter().flatten() {
+        let cookie = SockRef::from(socket).cookie()?;
+        if !sockets.iter().any(|(known, _)| *known == cookie) {
+            sockets.push((cookie, socket.try_clone()?));
+        }
+    }
+    Ok(sockets.into_iter().map(|(_, socket)| socket).collect())
 }
 
 /// Binds one socket per worker. For port 0 the system chooses a port once, and all sockets use it.

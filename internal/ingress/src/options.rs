@@ -4,15 +4,30 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ipnet::IpNet;
+use jaco_identity::SealSecretKey;
+
+use crate::access_log::AccessLogOptions;
 use crate::limits::Limits;
 use crate::listen::HttpListener;
 use crate::ports::{NoKeeper, PortKeeper, PortSocket};
+use crate::routes::Unseal;
 
 /// How to start an [`Ingress`](crate::Ingress).
 #[derive(Debug)]
 pub struct Options {
     /// Where HTTP is served.
     pub http: Vec<HttpListener>,
+    /// Where HTTPS is served.
+    pub https: Vec<HttpListener>,
+    /// The addresses whose PROXY headers and `X-Forwarded-*` fields are believed.
+    pub trusted_proxies: Vec<IpNet>,
+    /// `None`: requests are not logged.
+    pub access_log: Option<AccessLogOptions>,
+    /// Opens the secrets in the store; `None` while the node belongs to no cluster.
+    pub unseal: Option<Arc<dyn Unseal>>,
+    /// Seals the secrets in `cache_file`; `None`: they are not cached.
+    pub cache_key: Option<SealSecretKey>,
     /// Threads that serve HTTP; 0 counts as 1.
     pub workers: usize,
     /// File for the last known table, `<data_dir>/ingress/cache/routes.json`; `None`: the table is not cached.
@@ -33,6 +48,11 @@ impl Options {
     pub fn new(http: Vec<HttpListener>) -> Self {
         Options {
             http,
+            https: Vec::new(),
+            trusted_proxies: Vec::new(),
+            access_log: None,
+            unseal: None,
+            cache_key: None,
             workers: 2,
             cache_file: None,
             port_address: IpAddr::V4(Ipv4Addr::UNSPECIFIED),

@@ -1,51 +1,64 @@
-//! Forwards a request to a replica of its route, and passes the answer back to the client.
+//! Answers one request: finds its route, applies the route's options, and forwards it to a replica.
 //!
-//! Everything that concerns a single request belongs here: its header fields, its bodies, its retries, and the answers that the ingress
-//! gives itself.
+//! The order is: ACME challenge, route, redirect to HTTPS, `allow`, `rate_limit`, `redirect`, `max_body`, `basic_auth`, `forward_auth`,
+//! `headers`, replica.
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use http::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING, UPGRADE};
-use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{Method, Request, Response, StatusCode, Uri, Version};
+use http::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
+use http::uri::PathAndQuery;
+use http::{Method, Request, Response, StatusCode, Version};
 use http_body::Body as _;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 
 use crate::client::ClientConnection;
+use crate::client::rates::Subject;
 use crate::routes::path::Target;
-use crate::routes::table::UpstreamProtocol;
-use crate::upstream::InFlightGuard;
 use crate::upstream::body::RequestBody;
-use crate::upstream::connect;
-use crate::worker::Worker;
+use compress::Encoder;
 use exchange::Exchange;
+use origin::Origin;
+use outbound::{Answer, Outbound, Recipient};
 use reply::Refusal;
-use request_body::{EndsUpload, Upload, stream_body};
-use response_body::{BorrowedConnection, ResponseBody, Tally};
+use request_body::{Upload, stream_body};
+use response_body::ResponseBody;
+use routing::{Destination, Routed};
+use tally::Tally;
 
+mod basic_auth;
+mod compress;
 pub(crate) mod exchange;
+mod forward_auth;
 mod headers;
+mod origin;
+mod outbound;
 pub(crate) mod reply;
 pub(crate) mod request_body;
 pub(crate) mod response_body;
+mod routing;
+mod sticky;
 pub(crate) mod streams;
+mod tally;
 mod tunnel;
+
+type Outcome = Result<Response<ResponseBody>, Refusal>;
 
 /// Answers one request. Never fails: a request that cannot be forwarded gets an answer from the ingress itself.
 pub(crate) async fn serve(
     client: Arc<ClientConnection>,
     request: Request<Incoming>,
 ) -> Result<Response<ResponseBody>, Infallible> {
-    let mut tally = Tally::begin(&client);
-    let version = request.version();
-    let mut response = match forward(&client, request).await {
-        Ok(response) => response,
-        Err(refusal) => refusal.response(),
-    };
+    let (shared, peer, version) = (&client.worker.shared, &client.peer, request.version());
+    let mut origin = Origin { address: peer.addresses.client.ip().to_canonical(), scheme: peer.scheme };
+    if peer.is_trusted {
+        origin = origin.behind_proxy(request.headers(), |address| shared.trusts(address));
+    }
+    let line = shared.access_log.as_ref().map(|log| log.begin(&request, origin.address, origin.scheme.as_str()));
+    let mut tally = Tally::begin(&client, line);
+    let mut response = route(&client, origin, request, &mut tally).await.unwrap_or_else(Refusal::response);
     tally.status = response.status().as_u16();
     if client.worker.is_draining() && version < Version::HTTP_2 && response.status() != StatusCode::SWITCHING_PROTOCOLS
     {
@@ -54,78 +67,156 @@ pub(crate) async fn serve(
     Ok(response.map(|body| body.with_tally(tally)))
 }
 
-/// A request on its way to a replica, with everything that another try needs.
-struct Outbound {
-    host: HeaderValue,
-    target: Target,
-    upload: Option<Arc<Upload>>,
-    /// Copy of the request's head, to send it again after it was written; `None` for a request that must not be sent twice.
-    repeatable: Option<(Method, HeaderMap)>,
-    /// Replicas that failed.
-    tried: Vec<SocketAddr>,
-    tries: u32,
-    /// Use new connections only: an idle one turned out to be closed, and others may be closed as well.
-    fresh_only: bool,
-}
-
-async fn forward(
+async fn route(
     client: &Arc<ClientConnection>,
+    origin: Origin,
     request: Request<Incoming>,
-) -> Result<Response<ResponseBody>, Refusal> {
+    tally: &mut Tally,
+) -> Outcome {
     if request.method() == Method::CONNECT {
         return Err(Refusal::Connect);
     }
-    let limit = client.worker.shared.limits.request_body;
-    let too_large = limit.is_some_and(|limit| request.body().size_hint().lower() > limit);
-    let upgradable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
-    let (parts, body) = request.into_parts();
     let exchange = streams::exchange_of(client);
-    let length = body.size_hint().upper();
+    let (parts, body) = request.into_parts();
     // From here on, a body that is dropped before its end is noticed.
-    let (body, upload) = stream_body(body, limit, &exchange);
-    let mut request = Request::from_parts(parts, body);
-    let host = headers::host_of(&request).ok_or(Refusal::BadHost)?;
-    let target = Target::of(request.uri()).map_err(|_| Refusal::BadPath)?;
-    if upload.is_some() && !headers::is_plainly_framed(request.headers()) {
-        return Err(Refusal::TransferCoding);
+    let (body, upload) = stream_body(body, &exchange);
+    let request = Request::from_parts(parts, body);
+    let destination = Destination {
+        scheme: client.peer.scheme,
+        host: headers::host_of(&request).ok_or(Refusal::BadHost)?,
+        target: Target::of(request.uri()).map_err(|_| Refusal::BadPath)?,
+    };
+    let (route, path) = {
+        let table = client.worker.shared.table.load();
+        if let Some(answer) = destination.key_authorization(&table) {
+            return Ok(reply::text(StatusCode::OK, answer));
+        }
+        destination.route(&table)?
+    };
+    let routed = Routed { client, origin, destination, route: tally.set_route(route) };
+    let outcome = match answer_without_replica(&routed, &path) {
+        Some(outcome) => outcome,
+        None => forward(&routed, path, request, upload, exchange).await,
+    };
+    let mut response = outcome.unwrap_or_else(Refusal::response);
+    routed.route.response_headers.apply(response.headers_mut());
+    Ok(response)
+}
+
+/// The redirects and refusals that depend on neither the request's fields nor its body.
+fn answer_without_replica(routed: &Routed<'_>, path: &PathAndQuery) -> Option<Outcome> {
+    let Routed { client, origin, destination, route } = routed;
+    let shared = &client.worker.shared;
+    if destination.needs_https(route, origin.scheme) {
+        return Some(reply::redirect(StatusCode::PERMANENT_REDIRECT, destination.https_url(shared.https_port)));
     }
-    if too_large {
-        return Err(Refusal::BodyTooLarge);
+    if !route.allows(origin.address) {
+        return Some(Err(Refusal::Forbidden));
     }
-    if !exchange.reserve(headers::size_of(request.headers()), length) {
-        return Err(Refusal::ClientMemory);
+    if let Some(limit) = route.options.rate_limit
+        && let Err(wait) =
+            shared.rates.take(Subject::Route(route.state.id), origin.address, limit, shared.clock.now_micros())
+    {
+        return Some(Err(Refusal::RateLimited(wait)));
     }
+    if route.lacks_secrets {
+        return Some(Err(Refusal::AuthUnavailable));
+    }
+    let (status, url) = routing::redirect_of(route.options.redirect.as_ref()?, path);
+    Some(reply::redirect(status, url))
+}
+
+async fn forward(
+    routed: &Routed<'_>,
+    path: PathAndQuery,
+    mut request: Request<RequestBody>,
+    upload: Option<Arc<Upload>>,
+    exchange: Arc<Exchange>,
+) -> Outcome {
+    let Routed { client, origin, route, .. } = routed;
+    let (shared, options) = (&client.worker.shared, &route.options);
+    check_size(routed, &request, upload.as_deref(), &exchange)?;
+    let client_side = prepare_head(routed, &mut request);
+    if !options.basic_auth.is_empty() {
+        Box::pin(basic_auth::check(shared, route, origin.address, request.headers_mut())).await?;
+    }
+    if let Some(auth) = &options.forward_auth
+        && let Some(refusal) = Box::pin(forward_auth::ask(routed, auth, &mut request)).await?
+    {
+        return answer_client(refusal, None, exchange);
+    }
+    let encoding = compress::choose(&options.compress, request.headers());
+    let preferred = options.sticky.then(|| sticky::read(route, request.headers())).flatten();
+    route.request_headers.apply(request.headers_mut());
+    let outbound = Outbound::new(routed, Recipient::Service { preferred }, path, upload);
+    let answer = match options.timeout_ms.map(Duration::from_millis).or(shared.limits.response_timeout) {
+        None => outbound.send(request).await?,
+        Some(limit) => Box::pin(tokio::time::timeout(limit, outbound.send(request)))
+            .await
+            .map_err(|_| Refusal::UpstreamTimeout)??,
+    };
+    let upstream = answer.1.target.upstream().id;
+    let mut response = answer_client(answer, client_side, exchange)?;
+    if options.sticky && preferred != Some(upstream) {
+        sticky::set(route, upstream, origin.scheme, response.headers_mut());
+    }
+    if !options.compress.is_empty() {
+        let permit = Arc::clone(&shared.encoders).try_acquire_owned().ok();
+        response.body_mut().encoder = Encoder::begin(&mut response, encoding, permit);
+    }
+    Ok(response)
+}
+
+/// Limits the request's body, and reserves its memory.
+fn check_size(
+    routed: &Routed<'_>,
+    request: &Request<RequestBody>,
+    upload: Option<&Upload>,
+    exchange: &Exchange,
+) -> Result<(), Refusal> {
+    let size = request.body().size_hint();
+    if let Some(upload) = upload {
+        let limit = routed.route.options.max_body.or(routed.client.worker.shared.limits.request_body);
+        if !headers::is_plainly_framed(request.headers()) {
+            return Err(Refusal::TransferCoding);
+        }
+        if limit.is_some_and(|limit| size.lower() > limit) {
+            return Err(Refusal::BodyTooLarge);
+        }
+        upload.set_route(&routed.route.state, limit);
+    }
+    if exchange.reserve(headers::size_of(request.headers()), size.upper()) {
+        Ok(())
+    } else {
+        Err(Refusal::ClientMemory)
+    }
+}
+
+/// Turns the client's header fields into those for a replica. Returns the client's side of an upgrade, if it asks for one.
+fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Option<OnUpgrade> {
+    let Routed { client, origin, destination, .. } = routed;
+    let upgradable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
     let switch = headers::clean_request(request.headers_mut(), upgradable);
-    let client_side = switch.as_ref().map(|_| hyper::upgrade::on(&mut request));
     if request.version() == Version::HTTP_2 {
         headers::join_cookies(request.headers_mut());
     }
-    let mut outbound =
-        Outbound { host, target, repeatable: None, upload, tried: Vec::new(), tries: 0, fresh_only: false };
     if request.uri().authority().is_some() {
-        request.headers_mut().insert(HOST, outbound.host.clone());
+        request.headers_mut().insert(HOST, destination.host.clone());
     }
-    headers::set_forwarded(request.headers_mut(), &client.address, outbound.host.clone());
-    if let Some(protocol) = switch {
-        request.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
-        request.headers_mut().insert(UPGRADE, protocol);
-    }
-    if outbound.upload.is_none() && request.method().is_idempotent() {
-        outbound.repeatable = Some((request.method().clone(), request.headers().clone()));
-    }
-    let (answer, mut borrowed) = outbound.send(&client.worker, request).await?;
-    borrowed.upload = outbound.upload.take().map(EndsUpload);
-    exchange.answer_begins();
-    answer_client(client, answer, borrowed, client_side, exchange)
+    let reported = client.peer.is_trusted.then(|| origin.address.to_string().parse().ok()).flatten();
+    headers::set_forwarded(
+        request.headers_mut(),
+        reported.as_ref().unwrap_or(&client.address),
+        origin.scheme.as_str(),
+        destination.host.clone(),
+    );
+    request.headers_mut().insert(UPGRADE, switch?);
+    request.headers_mut().insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    Some(hyper::upgrade::on(request))
 }
 
-fn answer_client(
-    client: &Arc<ClientConnection>,
-    mut answer: Response<Incoming>,
-    borrowed: BorrowedConnection,
-    client_side: Option<OnUpgrade>,
-    exchange: Arc<Exchange>,
-) -> Result<Response<ResponseBody>, Refusal> {
+fn answer_client((mut answer, borrowed): Answer, client_side: Option<OnUpgrade>, exchange: Arc<Exchange>) -> Outcome {
+    exchange.answer_begins();
     if answer.status() == StatusCode::SWITCHING_PROTOCOLS {
         // The client cannot follow an upstream that switches protocols without being asked.
         let client_side = client_side.ok_or(Refusal::Upstream)?;
@@ -133,233 +224,9 @@ fn answer_client(
             // The task ends by itself when it has handed the socket over to the tunnel.
             connection.task.detach();
         }
-        return Ok(tunnel::switch(client, client_side, answer, borrowed.target));
+        return Ok(tunnel::switch(&exchange.client, client_side, answer, borrowed.target));
     }
     headers::clean_response(answer.headers_mut());
     *answer.version_mut() = Version::HTTP_11;
     Ok(answer.map(|body| ResponseBody::upstream(body, borrowed, exchange)))
-}
-
-/// Why a try failed.
-enum Failure {
-    /// No connection could be opened, so the request was not sent.
-    Unconnected(Box<Request<RequestBody>>),
-    /// The connection ended before an answer began; `request` is there if it was never written.
-    Unanswered { request: Option<Box<Request<RequestBody>>>, reused: bool },
-    /// The answer is not valid HTTP.
-    Unreadable,
-    /// No answer began in time.
-    Timeout,
-}
-
-impl Outbound {
-    /// Sends the request; after a failure that allows it, sends the request again, usually to another replica.
-    async fn send(
-        &mut self,
-        worker: &Arc<Worker>,
-        mut request: Request<RequestBody>,
-    ) -> Result<(Response<Incoming>, BorrowedConnection), Refusal> {
-        loop {
-            let (target, path) = match self.pick(worker) {
-                Ok(picked) => picked,
-                // Every replica was tried and failed.
-                Err(Refusal::NoReplica) if self.tries > 0 => return Err(Refusal::Upstream),
-                Err(refusal) => return Err(refusal),
-            };
-            let protocol = target.upstream().key.protocol;
-            self.adapt(&mut request, protocol, path)?;
-            let sent = match protocol {
-                UpstreamProtocol::Http1 => send_http1(worker, target, request, self.fresh_only).await,
-                UpstreamProtocol::H2c => Box::pin(send_http2(worker, target, request)).await,
-            };
-            match sent {
-                Ok(answered) => return Ok(answered),
-                Err((failure, target)) => request = self.after_failure(worker, failure, &target)?,
-            }
-        }
-    }
-
-    /// Chooses the replica for this try; returns it with the path and query to send.
-    fn pick(&self, worker: &Worker) -> Result<(InFlightGuard, PathAndQuery), Refusal> {
-        let table = worker.shared.table.load();
-        let host = self.host.to_str().map_err(|_| Refusal::BadHost)?;
-        let (found, path) = table.router.find_target(host, &self.target).ok_or(Refusal::NoRoute)?;
-        let target =
-            found.value.choose(worker.random(), worker.shared.clock.now_ms(), &self.tried).ok_or(Refusal::NoReplica)?;
-        Ok((target, without_prefix(path, found.strip)?))
-    }
-
-    /// Adapts the request's target, version and framing to the upstream's protocol.
-    fn adapt(
-        &self,
-        request: &mut Request<RequestBody>,
-        protocol: UpstreamProtocol,
-        path: PathAndQuery,
-    ) -> Result<(), Refusal> {
-        match protocol {
-            UpstreamProtocol::Http1 => {
-                // Most requests already have the right target. A request that was tried over HTTP/2 before has lost its Host field.
-                if request.uri().authority().is_some() || request.uri().path_and_query() != Some(&path) {
-                    *request.uri_mut() = Uri::from(path);
-                    request.headers_mut().insert(HOST, self.host.clone());
-                }
-                *request.version_mut() = Version::HTTP_11;
-                if self.upload.is_some() && !request.headers().contains_key(CONTENT_LENGTH) {
-                    request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
-                }
-            }
-            UpstreamProtocol::H2c => {
-                let mut parts = http::uri::Parts::default();
-                parts.scheme = Some(Scheme::HTTP);
-                parts.authority = Some(Authority::try_from(self.host.as_bytes()).map_err(|_| Refusal::BadHost)?);
-                parts.path_and_query = Some(path);
-                *request.uri_mut() = Uri::from_parts(parts).map_err(|_| Refusal::BadHost)?;
-                *request.version_mut() = Version::HTTP_2;
-                for name in [HOST, TRANSFER_ENCODING, CONNECTION, UPGRADE] {
-                    request.headers_mut().remove(name);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Counts a failed try; returns the request if it may be sent again.
-    fn after_failure(
-        &mut self,
-        worker: &Worker,
-        failure: Failure,
-        target: &InFlightGuard,
-    ) -> Result<Request<RequestBody>, Refusal> {
-        if let Some(upload) = &self.upload {
-            if upload.is_too_large() {
-                return Err(Refusal::BodyTooLarge);
-            }
-            if upload.is_broken() {
-                return Err(Refusal::BadBody);
-            }
-        }
-        let upstream = target.upstream();
-        let (request, refusal, stale) = match failure {
-            Failure::Unconnected(request) => (Some(request), Refusal::Upstream, false),
-            Failure::Unanswered { request, reused } => (request, Refusal::Upstream, reused),
-            Failure::Unreadable => return Err(Refusal::Upstream),
-            Failure::Timeout => return Err(Refusal::UpstreamTimeout),
-        };
-        if stale {
-            // An upstream that has closed an idle connection may still be healthy.
-            self.fresh_only = true;
-        } else {
-            upstream.eject(worker.shared.clock.now_ms(), worker.shared.limits.eject_for);
-            self.tried.push(upstream.key.address);
-            tracing::debug!(address = %upstream.key.address, "upstream failed; left out for a while");
-        }
-        let stats = worker.stats();
-        if let Some(stats) = stats {
-            stats.upstream_failures.fetch_add(1, Relaxed);
-        }
-        let request = match (request, &self.repeatable) {
-            (Some(request), _) => *request,
-            (None, Some((method, headers))) => rebuild(method.clone(), headers.clone()),
-            (None, None) => return Err(refusal),
-        };
-        if self.tries >= worker.shared.limits.retries {
-            return Err(refusal);
-        }
-        self.tries += 1;
-        if let Some(stats) = stats {
-            stats.retries.fetch_add(1, Relaxed);
-        }
-        Ok(request)
-    }
-}
-
-/// Path and query without their first `strip` bytes.
-fn without_prefix(whole: &PathAndQuery, strip: usize) -> Result<PathAndQuery, Refusal> {
-    if strip == 0 {
-        return Ok(whole.clone());
-    }
-    let rest = whole.as_str().get(strip..).unwrap_or_default();
-    let stripped = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
-    PathAndQuery::try_from(stripped).map_err(|_| Refusal::BadPath)
-}
-
-fn rebuild(method: Method, headers: HeaderMap) -> Request<RequestBody> {
-    let mut request = Request::new(RequestBody::Empty);
-    *request.method_mut() = method;
-    *request.headers_mut() = headers;
-    request
-}
-
-type Sent = Result<(Response<Incoming>, BorrowedConnection), (Failure, InFlightGuard)>;
-
-async fn send_http1(
-    worker: &Arc<Worker>,
-    target: InFlightGuard,
-    request: Request<RequestBody>,
-    fresh_only: bool,
-) -> Sent {
-    let limits = &worker.shared.limits;
-    let idle = if fresh_only { None } else { target.upstream().take_http1(worker.index, limits.upstream_idle_timeout) };
-    let reused = idle.is_some();
-    let mut connection = match idle {
-        Some(connection) => connection,
-        None => match Box::pin(connect::http1(worker, target.upstream())).await {
-            Ok(connection) => connection,
-            Err(error) => {
-                tracing::debug!(address = %target.upstream().key.address, %error, "upstream not reached");
-                return Err((Failure::Unconnected(Box::new(request)), target));
-            }
-        },
-    };
-    let answer = connection.sender.try_send_request(request);
-    let answer = match limits.response_timeout {
-        None => answer.await,
-        Some(bound) => match Box::pin(tokio::time::timeout(bound, answer)).await {
-            Ok(answer) => answer,
-            Err(_elapsed) => return Err((Failure::Timeout, target)),
-        },
-    };
-    match answer {
-        Ok(answer) => Ok((
-            answer,
-            BorrowedConnection { worker: Arc::clone(worker), target, connection: Some(connection), upload: None },
-        )),
-        Err(mut error) => {
-            let request = error.take_message().map(Box::new);
-            Err((failure_of(error.error(), request, reused), target))
-        }
-    }
-}
-
-async fn send_http2(worker: &Arc<Worker>, target: InFlightGuard, request: Request<RequestBody>) -> Sent {
-    let shared = target.upstream().shared_http2(worker.index);
-    let reused = shared.is_some();
-    let mut sender = match shared {
-        Some(sender) => sender,
-        None => match connect::http2(worker, target.upstream()).await {
-            Ok(sender) => sender,
-            Err(_error) => return Err((Failure::Unconnected(Box::new(request)), target)),
-        },
-    };
-    let answer = sender.try_send_request(request);
-    let answer = match worker.shared.limits.response_timeout {
-        None => answer.await,
-        Some(bound) => match tokio::time::timeout(bound, answer).await {
-            Ok(answer) => answer,
-            Err(_elapsed) => return Err((Failure::Timeout, target)),
-        },
-    };
-    match answer {
-        Ok(answer) => {
-            Ok((answer, BorrowedConnection { worker: Arc::clone(worker), target, connection: None, upload: None }))
-        }
-        Err(mut error) => {
-            let request = error.take_message().map(Box::new);
-            Err((failure_of(error.error(), request, reused), target))
-        }
-    }
-}
-
-fn failure_of(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, reused: bool) -> Failure {
-    if error.is_parse() { Failure::Unreadable } else { Failure::Unanswered { request, reused } }
 }

@@ -5,10 +5,12 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use jaco_identity::SealSecretKey;
 use jaco_state::{Store, View, WatchFrom, Watcher};
 use jaco_types::{NodeId, Part, UnavailablePorts};
 use tokio::runtime::{Builder, Runtime};
@@ -16,12 +18,14 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::access_log::AccessLog;
 use crate::client::accept;
-use crate::listen;
+use crate::listen::{self, Scheme};
 use crate::options::Options;
 use crate::ports;
 use crate::routes::cache;
 use crate::routes::render::render;
+use crate::routes::secrets::{TableSecrets, Unseal};
 use crate::routes::table::Table;
 use crate::shared::Shared;
 use crate::stats::Stats;
@@ -40,8 +44,11 @@ const TABLE_WAIT: Duration = Duration::from_secs(1);
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// An HTTP address is taken, or a socket is unusable.
-    #[error("the ingress cannot listen for HTTP")]
-    Listen(#[source] io::Error),
+    #[error("the ingress cannot listen for {}", .0.as_str().to_uppercase())]
+    Listen(Scheme, #[source] io::Error),
+    /// The file of the access log cannot be opened.
+    #[error("the access log cannot be written")]
+    AccessLog(#[source] io::Error),
     /// The system refused a thread or an event queue.
     #[error("the ingress cannot start a serving thread")]
     Thread(#[source] io::Error),
@@ -73,7 +80,11 @@ pub struct RouteReport {
 pub struct Ingress {
     shared: Arc<Shared>,
     cache_file: Option<PathBuf>,
-    sockets: Mutex<Vec<TcpListener>>,
+    cache_key: Option<SealSecretKey>,
+    unseal: Option<Arc<dyn Unseal>>,
+    /// Log index of the view whose table is in force.
+    applied_index: watch::Sender<u64>,
+    sockets: Mutex<Vec<(Scheme, TcpListener)>>,
     threads: Mutex<Vec<Serving>>,
     addresses: Vec<SocketAddr>,
 }
@@ -88,30 +99,42 @@ impl Ingress {
     /// Opens the sockets, loads the cached table, and starts serving it. Blocks briefly; needs no runtime.
     pub fn start(options: Options) -> Result<Self, StartError> {
         let workers = options.workers.max(1);
-        let spread = listen::spread(options.http, workers).map_err(StartError::Listen)?;
-        let sockets = distinct(&spread).map_err(StartError::Listen)?;
-        let mut addresses: Vec<SocketAddr> = Vec::new();
-        for address in sockets.iter().filter_map(|socket| socket.local_addr().ok()) {
-            if !addresses.contains(&address) {
-                addresses.push(address);
+        let (mut sockets, mut by_worker) = (Vec::new(), Vec::from_iter((0..workers).map(|_| Vec::new())));
+        for (scheme, listeners) in [(Scheme::Http, options.http), (Scheme::Https, options.https)] {
+            let failed = |error| StartError::Listen(scheme, error);
+            let spread = listen::spread(listeners, workers).map_err(failed)?;
+            sockets.extend(listen::distinct(&spread).map_err(failed)?.into_iter().map(|socket| (scheme, socket)));
+            for (own, listeners) in by_worker.iter_mut().zip(spread) {
+                own.extend(listeners.into_iter().map(|listener| (scheme, listener)));
             }
         }
-        let shared = Arc::new(Shared::new(options.limits, workers));
+        let mut shared = Shared::new(options.limits, workers);
+        shared.trusted_proxies = options.trusted_proxies;
+        shared.access_log = options.access_log.map(AccessLog::start).transpose().map_err(StartError::AccessLog)?;
+        if let Some((_, socket)) = sockets.iter().find(|(scheme, _)| *scheme == Scheme::Https) {
+            shared.https_port = socket.local_addr().map_err(|error| StartError::Listen(Scheme::Https, error))?.port();
+        }
+        let shared = Arc::new(shared);
+        let mut addresses: Vec<SocketAddr> =
+            sockets.iter().filter_map(|(_, socket)| socket.local_addr().ok()).collect();
+        addresses.dedup();
         let ingress = Ingress {
             shared: Arc::clone(&shared),
             cache_file: options.cache_file,
+            cache_key: options.cache_key,
+            unseal: options.unseal,
+            applied_index: watch::Sender::new(0),
             sockets: Mutex::new(sockets),
             threads: Mutex::default(),
             addresses,
         };
         ingress.load_cache();
-        for (index, listeners) in spread.into_iter().enumerate() {
+        for (index, listeners) in by_worker.into_iter().enumerate() {
             let worker = Arc::new(Worker::new(index, Arc::clone(&shared)));
             ingress.spawn(&format!("ingress-{index}"), move |runtime| {
                 let _context = runtime.enter();
-                let listeners: Result<Vec<_>, _> =
-                    listeners.into_iter().map(tokio::net::TcpListener::from_std).collect();
-                listeners.map(|listeners| accept::run(worker, listeners))
+                let register = |(scheme, listener)| Ok((scheme, tokio::net::TcpListener::from_std(listener)?));
+                Ok(accept::run(worker, listeners.into_iter().map(register).collect::<io::Result<_>>()?))
             })?;
         }
         let setup =
@@ -127,7 +150,7 @@ impl Ingress {
         F: Future<Output = ()> + Send + 'static,
     {
         let runtime = Builder::new_current_thread().enable_all().build().map_err(StartError::Thread)?;
-        let future = make(&runtime).map_err(StartError::Listen)?;
+        let future = make(&runtime).map_err(StartError::Thread)?;
         let (alive, ended) = oneshot::channel();
         let thread = std::thread::Builder::new()
             .name(name.to_owned())
@@ -144,7 +167,7 @@ impl Ingress {
 
     fn load_cache(&self) {
         let Some(path) = &self.cache_file else { return };
-        match cache::load(path) {
+        match cache::load(path, self.cache_key.as_ref()) {
             Ok(Some(table)) => {
                 self.shared.apply(&table);
                 tracing::info!(routes = table.routes.len(), "serving the last known routes until the store is read");
@@ -154,16 +177,20 @@ impl Ingress {
         }
     }
 
-    /// The addresses HTTP is served on.
+    /// The addresses that are served: those of HTTP, then those of HTTPS.
     pub fn addresses(&self) -> &[SocketAddr] {
         &self.addresses
     }
 
-    /// Duplicates of every HTTP socket, to be handed to the service manager or the next process
+    /// Duplicates of every socket of a scheme, to be handed to the service manager or the next process
     /// ([`HttpListener::Inherited`](crate::HttpListener::Inherited)). While a duplicate is open, connections that arrive after
     /// [`Ingress::stop`] wait in the socket's queue instead of being refused.
-    pub fn listeners(&self) -> io::Result<Vec<OwnedFd>> {
-        lock(&self.sockets).iter().map(|socket| socket.try_clone().map(OwnedFd::from)).collect()
+    pub fn listeners(&self, scheme: Scheme) -> io::Result<Vec<OwnedFd>> {
+        lock(&self.sockets)
+            .iter()
+            .filter(|(own, _)| *own == scheme)
+            .map(|(_, socket)| socket.try_clone().map(OwnedFd::from))
+            .collect()
     }
 
     /// Puts a table in force; requests in flight go on as they began. Returns whether the table differs from the previous one. The first
@@ -244,17 +271,19 @@ impl Ingress {
     }
 
     async fn take_view(&self, view: &View, own: NodeId) -> RouteReport {
-        let table = render(view, own);
+        let secrets = self.unseal.as_deref().map(|unseal| TableSecrets::open(view, unseal)).unwrap_or_default();
+        let table = Table { secrets, ..render(view, own) };
+        let is_changed = self.apply(&table);
+        self.applied_index.send_replace(view.index());
         let mut report = RouteReport {
             index: view.index(),
             routes: table.routes.len(),
             ports: table.ports.len(),
             cache_error: None,
         };
-        if self.apply(&table)
-            && let Some(path) = self.cache_file.clone()
-        {
-            let stored = tokio::task::spawn_blocking(move || cache::store(&path, &table)).await;
+        if is_changed && let Some(path) = self.cache_file.clone() {
+            let key = self.cache_key.clone();
+            let stored = tokio::task::spawn_blocking(move || cache::store(&path, key.as_ref(), &table)).await;
             report.cache_error = match stored {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => Some(error.to_string()),
@@ -262,6 +291,12 @@ impl Ingress {
             };
         }
         report
+    }
+
+    /// Waits until the change of the routing with this log index is in force. The caller sets the deadline.
+    pub async fn until_applied(&self, index: u64) {
+        // The sender lives as long as `self`, so this cannot fail.
+        drop(self.applied_index.subscribe().wait_for(|applied| *applied >= index).await);
     }
 
     /// Published ports that cannot be opened on this node, with the reason. The ingress tries them again every second.
@@ -275,6 +310,11 @@ impl Ingress {
         for worker in &self.shared.stats {
             worker.add_to(&mut sum);
         }
+        for (name, route) in &self.shared.state().registry.routes {
+            let sum = sum.routes.entry(name.clone()).or_default();
+            route.counters.iter().for_each(|worker| worker.add_to(sum));
+        }
+        sum.dropped_log_lines = self.shared.access_log.as_ref().map_or(0, |log| log.dropped.load(Relaxed));
         sum
     }
 
@@ -342,18 +382,6 @@ impl Drop for Undo {
             self.shared.state().registry.restore(&container);
         }
     }
-}
-
-/// Duplicates each socket once, also those that several workers share.
-fn distinct(spread: &[Vec<TcpListener>]) -> io::Result<Vec<TcpListener>> {
-    let mut sockets: Vec<(u64, TcpListener)> = Vec::new();
-    for socket in spread.iter().flatten() {
-        let cookie = socket2::SockRef::from(socket).cookie()?;
-        if !sockets.iter().any(|(known, _)| *known == cookie) {
-            sockets.push((cookie, socket.try_clone()?));
-        }
-    }
-    Ok(sockets.into_iter().map(|(_, socket)| socket).collect())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

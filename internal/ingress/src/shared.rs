@@ -1,17 +1,23 @@
 //! Holds the state that all threads of an ingress share: the table, limits, counters and stop signals.
 
+use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
-use jaco_types::UnavailablePorts;
-use tokio::sync::watch;
+use ipnet::IpNet;
+use jaco_identity::{SessionTickets, SystemWallClock, WallClock, WebAcceptor, WebCertificate, WebError};
+use jaco_types::{HTTPS_PORT, UnavailablePorts};
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::access_log::AccessLog;
 use crate::client::admission::{Budget, ClientCount};
+use crate::client::rates::Rates;
 use crate::clock::Clock;
 use crate::limits::Limits;
-use crate::routes::compiled::{LiveTable, Registry};
+use crate::routes::compiled::{LiveTable, Registry, Setup};
 use crate::routes::table::Table;
 use crate::stats::WorkerStats;
 
@@ -27,6 +33,17 @@ pub(crate) struct Shared {
     pub(crate) clients: Arc<ClientCount>,
     /// Memory that requests in flight have reserved.
     pub(crate) memory: Budget,
+    pub(crate) rates: Rates,
+    /// Requests that wait for a starting replica.
+    pub(crate) held: Arc<ClientCount>,
+    /// One permit, so that bcrypt never takes more than one core.
+    pub(crate) password_check: Arc<Semaphore>,
+    pub(crate) encoders: Arc<Semaphore>,
+    pub(crate) access_log: Option<AccessLog>,
+    pub(crate) https_port: u16,
+    pub(crate) trusted_proxies: Vec<IpNet>,
+    tickets: Arc<SessionTickets>,
+    placeholder: OnceLock<Result<WebAcceptor, WebError>>,
     pub(crate) stats: Box<[WorkerStats]>,
     /// Published ports that cannot be opened, with the reason.
     pub(crate) unavailable_ports: watch::Sender<UnavailablePorts>,
@@ -71,6 +88,15 @@ impl Shared {
             state: Mutex::default(),
             clients: Arc::new(ClientCount::new(limits.connections, limits.connections_per_client)),
             memory: Budget::default(),
+            rates: Rates::default(),
+            held: Arc::new(ClientCount::new(limits.held_requests, limits.held_requests)),
+            password_check: Arc::new(Semaphore::new(1)),
+            encoders: Arc::new(Semaphore::new(limits.encoders)),
+            access_log: None,
+            https_port: HTTPS_PORT,
+            trusted_proxies: Vec::new(),
+            tickets: Arc::new(SessionTickets::new(SystemWallClock)),
+            placeholder: OnceLock::new(),
             stats: (0..workers).map(|_| WorkerStats::default()).collect(),
             unavailable_ports: watch::Sender::default(),
             stop: Stop::default(),
@@ -83,13 +109,30 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(crate) fn trusts(&self, address: IpAddr) -> bool {
+        self.trusted_proxies.iter().any(|range| range.contains(&address.to_canonical()))
+    }
+
+    /// Ends TLS for names without a certificate.
+    pub(crate) fn placeholder(&self) -> io::Result<WebAcceptor> {
+        let make = || {
+            WebAcceptor::new(
+                &WebCertificate::placeholder(SystemWallClock.now_ms())?,
+                &Arc::new(SessionTickets::new(SystemWallClock)),
+            )
+        };
+        self.placeholder.get_or_init(make).clone().map_err(io::Error::other)
+    }
+
     /// Puts a table in force. Returns false if it already is.
     pub(crate) fn apply(&self, table: &Table) -> bool {
         let mut state = self.state();
         if state.current.as_ref() == Some(table) {
             return false;
         }
-        let live = state.registry.compile(table, self.workers);
+        let hold_until_ms = self.clock.now_ms() + self.limits.hold_for.as_millis() as u64;
+        let live =
+            state.registry.compile(table, &Setup { workers: self.workers, tickets: &self.tickets, hold_until_ms });
         state.current = Some(table.clone());
         self.table.store(Arc::new(live));
         self.notify();

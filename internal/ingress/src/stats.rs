@@ -1,5 +1,6 @@
 //! Counts requests, connections and bytes. Each worker has its own counters; they are added up when read.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Upper bounds of the duration buckets in microseconds; one more bucket above them is unbounded.
@@ -9,13 +10,8 @@ pub const DURATION_BUCKETS_MICROS: [u64; 13] =
 /// Counters of all workers since the start.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// Finished requests by the first digit of their status: index 0 is 1xx, index 4 is 5xx.
-    pub requests: [u64; 5],
-    /// Finished requests by duration, from the head's arrival to the last byte handed over; not cumulative. Of a tunnel, only the time
-    /// until the switch counts.
-    pub durations: [u64; DURATION_BUCKETS_MICROS.len() + 1],
-    /// Sum of those durations, microseconds.
-    pub duration_micros: u64,
+    /// Requests that have ended.
+    pub finished: Finished,
     /// Open client connections, tunnels included.
     pub active_connections: u64,
     /// Client connections ever accepted.
@@ -28,14 +24,43 @@ pub struct Stats {
     pub upstream_failures: u64,
     /// Bytes of answers that wait for clients to take them.
     pub waiting_bytes: u64,
+    /// Lines of the access log that could not be written.
+    pub dropped_log_lines: u64,
+    /// The routes in force, by domain and path. `:80` and `:443` are the services that publish these ports.
+    pub routes: BTreeMap<String, RouteStats>,
+}
+
+/// Counters of requests that have ended.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Finished {
+    /// Finished requests by the first digit of their status: index 0 is 1xx, index 4 is 5xx.
+    pub requests: [u64; 5],
+    /// Finished requests by duration, from the head's arrival to the last byte handed over; not cumulative. Of a tunnel, only the time
+    /// until the switch counts.
+    pub durations: [u64; DURATION_BUCKETS_MICROS.len() + 1],
+    /// Sum of those durations, microseconds.
+    pub duration_micros: u64,
+}
+
+/// Counters of one route.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RouteStats {
+    /// Requests that have ended.
+    pub finished: Finished,
+    /// Requests that have not.
+    pub in_flight: u64,
+    /// Open connections whose first request was for this route.
+    pub connections: u64,
+    /// Bytes of bodies from clients.
+    pub received_bytes: u64,
+    /// Bytes of bodies to clients.
+    pub sent_bytes: u64,
 }
 
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(crate) struct WorkerStats {
-    requests: [AtomicU64; 5],
-    durations: [AtomicU64; DURATION_BUCKETS_MICROS.len() + 1],
-    duration_micros: AtomicU64,
+    pub(crate) finished: FinishedCounters,
     pub(crate) opened: AtomicU64,
     pub(crate) closed: AtomicU64,
     pub(crate) refused: AtomicU64,
@@ -48,8 +73,31 @@ pub(crate) struct WorkerStats {
 }
 
 impl WorkerStats {
+    pub(crate) fn add_to(&self, sum: &mut Stats) {
+        self.finished.add_to(&mut sum.finished);
+        // `closed` is read first: a connection that opens and closes in between must not make the difference negative.
+        let closed = self.closed.load(Relaxed);
+        let opened = self.opened.load(Relaxed);
+        sum.active_connections += opened.saturating_sub(closed);
+        sum.connections += opened;
+        sum.refused_connections += self.refused.load(Relaxed);
+        sum.retries += self.retries.load(Relaxed);
+        sum.upstream_failures += self.upstream_failures.load(Relaxed);
+        let taken = self.taken.load(Relaxed);
+        sum.waiting_bytes += self.handed_over.load(Relaxed).saturating_sub(taken);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct FinishedCounters {
+    requests: [AtomicU64; 5],
+    durations: [AtomicU64; DURATION_BUCKETS_MICROS.len() + 1],
+    duration_micros: AtomicU64,
+}
+
+impl FinishedCounters {
     /// Counts a finished request.
-    pub(crate) fn finish(&self, status: u16, micros: u64) {
+    pub(crate) fn count(&self, status: u16, micros: u64) {
         if let Some(class) = self.requests.get(usize::from(status / 100).saturating_sub(1)) {
             class.fetch_add(1, Relaxed);
         }
@@ -61,7 +109,7 @@ impl WorkerStats {
         self.duration_micros.fetch_add(micros, Relaxed);
     }
 
-    pub(crate) fn add_to(&self, sum: &mut Stats) {
+    pub(crate) fn add_to(&self, sum: &mut Finished) {
         for (total, own) in sum.requests.iter_mut().zip(&self.requests) {
             *total += own.load(Relaxed);
         }
@@ -69,15 +117,26 @@ impl WorkerStats {
             *total += own.load(Relaxed);
         }
         sum.duration_micros += self.duration_micros.load(Relaxed);
-        // `closed` is read first: a connection that opens and closes in between must not make the difference negative.
-        let closed = self.closed.load(Relaxed);
-        let opened = self.opened.load(Relaxed);
-        sum.active_connections += opened.saturating_sub(closed);
-        sum.connections += opened;
-        sum.refused_connections += self.refused.load(Relaxed);
-        sum.retries += self.retries.load(Relaxed);
-        sum.upstream_failures += self.upstream_failures.load(Relaxed);
-        let taken = self.taken.load(Relaxed);
-        sum.waiting_bytes += self.handed_over.load(Relaxed).saturating_sub(taken);
+    }
+}
+
+/// The part of [`RouteStats`] that one worker counts.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+pub(crate) struct RouteCounters {
+    pub(crate) finished: FinishedCounters,
+    pub(crate) in_flight: AtomicU64,
+    pub(crate) connections: AtomicU64,
+    pub(crate) received_bytes: AtomicU64,
+    pub(crate) sent_bytes: AtomicU64,
+}
+
+impl RouteCounters {
+    pub(crate) fn add_to(&self, sum: &mut RouteStats) {
+        self.finished.add_to(&mut sum.finished);
+        sum.in_flight += self.in_flight.load(Relaxed);
+        sum.connections += self.connections.load(Relaxed);
+        sum.received_bytes += self.received_bytes.load(Relaxed);
+        sum.sent_bytes += self.sent_bytes.load(Relaxed);
     }
 }

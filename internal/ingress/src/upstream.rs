@@ -17,11 +17,13 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::routes::live_route::short_hash;
 use crate::routes::table::UpstreamProtocol;
 use body::RequestBody;
 
 pub(crate) mod body;
 pub(crate) mod connect;
+pub(crate) mod relay;
 #[cfg(test)]
 mod tests;
 
@@ -36,6 +38,8 @@ pub(crate) struct UpstreamKey {
 
 pub(crate) struct Upstream {
     pub(crate) key: UpstreamKey,
+    /// The [`short_hash`] of its container, for sticky cookies.
+    pub(crate) id: u64,
     /// Cancelled when its node is down.
     pub(crate) lost: CancellationToken,
     /// Requests, tunnels, connections and flows in flight.
@@ -76,6 +80,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Upstream {
     pub(crate) fn new(key: UpstreamKey, workers: usize) -> Self {
         Upstream {
+            id: short_hash(&key.container),
             key,
             lost: CancellationToken::new(),
             active: AtomicUsize::new(0),
@@ -163,7 +168,8 @@ impl Upstream {
     /// Keeps a connection for the next request; it may still be finishing its last one. The connection is closed if `bound` idle ones are
     /// kept already, or if the upstream is withdrawn.
     pub(crate) fn put_http1(&self, worker: usize, connection: Http1Connection, since: Instant, bound: usize) {
-        if connection.sender.is_closed() {
+        // After a PROXY header the connection belongs to one client.
+        if connection.sender.is_closed() || self.key.protocol == UpstreamProtocol::ProxyV2 {
             return;
         }
         if let Some(pool) = self.pools.get(worker) {
@@ -228,11 +234,23 @@ impl Drop for InFlightGuard {
 /// The upstreams of one backend.
 pub(crate) struct UpstreamSet {
     upstreams: Box<[Arc<Upstream>]>,
+    /// Until when the service counts as starting, in milliseconds of the ingress' clock.
+    pub(crate) starting_until_ms: u64,
 }
 
 impl UpstreamSet {
     pub(crate) fn new(upstreams: Vec<Arc<Upstream>>) -> Self {
-        UpstreamSet { upstreams: upstreams.into_boxed_slice() }
+        UpstreamSet { upstreams: upstreams.into_boxed_slice(), starting_until_ms: 0 }
+    }
+
+    /// Whether a request that finds no replica should wait. After a withdrawal, only the next table tells whether a successor comes.
+    pub(crate) fn expects_replica(&self, now_ms: u64) -> bool {
+        now_ms < self.starting_until_ms
+            || (!self.upstreams.is_empty() && self.upstreams.iter().all(|upstream| upstream.is_withdrawn()))
+    }
+
+    pub(crate) fn take_by_id(&self, id: u64, now_ms: u64) -> Option<InFlightGuard> {
+        InFlightGuard::take(self.upstreams.iter().find(|upstream| upstream.id == id && upstream.is_usable(now_ms))?)
     }
 
     pub(crate) fn contains(&self, upstream: &Arc<Upstream>) -> bool {

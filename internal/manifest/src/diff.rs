@@ -240,6 +240,8 @@ impl Secrets<'_> {
         let (field, name) = path.split_once('.').unwrap_or((path, ""));
         match field {
             "environment" => self.variables.contains(name) || is_secret_name(name),
+            "basic_auth" => true,
+            "request_headers" => name.starts_with("set."),
             "labels" | "annotations" | "logging" => self.fields.contains(field) || is_secret_name(name),
             _ => self.fields.contains(field),
         }

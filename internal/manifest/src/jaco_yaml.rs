@@ -2,6 +2,7 @@
 //!
 //! An unknown key is an error at every level. Keys that begin with `x-` are ignored.
 
+mod route_options;
 mod routes;
 mod services;
 #[cfg(test)]
@@ -94,15 +95,7 @@ fn switch(report: &mut Report<'_>, field: &Field<'_>) -> Option<bool> {
 
 fn acme_email(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<String> {
     let address = read::text(report, field)?;
-    let good = address.rsplit_once('@').is_some_and(|(local, host)| {
-        !local.is_empty()
-            && local.len() <= 64
-            && !local.contains('@')
-            && local.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '<' | '>' | ',' | ';' | '(' | ')' | '"'))
-            && host.contains('.')
-            && jaco_types::Domain::new(host).is_ok()
-    });
-    if acme && !good {
+    if acme && !jaco_types::is_email_address(&address) {
         report.wrong_type(field, "an e-mail address such as ops@example.org");
         return None;
     }

@@ -45,10 +45,8 @@ pub const MAX_VOLUMES: usize = 1_000;
 /// Settings of the cluster that the two files do not have.
 #[derive(Debug, Clone, Default)]
 pub struct Options {
-    /// Ports that the daemon itself uses on the nodes. Publishing one is the error `reserved_port`, as it always is for 80 and 443.
+    /// Ports that the daemon itself uses on the nodes. Publishing one is the error `reserved_port`, except for 80 and 443.
     pub daemon_ports: BTreeSet<u16>,
-    /// Whether all routes are served without TLS. A note says so when a route asks for TLS.
-    pub plain_http_only: bool,
 }
 
 /// Builds the deployment's spec, and reports problems and keys without effect to `diagnostics`.

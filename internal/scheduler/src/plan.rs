@@ -130,6 +130,12 @@ impl Planner {
                 | Kind::AddressBlock
                 | Kind::MeshPeer
                 | Kind::ExternalNetwork
+                | Kind::ManagedCertificate
+                | Kind::CustomCertificate
+                | Kind::AcmeAccount
+                | Kind::AcmeSettings
+                | Kind::InternalAuthority
+                | Kind::TicketSecrets
                 | Kind::Claim
                 | Kind::Token
                 | Kind::JoinToken

@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use jaco_types::{ClusterMeta, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, NodeId, Stored};
+use jaco_types::{
+    ClusterMeta, CustomCertificate, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Domain, NodeId,
+    Stored,
+};
 
 use crate::audit::{AuditLog, AuditRecord};
 use crate::record::{Change, Record};
@@ -189,6 +192,13 @@ impl View {
     pub fn active_spec(&self, deployment: &DeploymentName) -> Option<&DeploymentSpec> {
         let active = self.get::<Deployment>(deployment.as_str())?.active_revision;
         Some(&self.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, active))?.spec)
+    }
+
+    /// The custom certificate that serves a domain: of those that cover it, the one that lasts longest.
+    pub fn custom_certificate(&self, domain: &Domain) -> Option<&CustomCertificate> {
+        let covering =
+            self.list::<CustomCertificate>().filter(|custom| custom.domains.iter().any(|name| name.covers(domain)));
+        covering.max_by_key(|custom| custom.issued.not_after_ms)
     }
 
     /// Incarnation of the cluster, 0 before it is initialised.

@@ -238,6 +238,7 @@ pub fn route(domain: &str, deployment: &str, service: &str, port: u16) -> Route 
         port,
         tls: RouteTls::Off,
         strip_path: false,
+        options: Default::default(),
     }
 }
 

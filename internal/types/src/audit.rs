@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 41] = [
+pub const AUDIT_TYPES: [&str; 46] = [
     "apply",
     "delete",
     "rollback",
@@ -43,6 +43,11 @@ pub const AUDIT_TYPES: [&str; 41] = [
     "exec",
     "network_create",
     "network_remove",
+    "certificate_add",
+    "certificate_remove",
+    "certificate_retry",
+    "certificate_authority",
+    "cluster_set",
 ];
 
 /// The type of that name, letter case ignored.

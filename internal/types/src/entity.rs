@@ -7,6 +7,7 @@
 //! The body of a record is stored as JSON, without fields that have their default.
 
 mod access;
+mod certificate;
 mod cluster;
 mod deployment;
 mod key;
@@ -17,9 +18,13 @@ mod rules;
 mod sealed;
 
 pub use access::{Authority, DataKey, NextAuthority, RecoveryRecipient, SealedValue, Token};
+pub use certificate::{
+    AcmeAccount, AcmeOrder, AcmeSettings, CertificateFailure, CertificateSource, CustomCertificate, FailureClass,
+    InternalAuthority, IssuedCertificate, ManagedCertificate, TicketSecrets,
+};
 pub use cluster::{Claim, ClaimKind, ClusterMeta, Node, NodeSchedulability, NodeStatus};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
-pub use key::{Entity, Kind, Stored};
+pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use replica::{

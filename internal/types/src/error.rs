@@ -118,6 +118,8 @@ codes! {
     ReplicaNotFound = "replica_not_found", 4, false;
     /// No route for that domain.
     RouteNotFound = "route_not_found", 4, false;
+    /// There is no such certificate.
+    CertificateNotFound = "certificate_not_found", 4, false;
     /// No node of that name.
     NodeNotFound = "node_not_found", 4, false;
     /// The deployment has no such stored revision.

@@ -291,7 +291,9 @@ pub fn host_access(
     let DeploymentSpec { name: _, services, networks, volumes, routes, acme_email: _ } = deployment;
     // A network is a bridge of its own scope, and a route leads through the ingress. Only a fixed subnet changes the routes of hosts.
     networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
-    routes.iter().for_each(|RouteSpec { domain: _, path: _, service: _, port: _, tls: _, strip_path: _ }| ());
+    routes
+        .iter()
+        .for_each(|RouteSpec { domain: _, path: _, service: _, port: _, tls: _, strip_path: _, options: _ }| ());
     let access_of = |service: &ServiceSpec| {
         let mut access = HostAccess::of(service, volumes, &allowed_binds(service));
         deployment.fixed_subnets_of(service).for_each(|subnet| access.add("ipam", subnet.to_string()));

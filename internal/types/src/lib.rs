@@ -28,7 +28,7 @@ pub use error::{ErrorCode, UserError};
 pub use host_access::{HostAccess, HostSettings, MAX_ALLOWED_BINDS, host_access, is_time_zone_path, node_path};
 pub use name::{
     DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,
-    ServiceName, VolumeName,
+    ServiceName, VolumeName, is_email_address,
 };
 pub use naming::{MESH_DETAIL, MESH_PEERS_DETAIL, label, rule, store_key, volume_name};
 pub use node_text::{InvalidNodeText, NodeText};

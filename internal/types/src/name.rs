@@ -190,7 +190,7 @@ impl OperatorName {
     }
 }
 
-/// A domain a route serves, in lower case.
+/// A domain a route serves, in lower case. `*.example.org` stands for every name one label below `example.org`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Domain(String);
@@ -199,7 +199,7 @@ impl Domain {
     /// Checks that the text is a host name and folds it to lower case; a trailing dot is dropped.
     pub fn new(text: &str) -> Result<Self, InvalidName> {
         let folded = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
-        if host_name(&folded) {
+        if host_name(folded.strip_prefix("*.").unwrap_or(&folded)) {
             Ok(Domain(folded))
         } else {
             Err(InvalidName {
@@ -210,10 +210,35 @@ impl Domain {
         }
     }
 
+    /// The name after `*.`; `None` if this is no wildcard.
+    pub fn wildcard_base(&self) -> Option<&str> {
+        self.0.strip_prefix("*.")
+    }
+
+    /// Whether a certificate for this name is valid for `other`.
+    pub fn covers(&self, other: &Domain) -> bool {
+        self == other || other.0.split_once('.').is_some_and(|(_, base)| self.wildcard_base() == Some(base))
+    }
+
+    /// Whether this is `zone` or any name below it.
+    pub fn is_within(&self, zone: &str) -> bool {
+        self.0.strip_suffix(zone).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+    }
+
     /// The domain as text, lower case.
     pub fn as_str(&self) -> &str {
         &self.0
     }
+}
+
+/// Whether the text is one e-mail address, without a display name.
+pub fn is_email_address(text: &str) -> bool {
+    text.split_once('@').is_some_and(|(local, host)| {
+        (1..=64).contains(&local.len())
+            && local.chars().all(|c| c.is_ascii_graphic() && !matches!(c, '<' | '>' | ',' | ';' | '(' | ')' | '"'))
+            && host.contains('.')
+            && host_name(&host.to_ascii_lowercase())
+    })
 }
 
 impl TryFrom<String> for Domain {

@@ -7,6 +7,7 @@ mod container;
 mod deployment;
 mod hash;
 mod network;
+mod route;
 pub(crate) mod serde_help;
 mod texts;
 
@@ -15,9 +16,10 @@ pub use container::{
     NetworkAttachment, NetworkMode, Resources, TmpfsMount, Ulimit, VolumesFrom,
 };
 pub use deployment::{
-    Dependency, DependencyCondition, DeploymentSpec, JoinedNetwork, Placement, Protocol, PublishedPort, PullPolicy,
-    Reschedule, RestartMode, RouteSpec, RouteTls, ServiceSpec, StoppedService,
+    Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, JoinedNetwork, Placement, Protocol,
+    PublishedPort, PullPolicy, Reschedule, RestartMode, ServiceSpec, StoppedService, is_ingress_port,
 };
 pub use hash::SpecHash;
 pub use network::{FixedSubnet, NetworkSpec, VolumeSpec};
+pub use route::{Encoding, ForwardAuth, HeaderChanges, RateLimit, Redirect, RouteOptions, RouteSpec, RouteTls};
 pub use texts::ContainerTexts;

@@ -8,7 +8,18 @@ const GROUPS: [(&str, &[&str]); 4] = [
     ("See what runs, and why not", &["status", "logs", "exec", "top", "events", "get", "network", "explain", "audit"]),
     (
         "Make and keep a cluster",
-        &["doctor", "cluster", "node", "token", "registry", "backup", "restore", "self-upgrade", "debug"],
+        &[
+            "doctor",
+            "cluster",
+            "node",
+            "token",
+            "certificate",
+            "registry",
+            "backup",
+            "restore",
+            "self-upgrade",
+            "debug",
+        ],
     ),
     ("Use this program", &["context", "completions", "help", "version"]),
 ];

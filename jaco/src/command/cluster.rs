@@ -23,6 +23,10 @@ pub enum Command {
     Init(InitArguments),
     /// Leader, log and nodes.
     Status,
+    /// Change settings that all nodes share.
+    Set(super::settings::Arguments),
+    /// The settings that all nodes share.
+    Settings,
     /// Make this node the only member of its cluster, whose majority is lost for good; jacod is stopped meanwhile.
     Recover(super::recover::Arguments),
     /// Seal everything with a new data key.
@@ -50,6 +54,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Init(arguments) => init(arguments, invocation).await,
         Command::Status => status(invocation).await,
         Command::Recover(arguments) => super::recover::run(arguments, invocation).await,
+        Command::Set(arguments) => super::settings::set(arguments, invocation).await,
+        Command::Settings => super::settings::show(invocation).await,
         Command::RotateKey => super::rotate_key::run(invocation).await,
         Command::RotateCa(arguments) => super::rotate_ca::run(arguments, invocation).await,
     }

@@ -135,8 +135,8 @@ fn cgroup(cgroup: Cgroup) -> Check {
 fn port(port: &Port, config: &Config) -> Check {
     let name = format!("port {}", port.number);
     let result = match port.listener {
-        Listener::Http => Severity::Missing,
-        Listener::Https | Listener::Api | Listener::Cluster | Listener::Metrics => Severity::Warning,
+        Listener::Http | Listener::Https => Severity::Missing,
+        Listener::Api | Listener::Cluster | Listener::Metrics => Severity::Warning,
     };
     let (key, purpose) = (port.listener.key(), port.listener.purpose());
     let fix = format!("stop what holds it, or set {key} in {} ({purpose})", config.path.display());

@@ -117,7 +117,7 @@ fn ports_are_free_or_our_own() {
     assert_eq!(verdict("port 80", held(0, "jacod systemd")), Severity::Ok, "systemd keeps it for the next start");
     assert_eq!(verdict("port 80", held(0, "systemd")), Severity::Missing);
     assert_eq!(verdict("port 80", held(0, "nginx")), Severity::Missing);
-    assert_eq!(verdict("port 443", held(1, "nginx")), Severity::Warning);
+    assert_eq!(verdict("port 443", held(1, "nginx")), Severity::Missing);
     assert_eq!(verdict("port 7001", |facts| facts.ports[3].holder = Holder::Somebody), Severity::Warning);
 }
 

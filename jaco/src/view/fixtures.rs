@@ -73,6 +73,7 @@ pub fn route() -> v1::Route {
         ready_replicas: 1,
         total_replicas: 2,
         hosts: vec!["n1".into()],
+        options: Default::default(),
     }
 }
 

@@ -1,5 +1,7 @@
 //! Formats routes for `status`, `get routes` and `get route`.
 
+use std::collections::BTreeMap;
+
 use jaco_proto::v1;
 use serde::Serialize;
 
@@ -109,6 +111,8 @@ pub struct DomainRoute {
     pub ready_replicas: u32,
     pub total_replicas: u32,
     pub hosts: Vec<String>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub options: BTreeMap<String, String>,
 }
 
 /// `get route <domain>`.
@@ -131,6 +135,7 @@ impl From<v1::GetRouteResponse> for Domain {
             strip_path: wire.strip_path,
             ready_replicas: wire.ready_replicas,
             total_replicas: wire.total_replicas,
+            options: wire.options,
             hosts: wire.hosts,
         };
         Domain { domain: wire.domain, routes: wire.routes.into_iter().map(route).collect() }
@@ -138,6 +143,16 @@ impl From<v1::GetRouteResponse> for Domain {
 }
 
 impl Domain {
+    /// The options of each route that has any.
+    fn options(&self) -> String {
+        let mut text = String::new();
+        for route in self.routes.iter().filter(|route| !route.options.is_empty()) {
+            text += &format!("\n{}{}\n", self.domain, shown_path(&route.path));
+            text.extend(route.options.iter().map(|(key, value)| format!("  {key}: {value}\n")));
+        }
+        text
+    }
+
     fn layout(&self) -> Table {
         let mut table = Table::new(&["PATH", "SERVICE", "PORT", "TLS", "STRIP", "FALLBACK", "READY", "HOSTS"]);
         for route in &self.routes {
@@ -158,11 +173,11 @@ impl Domain {
 
 impl Printable for Domain {
     fn table(&self) -> String {
-        self.layout().render()
+        self.layout().render() + &self.options()
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.layout().fit(screen)
+        self.layout().fit(screen) + &self.options()
     }
 
     fn quiet(&self) -> String {

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::remark::{Remark, remarks};
 use super::replica::{SCREEN_HEADINGS, Urgency, screen_row};
-use super::{deployment, explain, replica, route, upper};
+use super::{certificate, deployment, explain, replica, route, upper};
 use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::{Screen, Tone};
@@ -22,6 +22,8 @@ pub struct Status {
     pub deployments: Vec<deployment::Summary>,
     pub replicas: Vec<replica::Summary>,
     pub routes: Vec<route::Route>,
+    #[serde(skip_serializing_if = "certificate::List::is_empty")]
+    pub certs: certificate::List,
     /// Always empty: the daemon of this version does not report rollouts.
     pub rollouts: Vec<Rollout>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -42,6 +44,7 @@ impl TryFrom<v1::StatusResponse> for Status {
             deployments,
             replicas,
             routes: wire.routes.into_iter().map(From::from).collect(),
+            certs: wire.certificates.into(),
             rollouts: Vec::new(),
             remarks: remarks(wire.remarks)?,
         })
@@ -57,6 +60,7 @@ impl Status {
         status.deployments.retain(|row| has(&[&row.name, row.status.as_str()]));
         status.replicas.retain(|row| has(&[&row.id, row.state.as_str(), &row.host, &row.image]));
         status.routes.retain(|row| has(&[&row.domain, &row.path, &row.deployment, &row.service]));
+        status.certs.0.retain(|row| has(&[&row.domain, &row.last_result]));
         status
     }
 
@@ -124,8 +128,9 @@ impl Printable for Status {
         for row in self.replicas_by_urgency() {
             replicas.row(replica::status_row(row));
         }
+        let certs = if self.certs.is_empty() { String::new() } else { format!("\nCerts:\n{}", self.certs.table()) };
         format!(
-            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}",
+            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}",
             deployments.render(),
             replicas.render(),
             self.routes().render()
@@ -155,6 +160,11 @@ impl Printable for Status {
             section(self.replicas.is_empty(), "Replicas:", &replicas),
             explain::explain(&self.replicas, Some(screen)),
             section(self.routes.is_empty(), "Routes:", &self.routes()),
+            if self.certs.is_empty() {
+                String::new()
+            } else {
+                format!("{}\n{}", screen.paint(Tone::Heading, "Certs:"), self.certs.on_screen(screen))
+            },
         ];
         sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
     }

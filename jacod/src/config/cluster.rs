@@ -7,7 +7,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use jaco_types::{ClusterMeta, Hostname};
+use jaco_state::{Store, WatchFrom};
+use jaco_types::{AcmeSettings, CLUSTER_KEY, ClusterMeta, Hostname};
 use serde_json::Value;
 
 use super::Config;
@@ -22,6 +23,7 @@ const JOIN: &str = "node/join.json";
 pub(crate) struct ClusterSettings {
     hostname: Hostname,
     cluster: ClusterMeta,
+    acme: Option<AcmeSettings>,
 }
 
 impl ClusterSettings {
@@ -34,13 +36,14 @@ impl ClusterSettings {
         let (Some(join), Some(cluster)) = (read(&data_dir.join(JOIN))?, read(&data_dir.join(COPY))?) else {
             return Ok(None);
         };
+        let acme = serde_json::from_value(cluster["acme"].clone())?;
         let cluster: ClusterMeta = serde_json::from_value(cluster)?;
         // A crash may leave the copy of a cluster that the node has left.
         if join["cluster_id"].as_str() != Some(&cluster.cluster_id) {
             return Ok(None);
         }
         let hostname = Hostname::new(join["hostname"].as_str().unwrap_or_default()).map_err(io::Error::other)?;
-        Ok(Some(ClusterSettings { hostname, cluster }))
+        Ok(Some(ClusterSettings { hostname, cluster, acme }))
     }
 }
 
@@ -53,14 +56,41 @@ fn read(path: &Path) -> io::Result<Option<Value>> {
 }
 
 /// Keeps the cluster's record for [`ClusterSettings::read`].
-pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta) -> io::Result<()> {
+pub(crate) fn keep(data_dir: &Path, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> io::Result<()> {
+    let mut copy = serde_json::to_value(cluster)?;
+    copy["acme"] = serde_json::to_value(acme)?;
     let path = data_dir.join(COPY);
     let next = path.with_extension("json.part");
-    fs::write(&next, serde_json::to_vec_pretty(cluster)?)?;
+    fs::write(&next, serde_json::to_vec_pretty(&copy)?)?;
     fs::rename(next, path)
 }
 
 impl Config {
+    /// Keeps the copy current until the store stops, and logs where the file disagrees with the cluster.
+    pub(crate) async fn follow_cluster(&self, store: &dyn Store) {
+        let (mut watcher, mut seen) = (store.watch(WatchFrom::Now), None);
+        while watcher.next().await.is_some() {
+            let view = store.view();
+            let versions = (view.version::<ClusterMeta>(CLUSTER_KEY), view.version::<AcmeSettings>(CLUSTER_KEY));
+            let Some(cluster) = view.cluster().filter(|_| seen.replace(versions) != Some(versions)) else { continue };
+            let acme = view.get(CLUSTER_KEY);
+            for disagreement in [self.disagreements(cluster), self.acme_disagreements(cluster, acme)].concat() {
+                tracing::warn!(%disagreement, "jacod.yaml is not followed: the cluster has its own value");
+            }
+            if let Err(error) = keep(&self.data_dir, cluster, acme) {
+                tracing::warn!(%error, "`jacod config` cannot show the values of the cluster");
+            }
+        }
+    }
+
+    fn acme_disagreements(&self, cluster: &ClusterMeta, acme: Option<&AcmeSettings>) -> Vec<String> {
+        let [file, shared] =
+            [&self.acme, acme.unwrap_or(&self.acme)].map(|acme| jaco_certificates::settings_of(cluster, acme));
+        let different =
+            file.into_iter().zip(shared.into_values()).filter(|((_, file), shared)| !file.is_empty() && file != shared);
+        different.map(|((key, file), shared)| format!("{key}: the file says {file}, the cluster {shared}")).collect()
+    }
+
     /// Keys whose value in the file differs from the cluster's record, each with both values. The cluster's value is in force.
     pub(crate) fn disagreements(&self, cluster: &ClusterMeta) -> Vec<String> {
         let mut found = Vec::new();
@@ -90,12 +120,14 @@ impl Config {
     /// The configuration in force on a node of this cluster, as a file. Comments name the values that differ from the
     /// node's own file.
     pub(crate) fn to_yaml_in_force(&self, membership: &ClusterSettings) -> String {
-        let ClusterSettings { hostname, cluster } = membership;
+        let ClusterSettings { hostname, cluster, acme } = membership;
         let mut notes = self.disagreements(cluster);
+        notes.extend(self.acme_disagreements(cluster, acme.as_ref()));
+        let acme = acme.as_ref().unwrap_or(&self.acme).clone();
         if *hostname != self.hostname {
             notes.push(format!("hostname: the node joined as {hostname}, and keeps that name"));
         }
         let comments: String = notes.iter().map(|note| format!("# {note}\n")).collect();
-        comments + &Config { hostname: hostname.clone(), ..self.in_cluster(cluster) }.to_yaml()
+        comments + &Config { hostname: hostname.clone(), acme, ..self.in_cluster(cluster) }.to_yaml()
     }
 }

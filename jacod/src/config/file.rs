@@ -5,14 +5,16 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ipnet::Ipv4Net;
-use jaco_types::{Hostname, Node, PublicName};
+use jaco_certificates::{LETS_ENCRYPT, check_setting};
+use jaco_types::{AcmeSettings, ClusterMeta, Hostname};
 use serde::{Deserialize, Serialize};
 
 use super::address::public_address;
+use super::values::{
+    access_log, address_range, duration, duration_or_default, local_address, network, not_53, pool, port, public_names,
+    quota, socket_address,
+};
 use super::{Config, Interface, LogLevel, Surroundings, binds, choose_address};
-
-/// Let's Encrypt's production directory.
-const DEFAULT_ACME_CA: &str = "https://acme-v02.api.letsencrypt.org/directory";
 
 /// The keys of `jacod.yaml`.
 #[derive(Debug, Deserialize, Serialize)]
@@ -40,6 +42,10 @@ pub(super) struct File {
     https_addr: String,
     docker_socket: PathBuf,
     acme_ca_root: Option<PathBuf>,
+    acme_dns_hook: Option<PathBuf>,
+    trusted_proxies: Vec<String>,
+    access_log: String,
+    access_log_query: bool,
     metrics_addr: String,
     public_names: Vec<String>,
     allowed_binds: Vec<String>,
@@ -67,7 +73,7 @@ impl Default for File {
             ipam_pool: "10.244.0.0/16".into(),
             node_status_interval: "30s".into(),
             acme_email: String::new(),
-            acme_ca: DEFAULT_ACME_CA.into(),
+            acme_ca: LETS_ENCRYPT.into(),
             acme_enabled: true,
             acme_skip_staging: false,
             dns: Dns::default(),
@@ -79,6 +85,10 @@ impl Default for File {
             https_addr: "0.0.0.0:443".into(),
             docker_socket: "/var/run/docker.sock".into(),
             acme_ca_root: None,
+            acme_dns_hook: None,
+            trusted_proxies: Vec::new(),
+            access_log: "off".into(),
+            access_log_query: false,
             metrics_addr: "127.0.0.1:7002".into(),
             public_names: Vec::new(),
             allowed_binds: Vec::new(),
@@ -112,10 +122,10 @@ pub(super) fn write(config: &Config) -> String {
         log_level: config.log_level.as_str().to_owned(),
         ipam_pool: config.ipam_pool.to_string(),
         node_status_interval: humantime::format_duration(config.node_status_interval).to_string(),
-        acme_email: config.acme_email.clone(),
-        acme_ca: config.acme_ca.clone(),
-        acme_enabled: config.acme_enabled,
-        acme_skip_staging: config.acme_skip_staging,
+        acme_email: config.acme.email.clone(),
+        acme_ca: config.acme.ca.clone(),
+        acme_enabled: config.acme.enabled,
+        acme_skip_staging: config.acme.skip_staging,
         dns: Dns {
             port: config.dns_port.into(),
             forwarders: config.dns_forwarders.iter().map(ToString::to_string).collect(),
@@ -129,6 +139,14 @@ pub(super) fn write(config: &Config) -> String {
         https_addr: config.https_addr.to_string(),
         docker_socket: config.docker_socket.clone(),
         acme_ca_root: config.acme_ca_root.clone(),
+        acme_dns_hook: config.acme_dns_hook.clone(),
+        trusted_proxies: config.trusted_proxies.iter().map(ToString::to_string).collect(),
+        access_log: match config.access_log.as_ref().map(|log| &log.file) {
+            None => "off".to_owned(),
+            Some(None) => "journal".to_owned(),
+            Some(Some(file)) => file.display().to_string(),
+        },
+        access_log_query: config.access_log.as_ref().is_some_and(|log| log.with_query),
         metrics_addr: config.metrics_addr.to_string(),
         public_names: config.public_names.iter().map(ToString::to_string).collect(),
         allowed_binds: config.allowed_binds.iter().cloned().collect(),
@@ -195,8 +213,10 @@ impl File {
                 Duration::from_secs(300),
             ),
         );
-        let node_down_after = problems
-            .keep("node_down_after", duration(&self.node_down_after, Duration::from_secs(5), Duration::from_secs(600)));
+        let node_down_after = problems.keep(
+            "node_down_after",
+            duration(&self.node_down_after, *ClusterMeta::NODE_DOWN_AFTER.start(), *ClusterMeta::NODE_DOWN_AFTER.end()),
+        );
         let store_quota = problems.keep("store_quota", quota(&self.store_quota));
         let forwarder_timeout = problems.keep(
             "dns.forwarder_timeout",
@@ -211,9 +231,13 @@ impl File {
         let kept = [&self.data_dir, &self.docker_socket, &self.unix_socket];
         let allowed_binds = binds::check(&self.allowed_binds, &kept);
         let allowed_binds = problems.keep("allowed_binds", allowed_binds).unwrap_or_default();
-        if !self.acme_ca.starts_with("https://") {
-            problems.add("acme_ca", format!("{:?} is not an https URL", self.acme_ca));
-        }
+        let acme = self.check_acme(&mut problems);
+        let trusted_proxies = self
+            .trusted_proxies
+            .iter()
+            .filter_map(|text| problems.keep("trusted_proxies", address_range(text)))
+            .collect();
+        let access_log = problems.keep("access_log", access_log(&self.access_log, self.access_log_query)).flatten();
         let hostname_text = self.hostname.as_deref().unwrap_or(&surroundings.system_hostname);
         let hostname = problems.keep("hostname", Hostname::new(hostname_text).map_err(|error| error.to_string()));
         let public_names = problems.keep("public_names", public_names(&self.public_names));
@@ -267,11 +291,11 @@ impl File {
             ipam_pool,
             mesh_cidr,
             node_status_interval,
-            acme_email: self.acme_email,
-            acme_ca: self.acme_ca,
+            acme,
             acme_ca_root: self.acme_ca_root,
-            acme_enabled: self.acme_enabled,
-            acme_skip_staging: self.acme_skip_staging,
+            acme_dns_hook: self.acme_dns_hook,
+            trusted_proxies,
+            access_log,
             mesh_offload: self.mesh_offload,
             dns_port,
             dns_forwarders,
@@ -287,6 +311,25 @@ impl File {
             feature_level: jaco_consensus::FEATURE_LEVEL,
             certificate_validity: jaco_controlplane::NODE_CERTIFICATE_VALIDITY,
         })
+    }
+
+    fn check_acme(&self, problems: &mut Problems) -> AcmeSettings {
+        if self.acme_dns_hook.as_ref().is_some_and(|hook| !hook.is_absolute()) {
+            problems.add("acme_dns_hook", "it is not an absolute path");
+        }
+        let read =
+            |path: &PathBuf| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
+        let root =
+            self.acme_ca_root.as_ref().and_then(|path| problems.keep("acme_ca_root", read(path))).unwrap_or_default();
+        let mut checked = |key, value: &str| problems.keep(key, check_setting(key, value)).unwrap_or_default();
+        AcmeSettings {
+            enabled: self.acme_enabled,
+            ca: checked("acme_ca", &self.acme_ca),
+            ca_root: checked("acme_ca_root", &root),
+            email: checked("acme_email", &self.acme_email),
+            skip_staging: self.acme_skip_staging,
+            ..AcmeSettings::default()
+        }
     }
 
     fn check_forwarders(&self, pool: Option<Ipv4Net>, problems: &mut Problems) -> Vec<SocketAddr> {
@@ -351,87 +394,7 @@ fn no_private_address(surroundings: &Surroundings, listen: u16, cluster: u16) ->
     )
 }
 
-fn public_names(texts: &[String]) -> Result<Vec<PublicName>, String> {
-    if texts.len() > Node::MAX_PUBLIC_NAMES {
-        return Err(format!("{} names are given, and a node has at most {}", texts.len(), Node::MAX_PUBLIC_NAMES));
-    }
-    texts.iter().map(|text| PublicName::new(text.as_str()).map_err(|error| error.to_string())).collect()
-}
-
-fn socket_address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| format!("{text:?} is not host:port with an address as host"))
-}
-
-fn local_address(text: &str) -> Result<SocketAddr, String> {
-    let address = socket_address(text)?;
-    if address.ip().is_loopback() {
-        Ok(address)
-    } else {
-        Err(format!("{text:?} is not a loopback address; metrics have no authentication"))
-    }
-}
-
-fn port(number: u32) -> Result<u16, String> {
-    u16::try_from(number).ok().filter(|port| *port > 0).ok_or_else(|| format!("{number} is not between 1 and 65535"))
-}
-
-fn network(text: &str) -> Result<Ipv4Net, String> {
-    let network: Ipv4Net =
-        text.parse().map_err(|_| format!("{text:?} is not an IPv4 network such as 10.244.0.0/16"))?;
-    if network.addr() == network.network() {
-        Ok(network)
-    } else {
-        Err(format!("{text} has host bits set; did you mean {}?", network.trunc()))
-    }
-}
-
-fn pool(text: &str) -> Result<Ipv4Net, String> {
-    let pool = network(text)?;
-    if (8..=20).contains(&pool.prefix_len()) { Ok(pool) } else { Err(format!("{text} must be between /8 and /20")) }
-}
-
-/// A size in whole MiB, as nothing finer is of use: `256MiB`, `2GiB`.
-fn quota(text: &str) -> Result<u64, String> {
-    let number = |digits: &str| digits.trim_end().parse::<u64>().ok();
-    let mebibytes = match (text.strip_suffix("MiB"), text.strip_suffix("GiB")) {
-        (Some(digits), _) => number(digits),
-        (None, Some(digits)) => number(digits).and_then(|number| number.checked_mul(1024)),
-        (None, None) => None,
-    };
-    match mebibytes {
-        Some(mebibytes @ 16..=16_384) => Ok(mebibytes << 20),
-        Some(_) => Err(format!("{text} must be between 16MiB and 16GiB")),
-        None => Err(format!("{text:?} is not a size such as 256MiB or 1GiB")),
-    }
-}
-
-fn duration(text: &str, least: Duration, most: Duration) -> Result<Duration, String> {
-    let value = if text == "0" { Ok(Duration::ZERO) } else { humantime::parse_duration(text) };
-    let value = value.map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
-    if (least..=most).contains(&value) {
-        Ok(value)
-    } else {
-        Err(format!(
-            "{text} must be between {} and {}",
-            humantime::format_duration(least),
-            humantime::format_duration(most)
-        ))
-    }
-}
-
-fn duration_or_default(text: &str, default: Duration, least: Duration, most: Duration) -> Result<Duration, String> {
-    match duration(text, Duration::ZERO, most)? {
-        Duration::ZERO => Ok(default),
-        _ => duration(text, least, most),
-    }
-}
-
 /// The path of the file, unless another one is given.
 pub(crate) fn default_path() -> &'static Path {
     Path::new("/etc/jaco/jacod.yaml")
-}
-
-/// The firewall closes the resolver's port to the outside, and port 53 is for the host and for deployments.
-fn not_53(port: u16) -> Result<u16, String> {
-    if port == 53 { Err("containers ask at port 53 anyway; the daemon needs another one".to_owned()) } else { Ok(port) }
 }

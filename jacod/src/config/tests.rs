@@ -170,7 +170,7 @@ fn values_that_the_cluster_fixed_are_in_force() {
     let config = Config::parse("http_addr: 127.0.0.1:8080", &surroundings()).unwrap();
     assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "no cluster yet");
     std::fs::create_dir(folder.path().join("node")).unwrap();
-    keep(folder.path(), &cluster(&config)).unwrap();
+    cluster::keep(folder.path(), &cluster(&config), None).unwrap();
     assert_eq!(ClusterSettings::read(folder.path()).unwrap(), None, "not joined");
     let join = |id: &str| {
         let text = format!(r#"{{"format":1,"cluster_id":"{id}","hostname":"first-name"}}"#);

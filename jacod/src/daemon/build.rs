@@ -3,14 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use anyhow::Context;
 use jaco_api::{Api, Limits, Parts};
 use jaco_client::NodeClient;
 use jaco_consensus::{OpenError, Options as StoreOptions, PeerTransport, ReplicatedStore};
 use jaco_controlplane::{
     BootClock, ClusterWrites, Deployments, Enrolment, Scheduling, Sealing, SessionTable, SessionTableOptions,
 };
-use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions};
+use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions, Scheme, StartError};
 use jaco_runtime::LeaseHandle;
 use jaco_scheduler::LeaseTerms;
 use jaco_state::{Clock, Store, SystemClock};
@@ -19,6 +18,7 @@ use jaco_types::{Node, NodeId};
 use tokio_util::sync::CancellationToken;
 
 use super::{Built, ClusterParts, Process};
+use crate::certificates::NodeKey;
 use crate::config::Config;
 use crate::consensus::ClusterConsensus;
 use crate::containers::OwnContainers;
@@ -36,7 +36,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let node = jaco_identity::load_or_create_node_id(&config.data_dir, rand::random())?;
     let trust = Trust::load(&config.data_dir)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let ingress = Arc::new(build_ingress(process)?);
+    let ingress = Arc::new(build_ingress(process, node, trust.as_ref())?);
     let commits = CommitLatency::new();
     let applies = ApplyDuration::new();
     let revocations = Revocations::new();
@@ -185,21 +185,34 @@ fn reserved_ports(config: &Config) -> Vec<u16> {
         .collect()
 }
 
-fn build_ingress(process: &mut Process) -> anyhow::Result<Ingress> {
+fn build_ingress(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> anyhow::Result<Ingress> {
     let config = &process.config;
-    let kept = std::mem::take(&mut process.http);
-    let http = if kept.is_empty() {
-        vec![HttpListener::Bind(config.http_addr)]
-    } else {
-        kept.into_iter().map(HttpListener::Inherited).collect()
+    let listeners = |kept: &mut Vec<_>, address| match kept.is_empty() {
+        true => vec![HttpListener::Bind(address)],
+        false => kept.drain(..).map(HttpListener::Inherited).collect(),
     };
-    let mut options = IngressOptions::new(http);
-    options.cache_file = Some(config.data_dir.join("ingress/cache/routes.json"));
-    options.ports = process.inherited.ports().into_iter().chain(process.ports.take()).collect();
-    options.port_keeper = process.ports.clone();
-    let ingress = Ingress::start(options).with_context(|| format!("http_addr {}", config.http_addr))?;
-    let listeners = ingress.listeners()?;
-    sockets::keep_http(&listeners);
-    process.http = listeners.into_iter().map(std::net::TcpListener::from).collect();
+    let options = IngressOptions {
+        https: listeners(&mut process.https, config.https_addr),
+        trusted_proxies: config.trusted_proxies.clone(),
+        access_log: config.access_log.clone(),
+        unseal: trust.map(|trust| Arc::new(NodeKey(Sealing::new(node, trust.seal_key.clone()))) as _),
+        cache_key: trust.map(|trust| trust.seal_key.clone()),
+        cache_file: Some(config.data_dir.join("ingress/cache/routes.json")),
+        ports: process.inherited.ports().into_iter().chain(process.ports.take()).collect(),
+        port_keeper: process.ports.clone(),
+        ..IngressOptions::new(listeners(&mut process.http, config.http_addr))
+    };
+    let ingress = Ingress::start(options).map_err(|error| {
+        let setting = match &error {
+            StartError::Listen(Scheme::Http, _) | StartError::Thread(_) => format!("http_addr {}", config.http_addr),
+            StartError::Listen(Scheme::Https, _) => format!("https_addr {}", config.https_addr),
+            StartError::AccessLog(_) => "access_log (jaco.service may write below /var/log/jaco)".to_owned(),
+        };
+        anyhow::Error::new(error).context(setting)
+    })?;
+    for (scheme, kept) in [(Scheme::Http, &mut process.http), (Scheme::Https, &mut process.https)] {
+        *kept = ingress.listeners(scheme)?.into_iter().map(std::net::TcpListener::from).collect();
+        sockets::keep_http(scheme, kept);
+    }
     Ok(ingress)
 }

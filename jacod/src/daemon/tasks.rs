@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes, serve_tls, serve_unix};
+use jaco_certificates::{DnsHook, Issuer, Staging};
 use jaco_controlplane::{BootClock, KnownNodes, LeaderLoops, Renewal, SessionClient};
 use jaco_ingress::unavailable_ports_report;
 use jaco_state::{Store, commit};
@@ -10,7 +11,7 @@ use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
 use tokio::net::{TcpListener, UnixListener};
 
 use super::{Built, ClusterParts, PORTS_TICK, SCHEDULER_TICK};
-use crate::config;
+use crate::certificates::ClusterSurroundings;
 use crate::listeners::refuse;
 use crate::sessions::{NodeFacts, SessionReceiver};
 use crate::stop_order::{
@@ -19,6 +20,9 @@ use crate::stop_order::{
 
 /// Longest time between a node's report that it is ready and the next step of the authority's replacement.
 const AUTHORITY_TICK: std::time::Duration = std::time::Duration::from_secs(5);
+
+/// Longest time until a new leader continues the orders of its predecessor.
+const ISSUER_TICK: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// How often the watchdog learns whether consensus still answers.
 const STORE_PULSE: std::time::Duration = std::time::Duration::from_secs(10);
@@ -43,6 +47,7 @@ impl Built {
         self.spawn_renewal(cluster);
         cluster.enrolment.spawn_rotation(&self.supervisor);
         self.spawn_authority(cluster);
+        self.spawn_issuer(cluster);
         self.spawn_session(cluster);
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
         let raft = Arc::new(self.replicated_store.clone());
@@ -95,15 +100,8 @@ impl Built {
             async move {
                 let compared = async {
                     // A failure to catch up is logged when the API opens.
-                    let view = replicated_store.ready().await.unwrap_or_else(|_| replicated_store.view());
-                    if let Some(cluster) = view.cluster() {
-                        for disagreement in config.disagreements(cluster) {
-                            tracing::warn!(%disagreement, "jacod.yaml is not followed: the cluster fixed this value at its init");
-                        }
-                        if let Err(error) = config::keep(&config.data_dir, cluster) {
-                            tracing::warn!(%error, "`jacod config` cannot show what the cluster fixed");
-                        }
-                    }
+                    drop(replicated_store.ready().await);
+                    config.follow_cluster(&replicated_store).await;
                     std::future::pending().await
                 };
                 let alive = async {
@@ -243,6 +241,27 @@ impl Built {
             clock: Arc::clone(&self.clock),
         };
         renewal.spawn(&self.supervisor);
+    }
+
+    /// Gets and renews the certificates of domains, while this node leads.
+    fn spawn_issuer(&self, cluster: &ClusterParts) {
+        let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
+        let surroundings = ClusterSurroundings {
+            ingress: Arc::clone(&self.ingress),
+            store: Arc::clone(&store),
+            node: self.replicated_store.node_id(),
+            client: cluster.dialer.clone(),
+        };
+        let issuer = Issuer {
+            store,
+            sealing: cluster.enrolment.sealing().clone(),
+            clock: Arc::clone(&self.clock),
+            surroundings: Arc::new(surroundings),
+            first_settings: self.config.acme.clone(),
+            dns_hook: self.config.acme_dns_hook.clone().map(DnsHook),
+            staging: Staging::default(),
+        };
+        issuer.spawn(&self.supervisor, ISSUER_TICK);
     }
 
     /// Carries on a replacement of the cluster's certificate authority, while this node leads. It has its own loop, so

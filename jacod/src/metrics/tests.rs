@@ -1,3 +1,5 @@
+use jaco_ingress::{DURATION_BUCKETS_MICROS, Stats};
+
 use super::*;
 
 #[derive(Debug)]
@@ -5,7 +7,7 @@ struct IngressFigures(Stats);
 
 impl Collector for IngressFigures {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        ingress(&mut encoder, &self.0)
+        ingress::ingress(&mut encoder, &self.0)
     }
 }
 
@@ -19,9 +21,10 @@ fn text_of(stats: Stats) -> String {
 
 #[test]
 fn the_last_bucket_of_durations_has_no_bound() {
-    let mut stats = Stats { duration_micros: 12_500_000, ..Stats::default() };
-    stats.durations[0] = 2;
-    stats.durations[DURATION_BUCKETS_MICROS.len()] = 1;
+    let mut stats = Stats::default();
+    stats.finished.duration_micros = 12_500_000;
+    stats.finished.durations[0] = 2;
+    stats.finished.durations[DURATION_BUCKETS_MICROS.len()] = 1;
     let text = text_of(stats);
     let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("jaco_ingress_duration_seconds")).collect();
     assert_eq!(lines.len(), 2 + DURATION_BUCKETS_MICROS.len() + 1, "{text}");

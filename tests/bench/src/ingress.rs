@@ -16,7 +16,7 @@ use crate::stats::{Load, median, micros, paired_ratio};
 use crate::{Settings, image, peers, say};
 
 const CONNECTIONS: &str = "64";
-const DOMAIN: &str = "bench.test";
+const DOMAIN: &str = "localhost";
 const NOTE: &str = "ours is the ingress of a released jacod with a route to the upstream's container; wrk with 2 threads and 64 kept \
                     connections, 256-byte answers; the order changes with every round; ratios are medians of the rounds' ratios; the \
                     load generator and the upstream share the cores with whoever is measured";
@@ -42,11 +42,11 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let engine = Engine::start(false)?;
     image::build(&engine)?;
     let node = Node::start(&engine.socket())?;
-    let upstream = publish(&node, &engine)?;
+    let upstream = publish(&node, &engine, "off")?;
     let folder = tempfile::Builder::new().prefix("peers-").tempdir()?;
     let [nginx_address, haproxy_address] = free_addresses::<2>()?;
-    let _nginx: Process = peers::nginx(folder.path(), nginx_address, upstream)?;
-    let _haproxy: Process = peers::haproxy(folder.path(), haproxy_address, upstream)?;
+    let _nginx: Process = peers::nginx(folder.path(), nginx_address, upstream, None)?;
+    let _haproxy: Process = peers::haproxy(folder.path(), haproxy_address, upstream, None)?;
     let way = |name, address| Way { name, address, rounds: Vec::new() };
     let mut ways = vec![
         way("jaco", node.http()),
@@ -63,8 +63,9 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         let count = ways.len();
         for turn in 0..count {
             let Some(way) = ways.get_mut((turn + round) % count) else { continue };
-            let load = wrk(way.address, if round == 0 { Duration::from_secs(1) } else { length })
-                .with_context(|| way.name.to_owned())?;
+            let load =
+                wrk(&format!("http://{}/", way.address), if round == 0 { Duration::from_secs(1) } else { length })
+                    .with_context(|| way.name.to_owned())?;
             if round > 0 {
                 way.rounds.push(load);
             }
@@ -82,10 +83,10 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 }
 
 /// Applies the deployment with its route. Returns the address of the upstream's container.
-fn publish(node: &Node, engine: &Engine) -> anyhow::Result<SocketAddr> {
+pub(crate) fn publish(node: &Node, engine: &Engine, tls: &str) -> anyhow::Result<SocketAddr> {
     let jaco_yaml = format!(
         "deployment: bench\nservices:\n  - name: upstream\n    replicas: 1\nroutes:\n  - domain: {DOMAIN}\n    service: upstream\n    \
-         port: {UPSTREAM_PORT}\n    tls: off\n"
+         port: {UPSTREAM_PORT}\n    tls: {tls}\n"
     );
     let compose_yaml = format!("services:\n  upstream:\n    image: {UPSTREAM_IMAGE}\n    pull_policy: never\n");
     let project = node.project(&jaco_yaml, &compose_yaml)?;
@@ -104,12 +105,12 @@ fn answers(way: &Way) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn wrk(address: SocketAddr, length: Duration) -> anyhow::Result<Load> {
+pub(crate) fn wrk(url: &str, length: Duration) -> anyhow::Result<Load> {
     let output = Command::new("wrk")
         .args(["-t2", "-c", CONNECTIONS, "--latency"])
         .arg(format!("-d{}s", length.as_secs().max(1)))
         .args(["-H", &format!("Host: {DOMAIN}")])
-        .arg(format!("http://{address}/"))
+        .arg(url)
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "wrk: {text}{}", String::from_utf8_lossy(&output.stderr));
@@ -145,7 +146,7 @@ fn add_figures(report: &mut Report, ways: &[Way]) {
     let [jaco, nginx, haproxy, direct] = ways else { return };
     let rates = |way: &Way| way.rounds.iter().map(|load| load.per_second).collect::<Vec<_>>();
     let tails = |way: &Way| way.rounds.iter().map(|load| load.p99).collect::<Vec<_>>();
-    for (peer, bar) in [(nginx, Some(Bar::RatioAtLeast(0.9))), (haproxy, None), (direct, None)] {
+    for (peer, bar) in [(nginx, Some(Bar::RatioAtLeast(1.0))), (haproxy, None), (direct, None)] {
         report.add(Figure {
             part: 'c',
             name: format!("ingress, beside {}", peer.name),

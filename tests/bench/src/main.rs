@@ -15,6 +15,7 @@ mod commits;
 mod corpus;
 mod failover;
 mod hosts;
+mod https;
 mod idle;
 mod image;
 mod ingress;
@@ -71,6 +72,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('j', "a snapshot for a fresh member", install::run),
     ('k', "joins, and a killed host", hosts::run),
     ('l', "the network", network::run),
+    ('m', "HTTPS", https::run),
 ];
 
 fn main() -> ExitCode {

@@ -111,7 +111,7 @@ fn serve(host: &Host, command: &str) -> anyhow::Result<Process> {
 }
 
 /// Repeats a step that fails until its server listens.
-fn when_ready<T>(mut step: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub(crate) fn when_ready<T>(mut step: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
     eventually(Duration::from_secs(15), "the server answers", || step().map_err(|error| format!("{error:#}")))
 }
 
@@ -126,7 +126,7 @@ fn iperf(settings: &Settings, host: &Host, command: &str) -> anyhow::Result<f64>
 }
 
 /// Measures the candidates in turn, round after round. Returns the values of each candidate.
-fn in_turn<C, V>(
+pub(crate) fn in_turn<C, V>(
     rounds: usize,
     candidates: &[C],
     mut measure: impl FnMut(&C) -> anyhow::Result<V>,
@@ -140,7 +140,7 @@ fn in_turn<C, V>(
     Ok(values)
 }
 
-fn comparison(
+pub(crate) fn comparison(
     name: &str,
     unit: &'static str,
     ours: &[f64],

@@ -16,6 +16,7 @@ use crate::process::Process;
 pub(crate) struct Node {
     process: Process,
     http: SocketAddr,
+    pub(crate) https: SocketAddr,
     // The last field, as the daemon must end before its folder is removed.
     folder: tempfile::TempDir,
 }
@@ -24,12 +25,12 @@ impl Node {
     /// Starts the daemon and makes it a cluster. Settings are the defaults, except those that two daemons on one machine cannot share.
     pub(crate) fn start(engine_socket: &Path) -> anyhow::Result<Node> {
         let folder = tempfile::Builder::new().prefix("node-").tempdir()?;
-        let ports = free_addresses::<4>()?;
-        let [listen, cluster, http, metrics] = ports;
+        let ports = free_addresses::<5>()?;
+        let [listen, cluster, http, https, metrics] = ports;
         let path = |name: &str| folder.path().join(name);
         let config = format!(
             "data_dir: {}\nunix_socket: {}\ndocker_socket: {}\nhostname: bench-node\nlisten_addr: {listen}\n\
-             cluster_addr: {cluster}\nhttp_addr: {http}\nmetrics_addr: {metrics}\nipam_pool: 10.199.0.0/16\n",
+             cluster_addr: {cluster}\nhttp_addr: {http}\nhttps_addr: {https}\nmetrics_addr: {metrics}\nipam_pool: 10.199.0.0/16\n",
             path("data").display(),
             path("jaco.sock").display(),
             engine_socket.display(),
@@ -38,7 +39,7 @@ impl Node {
         let mut command = Command::new(program("jacod"));
         command.arg("--config").arg(path("jacod.yaml")).env_remove("JACO_LOG");
         let process = Process::start(command, &path("jacod.log"))?;
-        let mut node = Node { process, http, folder };
+        let mut node = Node { process, http, https, folder };
         let cli = node.cli();
         let answered = eventually(Duration::from_secs(20), "jacod answers", || {
             let answer = cli.try_run(&["cluster", "status"]);

@@ -1,4 +1,4 @@
-//! Runs the peers of the ingress, nginx and haproxy, as a careful operator would configure them for this benchmark.
+//! Runs the peers of the ingress, nginx, haproxy and caddy, as a careful operator would configure them for this benchmark.
 //!
 //! They have two workers, no access log, kept connections to the upstream, and the three forwarding headers that our ingress sets.
 
@@ -8,17 +8,25 @@ use std::process::Command;
 
 use crate::process::Process;
 
-/// nginx in front of an upstream.
-pub(crate) fn nginx(folder: &Path, listen: SocketAddr, upstream: SocketAddr) -> anyhow::Result<Process> {
+/// nginx in front of an upstream. With `pem` it serves HTTPS.
+pub(crate) fn nginx(
+    folder: &Path,
+    listen: SocketAddr,
+    upstream: SocketAddr,
+    pem: Option<&str>,
+) -> anyhow::Result<Process> {
+    let tls = pem
+        .map(|pem| format!(" ssl; ssl_protocols TLSv1.3; ssl_certificate {pem}; ssl_certificate_key {pem}"))
+        .unwrap_or_default();
     let path = |name: &str| folder.join(name).display().to_string();
     let configuration = format!(
         "user root;\ndaemon off;\nworker_processes 2;\nerror_log {error} warn;\npid {pid};\n\
-         events {{ worker_connections 4096; }}\n\
+         events {{ worker_connections 16384; }}\n\
          http {{\n  access_log off;\n  keepalive_requests 1000000000;\n  keepalive_timeout 1h;\n\
          client_body_temp_path {body};\n  proxy_temp_path {proxy};\n  fastcgi_temp_path {other};\n\
          uwsgi_temp_path {other};\n  scgi_temp_path {other};\n\
          upstream up {{ server {upstream}; keepalive 128; keepalive_requests 1000000000; keepalive_timeout 1h; }}\n\
-         server {{\n  listen {listen} reuseport;\n  location / {{\n    proxy_pass http://up;\n    proxy_http_version 1.1;\n\
+         server {{\n  listen {listen} reuseport{tls};\n  location / {{\n    proxy_pass http://up;\n    proxy_http_version 1.1;\n\
          proxy_set_header Connection \"\";\n    proxy_set_header Host $http_host;\n\
          proxy_set_header X-Forwarded-For $remote_addr;\n    proxy_set_header X-Forwarded-Proto $scheme;\n\
          proxy_set_header X-Forwarded-Host $http_host;\n  }}\n  }}\n}}\n",
@@ -34,13 +42,19 @@ pub(crate) fn nginx(folder: &Path, listen: SocketAddr, upstream: SocketAddr) -> 
     Process::start(command, &folder.join("nginx.log"))
 }
 
-/// haproxy in front of an upstream.
-pub(crate) fn haproxy(folder: &Path, listen: SocketAddr, upstream: SocketAddr) -> anyhow::Result<Process> {
+/// haproxy in front of an upstream. With `pem` it serves HTTPS.
+pub(crate) fn haproxy(
+    folder: &Path,
+    listen: SocketAddr,
+    upstream: SocketAddr,
+    pem: Option<&str>,
+) -> anyhow::Result<Process> {
+    let tls = pem.map(|pem| format!(" ssl crt {pem}")).unwrap_or_default();
     let configuration = format!(
-        "global\n  nbthread 2\n  maxconn 8192\n\
+        "global\n  nbthread 2\n  maxconn 10500\n  no strict-limits\n\
          defaults\n  mode http\n  timeout connect 3s\n  timeout client 1h\n  timeout server 1h\n  option http-keep-alive\n\
          http-reuse always\n\
-         frontend front\n  bind {listen}\n  http-request set-header X-Forwarded-For %[src]\n\
+         frontend front\n  bind {listen}{tls}\n  http-request set-header X-Forwarded-For %[src]\n\
          http-request set-header X-Forwarded-Proto http\n  http-request set-header X-Forwarded-Host %[req.hdr(host)]\n\
          default_backend back\n\
          backend back\n  server upstream {upstream}\n"
@@ -49,4 +63,22 @@ pub(crate) fn haproxy(folder: &Path, listen: SocketAddr, upstream: SocketAddr) -
     let mut command = Command::new("haproxy");
     command.args(["-db", "-q", "-f"]).arg(folder.join("haproxy.cfg"));
     Process::start(command, &folder.join("haproxy.log"))
+}
+
+/// caddy with HTTPS in front of an upstream.
+pub(crate) fn caddy(folder: &Path, listen: SocketAddr, upstream: SocketAddr, pem: &str) -> anyhow::Result<Process> {
+    let configuration = format!(
+        "{{\nadmin off\nauto_https off\n}}\nhttps://localhost:{} {{\nbind 127.0.0.1\ntls {pem} {pem}\n\
+         reverse_proxy {upstream} {{\ntransport http {{\nkeepalive_idle_conns_per_host 128\n}}\n}}\n}}\n",
+        listen.port()
+    );
+    std::fs::write(folder.join("Caddyfile"), configuration)?;
+    let mut command = Command::new("caddy");
+    command
+        .args(["run", "--config"])
+        .arg(folder.join("Caddyfile"))
+        .env_clear()
+        .env("HOME", folder)
+        .env("GOMAXPROCS", "2");
+    Process::start(command, &folder.join("caddy.log"))
 }

@@ -6,4 +6,4 @@ routes:
   - domain: hello.localhost
     service: web
     port: 8080
-    tls: off
+    tls: internal

@@ -31,6 +31,8 @@ const OWN: &[&str] = &[
 
 /// Settings that need systemd. They have no effect in the lab.
 const LEFT_OUT: &[&str] = &[
+    "LogsDirectory",
+    "LogsDirectoryMode",
     "DeviceAllow",
     "FileDescriptorStoreMax",
     "KillMode",

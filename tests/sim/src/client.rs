@@ -258,6 +258,7 @@ impl Client {
                 port: 80,
                 tls: RouteTls::Off,
                 strip_path: false,
+                options: Default::default(),
             });
         }
         spec.volumes = BTreeMap::new();

@@ -88,7 +88,6 @@ fn list(lab: &Lab) -> Vec<Wrong> {
         wrong("an unknown service", &unknown_service, &compose, "unknown_service", &["nobody"]),
         wrong("an unknown host", &unknown_host, &compose, "unknown_host", &["nowhere"]),
         wrong("an unknown network", &jaco, &unknown_network, "unknown_network", &["missing"]),
-        wrong("a reserved port", &jaco, &web_with("    ports: [\"443:8080\"]\n"), "reserved_port", &["443"]),
         wrong("the daemon's own port", &jaco, &own_port, "reserved_port", &[]),
         wrong("a port twice", &jaco, &web_with("    ports: [\"7777:1\", \"7777:2\"]\n"), "port_conflict", &["7777"]),
         wrong("a path twice", &(jaco.clone() + route), &compose, "route_multiple_catchall", &["wrong.test"]),

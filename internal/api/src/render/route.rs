@@ -1,12 +1,13 @@
 //! Renders routes, with the replicas that serve them.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteTls, UserError,
+    DeploymentSpec, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteOptions, UserError,
 };
 
 use super::replica::is_lost;
@@ -47,6 +48,7 @@ fn render(view: &View, route: &Route) -> v1::Route {
         port: u32::from(route.port),
         tls: route.tls.as_str().to_owned(),
         strip_path: route.strip_path,
+        options: options(&route.options),
         ready_replicas: ready,
         total_replicas: total,
         hosts: hosts.into_iter().map(str::to_owned).collect(),
@@ -69,25 +71,48 @@ pub(crate) fn lost_nodes_remark(view: &View) -> Option<v1::Remark> {
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
 }
 
-/// A note about routes that ask for TLS while the ingress serves plain HTTP only.
-pub(crate) fn plain_http_remark<'a>(routes: impl Iterator<Item = (&'a str, RouteTls)>) -> Option<v1::Remark> {
-    let mut domains: Vec<&str> = routes.filter(|(_, tls)| *tls == RouteTls::Auto).map(|(domain, _)| domain).collect();
-    domains.sort_unstable();
-    domains.dedup();
-    if domains.is_empty() {
-        return None;
+/// The options that are set, in words.
+fn options(options: &RouteOptions) -> BTreeMap<String, String> {
+    fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+        items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", ")
     }
-    let error = UserError::new(
-        ErrorCode::NotSupportedYet,
-        format!(
-            "{} served in plain HTTP for now, as there are no certificates yet; write `tls: off` on the route to say that this is meant",
-            match domains.as_slice() {
-                [one] => format!("{one} is"),
-                more => format!("{} are", more.join(", ")),
-            }
+    let RouteOptions {
+        allow,
+        rate_limit,
+        basic_auth,
+        forward_auth,
+        redirect,
+        request_headers,
+        response_headers,
+        max_body,
+        timeout_ms,
+        sticky,
+        compress,
+    } = options;
+    let all = [
+        ("allow", list(allow)),
+        ("rate_limit", list(rate_limit.map(|limit| format!("{}/s, burst {}", limit.per_second, limit.burst)))),
+        ("basic_auth", list(basic_auth.keys())),
+        ("forward_auth", list(forward_auth.iter().map(|auth| format!("{}:{}{}", auth.service, auth.port, auth.path)))),
+        ("forward_auth.copy_headers", list(forward_auth.iter().flat_map(|auth| &auth.copy_headers))),
+        (
+            "redirect",
+            list(
+                redirect
+                    .iter()
+                    .map(|to| format!("{} {}{}", to.status, to.to, if to.keep_path { ", with the path" } else { "" })),
+            ),
         ),
-    );
-    Some(jaco_proto::remark_to_wire(v1::remark::Severity::Note, error.with("domains", domains.join(","))))
+        ("headers.request.set", list(request_headers.set.keys())),
+        ("headers.request.remove", list(&request_headers.remove)),
+        ("headers.response.set", list(response_headers.set.iter().map(|(name, value)| format!("{name}: {value}")))),
+        ("headers.response.remove", list(&response_headers.remove)),
+        ("max_body", list(max_body.map(|bytes| format!("{bytes} bytes")))),
+        ("timeout", list(timeout_ms.map(|ms| format!("{:?}", Duration::from_millis(ms))))),
+        ("sticky", list(sticky.then_some("cookie"))),
+        ("compress", list(compress.iter().map(|encoding| encoding.as_str()))),
+    ];
+    all.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key.to_owned(), text)).collect()
 }
 
 /// Notes about routes that name the host's side of a published port, where the container's port belongs.

@@ -19,6 +19,12 @@ use super::*;
 const TABLE: &str = "
                         socket viewer deployer admin node stranger cut-off
 Audit/Query             yes    yes    yes      yes   -    -        yes
+Certificates/Add        yes    -      -        yes   -    -        -
+Certificates/CreateAuthority yes    -      -        yes   -    -        -
+Certificates/GetAuthority yes    yes    yes      yes   -    -        yes
+Certificates/List       yes    yes    yes      yes   -    -        yes
+Certificates/Remove     yes    -      -        yes   -    -        -
+Certificates/Retry      yes    -      -        yes   -    -        -
 Cluster/Backup          yes    -      -        yes   -    -        -
 Cluster/GetUsage        yes    yes    yes      yes   -    -        yes
 Cluster/Init            yes    -      -        -     -    -        -
@@ -58,6 +64,7 @@ Internal/NodeStatus     -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
 Internal/Replicas       -      -      -        -     -    -        -
+Internal/RoutesApplied  -      -      -        -     -    -        -
 Internal/Session        -      -      -        -     -    -        -
 Internal/SetLogLevel    -      -      -        -     -    -        -
 Internal/SignNodeCert   -      -      -        -     yes  -        -
@@ -71,6 +78,8 @@ Networks/Remove         yes    -      -        yes   -    -        -
 Node/Diagnose           yes    -      -        yes   -    -        -
 Node/SetLogLevel        yes    -      -        yes   -    -        -
 Node/Status             yes    yes    yes      yes   -    -        yes
+Settings/Get            yes    yes    yes      yes   -    -        yes
+Settings/Set            yes    -      -        yes   -    -        -
 Tokens/Issue            yes    -      -        yes   -    -        -
 Tokens/List             yes    -      -        yes   -    -        -
 Tokens/Revoke           yes    -      -        yes   -    -        -
@@ -265,6 +274,10 @@ fn every_call_that_writes_needs_a_majority() {
         .map(|(path, _)| path.trim_start_matches("/jaco.v1."))
         .collect();
     let expected = [
+        "Certificates/Add",
+        "Certificates/CreateAuthority",
+        "Certificates/Remove",
+        "Certificates/Retry",
         "Cluster/Backup",
         "Cluster/IssueJoinToken",
         "Cluster/Join",
@@ -280,6 +293,7 @@ fn every_call_that_writes_needs_a_majority() {
         "Deploy/Rollback",
         "Networks/Create",
         "Networks/Remove",
+        "Settings/Set",
         "Tokens/Issue",
         "Tokens/Revoke",
     ];

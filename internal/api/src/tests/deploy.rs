@@ -9,7 +9,7 @@ async fn an_apply_answers_with_revision_diff_and_remarks() {
     assert_eq!((first.deployment.as_str(), first.applied_revision, first.previous_revision), ("shop", 1, None));
     assert!(first.changed && first.index > 0);
     assert!(first.diff.as_ref().unwrap().adds.iter().any(|item| item.kind == "service" && item.name == "web"));
-    assert!(first.remarks.iter().any(|remark| remark.message.contains("plain HTTP")), "{:?}", first.remarks);
+    assert!(first.remarks.iter().any(|remark| remark.message.contains("gets no certificate")), "{:?}", first.remarks);
     let again = server.apply(JACO, COMPOSE).await.unwrap();
     assert_eq!((again.applied_revision, again.previous_revision, again.changed), (2, Some(1), false));
     server.end().await;
@@ -36,7 +36,6 @@ async fn bad_manifests_are_refused_with_their_place_and_leave_no_trace() {
         (JACO, "services: {web: {image: a, prots: []}}", ErrorCode::ValidationFailed),
         (JACO, "services: [", ErrorCode::ParseFailed),
         (JACO, "services: {api: {image: a}}", ErrorCode::UnknownService),
-        (JACO, "services: {web: {image: a, ports: ['80:80']}}", ErrorCode::ReservedPort),
         (JACO, "services: {web: {image: a, ports: ['7000:80']}}", ErrorCode::ReservedPort),
         (JACO, "services: {web: {image: a, env_file: x}}", ErrorCode::EnvFileUnresolved),
         ("\u{0}\u{1}", COMPOSE, ErrorCode::ParseFailed),

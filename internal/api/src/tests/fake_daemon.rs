@@ -243,6 +243,10 @@ impl crate::NodeNetwork for FakeDaemon {
         Box::pin(async { Ok(Default::default()) })
     }
 
+    fn routes_applied(&self, _: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
+
     fn withdraw(&self, _: String, _: std::time::Duration) -> BoxFuture<'_, ()> {
         Box::pin(async {})
     }

@@ -33,7 +33,7 @@ async fn status_shows_desired_and_observed_state() {
     let route = &status.routes[0];
     assert_eq!((route.path.as_str(), route.ready_replicas, route.total_replicas), ("/", 1, 2));
     assert_eq!(route.hosts, ["node-a"]);
-    assert_eq!(status.remarks.len(), 1, "the domain is served in plain HTTP for now");
+    assert_eq!(status.certificates.len(), 1);
     server.end().await;
 }
 

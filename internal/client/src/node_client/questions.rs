@@ -66,6 +66,18 @@ impl NodeClient {
         within(address, limit, client.withdraw(v1::WithdrawRequest { container_id, limit_ms })).await
     }
 
+    /// Waits until the ingress of another node has applied this log index.
+    pub async fn routes_applied(
+        &self,
+        node: NodeId,
+        address: &str,
+        index: u64,
+        limit: Duration,
+    ) -> Result<v1::RoutesAppliedResponse, NodeCallError> {
+        let mut client = self.client(node, address)?;
+        within(address, limit, client.routes_applied(v1::RoutesAppliedRequest { index })).await
+    }
+
     /// Has another node try an address from one of its containers.
     pub async fn try_connection(
         &self,

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use jaco_types::secret::SecretText;
+use jaco_types::{SealedValue, Stored};
 use zeroize::Zeroizing;
 
 use super::data_key::{DataKey, SealError, Sealed, SealedFor};
@@ -53,6 +55,18 @@ impl Keyring {
     pub fn open(&self, place: SealedFor<'_>, sealed: &Sealed) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let epoch = sealed.key_epoch();
         self.keys.get(&epoch).ok_or(SealError::UnknownEpoch { epoch })?.open(place, sealed)
+    }
+
+    /// Seals a text for the record of this type and key.
+    pub fn seal_text<T: Stored>(&self, key: &str, text: &SecretText) -> Result<SealedValue, SealError> {
+        Ok(self.seal(SealedFor { kind: T::KIND.as_str(), key }, text.reveal().as_bytes())?.to_record())
+    }
+
+    /// Opens a text of this record.
+    pub fn open_text<T: Stored>(&self, record: &T, value: &SealedValue) -> Result<SecretText, SealError> {
+        let opened =
+            self.open(SealedFor { kind: T::KIND.as_str(), key: &record.key() }, &Sealed::from_record(value)?)?;
+        Ok(String::from_utf8_lossy(&opened).into_owned().into())
     }
 
     /// Whether a value was sealed with an older key than the newest one, and must be sealed again.

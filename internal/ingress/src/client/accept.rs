@@ -10,7 +10,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::task::TaskTracker;
 
 use crate::client::connection;
+use crate::client::opening::Peer;
+use crate::listen::Scheme;
 use crate::proxy::reply::TOO_MANY_CONNECTIONS;
+use crate::proxy_protocol::Addresses;
 use crate::worker::Worker;
 
 /// Time between two searches for upstream connections that were idle for too long.
@@ -20,14 +23,14 @@ const SWEEP_EVERY: Duration = Duration::from_secs(5);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Serves clients until the ingress stops. Then returns when the last client connection has ended, or at once when it is killed.
-pub(crate) async fn run(worker: Arc<Worker>, listeners: Vec<TcpListener>) {
+pub(crate) async fn run(worker: Arc<Worker>, listeners: Vec<(Scheme, TcpListener)>) {
     let accepting = TaskTracker::new();
-    for listener in listeners {
+    for (scheme, listener) in listeners {
         let worker = Arc::clone(&worker);
         accepting.spawn(async move {
             tokio::select! {
                 () = worker.draining.cancelled() => {}
-                () = accept(&worker, &listener) => {}
+                () = accept(&worker, scheme, &listener) => {}
             }
         });
     }
@@ -56,10 +59,10 @@ async fn sweep(worker: &Worker) {
     }
 }
 
-async fn accept(worker: &Arc<Worker>, listener: &TcpListener) {
+async fn accept(worker: &Arc<Worker>, scheme: Scheme, listener: &TcpListener) {
     loop {
         match listener.accept().await {
-            Ok((stream, client)) => admit(worker, stream, client),
+            Ok((stream, client)) => admit(worker, scheme, stream, client),
             // The client left before its connection was accepted.
             Err(error) if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {
             }
@@ -71,22 +74,27 @@ async fn accept(worker: &Arc<Worker>, listener: &TcpListener) {
     }
 }
 
-fn admit(worker: &Arc<Worker>, stream: TcpStream, client: SocketAddr) {
+fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: SocketAddr) {
+    let Ok(server) = stream.local_addr() else { return };
     let stats = worker.stats();
     let Some(guard) = worker.shared.clients.enter(client.ip()) else {
         if let Some(stats) = stats {
             stats.refused.fetch_add(1, Relaxed);
         }
         // The socket's buffer is empty, so one try is enough; if it fails, the client gets no answer.
-        let _written = stream.try_write(TOO_MANY_CONNECTIONS);
+        if scheme == Scheme::Http {
+            let _written = stream.try_write(TOO_MANY_CONNECTIONS);
+        }
         return;
     };
     if let Some(stats) = stats {
         stats.opened.fetch_add(1, Relaxed);
     }
+    let peer =
+        Peer { addresses: Addresses { client, server }, scheme, is_trusted: worker.shared.trusts(client.ip()), guard };
     let serving = Arc::clone(worker);
     worker.clients.spawn(async move {
-        if let Err(error) = connection::serve(serving, stream, client, guard).await {
+        if let Err(error) = connection::serve(serving, stream, peer).await {
             tracing::debug!(%client, %error, "client connection ended");
         }
     });

@@ -11,9 +11,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
-use crate::client::small_writes::SmallWrites;
+use crate::client::transport::Transport;
 use crate::client::unread_frames::FrameReader;
 use crate::clock::Clock;
 use crate::limits::Limits;
@@ -169,7 +168,7 @@ pub(crate) fn mark(since: &AtomicU64, set: bool, clock: Clock) {
 
 /// A client's socket that reports to an [`Activity`]. `prefix` holds the bytes that were read to detect the protocol.
 pub(crate) struct ClientStream {
-    stream: SmallWrites<TcpStream>,
+    stream: Transport,
     prefix: Bytes,
     activity: Arc<Activity>,
     /// Only for HTTP/2.
@@ -177,11 +176,11 @@ pub(crate) struct ClientStream {
 }
 
 impl ClientStream {
-    pub(crate) fn new(stream: TcpStream, prefix: Bytes, activity: Arc<Activity>, frames: Option<FrameReader>) -> Self {
+    pub(crate) fn new(stream: Transport, prefix: Bytes, activity: Arc<Activity>, frames: Option<FrameReader>) -> Self {
         if !prefix.is_empty() {
             activity.bytes_arrived();
         }
-        ClientStream { stream: SmallWrites(stream), prefix, activity, frames }
+        ClientStream { stream, prefix, activity, frames }
     }
 }
 
@@ -234,7 +233,12 @@ impl AsyncWrite for ClientStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let polled = Pin::new(&mut self.stream).poll_flush(cx);
+        // TLS has a buffer of its own, so a client that does not read may block only the flush.
+        if matches!(self.stream, Transport::Tls(_)) {
+            mark(&self.activity.write_blocked_since, polled.is_pending(), self.activity.clock);
+        }
+        polled
     }
 
     /// Ends the connection. Closing a socket with unread bytes resets the connection, and the reset may overtake the answer on its way to

@@ -1,10 +1,10 @@
-//! Serves one client connection: detects its protocol, and closes it when the client is too slow or at a stop.
+//! Serves one client connection, and closes it when the client is too slow or at a stop.
 
 use std::future::{Future, poll_fn};
 use std::io;
-use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
@@ -14,66 +14,81 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{HttpService, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
 use crate::client::ClientConnection;
 use crate::client::activity::{Activity, ClientStream, TimerDecision};
-use crate::client::admission::ClientGuard;
+use crate::client::opening::{self, Opened, Peer};
+use crate::client::transport::{Replay, Transport};
 use crate::client::unread_frames::{FrameReader, UnreadFrames};
 use crate::listen;
 use crate::proxy;
 use crate::proxy::response_body::ResponseBody;
 use crate::proxy::streams::StreamExecutor;
+use crate::routes::live_route::LiveRoute;
+use crate::upstream::relay::relay;
 use crate::worker::Worker;
 
 /// Time for which idle connections are still served after a stop has begun; their next answer has `Connection: close`. Closing them at
 /// once would cut off requests that are on their way.
 const LINGER: Duration = Duration::from_millis(500);
 
-/// The first bytes from a client that speaks HTTP/2 by prior knowledge (RFC 9113, 3.4).
-const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-
 /// Serves a client until it leaves, is too slow, or the ingress stops.
-pub(crate) async fn serve(
-    worker: Arc<Worker>,
-    mut stream: TcpStream,
-    client: SocketAddr,
-    guard: ClientGuard,
-) -> io::Result<()> {
-    if let Err(error) = listen::prepare(&stream) {
-        worker.closed();
-        return Err(error);
+///
+/// Each stage is boxed, so that an idle connection holds only the memory of its own stage and protocol.
+pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut peer: Peer) -> io::Result<()> {
+    let opening = Box::pin(async {
+        listen::prepare(&stream)?;
+        tokio::select! {
+            opened = tokio::time::timeout(worker.shared.limits.header_timeout, opening::open(&worker, stream, &mut peer)) => opened?,
+            () = lingered(&worker) => Err(io::Error::other("the ingress stops")),
+        }
+    });
+    let result = match opening.await {
+        Ok(Opened::Http { transport, prefix, multiplexed }) => {
+            return serve_http(&worker, peer, transport, prefix, multiplexed).await;
+        }
+        Ok(Opened::Passthrough(stream, route)) => Box::pin(pass_through(&worker, &peer, stream, &route)).await,
+        Err(error) => Err(error),
+    };
+    // An HTTP connection counts its own end, as a tunnel may outlive this task.
+    worker.closed();
+    result
+}
+
+async fn pass_through(worker: &Worker, peer: &Peer, stream: Replay, route: &LiveRoute) -> io::Result<()> {
+    if !route.allows(peer.addresses.client.ip().to_canonical()) {
+        return Err(io::ErrorKind::PermissionDenied.into());
     }
+    let Some(counters) = route.state.counters.get(worker.index) else { return Ok(()) };
+    counters.connections.fetch_add(1, Relaxed);
+    let result = relay(&worker.shared, &route.upstreams, stream, &peer.addresses, Some(counters)).await;
+    counters.connections.fetch_sub(1, Relaxed);
+    result
+}
+
+async fn serve_http(
+    worker: &Arc<Worker>,
+    peer: Peer,
+    stream: Transport,
+    prefix: Bytes,
+    multiplexed: bool,
+) -> io::Result<()> {
     let limits = &worker.shared.limits;
-    let detected = tokio::select! {
-        detected = tokio::time::timeout(limits.header_timeout, detect(&mut stream)) => Some(detected),
-        () = lingered(&worker) => None,
-    };
-    let address = HeaderValue::try_from(client.ip().to_canonical().to_string()).map_err(io::Error::other)?;
-    let (prefix, multiplexed) = match detected {
-        Some(Ok(Ok(found))) => found,
-        Some(Ok(Err(error))) => {
-            worker.closed();
-            return Err(error);
-        }
-        Some(Err(_)) | None => {
-            worker.closed();
-            return Ok(());
-        }
-    };
     let activity = Arc::new(Activity::new(Arc::clone(limits), worker.shared.clock, multiplexed));
     let connection = Arc::new(ClientConnection {
-        worker: Arc::clone(&worker),
+        worker: Arc::clone(worker),
         activity: Arc::clone(&activity),
-        address,
-        guard,
+        address: HeaderValue::try_from(peer.addresses.client.ip().to_canonical().to_string())
+            .map_err(io::Error::other)?,
+        peer,
+        first_route: OnceLock::new(),
         unread: UnreadFrames::default(),
     });
     let frames = multiplexed.then(|| FrameReader::new(Arc::clone(&connection)));
     let io = TokioIo::new(ClientStream::new(stream, prefix, Arc::clone(&activity), frames));
     let streams = StreamExecutor(Arc::clone(&connection));
-    let service = service_fn(move |request| proxy::serve(Arc::clone(&connection), request));
+    let service = service_fn(move |request| Box::pin(proxy::serve(Arc::clone(&connection), request)));
     if multiplexed {
         // Fixed windows: adaptive ones grow with the client's bandwidth, beyond these limits.
         let served = http2::Builder::new(streams)
@@ -85,7 +100,7 @@ pub(crate) async fn serve(
             .initial_connection_window_size(limits.http2_window)
             .max_send_buf_size(limits.piece_bytes)
             .serve_connection(io, service);
-        drive(&worker, served, &activity).await;
+        drive(worker, Box::pin(served), &activity).await;
     } else {
         let served = http1::Builder::new()
             .header_read_timeout(None)
@@ -93,7 +108,7 @@ pub(crate) async fn serve(
             .max_buf_size(limits.header_bytes)
             .serve_connection(io, service)
             .with_upgrades();
-        drive(&worker, served, &activity).await;
+        drive(worker, Box::pin(served), &activity).await;
     }
     Ok(())
 }
@@ -105,8 +120,7 @@ async fn lingered(worker: &Worker) {
 }
 
 /// Runs a connection until it ends, is too slow, or has finished its requests after a stop.
-async fn drive<C: ServedConnection>(worker: &Worker, connection: C, activity: &Activity) {
-    let mut connection = pin!(connection);
+async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>, activity: &Activity) {
     let mut timer = pin!(tokio::time::sleep_until(Instant::now().into()));
     let mut lingered = pin!(lingered(worker));
     let mut registered = false;
@@ -133,19 +147,6 @@ async fn drive<C: ServedConnection>(worker: &Worker, connection: C, activity: &A
         Poll::Pending
     })
     .await;
-}
-
-/// Reads until it is clear which protocol the client speaks. Returns the bytes read, and whether they begin HTTP/2.
-async fn detect(stream: &mut TcpStream) -> io::Result<(Bytes, bool)> {
-    let mut read = Vec::with_capacity(HTTP2_PREFACE.len());
-    while HTTP2_PREFACE.starts_with(&read) && read.len() < HTTP2_PREFACE.len() {
-        let missing = (HTTP2_PREFACE.len() - read.len()) as u64;
-        if (&mut *stream).take(missing).read_buf(&mut read).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
-        }
-    }
-    let multiplexed = read == HTTP2_PREFACE;
-    Ok((read.into(), multiplexed))
 }
 
 /// The common interface of hyper's HTTP/1 and HTTP/2 connections.

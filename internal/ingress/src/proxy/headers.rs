@@ -9,9 +9,9 @@ use http::{Request, Version};
 #[cfg(test)]
 mod tests;
 
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
-const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 
 /// The fields of a request's head that need attention, collected in one pass.
@@ -114,7 +114,7 @@ fn remove_connection_fields(headers: &mut HeaderMap) -> bool {
     upgrade
 }
 
-fn has_token(value: &HeaderValue, wanted: &str) -> bool {
+pub(super) fn has_token(value: &HeaderValue, wanted: &str) -> bool {
     value.to_str().is_ok_and(|text| {
         text.split(',').any(|token| {
             let token = token.split(';').next().unwrap_or_default().trim();
@@ -124,10 +124,10 @@ fn has_token(value: &HeaderValue, wanted: &str) -> bool {
 }
 
 /// Sets the fields that describe the client to the upstream. Call it after [`clean_request`].
-pub(crate) fn set_forwarded(headers: &mut HeaderMap, client: &HeaderValue, host: HeaderValue) {
+pub(crate) fn set_forwarded(headers: &mut HeaderMap, client: &HeaderValue, scheme: &'static str, host: HeaderValue) {
     headers.insert(X_FORWARDED_FOR, client.clone());
     headers.insert(X_REAL_IP, client.clone());
-    headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static("http"));
+    headers.insert(X_FORWARDED_PROTO, HeaderValue::from_static(scheme));
     headers.insert(X_FORWARDED_HOST, host);
 }
 

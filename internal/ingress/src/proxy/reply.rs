@@ -1,7 +1,9 @@
 //! Builds the answers that the ingress gives itself: one line of text each, with `Server: jaco`.
 
+use std::time::Duration;
+
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderValue, SERVER};
+use http::header::{CONTENT_TYPE, HeaderValue, LOCATION, RETRY_AFTER, SERVER, WWW_AUTHENTICATE};
 use http::{Response, StatusCode};
 
 use crate::proxy::response_body::ResponseBody;
@@ -23,6 +25,16 @@ pub(crate) enum Refusal {
     BodyTooLarge,
     /// The client's requests in flight hold too much memory.
     ClientMemory,
+    /// The client's address is not in `allow`.
+    Forbidden,
+    /// The client has to wait this long.
+    RateLimited(Duration),
+    /// User or password are missing or wrong.
+    Unauthorized,
+    /// The check of the client cannot be made now.
+    AuthUnavailable,
+    /// The host ends TLS itself, so it needs a connection of its own.
+    Misdirected,
     /// No route for this host and path.
     NoRoute,
     /// The route's service has no usable replica.
@@ -41,6 +53,11 @@ impl Refusal {
             Refusal::Connect => StatusCode::METHOD_NOT_ALLOWED,
             Refusal::BodyTooLarge => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::ClientMemory => StatusCode::TOO_MANY_REQUESTS,
+            Refusal::Forbidden => StatusCode::FORBIDDEN,
+            Refusal::RateLimited(_) => StatusCode::TOO_MANY_REQUESTS,
+            Refusal::Unauthorized => StatusCode::UNAUTHORIZED,
+            Refusal::AuthUnavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Refusal::Misdirected => StatusCode::MISDIRECTED_REQUEST,
             Refusal::NoRoute => StatusCode::NOT_FOUND,
             Refusal::NoReplica => StatusCode::SERVICE_UNAVAILABLE,
             Refusal::Upstream => StatusCode::BAD_GATEWAY,
@@ -55,11 +72,16 @@ impl Refusal {
             Refusal::TransferCoding => "transfer_coding: the only transfer coding served here is `chunked`\n",
             Refusal::Connect => "method_not_allowed: CONNECT is not served here\n",
             Refusal::BadBody => "bad_body: the request body ended early or is malformed\n",
-            Refusal::BodyTooLarge => "request_too_large: the request body is larger than this node accepts\n",
+            Refusal::BodyTooLarge => "request_too_large: the request body is larger than this route accepts\n",
             Refusal::ClientMemory => "too_many_requests: this address has too many requests in flight\n",
+            Refusal::Forbidden => "forbidden: this route is not open to your address\n",
+            Refusal::RateLimited(_) => "too_many_requests: this address sends too fast; see Retry-After\n",
+            Refusal::Unauthorized => "unauthorized: this route needs a user and a password\n",
+            Refusal::AuthUnavailable => "auth_unavailable: the authentication of this route does not answer\n",
+            Refusal::Misdirected => "misdirected_request: this host needs a connection of its own\n",
             Refusal::NoRoute => "route_not_found: no route for this host and path\n",
             Refusal::NoReplica => {
-                "no_replica: no replica of the service behind this route runs on this node; `jaco get route` names the nodes that answer\n"
+                "no_replica: no replica of the service behind this route is running; `jaco status` says why\n"
             }
             Refusal::Upstream => {
                 "upstream_failed: nothing answered on the port that this route names, or the answer broke off\n"
@@ -69,13 +91,31 @@ impl Refusal {
     }
 
     pub(crate) fn response(self) -> Response<ResponseBody> {
-        let mut response = Response::new(ResponseBody::text(Bytes::from_static(self.text().as_bytes())));
-        *response.status_mut() = self.status();
-        let headers = response.headers_mut();
-        headers.insert(SERVER, HeaderValue::from_static("jaco"));
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+        let mut response = text(self.status(), self.text().into());
+        if let Refusal::RateLimited(wait) = self {
+            response.headers_mut().insert(RETRY_AFTER, (wait.as_secs_f64().ceil() as u64).into());
+        } else if self == Refusal::Unauthorized {
+            response
+                .headers_mut()
+                .insert(WWW_AUTHENTICATE, HeaderValue::from_static(r#"Basic realm="restricted", charset="UTF-8""#));
+        }
         response
     }
+}
+
+pub(super) fn text(status: StatusCode, text: Bytes) -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::text(text));
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(SERVER, HeaderValue::from_static("jaco"));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+}
+
+pub(super) fn redirect(status: StatusCode, url: String) -> Result<Response<ResponseBody>, Refusal> {
+    let mut response = text(status, "redirect: see the Location header\n".into());
+    response.headers_mut().insert(LOCATION, url.try_into().map_err(|_| Refusal::BadPath)?);
+    Ok(response)
 }
 
 /// The answer to a client above its connection limit; its connection is then closed.

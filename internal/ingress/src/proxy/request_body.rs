@@ -11,20 +11,28 @@ use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::exchange::Exchange;
+use crate::routes::live_route::RouteState;
 use crate::upstream::body::{RequestBody, UploadError};
 use crate::worker::OWN_END;
 
 /// The progress of a request's body: whether reading it failed, and the task that sends it.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Upload {
     failure: AtomicU8,
     /// Ends the task that sends the body, when it is sent over HTTP/2.
     task: OnceLock<CancellationToken>,
+    /// The route that counts its bytes, and their limit.
+    route: OnceLock<(Arc<RouteState>, Option<u64>)>,
 }
 
 impl Upload {
     const BROKEN: u8 = 1;
     const TOO_LARGE: u8 = 2;
+
+    /// Call it before the body is read.
+    pub(crate) fn set_route(&self, route: &Arc<RouteState>, limit: Option<u64>) {
+        self.route.get_or_init(|| (Arc::clone(route), limit));
+    }
 
     pub(crate) fn is_broken(&self) -> bool {
         self.failure.load(Relaxed) == Self::BROKEN
@@ -49,24 +57,20 @@ impl Drop for EndsUpload {
 
 struct Streamed {
     incoming: Incoming,
-    /// Bytes that may still come within the limit; `None`: there is no limit.
-    left: Option<u64>,
+    received_bytes: u64,
     exchange: Arc<Exchange>,
     upload: Arc<Upload>,
 }
 
 /// Prepares a client's body for an upstream. A request without a body has no upload.
-pub(crate) fn stream_body(
-    incoming: Incoming,
-    limit: Option<u64>,
-    exchange: &Arc<Exchange>,
-) -> (RequestBody, Option<Arc<Upload>>) {
+pub(crate) fn stream_body(incoming: Incoming, exchange: &Arc<Exchange>) -> (RequestBody, Option<Arc<Upload>>) {
     if incoming.is_end_stream() {
         return (RequestBody::Empty, None);
     }
     exchange.client.unread.upload_begins();
     let upload = Arc::new(Upload::default());
-    let streamed = Streamed { incoming, left: limit, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
+    let streamed =
+        Streamed { incoming, received_bytes: 0, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
     (RequestBody::Streamed(Box::pin(streamed)), Some(upload))
 }
 
@@ -123,13 +127,14 @@ impl Streamed {
                 return Poll::Ready(Some(Err(error.into())));
             }
         };
-        if let (Some(left), Some(data)) = (&mut self.left, frame.data_ref()) {
-            match left.checked_sub(data.len() as u64) {
-                Some(rest) => *left = rest,
-                None => {
-                    self.upload.failure.store(Upload::TOO_LARGE, Relaxed);
-                    return Poll::Ready(Some(Err(UploadError::TooLarge)));
-                }
+        if let (Some((route, limit)), Some(data)) = (self.upload.route.get(), frame.data_ref()) {
+            self.received_bytes += data.len() as u64;
+            if let Some(counters) = route.counters.get(self.exchange.client.worker.index) {
+                counters.received_bytes.fetch_add(data.len() as u64, Relaxed);
+            }
+            if limit.is_some_and(|limit| self.received_bytes > limit) {
+                self.upload.failure.store(Upload::TOO_LARGE, Relaxed);
+                return Poll::Ready(Some(Err(UploadError::TooLarge)));
             }
         }
         self.exchange.body_offered(true);

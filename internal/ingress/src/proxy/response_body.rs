@@ -5,40 +5,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
-use crate::client::ClientConnection;
+use crate::proxy::compress::Encoder;
 use crate::proxy::exchange::{Exchange, NotTaken, Piece};
 use crate::proxy::request_body::EndsUpload;
+use crate::proxy::tally::Tally;
 use crate::upstream::{Http1Connection, InFlightGuard};
 use crate::worker::Worker;
-
-/// Counts a request when this is dropped, at the end of its answer.
-pub(crate) struct Tally {
-    client: Arc<ClientConnection>,
-    began: u64,
-    pub(crate) status: u16,
-}
-
-impl Tally {
-    pub(crate) fn begin(client: &Arc<ClientConnection>) -> Self {
-        let began = client.activity.request_begins();
-        // 499 is the usual code for a client that left before there was an answer.
-        Tally { client: Arc::clone(client), began, status: 499 }
-    }
-}
-
-impl Drop for Tally {
-    fn drop(&mut self) {
-        let now = self.client.worker.shared.clock.now_micros();
-        self.client.activity.request_ends(now);
-        if let Some(stats) = self.client.worker.stats() {
-            stats.finish(self.status, now.saturating_sub(self.began));
-        }
-    }
-}
 
 /// A connection to an upstream while one request uses it.
 pub(crate) struct BorrowedConnection {
@@ -47,7 +23,7 @@ pub(crate) struct BorrowedConnection {
     /// `None` for HTTP/2, whose connections are shared.
     pub(crate) connection: Option<Http1Connection>,
     /// `None` for a request without a body.
-    pub(crate) upload: Option<EndsUpload>,
+    pub(crate) _upload: Option<EndsUpload>,
 }
 
 impl BorrowedConnection {
@@ -63,6 +39,7 @@ impl BorrowedConnection {
 /// An answer's body on its way to the client.
 pub(crate) struct ResponseBody {
     source: Source,
+    pub(super) encoder: Option<Box<Encoder>>,
     /// Dropped with the body, which counts the request.
     tally: Option<Tally>,
 }
@@ -81,15 +58,18 @@ pub(crate) enum AnswerError {
     /// The client's side has stalled.
     #[error(transparent)]
     Client(#[from] NotTaken),
+    /// The encoder failed.
+    #[error("the answer cannot be compressed")]
+    Encoder(#[from] std::io::Error),
 }
 
 impl ResponseBody {
     pub(crate) fn text(text: Bytes) -> Self {
-        ResponseBody { source: Source::Text(Some(text)), tally: None }
+        ResponseBody { source: Source::Text(Some(text)), encoder: None, tally: None }
     }
 
     pub(crate) fn empty() -> Self {
-        ResponseBody { source: Source::Text(None), tally: None }
+        ResponseBody { source: Source::Text(None), encoder: None, tally: None }
     }
 
     pub(crate) fn upstream(incoming: Incoming, borrowed: BorrowedConnection, exchange: Arc<Exchange>) -> Self {
@@ -99,7 +79,7 @@ impl ResponseBody {
         {
             borrowed.give_back();
         }
-        ResponseBody { source: Source::Upstream { incoming, borrowed, exchange }, tally: None }
+        ResponseBody { source: Source::Upstream { incoming, borrowed, exchange }, encoder: None, tally: None }
     }
 
     /// Counts the request when this body ends.
@@ -107,42 +87,53 @@ impl ResponseBody {
         self.tally = Some(tally);
         self
     }
+
+    fn poll_source(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Frame<Piece>>, AnswerError>> {
+        let (incoming, borrowed, exchange) = match &mut self.source {
+            Source::Text(text) => return Poll::Ready(Ok(text.take().map(|text| Frame::data(text.into())))),
+            Source::Upstream { incoming, borrowed, exchange } => (incoming, borrowed, exchange),
+        };
+        ready!(exchange.poll_taken(cx))?;
+        let mut frame = ready!(Pin::new(&mut *incoming).poll_frame(cx)).transpose()?;
+        if (frame.is_none() || incoming.is_end_stream())
+            && let Some(borrowed) = borrowed.take()
+        {
+            borrowed.give_back();
+        }
+        if let (Some(encoder), Some(data)) = (&mut self.encoder, frame.as_mut().and_then(Frame::data_mut)) {
+            *data = encoder.encode(data)?;
+        } else if let Some(encoder) = self.encoder.take() {
+            // The data has ended. Trailers are dropped, but an answer that announces any is not compressed.
+            self.source = Source::Text(None);
+            return Poll::Ready(Ok(Some(Frame::data(encoder.finish()?.into()))));
+        }
+        Poll::Ready(Ok(frame.map(|frame| frame.map_data(|data| exchange.hand_over(data)))))
+    }
 }
 
 impl Body for ResponseBody {
     type Data = Piece;
     type Error = AnswerError;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Piece>, AnswerError>>> {
-        match &mut self.get_mut().source {
-            Source::Text(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text.into())))),
-            Source::Upstream { incoming, borrowed, exchange } => {
-                ready!(exchange.poll_taken(cx))?;
-                let frame = ready!(Pin::new(&mut *incoming).poll_frame(cx));
-                let finished = match &frame {
-                    Some(Ok(_)) => incoming.is_end_stream(),
-                    Some(Err(_)) => false,
-                    None => true,
-                };
-                if finished && let Some(borrowed) = borrowed.take() {
-                    borrowed.give_back();
-                }
-                let frame = frame.map(|frame| frame.map(|frame| frame.map_data(|data| exchange.hand_over(data))));
-                Poll::Ready(frame.map(|frame| frame.map_err(AnswerError::from)))
-            }
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Piece>, AnswerError>>> {
+        let frame = ready!(self.poll_source(cx))?;
+        if let (Some(tally), Some(piece)) = (&mut self.tally, frame.as_ref().and_then(Frame::data_ref)) {
+            tally.sent += piece.remaining() as u64;
         }
+        Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
         match &self.source {
             Source::Text(text) => text.is_none(),
-            Source::Upstream { incoming, .. } => incoming.is_end_stream(),
+            Source::Upstream { incoming, .. } => incoming.is_end_stream() && self.encoder.is_none(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.source {
             Source::Text(text) => SizeHint::with_exact(text.as_ref().map_or(0, |text| text.len() as u64)),
+            Source::Upstream { .. } if self.encoder.is_some() => SizeHint::default(),
             Source::Upstream { incoming, .. } => incoming.size_hint(),
         }
     }

@@ -7,8 +7,11 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
+use jaco_identity::{DataKey, DataKeyCopy, SealSecretKey, Sealed, SealedFor};
+use jaco_types::SealedValue;
 use serde::{Deserialize, Serialize};
 
+use crate::routes::secrets::TableSecrets;
 use crate::routes::table::Table;
 
 #[cfg(test)]
@@ -24,6 +27,34 @@ const MAX_BYTES: u64 = 64 * 1024 * 1024;
 struct CacheFile<T> {
     version: u32,
     table: T,
+    #[serde(default)]
+    secrets: Option<SealedSecrets>,
+}
+
+/// The table's secrets, sealed for this node alone. So it serves HTTPS after a restart even while the cluster has no majority.
+#[derive(Serialize, Deserialize)]
+struct SealedSecrets {
+    /// A random key, sealed with the node's own.
+    key: String,
+    value: SealedValue,
+}
+
+impl SealedSecrets {
+    const PLACE: SealedFor<'static> = SealedFor { kind: "route-cache", key: "secrets" };
+
+    fn seal(secrets: &TableSecrets, node_key: &SealSecretKey) -> Option<Self> {
+        let key = DataKey::generate(1).ok()?;
+        let value = key.seal(Self::PLACE, &serde_json::to_vec(secrets).ok()?).ok()?.to_record();
+        Some(SealedSecrets {
+            key: DataKeyCopy::seal(&key, &node_key.public(), Self::PLACE.kind).ok()?.to_text(),
+            value,
+        })
+    }
+
+    fn open(&self, node_key: &SealSecretKey) -> Option<TableSecrets> {
+        let key = DataKeyCopy::from_text(&self.key).ok()?.open(node_key, Self::PLACE.kind).ok()?;
+        serde_json::from_slice(&key.open(Self::PLACE, &Sealed::from_record(&self.value).ok()?).ok()?).ok()
+    }
 }
 
 /// Why a cache was not used or written. Never fatal.
@@ -44,7 +75,7 @@ pub(crate) enum CacheError {
 }
 
 /// Reads the stored table; `None` when there is no file yet.
-pub(crate) fn load(path: &Path) -> Result<Option<Table>, CacheError> {
+pub(crate) fn load(path: &Path, node_key: Option<&SealSecretKey>) -> Result<Option<Table>, CacheError> {
     let size = match fs::metadata(path) {
         Ok(metadata) => metadata.len(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -59,15 +90,18 @@ pub(crate) fn load(path: &Path) -> Result<Option<Table>, CacheError> {
     if version != FORMAT_VERSION {
         return Err(CacheError::Version(version));
     }
-    Ok(Some(serde_json::from_slice::<CacheFile<Table>>(&text)?.table))
+    let file = serde_json::from_slice::<CacheFile<Table>>(&text)?;
+    let secrets = file.secrets.and_then(|sealed| sealed.open(node_key?)).unwrap_or_default();
+    Ok(Some(Table { secrets, ..file.table }))
 }
 
 /// Replaces the stored table as a whole. Only the owner can read the file.
-pub(crate) fn store(path: &Path, table: &Table) -> Result<(), CacheError> {
+pub(crate) fn store(path: &Path, node_key: Option<&SealSecretKey>, table: &Table) -> Result<(), CacheError> {
     if let Some(folder) = path.parent() {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     }
-    let text = serde_json::to_vec(&CacheFile { version: FORMAT_VERSION, table })?;
+    let secrets = node_key.and_then(|key| SealedSecrets::seal(&table.secrets, key));
+    let text = serde_json::to_vec(&CacheFile { version: FORMAT_VERSION, table, secrets })?;
     let fresh = path.with_extension("json.new");
     let mut file: File = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
     file.write_all(&text)?;

@@ -3,66 +3,158 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};
 
-use jaco_types::Protocol;
+use bytes::Bytes;
+use jaco_identity::{SessionTickets, WebAcceptor};
+use jaco_types::{DeploymentName, HTTP_PORT, HTTPS_PORT, Protocol, RouteTls, ServiceName};
 
+use crate::routes::live_route::{LiveRoute, RouteState};
 use crate::routes::router::Router;
-use crate::routes::table::Table;
+use crate::routes::table::{Backend, RouteRule, Table};
 use crate::upstream::{Upstream, UpstreamKey, UpstreamSet};
+
+/// What compiling needs besides the table.
+pub(crate) struct Setup<'a> {
+    pub(crate) workers: usize,
+    pub(crate) tickets: &'a Arc<SessionTickets>,
+    /// The end of a hold that begins now, in milliseconds of the ingress' clock.
+    pub(crate) hold_until_ms: u64,
+}
 
 /// The compiled table, which every request and connection looks up.
 #[derive(Default)]
 pub(crate) struct LiveTable {
-    pub(crate) router: Router<Arc<UpstreamSet>>,
+    pub(crate) router: Router<Arc<LiveRoute>>,
+    /// How a TLS connection is served, for every domain with a route.
+    pub(crate) server_names: Router<TlsTarget>,
+    /// The service that publishes port 80. It gets the plain requests that no route matches.
+    pub(crate) http_fallback: Option<Arc<LiveRoute>>,
+    /// The service that publishes port 443. It gets the connections for names without a route.
+    pub(crate) https_fallback: Option<Arc<LiveRoute>>,
+    /// The answers to open HTTP-01 challenges, by token.
+    pub(crate) challenges: HashMap<String, Bytes>,
     pub(crate) ports: BTreeMap<(Protocol, u16), Arc<UpstreamSet>>,
 }
 
-/// Every upstream that some table or request still uses, so that load, health and connections outlive a change of the table.
+/// Where a TLS connection ends.
+#[derive(Clone)]
+pub(crate) enum TlsTarget {
+    /// Here, with the domain's certificate.
+    Certificate(WebAcceptor),
+    /// Here, with a certificate that no client accepts.
+    NoCertificate,
+    /// At a replica of this route.
+    Passthrough(Arc<LiveRoute>),
+}
+
+impl LiveTable {
+    pub(crate) fn tls_target(&self, server_name: Option<&str>) -> TlsTarget {
+        let routed = server_name.and_then(|name| self.server_names.find(name, "/")).map(|found| found.value.clone());
+        routed.or_else(|| self.https_fallback.clone().map(TlsTarget::Passthrough)).unwrap_or(TlsTarget::NoCertificate)
+    }
+}
+
+/// Keeps everything that outlives a change of the table: the load, health and connections of upstreams, and the counters of routes.
 #[derive(Default)]
 pub(crate) struct Registry {
+    /// Every upstream that some table or request still uses.
     upstreams: HashMap<UpstreamKey, Weak<Upstream>>,
     /// Containers that the table in force names.
     named: HashSet<String>,
     /// Containers that the table in force names, but that were withdrawn.
     withdrawn: HashSet<String>,
+    /// The routes in force, by name.
+    pub(crate) routes: BTreeMap<String, Arc<RouteState>>,
+    /// The certificates in force, by their chains.
+    acceptors: HashMap<String, WebAcceptor>,
+    /// [`UpstreamSet::starting_until_ms`] of the services in force.
+    starting: HashMap<(DeploymentName, ServiceName), u64>,
 }
 
 impl Registry {
     /// Compiles a table. A withdrawal ends when the table no longer names its container.
-    pub(crate) fn compile(&mut self, table: &Table, workers: usize) -> LiveTable {
+    pub(crate) fn compile(&mut self, table: &Table, setup: &Setup<'_>) -> LiveTable {
+        let sets = self.compile_backends(table, setup);
+        self.load_certificates(table, setup.tickets);
+        let before = std::mem::take(&mut self.routes);
+        let mut compile_route = |rule: &RouteRule| {
+            let name = format!("{}{}", rule.domain, rule.path);
+            let state =
+                before.get(&name).cloned().unwrap_or_else(|| Arc::new(RouteState::new(name.clone(), setup.workers)));
+            self.routes.insert(name, Arc::clone(&state));
+            LiveRoute::new(rule, table, &sets, state).map(Arc::new)
+        };
+        let challenges = table
+            .key_authorizations
+            .iter()
+            .filter_map(|answer| Some((answer.split_once('.')?.0.to_owned(), answer.clone().into())));
+        let mut live = LiveTable { challenges: challenges.collect(), ..LiveTable::default() };
+        for rule in &table.routes {
+            let Some(route) = compile_route(rule) else { continue };
+            let target = if rule.tls == RouteTls::Passthrough {
+                TlsTarget::Passthrough(Arc::clone(&route))
+            } else {
+                let acceptor =
+                    table.secrets.certificates.get(&rule.domain).and_then(|found| self.acceptors.get(&found.chain));
+                acceptor.cloned().map_or(TlsTarget::NoCertificate, TlsTarget::Certificate)
+            };
+            live.server_names.insert(&rule.domain, "", false, target);
+            live.router.insert(&rule.domain, &rule.path, rule.strip_path, route);
+        }
+        for port in &table.ports {
+            let fallback =
+                || RouteRule { domain: format!(":{}", port.host_port), backend: port.backend, ..RouteRule::default() };
+            match (port.protocol, port.host_port) {
+                (Protocol::Tcp, HTTP_PORT) => live.http_fallback = compile_route(&fallback()),
+                (Protocol::Tcp, HTTPS_PORT) => live.https_fallback = compile_route(&fallback()),
+                key => live.ports.extend(sets.get(port.backend).map(|set| (key, Arc::clone(set)))),
+            }
+        }
+        live
+    }
+
+    fn compile_backends(&mut self, table: &Table, setup: &Setup<'_>) -> Vec<Arc<UpstreamSet>> {
         let endpoints = table.backends.iter().flat_map(|backend| &backend.endpoints);
         self.named = endpoints.map(|endpoint| endpoint.container.clone()).collect();
         self.withdrawn.retain(|container| self.named.contains(container));
         let is_lost = |key: &UpstreamKey| key.remote.is_some_and(|node| table.down_nodes.contains(&node));
         self.all().iter().filter(|upstream| is_lost(&upstream.key)).for_each(|upstream| upstream.lost.cancel());
         self.upstreams.retain(|key, upstream| upstream.strong_count() > 0 && !is_lost(key));
-        let sets: Vec<Arc<UpstreamSet>> = table
-            .backends
-            .iter()
-            .map(|backend| {
-                let upstreams = backend.endpoints.iter().map(|endpoint| {
-                    let key = UpstreamKey {
-                        address: endpoint.address,
-                        container: endpoint.container.clone(),
-                        protocol: backend.protocol,
-                        remote: endpoint.remote,
-                    };
-                    self.upstream(key, workers)
-                });
-                Arc::new(UpstreamSet::new(upstreams.collect()))
-            })
-            .collect();
-        let mut live = LiveTable::default();
-        for route in &table.routes {
-            if let Some(set) = sets.get(route.backend) {
-                live.router.insert(&route.domain, &route.path, route.strip_path, Arc::clone(set));
+        let was_starting = std::mem::take(&mut self.starting);
+        let compile = |backend: &Backend| {
+            let upstreams = backend.endpoints.iter().map(|endpoint| {
+                let key = UpstreamKey {
+                    address: endpoint.address,
+                    container: endpoint.container.clone(),
+                    protocol: backend.protocol,
+                    remote: endpoint.remote,
+                };
+                self.upstream(key, setup.workers)
+            });
+            let mut set = UpstreamSet::new(upstreams.collect());
+            let service = (backend.deployment.clone(), backend.service.clone());
+            set.starting_until_ms = match (backend.endpoints.is_empty(), backend.is_starting) {
+                (true, true) => u64::MAX,
+                (true, false) => 0,
+                // A container without a health check counts as running before its program listens.
+                (false, _) => was_starting.get(&service).map_or(0, |until| setup.hold_until_ms.min(*until)),
+            };
+            self.starting.insert(service, set.starting_until_ms);
+            Arc::new(set)
+        };
+        table.backends.iter().map(compile).collect()
+    }
+
+    /// Parses only new certificates, as checking an RSA key takes milliseconds.
+    fn load_certificates(&mut self, table: &Table, tickets: &Arc<SessionTickets>) {
+        tickets.set_secrets(&table.secrets.tickets);
+        let before = std::mem::take(&mut self.acceptors);
+        for (domain, certificate) in &table.secrets.certificates {
+            let known = before.get(&certificate.chain).or_else(|| self.acceptors.get(&certificate.chain)).cloned();
+            match known.map_or_else(|| WebAcceptor::new(certificate, tickets), Ok) {
+                Ok(acceptor) => drop(self.acceptors.insert(certificate.chain.clone(), acceptor)),
+                Err(error) => tracing::warn!(domain, %error, "a certificate cannot be served"),
             }
         }
-        for port in &table.ports {
-            if let Some(set) = sets.get(port.backend) {
-                live.ports.insert((port.protocol, port.host_port), Arc::clone(set));
-            }
-        }
-        live
     }
 
     fn upstream(&mut self, key: UpstreamKey, workers: usize) -> Arc<Upstream> {

@@ -5,8 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, MeshPeer, NodeId, NodeState, NodeStatus, PortRoute, ReplicaDesired,
-    ReplicaObserved, Route, ServiceName,
+    AcmeSettings, CLUSTER_KEY, DeploymentName, ManagedCertificate, MeshPeer, NodeId, NodeState, NodeStatus, PortRoute,
+    ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName,
 };
 
 use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};
@@ -16,6 +16,9 @@ mod tests;
 
 /// Label of a service that wants its requests over HTTP/2 without TLS: `jaco.io/h2c: "true"`.
 pub const H2C_LABEL: &str = "jaco.io/h2c";
+
+/// Label of a service that wants the PROXY protocol: `"true"`, or its container ports such as `"443,8443"`.
+const PROXY_PROTOCOL_LABEL: &str = "jaco.io/proxy-protocol";
 
 type ServiceKey<'a> = (&'a DeploymentName, &'a ServiceName);
 
@@ -36,6 +39,11 @@ pub fn render(view: &View, own: NodeId) -> Table {
     let candidates = candidates(view, own);
     let down = view.list::<NodeStatus>().filter(|status| status.state == NodeState::Down);
     let mut table = Table { down_nodes: down.map(|status| status.id).collect(), ..Table::default() };
+    let starting = starting_services(view, &table.down_nodes);
+    table.key_authorizations = view
+        .list::<ManagedCertificate>()
+        .filter_map(|managed| managed.order.as_ref()?.key_authorization.clone())
+        .collect();
     let mut positions = BTreeMap::new();
     let mut backend = |table: &mut Table, key: ServiceKey<'_>, port: u16| -> usize {
         *positions.entry((key.0.clone(), key.1.clone(), port)).or_insert_with(|| {
@@ -43,19 +51,29 @@ pub fn render(view: &View, own: NodeId) -> Table {
                 deployment: key.0.clone(),
                 service: key.1.clone(),
                 port,
-                protocol: protocol(view, key),
+                protocol: protocol(view, key, port),
+                is_starting: starting.contains(&key) && !candidates.contains_key(&key),
                 endpoints: candidates.get(&key).map(|found| endpoints(found, port)).unwrap_or_default(),
             });
             table.backends.len() - 1
         })
     };
     for route in view.list::<Route>() {
+        let auth_backend = route
+            .options
+            .forward_auth
+            .as_ref()
+            .map(|auth| backend(&mut table, (&route.deployment, &auth.service), auth.port));
         let backend = backend(&mut table, (&route.deployment, &route.service), route.port);
         table.routes.push(RouteRule {
             domain: route.domain.as_str().to_owned(),
             path: route.path.clone(),
             strip_path: route.strip_path,
             backend,
+            tls: route.tls,
+            https_only: is_https_only(view, route),
+            options: route.options.clone(),
+            auth_backend,
         });
     }
     for port in view.list::<PortRoute>() {
@@ -99,16 +117,35 @@ fn endpoints(candidates: &[Candidate], port: u16) -> Vec<Endpoint> {
     candidates.iter().filter(|candidate| only_doubtful || !candidate.is_doubtful).map(endpoint).collect()
 }
 
-fn protocol(view: &View, (deployment, service): ServiceKey<'_>) -> UpstreamProtocol {
-    let label = view
-        .get::<Deployment>(deployment.as_str())
-        .and_then(|found| {
-            view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, found.active_revision))
-        })
-        .and_then(|revision| revision.spec.services.get(service))
-        .and_then(|service| service.container.labels.get(H2C_LABEL));
-    match label.map(String::as_str) {
-        Some("true") => UpstreamProtocol::H2c,
-        Some(_) | None => UpstreamProtocol::Http1,
+/// The services with a container that is being created or started. A replica that is pulled, waits or has failed does not count.
+fn starting_services<'a>(view: &'a View, down_nodes: &[NodeId]) -> BTreeSet<ServiceKey<'a>> {
+    let is_starting = |replica: &&ReplicaObserved| {
+        matches!(replica.state, ReplicaState::Pending | ReplicaState::Updating)
+            && replica.message.is_none()
+            && replica.failures == 0
+            && !down_nodes.contains(&replica.node)
+    };
+    view.list::<ReplicaObserved>().filter(is_starting).map(|replica| (&replica.deployment, &replica.service)).collect()
+}
+
+/// A domain is redirected once it has a certificate, but not for one that no CA will renew.
+fn is_https_only(view: &View, route: &Route) -> bool {
+    let is_renewed =
+        route.tls == RouteTls::Internal || view.get::<AcmeSettings>(CLUSTER_KEY).is_some_and(|acme| acme.enabled);
+    let is_issued =
+        view.get::<ManagedCertificate>(route.domain.as_str()).is_some_and(|managed| managed.issued.is_some());
+    route.tls.needs_certificate() && ((is_issued && is_renewed) || view.custom_certificate(&route.domain).is_some())
+}
+
+fn protocol(view: &View, (deployment, service): ServiceKey<'_>, port: u16) -> UpstreamProtocol {
+    let label = |name| view.active_spec(deployment)?.services.get(service)?.container.labels.get(name);
+    if label(PROXY_PROTOCOL_LABEL)
+        .is_some_and(|ports| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port)))
+    {
+        UpstreamProtocol::ProxyV2
+    } else if label(H2C_LABEL).is_some_and(|value| value == "true") {
+        UpstreamProtocol::H2c
+    } else {
+        UpstreamProtocol::Http1
     }
 }

@@ -10,7 +10,9 @@ use crate::routes::path::{self, Target};
 #[cfg(test)]
 mod tests;
 
-/// Rules by exact host, and for each host by path prefix. A prefix matches whole segments: `/api` matches `/api/x`, not `/apix`.
+/// Rules by exact host or else by wildcard, and for each host by path prefix.
+///
+/// A prefix matches whole segments: `/api` matches `/api/x`, not `/apix`.
 #[derive(Debug)]
 pub struct Router<T> {
     hosts: HashMap<Box<str>, Host<T>>,
@@ -80,7 +82,15 @@ impl<T> Router<T> {
     /// Finds the rule of this host with the longest prefix of `path`, else the host's catch-all. `host` may be written as in a `Host`
     /// header: in any case, with or without a port or a trailing dot. `path` must be in normal form.
     pub fn find(&self, host: &str, path: &str) -> Option<Found<'_, T>> {
-        let host = self.hosts.get(fold_host(host)?.as_ref())?;
+        let name = fold_host(host)?;
+        let wildcard = || {
+            let is_label = |label: &str| {
+                !label.is_empty() && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+            };
+            let (_, base) = name.split_once('.').filter(|(label, _)| is_label(label))?;
+            self.hosts.get(format!("*.{base}").as_str())
+        };
+        let host = self.hosts.get(name.as_ref()).or_else(wildcard)?;
         host.longest_prefix(path)
             .map(|(length, rule)| Found { value: &rule.value, strip: if rule.strip { length } else { 0 } })
             .or_else(|| host.catch_all.as_ref().map(|rule| Found { value: &rule.value, strip: 0 }))

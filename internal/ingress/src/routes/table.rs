@@ -4,8 +4,10 @@
 
 use std::net::SocketAddr;
 
-use jaco_types::{DeploymentName, NodeId, Protocol, ServiceName};
+use jaco_types::{DeploymentName, NodeId, Protocol, RouteOptions, RouteTls, ServiceName};
 use serde::{Deserialize, Serialize};
+
+use crate::routes::secrets::TableSecrets;
 
 /// Everything the ingress serves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,10 +21,17 @@ pub struct Table {
     /// Nodes that are down. Connections to their containers are ended, because a dead machine closes none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub down_nodes: Vec<NodeId>,
+    /// The answers to open HTTP-01 challenges.
+    #[serde(default)]
+    pub key_authorizations: Vec<String>,
+    /// Keys and passwords. The cache has them sealed.
+    #[serde(skip)]
+    pub secrets: TableSecrets,
 }
 
 /// One HTTP route.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct RouteRule {
     /// Host, lower case.
     pub domain: String,
@@ -32,6 +41,14 @@ pub struct RouteRule {
     pub strip_path: bool,
     /// Position in [`Table::backends`].
     pub backend: usize,
+    /// TLS mode.
+    pub tls: RouteTls,
+    /// Whether plain requests are redirected to HTTPS.
+    pub https_only: bool,
+    /// Its options, without their secrets.
+    pub options: RouteOptions,
+    /// The backend of `forward_auth`.
+    pub auth_backend: Option<usize>,
 }
 
 /// One published port.
@@ -54,13 +71,16 @@ pub struct Backend {
     pub service: ServiceName,
     /// Container port.
     pub port: u16,
-    /// The protocol for HTTP requests; not used for published ports.
+    /// The protocol that its replicas expect.
     pub protocol: UpstreamProtocol,
     /// Usable replicas, in the order of their ids.
     pub endpoints: Vec<Endpoint>,
+    /// Whether there is no usable replica, but one is starting right now.
+    #[serde(default)]
+    pub is_starting: bool,
 }
 
-/// How the ingress speaks HTTP to an upstream.
+/// How the ingress speaks to an upstream.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UpstreamProtocol {
@@ -69,6 +89,8 @@ pub enum UpstreamProtocol {
     Http1,
     /// HTTP/2 without TLS, by prior knowledge.
     H2c,
+    /// Each connection begins with a header of the PROXY protocol, version 2. It carries one request of HTTP/1.1, or passed-on bytes.
+    ProxyV2,
 }
 
 /// The address at which one container answers.

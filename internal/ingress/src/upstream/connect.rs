@@ -5,12 +5,16 @@ use std::sync::Arc;
 
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::body::RequestBody;
+use crate::limits::Limits;
 use crate::listen;
+use crate::proxy_protocol::Addresses;
+use crate::routes::table::UpstreamProtocol;
 use crate::upstream::{Http1Connection, Upstream};
 use crate::worker::{TrackedExecutor, Worker};
 
@@ -32,15 +36,27 @@ pub(crate) enum ConnectError {
     Handshake(#[from] hyper::Error),
 }
 
-pub(crate) async fn tcp(worker: &Worker, upstream: &Upstream) -> Result<TcpStream, ConnectError> {
-    let stream = timeout(worker.shared.limits.connect_timeout, TcpStream::connect(upstream.key.address)).await??;
+/// Connects, and names the client's `addresses` to an upstream that wants the PROXY protocol.
+pub(crate) async fn tcp(
+    limits: &Limits,
+    upstream: &Upstream,
+    addresses: &Addresses,
+) -> Result<TcpStream, ConnectError> {
+    let mut stream = timeout(limits.connect_timeout, TcpStream::connect(upstream.key.address)).await??;
     listen::prepare(&stream)?;
+    if upstream.key.protocol == UpstreamProtocol::ProxyV2 {
+        stream.write_all(&addresses.header()).await?;
+    }
     Ok(stream)
 }
 
-pub(crate) async fn http1(worker: &Arc<Worker>, upstream: &Upstream) -> Result<Http1Connection, ConnectError> {
+pub(crate) async fn http1(
+    worker: &Arc<Worker>,
+    upstream: &Upstream,
+    addresses: &Addresses,
+) -> Result<Http1Connection, ConnectError> {
     let piece = worker.shared.limits.piece_bytes;
-    let stream = TokioIo::new(tcp(worker, upstream).await?);
+    let stream = TokioIo::new(tcp(&worker.shared.limits, upstream, addresses).await?);
     // Vectored writes would save a copy of uploaded bodies, but make every request without a body slower.
     let (sender, connection) = http1::Builder::new().max_buf_size(piece).writev(false).handshake(stream).await?;
     let (address, lost) = (upstream.key.address, upstream.lost.clone());
@@ -55,9 +71,10 @@ pub(crate) async fn http1(worker: &Arc<Worker>, upstream: &Upstream) -> Result<H
 pub(crate) async fn http2(
     worker: &Arc<Worker>,
     upstream: &Upstream,
+    addresses: &Addresses,
 ) -> Result<http2::SendRequest<RequestBody>, ConnectError> {
     let piece = worker.shared.limits.piece_bytes;
-    let stream = tcp(worker, upstream).await?;
+    let stream = tcp(&worker.shared.limits, upstream, addresses).await?;
     let executor = TrackedExecutor(worker.upstreams.clone());
     let (sender, connection) = http2::Builder::new(executor)
         .timer(TokioTimer::new())

@@ -70,7 +70,7 @@ async fn a_refused_connection_is_tried_elsewhere_and_the_replica_left_out() {
     let stats = ingress.stats();
     assert!((1..=2).contains(&stats.upstream_failures), "not left out: {stats:?}");
     assert_eq!(stats.retries, stats.upstream_failures);
-    assert_eq!(stats.requests[1], 50);
+    assert_eq!(stats.finished.requests[1], 50);
 }
 
 #[tokio::test]
@@ -213,7 +213,7 @@ async fn no_request_fails_while_the_table_changes() {
         served += client.unwrap();
     }
     assert!(swaps > 50 && served > 500, "{swaps} swaps, {served} requests");
-    assert_eq!(ingress.stats().requests, [0, served, 0, 0, 0]);
+    assert_eq!(ingress.stats().finished.requests, [0, served, 0, 0, 0]);
 }
 
 /// A replica that answers with one chunk, and sends the rest when the test releases it.

@@ -152,7 +152,7 @@ async fn a_client_whose_requests_hold_too_much_is_refused_and_others_are_not() {
         slow.push(client);
     }
     jaco_testkit::eventually("some are refused, the others under way", async || {
-        ingress.stats().requests[3] == 5 && replica.count() == 10
+        ingress.stats().finished.requests[3] == 5 && replica.count() == 10
     })
     .await;
     let refused = fetch(address, get("/")).await;

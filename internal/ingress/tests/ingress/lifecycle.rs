@@ -74,7 +74,7 @@ async fn every_inherited_socket_is_served_by_any_number_of_workers() {
         let ingress = Ingress::start(Options { workers, ..Options::new(http) }).unwrap();
         ingress.apply(&table(&[replica.address]));
         assert_eq!(ingress.addresses(), addresses);
-        assert_eq!(ingress.listeners().unwrap().len(), 2);
+        assert_eq!(ingress.listeners(jaco_ingress::Scheme::Http).unwrap().len(), 2);
         for address in addresses {
             for _ in 0..10 {
                 assert_eq!(fetch(address, get("/")).await.status, 200);
@@ -117,7 +117,7 @@ async fn a_restart_on_the_same_sockets_refuses_no_connection() {
     for _ in 0..3 {
         let before = served.load(Ordering::SeqCst);
         jaco_testkit::eventually("requests flow", async || served.load(Ordering::SeqCst) > before + 50).await;
-        let inherited = current.listeners().unwrap();
+        let inherited = current.listeners(jaco_ingress::Scheme::Http).unwrap();
         assert_eq!(inherited.len(), 2);
         let http = inherited.into_iter().map(|socket| HttpListener::Inherited(socket.into())).collect();
         let next = Ingress::start(Options { http, cache_file: Some(cache_file.clone()), ..options() }).unwrap();

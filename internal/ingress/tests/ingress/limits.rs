@@ -60,7 +60,7 @@ async fn a_second_slow_head_on_a_kept_connection_is_closed_too() {
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a.example\r\n\r\n").await.unwrap();
     let mut first = [0; 1];
     stream.read_exact(&mut first).await.unwrap();
-    jaco_testkit::eventually("the first request is done", async || ingress.stats().requests[1] == 1).await;
+    jaco_testkit::eventually("the first request is done", async || ingress.stats().finished.requests[1] == 1).await;
     stream.write_all(b"GET / HT").await.unwrap();
     closed_after(&mut stream).await;
     assert_eq!(replica.count(), 1);

@@ -9,4 +9,6 @@ mod http2;
 mod lifecycle;
 mod limits;
 mod ports;
+mod route_options;
 mod support;
+mod tls;

@@ -133,6 +133,7 @@ pub(crate) fn backend(endpoints: &[SocketAddr]) -> Backend {
             .iter()
             .map(|address| Endpoint { remote: None, address: *address, container: container(*address) })
             .collect(),
+        is_starting: false,
     }
 }
 
@@ -141,7 +142,7 @@ pub(crate) fn container(address: SocketAddr) -> String {
 }
 
 pub(crate) fn route(path: &str, strip_path: bool, backend: usize) -> RouteRule {
-    RouteRule { domain: "a.example".to_owned(), path: path.to_owned(), strip_path, backend }
+    RouteRule { domain: "a.example".to_owned(), path: path.to_owned(), strip_path, backend, ..RouteRule::default() }
 }
 
 /// A table with the catch-all route of `a.example` to these replicas.
@@ -151,6 +152,7 @@ pub(crate) fn table(endpoints: &[SocketAddr]) -> Table {
         routes: vec![route("", false, 0)],
         ports: Vec::new(),
         backends: vec![backend(endpoints)],
+        ..Table::default()
     }
 }
 
@@ -161,6 +163,7 @@ pub(crate) fn port_table(protocol: Protocol, host_port: u16, endpoints: &[Socket
         routes: Vec::new(),
         ports: vec![PortRule { protocol, host_port, backend: 0 }],
         backends: vec![backend(endpoints)],
+        ..Table::default()
     }
 }
 
@@ -286,4 +289,14 @@ impl Body for Fed {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         self.0.poll_recv(cx).map(|frame| frame.map(Ok))
     }
+}
+
+/// Waits for a condition that nothing signals.
+pub(crate) async fn until(holds: impl Fn() -> bool) {
+    let polled = async {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, polled).await.expect("the condition did not come true");
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use jaco_types::{Domain, ErrorCode, RouteSpec, RouteTls, ServiceName};
+use jaco_types::{Domain, ErrorCode, RouteOptions, RouteSpec, RouteTls, ServiceName};
 
-use super::key;
+use super::{key, route_options};
 use crate::reading::keys::Table;
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report, shorten};
@@ -20,7 +20,24 @@ pub struct Route {
 
 static ROUTE: Table = Table {
     scope: "jaco.routes",
-    keys: &[key("domain"), key("service"), key("port"), key("tls"), key("path"), key("strip_path")],
+    keys: &[
+        key("domain"),
+        key("service"),
+        key("port"),
+        key("tls"),
+        key("path"),
+        key("strip_path"),
+        key("allow"),
+        key("rate_limit"),
+        key("basic_auth"),
+        key("forward_auth"),
+        key("redirect"),
+        key("headers"),
+        key("max_body"),
+        key("timeout"),
+        key("sticky"),
+        key("compress"),
+    ],
 };
 
 /// Reads the list; invalid entries are reported and left out. A route without `tls` has TLS when `acme` is on.
@@ -35,22 +52,19 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
     let (mut domain, mut service, mut port) = (None, None, None);
     let mut tls = if acme { RouteTls::Auto } else { RouteTls::Off };
     let (mut path, mut strip_path) = (Some(String::new()), false);
-    let mut given = Vec::new();
+    let (mut given, mut options) = (Vec::new(), RouteOptions::default());
     for (key, value) in report.keyed(field, &ROUTE) {
         if !value.is_null() {
             given.push(key);
         }
         match key {
             "domain" => domain = read::text(report, &value).and_then(|text| self::domain(report, &value, &text)),
-            "service" => service = read::text(report, &value).and_then(|text| self::service(report, &value, &text)),
-            "port" => port = read::integer(report, &value, 1, 65_535).and_then(|n| u16::try_from(n).ok()),
-            "tls" => match read::word(report, &value, &["auto", "off"]) {
-                Some("off") => tls = RouteTls::Off,
-                Some(_) => tls = RouteTls::Auto,
-                None => {}
-            },
+            "service" => service = self::service(report, &value),
+            "port" => port = self::port(report, &value),
+            "tls" => tls = read::variant(report, &value, RouteTls::ALL, RouteTls::as_str).unwrap_or(tls),
             "path" => path = normal_path(report, &value),
-            _ => strip_path = read::boolean(report, &value).unwrap_or_default(),
+            "strip_path" => strip_path = read::boolean(report, &value).unwrap_or_default(),
+            _ => route_options::read(report, key, &value, &mut options),
         }
     }
     for needed in ["domain", "service", "port"] {
@@ -58,7 +72,11 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
             report.invalid(field, format!("the route has no `{needed}`"));
         }
     }
-    let spec = RouteSpec { domain: domain?, path: path?, service: service?, port: port?, tls, strip_path };
+    let needs_requests = given.iter().find(|key| !["domain", "service", "port", "tls", "allow"].contains(key));
+    if let (RouteTls::Passthrough, Some(key)) = (tls, needs_requests) {
+        report.invalid(field, format!("with `tls: passthrough` the ingress sees no requests; remove `{key}`"));
+    }
+    let spec = RouteSpec { domain: domain?, path: path?, service: service?, port: port?, tls, strip_path, options };
     Some(Route { spec, spot: field.spot() })
 }
 
@@ -66,8 +84,12 @@ fn domain(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Doma
     Domain::new(text).map_err(|problem| report.invalid(field, problem.to_string())).ok()
 }
 
-fn service(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<ServiceName> {
-    ServiceName::new(text).map_err(|problem| report.invalid(field, problem.to_string())).ok()
+pub(super) fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceName> {
+    ServiceName::new(read::text(report, field)?).map_err(|problem| report.invalid(field, problem.to_string())).ok()
+}
+
+pub(super) fn port(report: &mut Report<'_>, field: &Field<'_>) -> Option<u16> {
+    u16::try_from(read::integer(report, field, 1, 65_535)?).ok()
 }
 
 /// `/api`, `/api/` and `/api/*` are one prefix; `/` and nothing are the catch-all.

@@ -130,3 +130,47 @@ fn a_file_needs_a_valid_name() {
     let long = "a".repeat(64);
     assert!(!file(&format!("deployment: {long}")).1.is_empty());
 }
+
+fn route_with(keys: &str) -> (JacoFile, Vec<Diagnostic>) {
+    file(&format!("deployment: a\nroutes: [{{domain: '*.a.org', service: w, port: 1, {keys}}}]"))
+}
+
+#[test]
+fn the_options_of_a_route() {
+    let (file, diagnostics) = route_with(
+        "allow: 10.0.0.1, rate_limit: {per_second: 20, burst: 100}, sticky: cookie, compress: true, max_body: 1k, timeout: 2s, \
+         redirect: 'https://b.org', forward_auth: {service: s, port: 2, copy_headers: User}, headers: {response: {set: {A: b}, remove: C}}",
+    );
+    let expected = serde_json::json!({
+        "allow": ["10.0.0.1/32"], "rate_limit": {"per_second": 20, "burst": 100}, "sticky": true, "compress": ["zstd", "gzip"],
+        "max_body": 1024, "timeout_ms": 2000, "redirect": {"to": "https://b.org", "status": 308, "keep_path": true},
+        "forward_auth": {"service": "s", "port": 2, "path": "/", "copy_headers": ["user"]},
+        "response_headers": {"set": {"a": "b"}, "remove": ["c"]},
+    });
+    assert_eq!((serde_json::to_value(&file.routes[0].spec.options).unwrap(), diagnostics.len()), (expected, 0));
+}
+
+#[test]
+fn options_that_would_not_protect_are_refused_without_repeating_a_password() {
+    let (costly, many) =
+        (format!("basic_auth: 'u:$2y$13${}'", "a".repeat(53)), format!("allow: [{}]", "10.0.0.1,".repeat(257)));
+    for keys in [
+        "allow: []",
+        "allow: ['']",
+        "allow: lan",
+        "basic_auth: 'u:hunter2'",
+        "basic_auth: {u: hunter2}",
+        "forward_auth: {service: a}",
+        "rate_limit: 0",
+        "redirect: /x",
+        "headers: {request: {set: {Content-Length: 1}}}",
+        r#"headers: {request: {set: {a: "hunter2\n"}}}"#,
+        "tls: passthrough, path: /a",
+        "tls: passthrough, rate_limit: 1",
+        &costly,
+        &many,
+    ] {
+        let diagnostics = route_with(keys).1;
+        assert!(!diagnostics.is_empty() && !format!("{diagnostics:?}").contains("hunter2"), "{keys}: {diagnostics:?}");
+    }
+}

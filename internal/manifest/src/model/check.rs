@@ -2,14 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{ErrorCode, Placement, Protocol, ReplicaId, RouteTls, ServiceName};
+use jaco_types::{ErrorCode, HTTP_PORT, HTTPS_PORT, Placement, Protocol, ReplicaId, ServiceName, is_ingress_port};
 
 use super::{MAX_REPLICAS, MAX_ROUTES, Options, ServiceWithOverrides};
 use crate::jaco_yaml::JacoFile;
 use crate::reading::report::{Field, Report};
-
-/// Ports that the ingress uses on every node.
-const INGRESS_PORTS: [u16; 2] = [80, 443];
 
 /// Runs every check.
 pub(crate) fn all(
@@ -24,7 +21,7 @@ pub(crate) fn all(
     ports(report, services, options);
     replicas(report, root, services);
     container_names(report, jaco, services);
-    routes(report, root, jaco, services, options);
+    routes(report, root, jaco, services);
 }
 
 /// Checks that each dependency names another service that exists. Links, `volumes_from` and shared namespaces are dependencies, too.
@@ -128,17 +125,17 @@ fn report_cycle(
     );
 }
 
-/// Checks that each host port is published once, and that neither the ingress nor the daemon uses it.
+/// Checks that each host port is published once, and that the daemon does not use it.
 fn ports(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>, options: &Options) {
     let mut owners: BTreeMap<(Protocol, u16), &ServiceName> = BTreeMap::new();
     for (name, placed) in services {
         report.set_service(Some(name.as_str()));
         for port in &placed.draft.ports {
             let label = format!("{}/{}", port.host, port.protocol.as_str());
-            if INGRESS_PORTS.contains(&port.host) {
-                let message = format!("the host port {label} belongs to the ingress: use a route in jaco.yaml");
-                report.refused_as(ErrorCode::ReservedPort, "ports.reserved", &port.spot, message);
-            } else if options.daemon_ports.contains(&port.host) {
+            if is_ingress_port(port.protocol, port.host) {
+                let message = "the ingress shares the host ports 80 and 443: the service gets the traffic of every domain that has no route";
+                report.note("ports.ingress", &port.spot, message);
+            } else if options.daemon_ports.contains(&port.host) && !matches!(port.host, HTTP_PORT | HTTPS_PORT) {
                 let message = format!("the host port {label} belongs to JACO itself: publish another one");
                 report.refused_as(ErrorCode::ReservedPort, "ports.reserved", &port.spot, message);
             }
@@ -225,13 +222,14 @@ fn routes(
     root: &Field<'_>,
     jaco: &JacoFile,
     services: &BTreeMap<ServiceName, ServiceWithOverrides>,
-    options: &Options,
 ) {
     if jaco.routes.len() > MAX_ROUTES {
         report.too_large(root, "routes", MAX_ROUTES);
     }
-    for route in &jaco.routes {
-        let service = &route.spec.service;
+    let answering = jaco.routes.iter().map(|route| (route, &route.spec.service));
+    let asked =
+        jaco.routes.iter().filter_map(|route| Some((route, &route.spec.options.forward_auth.as_ref()?.service)));
+    for (route, service) in answering.chain(asked) {
         match services.get(service) {
             None => {
                 let hint = report.hint(service.as_str(), services.keys().map(ServiceName::as_str));
@@ -245,11 +243,6 @@ fn routes(
                 );
             }
             Some(_) => {}
-        }
-        if options.plain_http_only && route.spec.tls == RouteTls::Auto {
-            let message =
-                "certificates are not issued yet: the route is served in plain HTTP; `tls: off` says so yourself";
-            report.note("jaco.routes.tls", &route.spot, message);
         }
     }
 }

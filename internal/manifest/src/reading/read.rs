@@ -166,6 +166,17 @@ pub(crate) fn word(report: &mut Report<'_>, field: &Field<'_>, words: &[&'static
     found
 }
 
+/// The one of `all` whose word is given.
+pub(crate) fn variant<T: Copy, const N: usize>(
+    report: &mut Report<'_>,
+    field: &Field<'_>,
+    all: [T; N],
+    word_of: fn(T) -> &'static str,
+) -> Option<T> {
+    let given = word(report, field, &all.map(word_of))?;
+    all.into_iter().find(|variant| word_of(*variant) == given)
+}
+
 /// Checks that a path in the container is absolute, and reports it otherwise.
 pub(crate) fn container_path(report: &mut Report<'_>, field: &Field<'_>, path: &str) -> bool {
     let good = path.starts_with('/');

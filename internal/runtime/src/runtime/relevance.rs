@@ -43,6 +43,12 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::AddressBlock
         | Kind::MeshPeer
         | Kind::ExternalNetwork
+        | Kind::ManagedCertificate
+        | Kind::CustomCertificate
+        | Kind::AcmeAccount
+        | Kind::AcmeSettings
+        | Kind::InternalAuthority
+        | Kind::TicketSecrets
         | Kind::Token
         | Kind::JoinToken
         | Kind::Authority

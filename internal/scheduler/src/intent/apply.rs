@@ -49,6 +49,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     let spec = &with_restarts(view, before, request);
     let admitted = judge_host_access(spec, &request.by, &AllowedBinds::of(view))?;
     check_hosts(view, spec)?;
+    routes::check_feature_level(view, spec)?;
     claims::check_within(spec)?;
     claims::check_container_names(view, spec)?;
 

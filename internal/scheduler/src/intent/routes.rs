@@ -3,7 +3,26 @@
 use std::collections::BTreeMap;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{DeploymentName, DeploymentSpec, PortRoute, Route, Stored};
+use jaco_types::{
+    ClusterMeta, DeploymentName, DeploymentSpec, ErrorCode, PortRoute, Route, RouteOptions, RouteSpec, RouteTls,
+    Stored, UserError, is_ingress_port,
+};
+
+/// Refuses routes and ports that a node of an older version would serve wrongly.
+pub(super) fn check_feature_level(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    let is_new = |route: &RouteSpec| {
+        matches!(route.tls, RouteTls::Internal | RouteTls::Passthrough)
+            || route.domain.wildcard_base().is_some()
+            || route.options != RouteOptions::default()
+    };
+    let needs_https = spec.routes.iter().any(is_new)
+        || ports_of(spec).iter().any(|port| is_ingress_port(port.protocol, port.host_port));
+    if needs_https && !view.cluster().is_some_and(ClusterMeta::has_https) {
+        let text = "a node runs a version without HTTPS, wildcards, the options of routes, and the host ports 80 and 443: upgrade every node first";
+        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+    }
+    Ok(())
+}
 
 /// Writes the routes and ports of `spec`, and deletes those of the deployment that are not in it. Without a spec it
 /// deletes all.
@@ -20,7 +39,7 @@ pub(super) fn replace(
 }
 
 fn routes_of(spec: &DeploymentSpec) -> Vec<Route> {
-    let route = |route: &jaco_types::RouteSpec| Route {
+    let route = |route: &RouteSpec| Route {
         domain: route.domain.clone(),
         path: route.path.clone(),
         deployment: spec.name.clone(),
@@ -28,6 +47,7 @@ fn routes_of(spec: &DeploymentSpec) -> Vec<Route> {
         port: route.port,
         tls: route.tls,
         strip_path: route.strip_path,
+        options: route.options.without_secrets(),
     };
     spec.routes.iter().map(route).collect()
 }

@@ -11,6 +11,7 @@ fn route(domain: &str, path: &str, tls: RouteTls) -> RouteSpec {
         port: 80,
         tls,
         strip_path: false,
+        options: Default::default(),
     }
 }
 

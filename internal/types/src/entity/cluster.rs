@@ -35,6 +35,17 @@ impl ClusterMeta {
     /// First feature level with the mesh. A node of a lower level reaches no container of another node.
     pub const MESH_LEVEL: u32 = 3;
 
+    /// First feature level with HTTPS and the options of routes. A node of a lower level would serve a route without its protection.
+    pub const HTTPS_LEVEL: u32 = 4;
+
+    /// The values that `node_down_after` may have.
+    pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
+
+    /// Whether every node serves HTTPS.
+    pub fn has_https(&self) -> bool {
+        self.feature_level >= Self::HTTPS_LEVEL
+    }
+
     /// Whether networks reach from node to node.
     pub fn has_mesh(&self) -> bool {
         self.feature_level >= Self::MESH_LEVEL

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::SealedValue;
 use crate::name::{DeploymentName, Domain, NodeId, ServiceName};
 use crate::spec::serde_help::is_default;
-use crate::spec::{DeploymentSpec, Protocol, RouteTls};
+use crate::spec::{DeploymentSpec, Protocol, RouteOptions, RouteTls};
 use crate::status::DeploymentStatus;
 
 /// The present state of a deployment.
@@ -127,6 +127,9 @@ pub struct Route {
     /// Whether the prefix is removed before proxying.
     #[serde(default, skip_serializing_if = "is_default")]
     pub strip_path: bool,
+    /// Its further keys, without their secrets. Those are sealed in the active revision.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub options: RouteOptions,
 }
 
 /// A published port in force.

@@ -57,6 +57,18 @@ pub enum Kind {
     AddressBlock = 23,
     /// [`ExternalNetwork`].
     ExternalNetwork = 24,
+    /// [`ManagedCertificate`].
+    ManagedCertificate = 25,
+    /// [`CustomCertificate`].
+    CustomCertificate = 26,
+    /// [`AcmeAccount`].
+    AcmeAccount = 27,
+    /// [`AcmeSettings`].
+    AcmeSettings = 28,
+    /// [`InternalAuthority`].
+    InternalAuthority = 29,
+    /// [`TicketSecrets`].
+    TicketSecrets = 30,
 }
 
 /// A record type of the store.
@@ -144,7 +156,7 @@ macro_rules! entities {
 
 // Numbers inside keys are padded so that the order of keys is the order of numbers.
 entities! {
-    ClusterMeta, |_record| "cluster".to_owned();
+    ClusterMeta, |_record| CLUSTER_KEY.to_owned();
     Node, |record| record.id.to_string();
     NodeStatus, |record| record.id.to_string();
     NodeSchedulability, |record| record.id.to_string();
@@ -168,7 +180,16 @@ entities! {
     MeshPeer, |record| record.address.to_string();
     AddressBlock, |record| record.cidr.to_string();
     ExternalNetwork, |record| record.name.to_string();
+    ManagedCertificate, |record| record.domain.to_string();
+    CustomCertificate, |record| record.name.to_string();
+    AcmeAccount, |record| record.name.clone();
+    AcmeSettings, |_record| CLUSTER_KEY.to_owned();
+    InternalAuthority, |_record| CLUSTER_KEY.to_owned();
+    TicketSecrets, |_record| CLUSTER_KEY.to_owned();
 }
+
+/// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`] and [`TicketSecrets`], of which a cluster has one each.
+pub const CLUSTER_KEY: &str = "cluster";
 
 impl DeploymentRevision {
     /// Key of one revision. The revisions of a deployment are in order.

@@ -21,6 +21,8 @@ pub enum Part {
     Certificate,
     /// The leader's loop that replaces the data key.
     Rotation,
+    /// The leader's loop that gets the certificates of domains.
+    Issuer,
 }
 
 /// The clients that may read records of a kind as they are.
@@ -48,12 +50,12 @@ pub struct KindRules {
 impl Kind {
     /// The rules for records of this kind. A new kind gets its row here.
     pub const fn rules(self) -> KindRules {
-        use Part::{Access, Certificate, Discovery, Ingress, Membership, Rotation, Scheduler};
+        use Part::{Access, Certificate, Discovery, Ingress, Issuer, Membership, Rotation, Scheduler};
         use Role::{Admin, Deployer};
         use Visibility::{ControlSocket, Hidden, Shown};
 
         let (changed_by, visibility, wakes): (Role, Visibility, &[Part]) = match self {
-            Kind::ClusterMeta => (Admin, Shown, &[Scheduler, Membership, Ingress, Access, Discovery]),
+            Kind::ClusterMeta => (Admin, Shown, &[Scheduler, Membership, Ingress, Access, Discovery, Issuer]),
             Kind::Node => (Admin, Shown, &[Scheduler, Membership, Access, Certificate, Discovery]),
             Kind::NodeStatus => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
             Kind::NodeSchedulability => (Admin, Shown, &[Scheduler, Membership]),
@@ -62,7 +64,7 @@ impl Kind {
             Kind::Deployment => (Deployer, Shown, &[Scheduler, Ingress, Discovery]),
             Kind::DeploymentRevision => (Deployer, ControlSocket, &[Scheduler, Ingress, Rotation]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
-            Kind::Route => (Deployer, Shown, &[Ingress]),
+            Kind::Route => (Deployer, Shown, &[Ingress, Issuer]),
             Kind::PortRoute => (Deployer, Shown, &[Ingress]),
             Kind::Claim => (Deployer, Shown, &[]),
             Kind::ReplicaDesired => (Deployer, Shown, &[Scheduler, Membership, Ingress, Discovery]),
@@ -72,10 +74,16 @@ impl Kind {
             Kind::AddressBlock => (Admin, Shown, &[Discovery]),
             Kind::MeshPeer => (Admin, Shown, &[Ingress, Discovery]),
             Kind::ExternalNetwork => (Admin, Shown, &[]),
+            Kind::ManagedCertificate => (Admin, Hidden, &[Ingress, Issuer, Rotation]),
+            Kind::CustomCertificate => (Admin, Hidden, &[Ingress, Issuer, Rotation]),
+            Kind::AcmeAccount => (Admin, Hidden, &[Rotation]),
+            Kind::AcmeSettings => (Admin, Hidden, &[Ingress, Issuer, Rotation]),
+            Kind::InternalAuthority => (Admin, Hidden, &[Issuer, Rotation]),
+            Kind::TicketSecrets => (Admin, Hidden, &[Ingress, Rotation]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
-            Kind::DataKey => (Admin, Hidden, &[Rotation]),
+            Kind::DataKey => (Admin, Hidden, &[Rotation, Ingress]),
             Kind::RecoveryRecipient => (Admin, Hidden, &[]),
         };
         KindRules { changed_by, visibility, wakes }
@@ -114,6 +122,12 @@ impl Entity {
             | Entity::Authority(_)
             | Entity::DataKey(_)
             | Entity::ExternalNetwork(_)
+            | Entity::ManagedCertificate(_)
+            | Entity::CustomCertificate(_)
+            | Entity::AcmeAccount(_)
+            | Entity::AcmeSettings(_)
+            | Entity::InternalAuthority(_)
+            | Entity::TicketSecrets(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -144,6 +158,12 @@ impl Entity {
             | Entity::MeshPeer(_)
             | Entity::AddressBlock(_)
             | Entity::ExternalNetwork(_)
+            | Entity::ManagedCertificate(_)
+            | Entity::CustomCertificate(_)
+            | Entity::AcmeAccount(_)
+            | Entity::AcmeSettings(_)
+            | Entity::InternalAuthority(_)
+            | Entity::TicketSecrets(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

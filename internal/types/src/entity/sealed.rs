@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::*;
 use crate::name::ServiceName;
+use crate::secret::SecretText;
 use crate::spec::ContainerTexts;
 use crate::spec::serde_help::is_default;
 
@@ -45,6 +46,70 @@ impl SealedValues for DeploymentRevision {
     }
 }
 
+impl SealedValues for ManagedCertificate {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        self.issued.iter().map(|issued| &issued.key).chain(self.order.iter().map(|order| &order.key)).collect()
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        self.issued
+            .iter_mut()
+            .map(|issued| &mut issued.key)
+            .chain(self.order.iter_mut().map(|order| &mut order.key))
+            .collect()
+    }
+}
+
+impl SealedValues for CustomCertificate {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        vec![&self.issued.key]
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        vec![&mut self.issued.key]
+    }
+}
+
+impl SealedValues for AcmeAccount {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        vec![&self.credentials]
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        vec![&mut self.credentials]
+    }
+}
+
+impl SealedValues for AcmeSettings {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        self.eab_hmac_key.iter().collect()
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        self.eab_hmac_key.iter_mut().collect()
+    }
+}
+
+impl SealedValues for InternalAuthority {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        vec![&self.root.key]
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        vec![&mut self.root.key]
+    }
+}
+
+impl SealedValues for TicketSecrets {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        self.secrets.iter().collect()
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        self.secrets.iter_mut().collect()
+    }
+}
+
 /// Records without sealed values. The copies in a [`DataKey`] do not count: each is sealed with a node's own key, not with a data key.
 macro_rules! nothing_sealed {
     ($($type:ty)*) => { $(impl SealedValues for $type {})* };
@@ -65,6 +130,9 @@ pub struct RevisionTexts {
     compose_yaml: String,
     #[serde(skip_serializing_if = "is_default")]
     services: BTreeMap<ServiceName, ContainerTexts>,
+    /// The secrets of all routes, in their order.
+    #[serde(skip_serializing_if = "is_default")]
+    routes: Vec<SecretText>,
 }
 
 impl fmt::Debug for RevisionTexts {
@@ -85,12 +153,18 @@ impl DeploymentRevision {
             jaco_yaml: std::mem::take(&mut self.jaco_yaml),
             compose_yaml: std::mem::take(&mut self.compose_yaml),
             services,
+            routes: self.route_secrets().map(std::mem::take).collect(),
         }
+    }
+
+    fn route_secrets(&mut self) -> impl Iterator<Item = &mut SecretText> {
+        Arc::make_mut(&mut self.spec).routes.iter_mut().flat_map(|route| route.options.secrets_mut())
     }
 
     /// Puts back the texts that [`DeploymentRevision::take_texts`] took out, so that the revision is as before.
     pub fn put_texts(&mut self, texts: RevisionTexts) {
-        let RevisionTexts { jaco_yaml, compose_yaml, mut services } = texts;
+        let RevisionTexts { jaco_yaml, compose_yaml, mut services, routes } = texts;
+        self.route_secrets().zip(routes).for_each(|(place, secret)| *place = secret);
         for (name, service) in &mut Arc::make_mut(&mut self.spec).services {
             service.sealed_hash = None;
             service.container.put_texts(services.remove(name).unwrap_or_default());

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
-use super::{ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, SpecHash, VolumeSpec};
-use crate::name::{DeploymentName, Domain, Hostname, NetworkName, ServiceName, VolumeName};
+use super::{ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, RouteSpec, SpecHash, VolumeSpec};
+use crate::name::{DeploymentName, Hostname, NetworkName, ServiceName, VolumeName};
 use crate::scope::Scope;
 
 /// The resolved form of one `jaco.yaml` and its compose files.
@@ -25,7 +25,7 @@ pub struct DeploymentSpec {
     /// Routes in the order written.
     #[serde(default, skip_serializing_if = "is_default")]
     pub routes: Vec<RouteSpec>,
-    /// E-mail address for automatic certificates. Stored for later; nothing uses it yet.
+    /// The contact of the ACME account that orders its certificates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub acme_email: Option<String>,
 }
@@ -264,6 +264,16 @@ impl Protocol {
     }
 }
 
+/// The TCP ports of the ingress. A service that publishes one gets the traffic that no route matches.
+pub const HTTP_PORT: u16 = 80;
+/// See [`HTTP_PORT`].
+pub const HTTPS_PORT: u16 = 443;
+
+/// Whether a published port is served by the listeners of the ingress, and not by one of its own.
+pub fn is_ingress_port(protocol: Protocol, host_port: u16) -> bool {
+    protocol == Protocol::Tcp && matches!(host_port, HTTP_PORT | HTTPS_PORT)
+}
+
 /// A host port opened on every node and forwarded to a running replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PublishedPort {
@@ -273,45 +283,4 @@ pub struct PublishedPort {
     pub host_port: u16,
     /// Port in the container.
     pub target: u16,
-}
-
-/// How a domain is served.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum RouteTls {
-    /// By HTTPS with an automatic certificate; plain HTTP until there is one.
-    #[default]
-    Auto,
-    /// Plain HTTP only.
-    Off,
-}
-
-impl RouteTls {
-    /// `auto` or `off`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            RouteTls::Auto => "auto",
-            RouteTls::Off => "off",
-        }
-    }
-}
-
-/// One route of the ingress.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RouteSpec {
-    /// Domain, lower case.
-    pub domain: Domain,
-    /// Normalised prefix: empty for the catch-all, else `/a/b` without a trailing slash.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub path: String,
-    /// Service that answers.
-    pub service: ServiceName,
-    /// Its container port.
-    pub port: u16,
-    /// TLS mode.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub tls: RouteTls,
-    /// Whether the prefix is removed before proxying.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub strip_path: bool,
 }

@@ -45,6 +45,9 @@ pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
         "--no-new-privs".into(),
     ];
     words.extend(["inh-caps", "ambient-caps", "bounding-set"].map(|set| format!("--{set}=-all{capabilities}").into()));
+    if let Ok(library) = std::env::var("JACO_LAB_PRELOAD") {
+        words.extend(["env".into(), format!("LD_PRELOAD={library}").into()]);
+    }
     words.push(unit.program.into());
     words.extend(arguments.iter().cloned());
     run(&words, true, &path)
@@ -69,7 +72,7 @@ fn sandbox(unit: &Unit, program: &Path, owner: (Uid, Gid)) -> anyhow::Result<()>
         mount_fs("tmpfs", Path::new(hidden), "tmpfs", "mode=000")?;
     }
     protect(unit)?;
-    for own in ["/tmp", "/var/tmp"] {
+    for own in ["/tmp", "/var/tmp", "/dev/shm"] {
         mount_fs("tmpfs", Path::new(own), "tmpfs", "mode=1777")?;
     }
     Ok(())

@@ -30,9 +30,9 @@ impl Host {
     pub(super) fn prepare_clock(&self, daemon: &mut Command) -> anyhow::Result<()> {
         let library = available()?;
         self.shift_clock(0)?;
-        // The helper that starts the daemon loads the library as well, which is harmless.
+        // Only the daemon loads it. It leaves files named by process id in /dev/shm, and fails on those that exist already.
         daemon
-            .env("LD_PRELOAD", library)
+            .env("JACO_LAB_PRELOAD", library)
             .env("FAKETIME_TIMESTAMP_FILE", FILE)
             .env("FAKETIME_NO_CACHE", "1")
             .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")

@@ -23,7 +23,7 @@ pub(crate) fn options() -> JacodOptions {
 
 /// A cluster on some hosts of a lab.
 pub(crate) struct Cluster<'a> {
-    lab: &'a Lab,
+    pub(crate) lab: &'a Lab,
     /// The answer of init.
     pub(crate) founded: Value,
 }

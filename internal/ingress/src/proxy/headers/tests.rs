@@ -75,7 +75,12 @@ fn fields_in_which_a_client_describes_itself_are_replaced() {
     let passed = |fields: &[(&'static str, &'static str)]| {
         let mut headers = map(fields);
         clean_request(&mut headers, true);
-        set_forwarded(&mut headers, &HeaderValue::from_static("10.0.0.9"), HeaderValue::from_static("a.example"));
+        set_forwarded(
+            &mut headers,
+            &HeaderValue::from_static("10.0.0.9"),
+            "http",
+            HeaderValue::from_static("a.example"),
+        );
         let fields = headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()));
         let mut fields: Vec<String> = fields.collect();
         fields.sort_unstable();

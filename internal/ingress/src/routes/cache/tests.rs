@@ -5,7 +5,13 @@ use crate::routes::table::{RouteRule, Table};
 
 fn table() -> Table {
     Table {
-        routes: vec![RouteRule { domain: "a.example".to_owned(), path: "/x".to_owned(), strip_path: true, backend: 0 }],
+        routes: vec![RouteRule {
+            domain: "a.example".to_owned(),
+            path: "/x".to_owned(),
+            strip_path: true,
+            backend: 0,
+            ..RouteRule::default()
+        }],
         ..Table::default()
     }
 }
@@ -14,10 +20,10 @@ fn table() -> Table {
 fn what_was_stored_is_loaded_and_only_the_owner_can_read_it() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ingress/cache/routes.json");
-    assert!(load(&path).unwrap().is_none());
-    store(&path, &Table::default()).unwrap();
-    store(&path, &table()).unwrap();
-    assert_eq!(load(&path).unwrap(), Some(table()));
+    assert!(load(&path, None).unwrap().is_none());
+    store(&path, None, &Table::default()).unwrap();
+    store(&path, None, &table()).unwrap();
+    assert_eq!(load(&path, None).unwrap(), Some(table()));
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     assert_eq!(std::fs::read_dir(path.parent().unwrap()).unwrap().count(), 1);
 }
@@ -27,11 +33,11 @@ fn another_version_and_damage_are_told_apart() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("routes.json");
     std::fs::write(&path, r#"{"version":2,"table":{"new":"shape"}}"#).unwrap();
-    assert!(matches!(load(&path), Err(CacheError::Version(2))));
+    assert!(matches!(load(&path, None), Err(CacheError::Version(2))));
     std::fs::write(&path, r#"{"version":1,"tab"#).unwrap();
-    assert!(matches!(load(&path), Err(CacheError::Format(_))));
+    assert!(matches!(load(&path, None), Err(CacheError::Format(_))));
     std::fs::write(&path, "").unwrap();
-    assert!(matches!(load(&path), Err(CacheError::Format(_))));
+    assert!(matches!(load(&path, None), Err(CacheError::Format(_))));
 }
 
 /// The format's first fixture: a file written today must stay readable.
@@ -44,7 +50,7 @@ fn the_first_format_stays_readable() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("routes.json");
     std::fs::write(&path, text).unwrap();
-    let read = load(&path).unwrap().unwrap();
+    let read = load(&path, None).unwrap().unwrap();
     assert_eq!(read.routes, table().routes);
     assert_eq!(read.ports[0].host_port, 53);
     assert_eq!(read.backends[0].endpoints[0].container, "c");

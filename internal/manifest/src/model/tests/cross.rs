@@ -82,7 +82,7 @@ fn ports_are_unique_in_the_file_and_not_the_daemons() {
     assert_eq!(verdicts(&conflict), ["port_conflict".to_owned()].into());
     let apart = compose("services: {a: {image: i, ports: ['53:53']}, b: {image: i, ports: ['53:53/udp']}}").1;
     assert!(apart.is_empty());
-    let options = Options { daemon_ports: [7000].into(), ..Options::default() };
+    let options = Options { daemon_ports: [7000].into() };
     let (_, daemon) = build_with("deployment: shop", &with_web("ports: ['7000:80']"), &options);
     assert_eq!(verdicts(&daemon), ["reserved_port".to_owned()].into());
 }
@@ -116,14 +116,14 @@ fn overrides_from_jaco_yaml() {
 }
 
 #[test]
-fn routes_need_a_service_with_a_network_and_note_missing_tls() {
-    let jaco = "deployment: shop\nroutes: [{domain: a.example, service: web, port: 80}]";
-    let options = Options { plain_http_only: true, ..Options::default() };
-    let (spec, diagnostics) = build_with(jaco, TWO, &options);
-    assert_eq!(spec.unwrap().routes.len(), 1);
-    assert_eq!(verdicts(&diagnostics), ["note:jaco.routes.tls".to_owned()].into());
-    let (_, diagnostics) = build_with(jaco, "services: {web: {image: a, network_mode: none}}", &Options::default());
-    assert_eq!(verdicts(&diagnostics), ["validation_failed".to_owned()].into());
+fn routes_need_services_with_a_network() {
+    for (keys, compose, expected) in [
+        ("", "services: {web: {image: a, network_mode: none}}", "validation_failed"),
+        (", forward_auth: {service: other, port: 1}", TWO, "unknown_service"),
+    ] {
+        let jaco = format!("deployment: shop\nroutes: [{{domain: a.example, service: web, port: 80{keys}}}]");
+        assert_eq!(verdicts(&build_with(&jaco, compose, &Options::default()).1), [expected.to_owned()].into());
+    }
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn all_problems_are_reported_at_once() {
     let expected = [
         "note:top.version",
         "not_yet:secrets",
-        "reserved_port",
+        "note:ports.ingress",
         "unknown_depends_on_service",
         "unknown_network",
         "validation_failed",

@@ -70,10 +70,10 @@ fn thousands_of_exposed_ranges_are_one() {
 fn bad_ports_are_refused_by_name() {
     check(&[
         ("ports: ['[::]8080:80']", &["validation_failed"]),
-        ("ports: ['80:80']", &["reserved_port"]),
-        ("ports: ['443:8443/udp']", &["reserved_port"]),
-        ("ports: ['79-81:79-81']", &["reserved_port"]),
-        ("ports: [{target: 8000, published: 443}]", &["reserved_port"]),
+        ("ports: ['80:80']", &["note:ports.ingress"]),
+        ("ports: ['443:8443/udp']", &[]),
+        ("ports: ['79-81:79-81']", &["note:ports.ingress"]),
+        ("ports: [{target: 8000, published: 443}]", &["note:ports.ingress"]),
         ("ports: ['8080:80', '8080:81']", &["port_conflict"]),
         ("ports: ['8080:0']", &["validation_failed"]),
         ("ports: ['8080:70000']", &["validation_failed"]),

@@ -1,0 +1,113 @@
+//! Serves `Certificates` and `Settings`.
+
+use jaco_certificates::{Change, settings_of};
+use jaco_identity::{WebCertificate, WebFacts};
+use jaco_proto::v1::certificates_server::Certificates;
+use jaco_proto::v1::settings_server::Settings;
+use jaco_proto::{to_status, v1};
+use jaco_types::{CLUSTER_KEY, Domain, ErrorCode, InternalAuthority, UserError};
+use tonic::{Request, Response, Status};
+
+use crate::caller::identity;
+use crate::deploy::request_id;
+use crate::{Api, render};
+
+type Answer<T> = Result<Response<T>, Status>;
+
+fn domain(text: &str) -> Result<Domain, Status> {
+    Domain::new(text).map_err(|error| to_status(&UserError::new(ErrorCode::ValidationFailed, error.to_string())))
+}
+
+impl Api {
+    async fn commit_change(&self, change: Change, actor: &str, id: Option<v1::RequestId>) -> Result<(), Status> {
+        let parts = self.parts();
+        let sealing = parts.enrolment().map_err(|error| to_status(&error))?.sealing();
+        let committed = change.commit(&*parts.store, sealing, actor, request_id(id)?, parts.deployments.now_ms()).await;
+        committed.map_err(|error| to_status(&error))
+    }
+
+    async fn change_certificate(
+        &self,
+        change: fn(Domain) -> Change,
+        request: Request<v1::ChangeCertificateRequest>,
+    ) -> Answer<v1::ChangeCertificateResponse> {
+        let (actor, request) = (identity(&request)?, request.into_inner());
+        self.commit_change(change(domain(&request.domain)?), &actor, request.request_id).await?;
+        Ok(Response::new(v1::ChangeCertificateResponse {}))
+    }
+
+    fn read_authority(&self) -> Answer<v1::InternalAuthority> {
+        let view = self.view()?;
+        let text =
+            "there is no internal authority yet; make one with `jaco certificate authority --domains lan,home.arpa`";
+        let authority = view
+            .get::<InternalAuthority>(CLUSTER_KEY)
+            .ok_or_else(|| to_status(&UserError::new(ErrorCode::CertificateNotFound, text)))?;
+        let domains = authority.domains.iter().map(Domain::to_string).collect();
+        Ok(Response::new(v1::InternalAuthority { domains, root: authority.root.chain.clone() }))
+    }
+
+    fn read_settings(&self) -> Answer<v1::SettingsResponse> {
+        let view = self.view()?;
+        let values = view
+            .cluster()
+            .zip(view.get(CLUSTER_KEY))
+            .into_iter()
+            .flat_map(|(cluster, acme)| settings_of(cluster, acme));
+        Ok(Response::new(v1::SettingsResponse { values: values.map(|(key, value)| (key.to_owned(), value)).collect() }))
+    }
+}
+
+#[tonic::async_trait]
+impl Certificates for Api {
+    async fn list(&self, request: Request<v1::ListCertificatesRequest>) -> Answer<v1::ListCertificatesResponse> {
+        identity(&request)?;
+        let certificates = render::certificates(&self.view()?, self.parts().deployments.now_ms());
+        Ok(Response::new(v1::ListCertificatesResponse { certificates }))
+    }
+
+    async fn add(&self, request: Request<v1::AddCertificateRequest>) -> Answer<v1::AddCertificateResponse> {
+        let (actor, request) = (identity(&request)?, request.into_inner());
+        let domains =
+            WebFacts::read(&request.chain).into_iter().flat_map(|facts| facts.domains).map(String::from).collect();
+        let certificate = WebCertificate { chain: request.chain, key: request.key.into() };
+        self.commit_change(Change::Add(certificate), &actor, request.request_id).await?;
+        Ok(Response::new(v1::AddCertificateResponse { domains }))
+    }
+
+    async fn remove(&self, request: Request<v1::ChangeCertificateRequest>) -> Answer<v1::ChangeCertificateResponse> {
+        self.change_certificate(Change::Remove, request).await
+    }
+
+    async fn retry(&self, request: Request<v1::ChangeCertificateRequest>) -> Answer<v1::ChangeCertificateResponse> {
+        self.change_certificate(Change::Retry, request).await
+    }
+
+    async fn create_authority(&self, request: Request<v1::CreateAuthorityRequest>) -> Answer<v1::InternalAuthority> {
+        let (actor, request) = (identity(&request)?, request.into_inner());
+        let domains =
+            request.domains.iter().map(|text| domain(text.trim_start_matches('.'))).collect::<Result<_, _>>()?;
+        self.commit_change(Change::Authority { domains, replace: request.replace }, &actor, request.request_id).await?;
+        self.read_authority()
+    }
+
+    async fn get_authority(&self, request: Request<v1::GetAuthorityRequest>) -> Answer<v1::InternalAuthority> {
+        identity(&request)?;
+        self.read_authority()
+    }
+}
+
+#[tonic::async_trait]
+impl Settings for Api {
+    async fn get(&self, request: Request<v1::GetSettingsRequest>) -> Answer<v1::SettingsResponse> {
+        identity(&request)?;
+        self.read_settings()
+    }
+
+    async fn set(&self, request: Request<v1::SetSettingsRequest>) -> Answer<v1::SettingsResponse> {
+        let (actor, request) = (identity(&request)?, request.into_inner());
+        let values = request.values.into_iter().map(|(key, value)| (key, value.into())).collect();
+        self.commit_change(Change::Set(values), &actor, request.request_id).await?;
+        self.read_settings()
+    }
+}

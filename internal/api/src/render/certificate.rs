@@ -1,0 +1,40 @@
+//! Renders the certificates of domains.
+
+use std::collections::BTreeMap;
+
+use jaco_certificates::{CertificateStatus, obstacle, statuses};
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, ErrorCode, UserError};
+
+/// An apply names this many domains without a certificate. `status` has all.
+const MAX_REMARKS: usize = 5;
+
+pub(crate) fn certificates(view: &View, now_ms: u64) -> Vec<v1::Certificate> {
+    let render = |status: CertificateStatus<'_>| v1::Certificate {
+        domain: status.domain.to_string(),
+        environment: status.environment.to_owned(),
+        issuer: status.issued.map(|issued| issued.issuer.clone()),
+        serial: status.issued.map(|issued| issued.serial.clone()),
+        not_after_ms: status.issued.map(|issued| issued.not_after_ms),
+        last_renewal_at_ms: status.issued.map(|issued| issued.stored_at_ms),
+        last_result: status.last_result.to_owned(),
+        message: status.message,
+        next_attempt_at_ms: status.next_attempt_ms,
+        warning: status.warning,
+    };
+    statuses(view, now_ms).into_iter().map(render).collect()
+}
+
+/// Notes about the domains of a spec that get no certificate until an operator acts.
+pub(crate) fn certificate_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    let domains: BTreeMap<_, _> = spec.routes.iter().map(|route| (&route.domain, route.tls)).collect();
+    let remarks = domains.into_iter().filter_map(|(domain, tls)| {
+        let text = format!("{domain} gets no certificate: {}", obstacle(view, domain, tls)?);
+        Some(jaco_proto::remark_to_wire(
+            v1::remark::Severity::Note,
+            UserError::new(ErrorCode::CertFailed, text).with("domain", domain),
+        ))
+    });
+    remarks.take(MAX_REMARKS).collect()
+}

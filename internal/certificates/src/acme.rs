@@ -1,0 +1,133 @@
+//! Talks to an ACME CA (RFC 8555): opens the account, and asks for renewal times. [`order`] gets the certificates.
+
+use std::time::Duration;
+
+use instant_acme::{Account, CertificateIdentifier, ExternalAccountKey, NewAccount};
+use jaco_identity::WebFacts;
+use jaco_state::View;
+use jaco_types::{AcmeAccount, AcmeSettings, Claim, ClaimKind, IssuedCertificate, UserError, is_email_address};
+
+use crate::job::{Job, cannot_seal};
+use crate::plan;
+use crate::settings::decode_hmac_key;
+use failure::OrderError;
+use https::Https;
+
+mod challenge;
+pub(crate) mod diagnosis;
+pub(crate) mod failure;
+pub(crate) mod hook;
+mod https;
+mod order;
+
+/// Above this number of accounts, deployments with a new `acme_email` use the cluster's account.
+const MAX_ACCOUNTS: usize = 100;
+/// The longest and the shortest pause between two questions for the renewal time. Between them the CA decides.
+const ASK_EVERY: Duration = Duration::from_hours(6);
+const ASK_AT_MOST_EVERY: Duration = Duration::from_secs(60);
+
+/// An open account, for one job.
+pub(crate) struct Session<'a> {
+    job: &'a Job,
+    settings: &'a AcmeSettings,
+    account: Account,
+    /// The key of its [`AcmeAccount`].
+    account_name: String,
+    https: Https,
+}
+
+impl<'a> Session<'a> {
+    /// Opens the account for the domain's contact, and creates it if there is none.
+    async fn open(
+        job: &'a Job,
+        settings: &'a AcmeSettings,
+        directory: &str,
+        https: &Https,
+    ) -> Result<Self, OrderError> {
+        let name_for = |contact: &str| format!("{directory} {contact} {}", settings.eab_key_id);
+        let view = job.issuer.store.view();
+        let has_room = |contact: &&str| {
+            view.count::<AcmeAccount>() < MAX_ACCOUNTS || view.get::<AcmeAccount>(&name_for(contact)).is_some()
+        };
+        let contact = deployment_contact(job, &view).filter(has_room).unwrap_or(&settings.email);
+        let account_name = name_for(contact);
+        if view.get::<AcmeAccount>(&account_name).is_none() {
+            let _only_one = job.creating_account.lock().await;
+            if job.issuer.store.view().get::<AcmeAccount>(&account_name).is_none() {
+                create_account(job, settings, https, (directory, contact), &account_name).await?;
+            }
+        }
+        let view = job.issuer.store.view();
+        let stored = view.get::<AcmeAccount>(&account_name).ok_or_else(|| cannot_seal("the account is gone"))?;
+        let credentials = serde_json::from_str(job.open(&view, stored, &stored.credentials)?.reveal())
+            .map_err(|_| cannot_seal("the account is damaged"))?;
+        let account = Account::builder_with_http(Box::new(https.clone())).from_credentials(credentials).await?;
+        Ok(Session { job, settings, account, account_name, https: https.clone() })
+    }
+
+    /// Stores the time for renewal that the CA suggests (RFC 9773), and returns the pause until the next question.
+    pub(crate) async fn ask_renewal_time(job: &'a Job, settings: &'a AcmeSettings) -> Result<Duration, UserError> {
+        let issued = job.record(&job.issuer.store.view()).issued;
+        let Some((id, issued)) = issued.as_ref().and_then(renewal_id).zip(issued) else { return Ok(ASK_EVERY) };
+        let https = Https::new(&settings.ca_root).await?;
+        let asked = async {
+            Ok::<_, OrderError>(
+                Session::open(job, settings, &settings.ca, &https).await?.account.renewal_info(&id).await?,
+            )
+        };
+        // Many CAs suggest nothing. The certificate is then renewed at two thirds of its life.
+        let Ok((info, pause)) = asked.await else { return Ok(ASK_EVERY) };
+        let window = info.suggested_window;
+        let [start_ms, end_ms] =
+            [window.start, window.end].map(|time| u64::try_from(time.unix_timestamp()).unwrap_or(0) * 1000);
+        job.edit(|edit| {
+            edit.record.suggested_renewal_ms = Some(plan::time_in_window(&issued, start_ms, end_ms));
+            Ok(())
+        })
+        .await?;
+        Ok(pause.clamp(ASK_AT_MOST_EVERY, ASK_EVERY))
+    }
+}
+
+fn renewal_id(issued: &IssuedCertificate) -> Option<CertificateIdentifier<'static>> {
+    let (key_id, serial) = WebFacts::read(&issued.chain).ok()?.renewal_id?;
+    Some(CertificateIdentifier { authority_key_identifier: key_id.into(), serial: serial.into() })
+}
+
+/// The `acme_email` of the deployment that had the domain first. One that joins later must not be able to spoil its renewals.
+fn deployment_contact<'v>(job: &Job, view: &'v View) -> Option<&'v str> {
+    let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::Domain, job.domain.as_str()))?;
+    view.active_spec(&claim.owner)?.acme_email.as_deref().filter(|address| is_email_address(address))
+}
+
+async fn create_account(
+    job: &Job,
+    settings: &AcmeSettings,
+    https: &Https,
+    (directory, contact): (&str, &str),
+    name: &str,
+) -> Result<(), OrderError> {
+    let hmac_key =
+        settings.eab_hmac_key.as_ref().map(|key| job.open(&job.issuer.store.view(), settings, key)).transpose()?;
+    let binding = hmac_key
+        .and_then(|key| decode_hmac_key(key.reveal()))
+        .map(|key| ExternalAccountKey::new(settings.eab_key_id.clone(), &key));
+    let mailto = format!("mailto:{contact}");
+    let contact = (!contact.is_empty()).then_some(mailto.as_str());
+    let new = NewAccount { contact: contact.as_slice(), terms_of_service_agreed: true, only_return_existing: false };
+    let (account, credentials) = Account::builder_with_http(Box::new(https.clone()))
+        .create(&new, directory.to_owned(), binding.as_ref())
+        .await?;
+    let credentials = serde_json::to_string(&credentials).map_err(cannot_seal)?.into();
+    let stored = job.edit(|edit| {
+        let credentials = edit.keyring.seal_text::<AcmeAccount>(name, &credentials).map_err(cannot_seal)?;
+        edit.transaction.check_absent::<AcmeAccount>(name).put(AcmeAccount {
+            name: name.to_owned(),
+            url: account.id().to_owned(),
+            credentials,
+            orders_ms: Vec::new(),
+        });
+        Ok(())
+    });
+    Ok(stored.await?)
+}

@@ -1,0 +1,115 @@
+//! Proves to the CA that the cluster controls a domain: by HTTP-01, and for wildcards by DNS-01 or DNS-PERSIST-01.
+
+use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAuthorization, Order, OrderStatus};
+use jaco_types::{FailureClass, ManagedCertificate};
+
+use super::failure::{Failure, OrderError};
+use super::hook::DnsHook;
+use super::order::POLLING;
+use super::{Session, diagnosis};
+
+impl Session<'_> {
+    /// Returns when the order is ready to be finalized.
+    pub(super) async fn validate(&self, order: &mut Order) -> Result<(), OrderError> {
+        let authorization = order.authorizations().next().await.transpose()?.map(|authorization| authorization.status);
+        match (self.job.domain.wildcard_base(), &self.job.issuer.dns_hook) {
+            _ if authorization != Some(AuthorizationStatus::Pending) => Ok(verdict(order).await?),
+            (None, _) => self.by_http(order).await,
+            (Some(base), Some(hook)) => Ok(by_hook(order, base, hook).await?),
+            (Some(base), None) => Ok(self.by_lasting_record(order, base).await?),
+        }
+    }
+
+    async fn by_http(&self, order: &mut Order) -> Result<(), OrderError> {
+        let (issuer, domain) = (&self.job.issuer, &self.job.domain);
+        let answer = key_authorization(order, ChallengeType::Http01).await?;
+        self.job
+            .edit(|edit| {
+                edit.record
+                    .order
+                    .iter_mut()
+                    .for_each(|order| order.key_authorization = Some(answer.as_str().to_owned()));
+                Ok(())
+            })
+            .await?;
+        let index = issuer.store.view().version::<ManagedCertificate>(domain.as_str()).unwrap_or_default();
+        issuer.surroundings.routes_applied(index).await;
+        match ask_to_validate(order, ChallengeType::Http01).await {
+            Err(failure) if failure.class == FailureClass::Validation => Err(failure
+                .with_advice(&diagnosis::explain(&*issuer.surroundings, domain, answer.as_str()).await)
+                .into()),
+            result => Ok(result?),
+        }
+    }
+
+    async fn by_lasting_record(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
+        let Some(ca) = self.https.notes().issuer_domain.clone() else {
+            let text = "a wildcard needs a proof in DNS, and this CA does not offer DNS-PERSIST-01; set `acme_dns_hook` in jacod.yaml on every node, or use `jaco certificate add`";
+            return Err(Failure::new(FailureClass::DnsSetup, text));
+        };
+        match ask_to_validate(order, ChallengeType::Unknown("dns-persist-01".to_owned())).await {
+            Err(failure) if failure.class == FailureClass::Validation => {
+                let advice = format!(
+                    "set this record once, then run `jaco certificate retry '*.{base}'`: `_validation-persist.{base}. TXT \"{ca}; accounturi={}; policy=wildcard\"`",
+                    self.account.id()
+                );
+                Err(Failure { class: FailureClass::DnsSetup, ..failure.with_advice(&advice) })
+            }
+            result => result,
+        }
+    }
+}
+
+async fn by_hook(order: &mut Order, base: &str, hook: &DnsHook) -> Result<(), Failure> {
+    let (name, value) =
+        (format!("_acme-challenge.{base}."), key_authorization(order, ChallengeType::Dns01).await?.dns_value());
+    let result = match hook.run("present", &name, &value).await {
+        Ok(()) => ask_to_validate(order, ChallengeType::Dns01).await,
+        Err(error) => Err(Failure::new(
+            FailureClass::DnsSetup,
+            &format!("acme_dns_hook has failed: {error}; its output is in the journal of the leader"),
+        )),
+    };
+    if let Err(error) = hook.run("cleanup", &name, &value).await {
+        tracing::warn!(name, %error, "acme_dns_hook has not removed its record");
+    }
+    result
+}
+
+fn not_offered(kind: &ChallengeType) -> Failure {
+    Failure::new(FailureClass::Protocol, &format!("the CA does not offer the challenge {kind:?}"))
+}
+
+/// An order has one name, and so one authorization.
+async fn key_authorization(order: &mut Order, kind: ChallengeType) -> Result<KeyAuthorization, Failure> {
+    let mut authorizations = order.authorizations();
+    let mut authorization = authorizations.next().await.ok_or_else(|| not_offered(&kind))??;
+    Ok(authorization.challenge(kind.clone()).ok_or_else(|| not_offered(&kind))?.key_authorization())
+}
+
+async fn ask_to_validate(order: &mut Order, kind: ChallengeType) -> Result<(), Failure> {
+    let mut authorizations = order.authorizations();
+    let mut authorization = authorizations.next().await.ok_or_else(|| not_offered(&kind))??;
+    let mut challenge = authorization.challenge(kind.clone()).ok_or_else(|| not_offered(&kind))?;
+    // The previous leader may have asked already.
+    if challenge.status == ChallengeStatus::Pending {
+        challenge.set_ready().await?;
+    }
+    verdict(order).await
+}
+
+async fn verdict(order: &mut Order) -> Result<(), Failure> {
+    let polled = order.poll_ready(&POLLING).await;
+    if order.state().status != OrderStatus::Invalid {
+        return Ok(polled.map(drop)?);
+    }
+    // The reason is in the challenge, and only with some CAs in the order as well.
+    if let Some(mut authorization) = order.authorizations().next().await.transpose()?
+        && let Some(problem) =
+            authorization.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone())
+    {
+        return Err(instant_acme::Error::Api(problem).into());
+    }
+    polled?;
+    Err(Failure::new(FailureClass::Validation, "the CA has refused the order without a reason"))
+}

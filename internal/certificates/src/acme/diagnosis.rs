@@ -1,0 +1,59 @@
+//! Looks at a domain's DNS and port 80 from inside the cluster, to explain a failed validation.
+//!
+//! The inside may see something else than the CA, for example behind NAT. So only a name that does not exist holds an order back.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use http::Request;
+use jaco_types::{Domain, FailureClass};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::failure::Failure;
+use super::https::exchange;
+use crate::issuer::Surroundings;
+
+const TIMEOUT: Duration = Duration::from_secs(3);
+const MAX_ADDRESSES: usize = 8;
+
+async fn resolve(surroundings: &dyn Surroundings, domain: &Domain) -> io::Result<Vec<SocketAddr>> {
+    timeout(TIMEOUT, surroundings.resolve(domain)).await?
+}
+
+pub(crate) async fn missing_name(surroundings: &dyn Surroundings, domain: &Domain) -> Option<Failure> {
+    let is_missing = domain.wildcard_base().is_none()
+        && resolve(surroundings, domain).await.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let text =
+        "the name does not exist in DNS; add an A record with the address of a node, and the order follows by itself";
+    is_missing.then(|| Failure::new(FailureClass::NameNotFound, text))
+}
+
+/// Fetches the open challenge as the CA did. The result never repeats an answer, since a tenant chooses where the name points.
+pub(super) async fn explain(surroundings: &dyn Surroundings, domain: &Domain, key_authorization: &str) -> String {
+    let addresses = match resolve(surroundings, domain).await {
+        Ok(addresses) => addresses,
+        Err(error) => return format!("from inside, the name cannot be looked up ({error}): check its DNS records"),
+    };
+    for address in addresses.into_iter().take(MAX_ADDRESSES) {
+        let finding = match timeout(TIMEOUT, serves(address, domain, key_authorization)).await {
+            Ok(Ok(true)) => continue,
+            Ok(Ok(false)) => "where another server answers: correct the DNS record",
+            Ok(Err(_)) | Err(_) => "where port 80 does not answer: correct the DNS record, or open the port",
+        };
+        return format!("from inside, the name points to {}, {finding}", address.ip());
+    }
+    "from inside, the name leads to this cluster: check the public DNS, and that port 80 is open to the internet"
+        .to_owned()
+}
+
+async fn serves(address: SocketAddr, domain: &Domain, key_authorization: &str) -> io::Result<bool> {
+    let token = key_authorization.split('.').next().unwrap_or_default();
+    let request = Request::get(format!("http://{domain}/.well-known/acme-challenge/{token}"))
+        .body(Default::default())
+        .map_err(io::Error::other)?;
+    Ok(exchange(TcpStream::connect(address).await?, request)
+        .await
+        .is_ok_and(|answer| answer.body() == key_authorization))
+}

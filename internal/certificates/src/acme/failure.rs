@@ -1,0 +1,112 @@
+//! Sorts the errors of an order into classes, and adds advice. Pure.
+
+use std::time::Duration;
+
+use instant_acme::{Error, Problem};
+use jaco_types::{FailureClass, UserError};
+
+/// A text from the CA is cut to this length, because it is stored.
+const MAX_CHARACTERS: usize = 700;
+
+/// Why an order brought no certificate.
+pub(crate) enum OrderError {
+    /// The failure is stored and backed off.
+    Failed(Failure),
+    /// This node cannot write or open a record, usually because it no longer leads.
+    Store(UserError),
+}
+
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) class: FailureClass,
+    pub(crate) message: String,
+    pub(crate) retry_after: Option<Duration>,
+    pub(super) remedy: Remedy,
+}
+
+/// What may help against a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Remedy {
+    TryAgain,
+    NewAccount,
+    Backoff,
+}
+
+fn printable(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).take(MAX_CHARACTERS).collect()
+}
+
+impl Failure {
+    pub(super) fn new(class: FailureClass, message: &str) -> Self {
+        Failure { class, message: printable(message), retry_after: None, remedy: Remedy::Backoff }
+    }
+
+    pub(super) fn with_advice(self, advice: &str) -> Self {
+        Failure { message: format!("{}; {}", self.message, printable(advice)), ..self }
+    }
+
+    /// Whether the CA objects to this very request, so that a different one may succeed.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.remedy == Remedy::Backoff && !matches!(self.class, FailureClass::RateLimited | FailureClass::CaUnreachable)
+    }
+
+    fn of_problem(problem: &Problem) -> Self {
+        let kind = problem.r#type.as_deref().and_then(|urn| urn.rsplit(':').next()).unwrap_or_default();
+        let said = |class| Failure::new(class, &format!("the CA says: {}", problem.detail.as_deref().unwrap_or(kind)));
+        match kind {
+            "connection" | "dns" | "incorrectResponse" | "tls" | "unauthorized" => said(FailureClass::Validation),
+            "caa" => said(FailureClass::Caa)
+                .with_advice("add a CAA record for this CA, or choose another with `jaco cluster set acme_ca=URL`"),
+            "rateLimited" => {
+                said(FailureClass::RateLimited).with_advice("the order is made again when the limit allows it")
+            }
+            "badNonce" | "serverInternal" => Failure { remedy: Remedy::TryAgain, ..said(FailureClass::CaUnreachable) },
+            "accountDoesNotExist" => Failure { remedy: Remedy::NewAccount, ..said(FailureClass::Protocol) },
+            "externalAccountRequired" => said(FailureClass::Protocol)
+                .with_advice("run `jaco cluster set acme_eab_key_id=ID acme_eab_hmac_key=FILE`"),
+            _ => said(FailureClass::Protocol),
+        }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Api(problem) => Failure::of_problem(&problem),
+            Error::Timeout(until) => Failure {
+                retry_after: until.map(|until| {
+                    until.saturating_duration_since(std::time::Instant::now()).min(super::https::LONGEST_WAIT)
+                }),
+                ..Failure::new(FailureClass::CaUnreachable, "the CA has not finished the order in time")
+            },
+            Error::Other(error) if error.is::<std::io::Error>() => {
+                let failure = Failure::new(FailureClass::CaUnreachable, &error.to_string());
+                Failure {
+                    remedy: Remedy::TryAgain,
+                    ..failure.with_advice(
+                        "check the leader's way out, and acme_ca and acme_ca_root in `jaco cluster settings`",
+                    )
+                }
+            }
+            other => Failure::new(FailureClass::Protocol, &format!("the CA's answer is not understood: {other}")),
+        }
+    }
+}
+
+impl From<Failure> for OrderError {
+    fn from(failure: Failure) -> Self {
+        OrderError::Failed(failure)
+    }
+}
+
+impl From<Error> for OrderError {
+    fn from(error: Error) -> Self {
+        OrderError::Failed(error.into())
+    }
+}
+
+impl From<UserError> for OrderError {
+    fn from(error: UserError) -> Self {
+        OrderError::Store(error)
+    }
+}

@@ -1,0 +1,51 @@
+//! Runs the operator's program that sets and removes the TXT records of DNS-01.
+
+use std::io;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities, set_no_new_privs};
+use tokio::process::{Child, Command};
+
+/// The hook returns only when its record is visible, which takes minutes with some providers.
+const TIMEOUT: Duration = Duration::from_mins(5);
+
+/// The path of the program. It is called as `<path> present|cleanup <name> <value>`.
+#[derive(Debug, Clone)]
+pub struct DnsHook(pub PathBuf);
+
+/// Kills the hook and its children, if it still runs when this is dropped.
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            let _has_ended = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+impl DnsHook {
+    pub(super) async fn run(&self, action: &str, name: &str, value: &str) -> io::Result<()> {
+        let mut command = Command::new(&self.0);
+        command.args([action, name, value]).env_clear().env("PATH", "/usr/local/bin:/usr/bin:/bin");
+        command.current_dir("/").stdin(Stdio::null()).process_group(0);
+        let mut running = Running(spawn_without_capabilities(command)?);
+        let status = tokio::time::timeout(TIMEOUT, running.0.wait()).await??;
+        if status.success() { Ok(()) } else { Err(io::Error::other(status.to_string())) }
+    }
+}
+
+/// Capabilities belong to a thread. So a short-lived thread gives up its own and starts the child, and the daemon keeps them.
+fn spawn_without_capabilities(mut command: Command) -> io::Result<Child> {
+    let runtime = tokio::runtime::Handle::current();
+    let thread = std::thread::Builder::new().spawn(move || {
+        let (_context, none) = (runtime.enter(), CapabilitySet::empty());
+        set_no_new_privs(true)?;
+        set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?;
+        command.spawn()
+    })?;
+    thread.join().map_err(|_| io::Error::other("the thread that starts the hook has panicked"))?
+}

@@ -1,0 +1,151 @@
+//! Carries an order through: makes or resumes it, has it validated, and fetches and checks the certificate.
+
+use std::time::Duration;
+
+use instant_acme::{Identifier, NewOrder, Order, OrderStatus, RetryPolicy};
+use jaco_identity::WebCertificate;
+use jaco_types::secret::SecretText;
+use jaco_types::{AcmeAccount, AcmeOrder, AcmeSettings, FailureClass, ManagedCertificate};
+
+use super::failure::{Failure, OrderError, Remedy};
+use super::https::Https;
+use super::{Session, renewal_id};
+use crate::job::{Edit, Job, cannot_seal};
+use crate::plan::{self, ORDER_WINDOW_MS};
+
+/// How the CA is polled while it validates or signs.
+pub(super) const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(Duration::from_secs(120));
+/// Longest time of one try, the hook's included. A CA that says `Retry-After: 0` could otherwise be polled for ever.
+const LONGEST_TRY: Duration = Duration::from_mins(15);
+/// Tries within one attempt, for errors that usually pass at once.
+const TRIES: u32 = 3;
+const TRY_PAUSE: Duration = Duration::from_millis(500);
+
+impl Session<'_> {
+    /// Makes one attempt to get the job's certificate from this directory.
+    pub(crate) async fn obtain(
+        job: &Job,
+        settings: &AcmeSettings,
+        directory: &str,
+    ) -> Result<WebCertificate, OrderError> {
+        let https = Https::new(&settings.ca_root).await?;
+        let mut tries = 0;
+        loop {
+            tries += 1;
+            let tried = Box::pin(async {
+                let session = Session::open(job, settings, directory, &https).await?;
+                let result = session.complete_order().await;
+                if matches!(result, Err(OrderError::Failed(Failure { remedy: Remedy::NewAccount, .. }))) {
+                    session.forget_account().await?;
+                }
+                result
+            });
+            let result =
+                tokio::time::timeout(LONGEST_TRY, tried).await.map_err(|_| instant_acme::Error::Timeout(None))?;
+            let Err(OrderError::Failed(mut failure)) = result else { return result };
+            failure.retry_after = failure.retry_after.or(https.notes().retry_after);
+            if tries >= TRIES || failure.remedy == Remedy::Backoff || failure.retry_after.is_some() {
+                return Err(failure.into());
+            }
+            tokio::time::sleep(TRY_PAUSE * tries).await;
+        }
+    }
+
+    async fn complete_order(&self) -> Result<WebCertificate, OrderError> {
+        let domain = &self.job.domain;
+        let (mut order, key) = match self.resume_order().await? {
+            Some(resumed) => resumed,
+            None => self.new_order().await?,
+        };
+        if order.state().status == OrderStatus::Pending {
+            Box::pin(self.validate(&mut order)).await?;
+        }
+        if order.state().status == OrderStatus::Ready {
+            order.finalize_csr(&WebCertificate::request(domain, &key).map_err(cannot_seal)?).await?;
+        }
+        let certificate = WebCertificate { chain: order.poll_certificate(&POLLING).await?, key };
+        let problem = match certificate.check() {
+            Err(error) => error.to_string(),
+            Ok(facts) if !facts.domains.contains(domain) => "it is for another name".to_owned(),
+            Ok(facts) if facts.not_after_ms <= facts.not_before_ms => "it is never valid".to_owned(),
+            Ok(_) => return Ok(certificate),
+        };
+        Err(Failure::new(FailureClass::Protocol, &format!("the CA's certificate cannot be used: {problem}")).into())
+    }
+
+    /// The stored order, if the CA still knows it and it can still succeed.
+    async fn resume_order(&self) -> Result<Option<(Order, SecretText)>, OrderError> {
+        let view = self.job.issuer.store.view();
+        let record = self.job.record(&view);
+        let Some(stored) = record.order.as_ref().filter(|order| order.account == self.account_name) else {
+            return Ok(None);
+        };
+        let key = self.job.open(&view, &record, &stored.key)?;
+        match self.account.order(stored.url.clone()).await.map_err(Failure::from) {
+            Ok(mut order) => Ok((order.state().status != OrderStatus::Invalid).then_some((order, key))),
+            Err(failure) if failure.is_refusal() => Ok(None),
+            Err(failure) => Err(failure.into()),
+        }
+    }
+
+    async fn new_order(&self) -> Result<(Order, SecretText), OrderError> {
+        let (job, name) = (self.job, self.account_name.as_str());
+        let (view, now_ms) = (job.issuer.store.view(), job.issuer.clock.now_ms());
+        let record = job.record(&view);
+        let paused_until =
+            view.get::<AcmeAccount>(name).and_then(|account| plan::orders_paused_until(&account.orders_ms, now_ms));
+        if let (Some(end_ms), None) = (paused_until, &record.issued) {
+            let failure = Failure::new(
+                FailureClass::RateLimited,
+                "the account has made many orders within three hours; this one waits its turn",
+            );
+            return Err(Failure { retry_after: Some(Duration::from_millis(end_ms - now_ms)), ..failure }.into());
+        }
+        let order = self.send_order(&record).await?;
+        let key = WebCertificate::new_key().map_err(cannot_seal)?;
+        job.edit(|Edit { record, transaction, view, keyring }| {
+            let key = keyring.seal_text::<ManagedCertificate>(job.domain.as_str(), &key).map_err(cannot_seal)?;
+            record.order =
+                Some(AcmeOrder { account: name.to_owned(), url: order.url().to_owned(), key, key_authorization: None });
+            if let Some(mut account) = view.get::<AcmeAccount>(name).cloned() {
+                account.orders_ms.retain(|at| at.abs_diff(now_ms) < ORDER_WINDOW_MS);
+                account.orders_ms.push(now_ms);
+                transaction.check_unchanged::<AcmeAccount>(name, view.version::<AcmeAccount>(name)).put(account);
+            }
+            Ok(())
+        })
+        .await?;
+        Ok((order, key))
+    }
+
+    async fn send_order(&self, record: &ManagedCertificate) -> Result<Order, Failure> {
+        let names = [Identifier::Dns(record.domain.to_string())];
+        let plain = || match self.settings.profile.as_str() {
+            "" => NewOrder::new(&names),
+            profile => NewOrder::new(&names).profile(profile),
+        };
+        // An order that names the certificate it replaces is exempt from the CA's limits. A CA that refuses the name gets a plain order.
+        let replaced = record.issued.as_ref().filter(|_| record.source.as_ref() == Some(&self.job.goal.source));
+        if let Some(id) = replaced.and_then(renewal_id) {
+            match self.account.new_order(&plain().replaces(id)).await.map_err(Failure::from) {
+                Err(failure) if failure.is_refusal() => {}
+                result => return result,
+            }
+        }
+        Ok(self.account.new_order(&plain()).await?)
+    }
+
+    /// A CA that was set up anew has lost its accounts.
+    async fn forget_account(&self) -> Result<(), OrderError> {
+        let deleted = self.job.edit(|edit| {
+            // Another job may have replaced the account already.
+            if edit.view.get::<AcmeAccount>(&self.account_name).is_some_and(|account| account.url == self.account.id())
+            {
+                edit.transaction.delete::<AcmeAccount>(&self.account_name);
+            }
+            edit.record.order = None;
+            Ok(())
+        });
+        Ok(deleted.await?)
+    }
+}

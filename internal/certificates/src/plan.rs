@@ -1,0 +1,187 @@
+//! Decides where the certificate of a domain comes from, and when the next attempt is due. Pure.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+
+use jaco_state::View;
+use jaco_types::{
+    AcmeSettings, CLUSTER_KEY, CertificateFailure, CertificateSource, CustomCertificate, Domain, FailureClass,
+    InternalAuthority, IssuedCertificate, ManagedCertificate, Route, RouteTls,
+};
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) const MINUTE_MS: u64 = 60_000;
+pub(crate) const HOUR_MS: u64 = 60 * MINUTE_MS;
+pub(crate) const DAY_MS: u64 = 24 * HOUR_MS;
+
+/// The production directory of Let's Encrypt, the default CA.
+pub const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
+/// Zones for which no public CA issues certificates.
+const PRIVATE_ZONES: [&str; 10] =
+    ["arpa", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"];
+/// Failed validations on staging after which production is tried all the same.
+const STAGING_TRIES: u32 = 3;
+/// Let's Encrypt allows an account 300 orders in three hours. New domains leave a part of them to renewals.
+const NEW_ORDERS: usize = 250;
+pub(crate) const ORDER_WINDOW_MS: u64 = 3 * HOUR_MS;
+
+/// A production directory whose new domains are tried on a staging directory first.
+#[derive(Debug, Clone)]
+pub struct Staging {
+    /// The production directory.
+    pub production: String,
+    /// Its staging directory.
+    pub directory: String,
+}
+
+impl Default for Staging {
+    fn default() -> Self {
+        Staging { production: LETS_ENCRYPT.to_owned(), directory: instant_acme::LetsEncrypt::Staging.url().to_owned() }
+    }
+}
+
+impl Staging {
+    /// Whether the next order goes to staging. Wildcards never do, as their lasting DNS record names the production account.
+    pub(crate) fn applies(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> bool {
+        settings.ca == self.production
+            && !settings.skip_staging
+            && !record.staging_done
+            && record.domain.wildcard_base().is_none()
+    }
+}
+
+/// How a domain gets its certificate.
+pub(crate) enum Supply<'a> {
+    Custom(&'a CustomCertificate),
+    Managed(CertificateSource),
+    /// It gets none until an operator acts.
+    Blocked {
+        result: &'static str,
+        advice: String,
+    },
+}
+
+/// The domains that need a certificate.
+pub(crate) fn domains(view: &View) -> BTreeMap<&Domain, RouteTls> {
+    view.list::<Route>().filter(|route| route.tls.needs_certificate()).map(|route| (&route.domain, route.tls)).collect()
+}
+
+pub(crate) fn supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls) -> Supply<'a> {
+    let blocked = |result, advice: &str| Supply::Blocked { result, advice: advice.to_owned() };
+    let Some(acme) = view.get::<AcmeSettings>(CLUSTER_KEY) else {
+        return blocked("upgrade_pending", "certificates are issued once every node runs a version with HTTPS");
+    };
+    let is_private = !domain.as_str().contains('.') || PRIVATE_ZONES.iter().any(|zone| domain.is_within(zone));
+    if let Some(custom) = view.custom_certificate(domain) {
+        Supply::Custom(custom)
+    } else if domain.as_str().parse::<IpAddr>().is_ok() {
+        blocked("not_a_name", "an address gets no certificate; use a name, or write `tls: off`")
+    } else if tls == RouteTls::Internal {
+        internal_supply(view.get(CLUSTER_KEY), domain)
+    } else if !acme.enabled {
+        blocked(
+            "acme_disabled",
+            "ACME is switched off; run `jaco cluster set acme_enabled=true`, or `jaco certificate add`",
+        )
+    } else if is_private && acme.ca == LETS_ENCRYPT {
+        blocked("not_public", "no public CA knows this name; write `tls: internal` or `tls: off` on its routes")
+    } else {
+        Supply::Managed(CertificateSource::Acme { directory: acme.ca.clone() })
+    }
+}
+
+fn internal_supply<'a>(authority: Option<&InternalAuthority>, domain: &Domain) -> Supply<'a> {
+    let name = domain.wildcard_base().unwrap_or(domain.as_str());
+    let zone = ["home.arpa"].into_iter().chain(PRIVATE_ZONES).find(|zone| domain.is_within(zone)).unwrap_or(name);
+    let advice = match authority {
+        Some(authority) if authority.domains.iter().any(|zone| domain.is_within(zone.as_str())) => {
+            return Supply::Managed(CertificateSource::Internal { root: authority.root.serial.clone() });
+        }
+        Some(authority) => {
+            let zones = list(&authority.domains);
+            format!(
+                "the internal authority signs only for {zones}; a new root is needed: `jaco certificate authority --replace --domains {zones},{zone}`"
+            )
+        }
+        None => format!("there is no internal authority yet; run `jaco certificate authority --domains {zone}`"),
+    };
+    Supply::Blocked { result: "no_authority", advice }
+}
+
+pub(crate) fn list(domains: &[Domain]) -> String {
+    domains.iter().map(Domain::as_str).collect::<Vec<_>>().join(",")
+}
+
+pub(crate) fn settings_version(view: &View) -> u64 {
+    view.version::<AcmeSettings>(CLUSTER_KEY).unwrap_or_default()
+}
+
+/// When the domain is due for a certificate from `source`. A time that is not after `now_ms` means at once.
+pub(crate) fn next_attempt_ms(
+    record: &ManagedCertificate,
+    source: &CertificateSource,
+    settings_version: u64,
+    now_ms: u64,
+) -> u64 {
+    let issued = record.issued.as_ref().filter(|_| record.source.as_ref() == Some(source));
+    let failure =
+        record.failure.as_ref().filter(|failure| failure.source == *source && !is_from_future(failure.at_ms, now_ms));
+    let pause_end = |failure: &CertificateFailure| {
+        failure.retry_after_ms.max(if failure.settings_version == settings_version {
+            failure.backoff_until_ms
+        } else {
+            0
+        })
+    };
+    issued.map_or(0, |issued| renewal_ms(record, issued, now_ms)).max(failure.map_or(0, pause_end))
+}
+
+/// Whether a leader whose clock was ahead wrote this time. Waiting for it could let a certificate expire.
+pub(crate) fn is_from_future(time_ms: u64, now_ms: u64) -> bool {
+    time_ms > now_ms + HOUR_MS
+}
+
+fn renewal_ms(record: &ManagedCertificate, issued: &IssuedCertificate, now_ms: u64) -> u64 {
+    let due = record.suggested_renewal_ms.unwrap_or(issued.not_before_ms + issued.life_ms() / 3 * 2);
+    match (is_from_future(issued.stored_at_ms, now_ms), &record.source) {
+        // The same wrong clock has dated the certificate, so it is not valid yet.
+        (true, Some(CertificateSource::Internal { .. })) => 0,
+        (true, Some(CertificateSource::Acme { .. }) | None) => due,
+        // To a leader whose clock is far ahead every new certificate looks due. The minimum age keeps it from ordering without end.
+        (false, _) => due.max(issued.stored_at_ms + (issued.life_ms() / 10).min(6 * HOUR_MS)),
+    }
+}
+
+/// A time in the window that the CA suggests. The serial number is the jitter, so the same window never causes another write. A fifth of
+/// the life is always left for failures.
+pub(crate) fn time_in_window(issued: &IssuedCertificate, start_ms: u64, end_ms: u64) -> u64 {
+    let mut jitter = DefaultHasher::new();
+    issued.serial.hash(&mut jitter);
+    (start_ms + jitter.finish() % end_ms.saturating_sub(start_ms).max(1))
+        .min(issued.not_after_ms - issued.life_ms() / 5)
+}
+
+/// Whether a certificate is nearer to its end than it should be.
+pub(crate) fn is_overdue(issued: &IssuedCertificate, now_ms: u64) -> bool {
+    now_ms + (issued.life_ms() / 6).min(30 * DAY_MS) >= issued.not_after_ms
+}
+
+/// The pause after this many failures in a row. A very short-lived certificate gets several tries before its end.
+pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_ms: u64) -> u64 {
+    let usual = (15 * MINUTE_MS) << (failures.clamp(1, 3) - 1);
+    issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.life_ms() / 12))
+}
+
+/// Whether a failure on staging holds production back. Only a failed validation predicts one there, and even that may be staging's own.
+pub(crate) fn holds_production_back(class: FailureClass, failures: u32) -> bool {
+    matches!(class, FailureClass::Validation | FailureClass::Caa) && failures < STAGING_TRIES
+}
+
+/// When an account that has made these orders may order for a new domain again; `None` if it may now.
+pub(crate) fn orders_paused_until(orders_ms: &[u64], now_ms: u64) -> Option<u64> {
+    let oldest = orders_ms.iter().rev().filter(|at| !is_from_future(**at, now_ms)).nth(NEW_ORDERS - 1)?;
+    Some(oldest + ORDER_WINDOW_MS).filter(|end| *end > now_ms)
+}

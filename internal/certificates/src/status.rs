@@ -1,0 +1,104 @@
+//! Describes the certificates for `status`, the log and the metrics. Pure.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use jaco_state::View;
+use jaco_types::{
+    CLUSTER_KEY, CertificateSource, CustomCertificate, Domain, IssuedCertificate, ManagedCertificate, RouteTls,
+};
+
+use crate::plan::{self, Staging, Supply};
+
+/// The state of a domain's certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateStatus<'a> {
+    /// The domain.
+    pub domain: &'a Domain,
+    /// `production`, `staging`, `internal` or `custom`.
+    pub environment: &'static str,
+    /// The certificate in use.
+    pub issued: Option<&'a IssuedCertificate>,
+    /// `issued`, `pending`, `unused`, or the word for what went wrong.
+    pub last_result: &'static str,
+    /// What went wrong, and what to do.
+    pub message: Option<String>,
+    /// When the next order is due; `None` if that is now, or never.
+    pub next_attempt_ms: Option<u64>,
+    /// Present when the certificate is nearer to its end than it should be.
+    pub warning: Option<String>,
+}
+
+/// Every domain that needs a certificate, and then the custom certificates that have no line under their own name.
+pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
+    let domains = plan::domains(view);
+    let mut all: Vec<_> = domains.iter().map(|(domain, tls)| of_domain(view, domain, *tls, now_ms)).collect();
+    for custom in view.list::<CustomCertificate>().filter(|custom| !domains.contains_key(&custom.name)) {
+        let is_used = all.iter().any(|status| status.issued == Some(&custom.issued));
+        let last_result = if is_used { "issued" } else { "unused" };
+        all.push(CertificateStatus {
+            last_result,
+            ..CertificateStatus::new(&custom.name, "custom", Some(&custom.issued))
+        });
+    }
+    all
+}
+
+/// Why a domain cannot get a certificate until an operator acts, if that is so.
+pub fn obstacle(view: &View, domain: &Domain, tls: RouteTls) -> Option<String> {
+    match plan::supply(view, domain, tls) {
+        Supply::Blocked { advice, .. } => tls.needs_certificate().then_some(advice),
+        Supply::Custom(_) | Supply::Managed(_) => None,
+    }
+}
+
+fn of_domain<'a>(view: &'a View, domain: &'a Domain, tls: RouteTls, now_ms: u64) -> CertificateStatus<'a> {
+    let record = view.get::<ManagedCertificate>(domain.as_str());
+    let environment = if tls == RouteTls::Internal { "internal" } else { "production" };
+    let mut status = CertificateStatus::new(domain, environment, record.and_then(|record| record.issued.as_ref()));
+    let mut advice = "`jaco certificate list` says why it is not renewed";
+    match (plan::supply(view, domain, tls), record) {
+        (Supply::Custom(custom), _) => {
+            status = CertificateStatus::new(domain, "custom", Some(&custom.issued));
+            advice = "replace it with `jaco certificate add`";
+        }
+        (Supply::Blocked { result, advice }, _) => (status.last_result, status.message) = (result, Some(advice)),
+        (Supply::Managed(source), Some(record)) => status.add_attempts(view, record, &source, now_ms),
+        (Supply::Managed(_), None) => {}
+    }
+    status.warning = status.issued.filter(|issued| plan::is_overdue(issued, now_ms)).map(|issued| {
+        let verb = if now_ms < issued.not_after_ms { "expires" } else { "has expired" };
+        format!("the certificate of {domain} {verb} at {}; {advice}", date(issued.not_after_ms))
+    });
+    status
+}
+
+impl<'a> CertificateStatus<'a> {
+    fn new(domain: &'a Domain, environment: &'static str, issued: Option<&'a IssuedCertificate>) -> Self {
+        let last_result = if issued.is_some() { "issued" } else { "pending" };
+        CertificateStatus {
+            domain,
+            environment,
+            issued,
+            last_result,
+            message: None,
+            next_attempt_ms: None,
+            warning: None,
+        }
+    }
+
+    fn add_attempts(&mut self, view: &View, record: &ManagedCertificate, source: &CertificateSource, now_ms: u64) {
+        let is_acme = matches!(source, CertificateSource::Acme { .. });
+        if is_acme && view.get(CLUSTER_KEY).is_some_and(|settings| Staging::default().applies(settings, record)) {
+            self.environment = "staging";
+        }
+        if let Some(failure) = record.failure.as_ref().filter(|failure| failure.source == *source) {
+            (self.last_result, self.message) = (failure.class.as_str(), Some(failure.message.clone()));
+        }
+        self.next_attempt_ms =
+            Some(plan::next_attempt_ms(record, source, plan::settings_version(view), now_ms)).filter(|at| *at > now_ms);
+    }
+}
+
+pub(crate) fn date(time_ms: u64) -> String {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string()
+}

@@ -1,0 +1,201 @@
+//! Tests orders, renewals and their failures.
+
+use std::os::unix::fs::PermissionsExt;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use jaco_certificates::{Change, DnsHook, Staging};
+use jaco_identity::{SystemWallClock, WallClock};
+use jaco_state::Store;
+use jaco_types::{AcmeAccount, ErrorCode, RouteTls::Auto};
+use serde_json::{Value, json};
+
+use crate::ca::{DEBIAN_12, Pebble, newest, post, refusing};
+use crate::leader::{Leader, domain, until};
+
+const NAME: &str = "shop.example";
+const WILDCARD: &str = "*.shop.example";
+
+async fn start(programs: &str, config: Value) -> (Leader, Pebble) {
+    let mut leader = Leader::new();
+    let pebble = Pebble::start(programs, &leader, config).await;
+    leader.lead(&pebble.directory, |_| {}).await;
+    (leader, pebble)
+}
+
+/// Pebble dates by the machine's clock. So ours goes back to that after each renewal, and the new certificate gets its whole life.
+#[tokio::test]
+async fn lives_of_six_days_and_of_ten_minutes_are_renewed_in_time_twice() {
+    for seconds in [6 * 86_400, 600] {
+        let (leader, pebble) = start(DEBIAN_12, json!({"certificateValidityPeriod": seconds})).await;
+        leader.route(NAME, Auto);
+        let mut issued = leader.issued(NAME, "").await;
+        for (orders, percent) in [(1, 68), (2, 80)] {
+            leader.clock.set_wall(issued.not_before_ms + issued.life_ms() * 65 / 100);
+            leader.passes().await;
+            assert_eq!(pebble.orders(), orders);
+            leader.clock.set_wall(issued.not_before_ms + issued.life_ms() * percent / 100);
+            issued = leader.issued(NAME, &issued.serial).await;
+            leader.clock.set_wall(SystemWallClock.now_ms());
+        }
+        drop(pebble);
+        leader.clock.set_wall(issued.not_before_ms + issued.life_ms() * 95 / 100);
+        assert!(leader.result("ca_unreachable").await.contains("expires at"));
+        assert_eq!(leader.issued(NAME, "").await, issued, "the old certificate stays");
+    }
+}
+
+#[tokio::test]
+async fn many_domains_share_one_account_and_each_has_one_order() {
+    let (leader, pebble) = start(DEBIAN_12, json!({})).await;
+    let names: Vec<_> = (0..10).map(|number| format!("{number}.{NAME}")).collect();
+    names.iter().for_each(|name| leader.route(name, Auto));
+    for name in &names {
+        leader.issued(name, "").await;
+    }
+    assert_eq!(
+        (pebble.orders(), pebble.logged("accounts in memory"), leader.store.view().count::<AcmeAccount>()),
+        (10, 1, 1)
+    );
+}
+
+#[tokio::test]
+async fn a_domain_that_does_not_point_here_is_explained_and_backed_off_by_every_leader() {
+    let (mut leader, pebble) = start(DEBIAN_12, json!({})).await;
+    leader.outside.names_exist.store(false, SeqCst);
+    leader.outside.points_here.store(false, SeqCst);
+    leader.route(NAME, Auto);
+    leader.result("name_not_found").await;
+    leader.passes().await;
+    let index = leader.store.view().index();
+    leader.clock.advance(Duration::from_secs(30));
+    leader.passes().await;
+    assert_eq!(
+        (pebble.orders(), leader.store.view().index()),
+        (0, index),
+        "waiting for a name costs no order and no write"
+    );
+    leader.outside.names_exist.store(true, SeqCst);
+    for (count, minutes) in [(1, 15), (2, 30), (3, 60), (4, 60)] {
+        leader.clock.advance(Duration::from_mins(1));
+        let failure =
+            leader.record_with(NAME, |record| record.failure.clone().filter(|failure| failure.count == count)).await;
+        assert!(failure.message.contains("127.0.0.1, where another server answers"), "{failure:?}");
+        leader.clock.advance(Duration::from_mins(minutes - 1));
+        leader.lead("", |_| {}).await;
+        assert_eq!(pebble.orders(), count as usize);
+    }
+    leader.outside.points_here.store(true, SeqCst);
+    leader.change(Change::Retry(domain(NAME))).await.unwrap();
+    leader.issued(NAME, "").await;
+}
+
+#[tokio::test]
+async fn limits_and_caa_are_named_and_retry_after_binds_the_operator_too() {
+    let mut leader = Leader::new();
+    let (limited, _server) = refusing(&leader, "rateLimited", "Retry-After: 18446744073709551615\r\n").await;
+    let (forbidden, _server) = refusing(&leader, "caa", "").await;
+    leader.lead(&limited, |_| {}).await;
+    leader.route(NAME, Auto);
+    leader.result("rate_limited").await;
+    assert_eq!(
+        leader.record_with(NAME, |record| record.failure.clone()).await.retry_after_ms,
+        leader.now() + 7 * 86_400_000
+    );
+    assert_eq!(leader.change(Change::Retry(domain(NAME))).await.unwrap_err().code, ErrorCode::CertFailed);
+    leader.set(&[("acme_ca", &forbidden)]).await.unwrap();
+    assert!(leader.result("caa").await.contains("CAA record"));
+}
+
+#[tokio::test]
+async fn staging_comes_first_and_never_blocks_production_for_ever() {
+    let (mut leader, production) = start(DEBIAN_12, json!({})).await;
+    let good = Pebble::start(DEBIAN_12, &leader, json!({"certificateValidityPeriod": 600})).await;
+    let blind = Pebble::start(DEBIAN_12, &leader, json!({"httpPort": 1})).await;
+    let (broken, _server) = refusing(&leader, "malformed", "").await;
+    for (before, (directory, held_back)) in
+        [(&good.directory, 0), (&broken, 0), (&blind.directory, 2)].into_iter().enumerate()
+    {
+        let name = format!("{before}.{NAME}");
+        leader
+            .lead("", |issuer| {
+                issuer.staging = Staging { production: production.directory.clone(), directory: directory.clone() }
+            })
+            .await;
+        leader.route(&name, Auto);
+        for count in 1..=held_back {
+            leader.record_with(&name, |record| record.failure.clone().filter(|failure| failure.count == count)).await;
+            assert_eq!(production.orders(), before);
+            leader.clock.advance(Duration::from_mins(5));
+        }
+        assert!(leader.issued(&name, "").await.life_ms() > 600_000, "the certificate of staging is never stored");
+    }
+    assert_eq!([&good, &blind, &production].map(Pebble::orders), [1, 3, 3]);
+}
+
+#[tokio::test]
+async fn an_external_account_can_be_set_after_the_ca_has_asked_for_it() {
+    let key = "a2V5".repeat(12);
+    let (leader, _pebble) =
+        start(DEBIAN_12, json!({"externalAccountBindingRequired": true, "externalAccountMACKeys": {"id": key}})).await;
+    leader.route(NAME, Auto);
+    assert!(leader.result("protocol").await.contains("acme_eab_key_id"));
+    leader.set(&[("acme_eab_key_id", "id"), ("acme_eab_hmac_key", &key)]).await.unwrap();
+    leader.issued(NAME, "").await;
+    let view = leader.store.view();
+    let stored =
+        format!("{:?}", (Vec::from_iter(view.records().map(|record| &record.body)), Vec::from_iter(view.audit())));
+    assert!([&key, "PRIVATE KEY", "pkcs8"].iter().all(|secret| !stored.contains(secret)));
+}
+
+#[tokio::test]
+async fn a_wildcard_needs_the_hook_which_runs_without_capabilities() {
+    let (mut leader, pebble) = start(DEBIAN_12, json!({})).await;
+    leader.route(WILDCARD, Auto);
+    assert!(leader.result("dns_setup").await.contains("acme_dns_hook"));
+    let folder = tempfile::tempdir().unwrap();
+    let hook = folder.path().join("hook");
+    let set = format!(r#"curl -fs -d "{{\"host\": \"$2\", \"value\": \"$3\"}}" {}/set-txt"#, pebble.dns_management);
+    std::fs::write(&hook, format!("#!/bin/sh\necho $1 $(grep CapPrm /proc/self/status) >>$0.log\n{set}\n")).unwrap();
+    std::fs::set_permissions(&hook, PermissionsExt::from_mode(0o755)).unwrap();
+    leader.lead("", |issuer| issuer.dns_hook = Some(DnsHook(hook.clone()))).await;
+    leader.clock.advance(Duration::from_mins(15));
+    leader.issued(WILDCARD, "").await;
+    assert_eq!(
+        std::fs::read_to_string(hook.with_extension("log")).unwrap(),
+        "present CapPrm: 0000000000000000\ncleanup CapPrm: 0000000000000000\n"
+    );
+}
+
+#[tokio::test]
+async fn a_wildcard_is_issued_with_the_one_record_that_the_status_names() {
+    let Some(programs) = newest("DNS-PERSIST-01") else { return };
+    let (leader, pebble) = start(programs, json!({})).await;
+    leader.route(WILDCARD, Auto);
+    let message = leader.result("dns_setup").await;
+    let (host, value) = message.rsplit('`').nth(1).and_then(|record| record.split_once(" TXT ")).expect(&message);
+    post(&pebble.dns_management, "set-txt", json!({"host": host, "value": value.trim_matches('"')})).await;
+    leader.change(Change::Retry(domain(WILDCARD))).await.unwrap();
+    leader.issued(WILDCARD, "").await;
+}
+
+#[tokio::test]
+async fn a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal() {
+    let Some(programs) = newest("ARI and profiles") else { return };
+    let profiles = json!({"default": {"validityPeriod": 7_776_000}, "short": {"validityPeriod": 518_400}});
+    let (leader, pebble) = start(programs, json!({"profiles": profiles})).await;
+    leader.set(&[("acme_profile", "short")]).await.unwrap();
+    leader.route(NAME, Auto);
+    let first = leader.issued(NAME, "").await;
+    assert!(leader.record_with(NAME, |record| record.suggested_renewal_ms).await > leader.now() + 86_400_000);
+    let now = json!({"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}});
+    post(&pebble.management, "set-renewal-info/", json!({"Certificate": first.chain, "ARIResponse": now.to_string()}))
+        .await;
+    leader.passes().await;
+    leader.clock.advance(Duration::from_hours(7));
+    assert!(first.life_ms().max(leader.issued(NAME, &first.serial).await.life_ms()) <= 518_400_000);
+    until(|| {
+        (pebble.logged("is a replacement of") > 0).then_some(()).ok_or("the order does not name the old certificate")
+    })
+    .await;
+}

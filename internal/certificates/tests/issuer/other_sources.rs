@@ -1,0 +1,113 @@
+//! Tests the internal authority, custom certificates, ticket secrets and settings.
+
+use std::time::Duration;
+
+use jaco_certificates::{Change, LETS_ENCRYPT};
+use jaco_identity::WebCertificate;
+use jaco_state::Store;
+use jaco_types::{CLUSTER_KEY, ErrorCode, ManagedCertificate, RouteTls, TicketSecrets};
+
+use crate::leader::{Leader, domain};
+
+const DAY_MS: u64 = 86_400_000;
+
+async fn start() -> Leader {
+    let mut leader = Leader::new();
+    leader.lead(LETS_ENCRYPT, |_| {}).await;
+    leader
+}
+
+#[tokio::test]
+async fn the_internal_authority_signs_for_its_domains_for_a_year() {
+    let leader = start().await;
+    let authority =
+        async |zone, replace| leader.change(Change::Authority { domains: vec![domain(zone)], replace }).await;
+    leader.route("a.lan", RouteTls::Internal);
+    assert!(leader.result("no_authority").await.ends_with("--domains lan`"));
+    authority("an", false).await.unwrap();
+    assert!(leader.result("no_authority").await.ends_with("--domains an,lan`"));
+    assert_eq!(authority("lan", false).await.unwrap_err().code, ErrorCode::NameConflict);
+    authority("lan", true).await.unwrap();
+    let mut issued = leader.issued("a.lan", "").await;
+    for _ in 0..19 {
+        leader.clock.advance(Duration::from_millis(20 * DAY_MS));
+        assert!(leader.now() < issued.not_after_ms);
+        issued = leader.issued("a.lan", &issued.serial).await;
+    }
+    authority("lan", true).await.unwrap();
+    assert_ne!(leader.issued("a.lan", &issued.serial).await.issuer, issued.issuer);
+    leader.route("a.lan", RouteTls::Off);
+    leader.passes().await;
+    assert_eq!(leader.store.view().count::<ManagedCertificate>(), 0);
+}
+
+#[tokio::test]
+async fn the_ticket_secret_costs_one_write_a_day_while_a_route_has_tls() {
+    let leader = start().await;
+    let writes_after = async |hours| {
+        let before = leader.store.view().index();
+        leader.clock.advance(Duration::from_hours(hours));
+        leader.passes().await;
+        leader.store.view().index() - before
+    };
+    assert_eq!(writes_after(48).await, 0);
+    leader.route("a.lan", RouteTls::Auto);
+    for (hours, writes) in [(0, 1), (23, 0), (1, 1), (24, 1)] {
+        assert_eq!(writes_after(hours).await, writes);
+    }
+    assert_eq!(leader.store.view().get::<TicketSecrets>(CLUSTER_KEY).unwrap().secrets.len(), 2);
+    leader.result("not_public").await;
+}
+
+#[tokio::test]
+async fn custom_certificates_are_checked_limited_and_watched_to_their_end() {
+    let leader = start().await;
+    let issue = |name: &str, at| leader.ca_root.issue(&domain(name), at).unwrap();
+    let good = issue("*.a.lan", leader.now());
+    for (bad, reason) in [
+        (WebCertificate { key: leader.ca_root.key.clone(), ..good.clone() }, "does not belong"),
+        (WebCertificate { chain: good.chain.repeat(2), ..good.clone() }, "its issuer"),
+        (WebCertificate { chain: good.chain.repeat(99), ..good.clone() }, "limit"),
+        (issue("a.lan", leader.now() - 31 * DAY_MS), "has expired"),
+        (issue("a.lan", leader.now() + DAY_MS), "valid only from"),
+        (leader.ca_root.clone(), "no DNS name"),
+    ] {
+        let error = leader.change(Change::Add(bad)).await.unwrap_err();
+        assert!(error.code == ErrorCode::ValidationFailed && error.message.contains(reason), "{error}");
+    }
+    leader.change(Change::Add(WebCertificate { chain: good.chain + good.key.reveal(), key: good.key })).await.unwrap();
+    assert!(!leader.store.view().custom_certificate(&domain("x.a.lan")).unwrap().issued.chain.contains("PRIVATE"));
+    leader.route("x.a.lan", RouteTls::Auto);
+    assert_eq!(leader.result("issued").await, "");
+    leader.clock.advance(Duration::from_millis(26 * DAY_MS));
+    assert!(leader.result("issued").await.contains("jaco certificate add"));
+    for number in 1..=256 {
+        assert_eq!(
+            leader.change(Change::Add(issue(&format!("{number}.lan"), leader.now()))).await.is_ok(),
+            number < 256
+        );
+    }
+    assert!(leader.change(Change::Remove(domain("x.a.lan"))).await.unwrap_err().message.contains("*.a.lan"));
+    leader.change(Change::Remove(domain("*.a.lan"))).await.unwrap();
+    leader.result("not_public").await;
+}
+
+#[tokio::test]
+async fn settings_change_all_or_not_at_all() {
+    let leader = start().await;
+    let index = leader.store.view().index();
+    for bad in [
+        ("acme_ca", "http://a"),
+        ("acme_email", "a"),
+        ("acme_ca_root", "a"),
+        ("acme_eab_key_id", "a"),
+        ("node_down_after", "1s"),
+        ("acme_dns_hook", "/bin/sh"),
+        ("ipam_pool", ""),
+    ] {
+        assert_eq!(leader.set(&[("acme_enabled", "false"), bad]).await.unwrap_err().code, ErrorCode::ValidationFailed);
+    }
+    assert_eq!(leader.store.view().index(), index);
+    leader.set(&[("node_down_after", "1m")]).await.unwrap();
+    assert_eq!(leader.store.view().cluster().unwrap().node_down_after_ms, 60_000);
+}

@@ -1,0 +1,131 @@
+//! Makes the TLS of the web: the ingress' side towards browsers, and the client that calls an ACME CA.
+//!
+//! Unlike the cluster's own connections, these have TLS 1.2 as well, resume sessions, and prefer X25519MLKEM768 (docs/adr/0017).
+
+use std::io;
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::server::{Accepted, Acceptor, NoServerSessionStorage};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::{StartHandshake, TlsConnector, client, server};
+
+use super::tickets::SessionTickets;
+use crate::web::{WebCertificate, WebError, read_chain};
+
+/// Bytes that a connection buffers for a client that reads slowly.
+const SEND_BUFFER: usize = 32 * 1024;
+
+/// A connection of a browser after its handshake.
+pub type WebStream<S> = server::TlsStream<S>;
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}
+
+pub(crate) fn certified_key(certificate: &WebCertificate) -> Result<CertifiedKey, WebError> {
+    let chain = read_chain(&certificate.chain)?;
+    let key = PrivateKeyDer::from_pem_slice(certificate.key.reveal().as_bytes())
+        .map_err(|_| WebError::of("there is no private key in PEM form; `openssl pkey` removes a passphrase"))?;
+    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            WebError::of("the key does not belong to the first certificate of the chain")
+        }
+        other => WebError::of(other),
+    })
+}
+
+/// Collects the first bytes of a connection until they are a whole ClientHello.
+#[derive(Default)]
+pub struct HelloReader(Acceptor);
+
+impl HelloReader {
+    /// Takes the next bytes, at most 4 KiB. `None`: more are needed.
+    pub fn read(&mut self, mut bytes: &[u8]) -> io::Result<Option<ClientHello>> {
+        while !bytes.is_empty() && self.0.read_tls(&mut bytes)? > 0 {}
+        self.0.accept().map(|hello| hello.map(ClientHello)).map_err(|(error, _alert)| io::Error::other(error))
+    }
+}
+
+/// The first message of a client.
+pub struct ClientHello(Accepted);
+
+impl ClientHello {
+    /// The name that the client asks for (SNI), lower case.
+    pub fn server_name(&self) -> Option<String> {
+        self.0.client_hello().server_name().map(str::to_ascii_lowercase)
+    }
+
+    /// The cipher suites of TLS 1.3 are numbered from 0x1301.
+    fn offers_tls13(&self) -> bool {
+        self.0.client_hello().cipher_suites().iter().any(|suite| u16::from(*suite) >> 8 == 0x13)
+    }
+}
+
+/// Ends TLS with one certificate. Cheap to clone.
+#[derive(Clone)]
+pub struct WebAcceptor {
+    tls13: Arc<ServerConfig>,
+    /// Has no tickets: in TLS 1.2 the key of a ticket would also open the recorded traffic of its session.
+    tls12: Arc<ServerConfig>,
+}
+
+impl WebAcceptor {
+    /// Offers HTTP/2 and HTTP/1.1, and no early data.
+    pub fn new(certificate: &WebCertificate, tickets: &Arc<SessionTickets>) -> Result<Self, WebError> {
+        let resolver = Arc::new(SingleCertAndKey::from(certified_key(certificate)?));
+        let config = |version| {
+            let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[version]);
+            let mut config = builder.map_err(WebError::of)?.with_no_client_auth().with_cert_resolver(resolver.clone());
+            config.alpn_protocols = ["h2", "http/1.1", "http/1.0"].map(Vec::from).into();
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            Ok::<_, WebError>(config)
+        };
+        let mut tls13 = config(&TLS13)?;
+        tls13.ticketer = tickets.clone();
+        Ok(WebAcceptor { tls13: Arc::new(tls13), tls12: Arc::new(config(&TLS12)?) })
+    }
+
+    /// Finishes the handshake. The caller sets the deadline.
+    pub fn accept<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        hello: ClientHello,
+        stream: S,
+    ) -> impl Future<Output = io::Result<WebStream<S>>> + use<S> {
+        let config = Arc::clone(if hello.offers_tls13() { &self.tls13 } else { &self.tls12 });
+        StartHandshake::from_parts(hello.0, stream)
+            .into_stream_with(config, |connection| connection.set_buffer_limit(Some(SEND_BUFFER)))
+    }
+}
+
+/// Connects to HTTPS servers outside of the cluster. Cheap to clone.
+#[derive(Clone)]
+pub struct WebConnector(TlsConnector);
+
+impl WebConnector {
+    /// Trusts the roots of the operating system, and those in `extra_roots` (PEM, or empty). Blocks while it reads files.
+    pub fn new(extra_roots: &str) -> Result<Self, WebError> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        if !extra_roots.is_empty() {
+            roots.add_parsable_certificates(read_chain(extra_roots)?);
+        }
+        let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let config = builder.map_err(WebError::of)?.with_root_certificates(roots).with_no_client_auth();
+        Ok(WebConnector(Arc::new(config).into()))
+    }
+
+    /// Makes the handshake, and verifies that the server is `host`. The caller sets the deadline.
+    pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        host: &str,
+        stream: S,
+    ) -> io::Result<client::TlsStream<S>> {
+        self.0.connect(ServerName::try_from(host.to_owned()).map_err(io::Error::other)?, stream).await
+    }
+}

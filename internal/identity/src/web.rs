@@ -1,0 +1,188 @@
+//! Reads, requests and issues the certificates of web sites. They have nothing to do with the cluster's own authority.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use jaco_types::Domain;
+use jaco_types::secret::SecretText;
+use rcgen::{
+    BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
+    GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
+};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use serde::{Deserialize, Serialize};
+use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
+
+use crate::authority::{BACK_DATING, LATEST_MS, serial};
+use crate::certificate::{dns_names_of, milliseconds};
+use crate::key::pem;
+
+/// Maximum number of bytes of a chain. Every node keeps it in memory, and sends it in each full handshake.
+const MAX_CHAIN_BYTES: usize = 32 * 1024;
+const ROOT_LIFE: Duration = Duration::from_hours(20 * 365 * 24);
+const LEAF_LIFE: Duration = Duration::from_hours(30 * 24);
+
+/// Why a certificate cannot be used or made. The text is for users, and never has a key in it.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct WebError(pub(crate) String);
+
+impl WebError {
+    pub(crate) fn of(reason: impl std::fmt::Display) -> Self {
+        WebError(reason.to_string())
+    }
+}
+
+/// A chain and its private key, both PEM.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WebCertificate {
+    /// The certificate, followed by its intermediates.
+    pub chain: String,
+    /// The private key.
+    pub key: SecretText,
+}
+
+/// The content of a chain's first certificate.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WebFacts {
+    /// The chain without anything else that stood in its text, such as a private key.
+    pub chain: String,
+    /// Its DNS names.
+    pub domains: Vec<Domain>,
+    /// The name of its issuer.
+    pub issuer: String,
+    /// Its serial number, lower-case hex.
+    pub serial: String,
+    /// The start of its life, milliseconds since the Unix epoch.
+    pub not_before_ms: u64,
+    /// The end of its life.
+    pub not_after_ms: u64,
+    /// The issuer's key id and the serial number as ARI writes them (RFC 9773, 4.1).
+    pub renewal_id: Option<(String, String)>,
+}
+
+pub(crate) fn read_chain(text: &str) -> Result<Vec<CertificateDer<'static>>, WebError> {
+    if text.len() > MAX_CHAIN_BYTES {
+        return Err(WebError(format!("the chain has {} bytes, and the limit is {MAX_CHAIN_BYTES}", text.len())));
+    }
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(no_certificate)
+}
+
+fn no_certificate() -> WebError {
+    WebError::of("there is no certificate in PEM form (-----BEGIN CERTIFICATE-----)")
+}
+
+fn parse<'a>(chain: &'a [CertificateDer<'_>]) -> Result<Vec<X509Certificate<'a>>, WebError> {
+    chain.iter().map(|der| Ok(X509Certificate::from_der(der).map_err(|_| no_certificate())?.1)).collect()
+}
+
+impl WebFacts {
+    /// Reads a chain in PEM form.
+    pub fn read(text: &str) -> Result<Self, WebError> {
+        let chain = read_chain(text)?;
+        let parsed = parse(&chain)?;
+        let first = parsed.first().ok_or_else(no_certificate)?;
+        let issuer = first.issuer().iter_organization().chain(first.issuer().iter_common_name());
+        let issuer = issuer.filter_map(|part| part.as_str().ok()).collect::<Vec<_>>().join(" ");
+        let key_id = first.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+            ParsedExtension::AuthorityKeyIdentifier(found) => found.key_identifier.as_ref(),
+            _ => None,
+        });
+        Ok(WebFacts {
+            chain: chain.iter().map(|der| pem("CERTIFICATE", der).to_string()).collect(),
+            domains: dns_names_of(first).iter().filter_map(|name| Domain::new(name).ok()).collect(),
+            issuer: issuer.chars().filter(|c| !c.is_control()).take(128).collect(),
+            serial: hex::encode(first.raw_serial()),
+            not_before_ms: milliseconds(first.validity().not_before.timestamp()),
+            not_after_ms: milliseconds(first.validity().not_after.timestamp()),
+            renewal_id: key_id
+                .map(|id| (BASE64_URL_SAFE_NO_PAD.encode(id.0), BASE64_URL_SAFE_NO_PAD.encode(first.raw_serial()))),
+        })
+    }
+}
+
+impl WebCertificate {
+    /// Checks that the key belongs to the certificate, and that intermediates, if there are any, include its issuer.
+    pub fn check(&self) -> Result<WebFacts, WebError> {
+        crate::tls::certified_key(self)?;
+        if let [first, rest @ ..] = parse(&read_chain(&self.chain)?)?.as_slice()
+            && !rest.is_empty()
+            && !rest.iter().any(|other| other.subject().to_string() == first.issuer().to_string())
+        {
+            return Err(WebError::of("none of the certificates after the first one is its issuer"));
+        }
+        WebFacts::read(&self.chain)
+    }
+
+    /// A new root that can sign only for these domains and those below them.
+    pub fn new_root(name: &str, domains: &[Domain], now_ms: u64) -> Result<Self, WebError> {
+        let mut params = parameters(None, now_ms, ROOT_LIFE)?;
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        // A constraint binds only its own kind of name, so addresses are excluded separately.
+        let every_address = [IpAddr::from([0u8; 4]), IpAddr::from([0u8; 16])];
+        params.name_constraints = Some(NameConstraints {
+            permitted_subtrees: domains.iter().map(|domain| GeneralSubtree::DnsName(domain.to_string())).collect(),
+            excluded_subtrees: every_address
+                .map(|all| GeneralSubtree::IpAddress(CidrSubnet::from_addr_prefix(all, 0)))
+                .into(),
+        });
+        with_new_key(|key| params.self_signed(key))
+    }
+
+    /// A new certificate for 30 days, signed by this root.
+    pub fn issue(&self, domain: &Domain, now_ms: u64) -> Result<Self, WebError> {
+        let issuer = Issuer::from_ca_cert_pem(&self.chain, key_pair(&self.key)?).map_err(WebError::of)?;
+        let mut params = parameters(Some(domain), now_ms, LEAF_LIFE)?;
+        params.distinguished_name.push(DnType::OrganizationName, "JACO");
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.use_authority_key_identifier_extension = true;
+        with_new_key(|key| params.signed_by(key, &issuer))
+    }
+
+    /// A certificate for no name. It lets the ingress answer a request for an unknown host with 404.
+    pub fn placeholder(now_ms: u64) -> Result<Self, WebError> {
+        let mut params = parameters(None, now_ms, ROOT_LIFE)?;
+        params.distinguished_name.push(DnType::CommonName, "JACO has no certificate for this name");
+        with_new_key(|key| params.self_signed(key))
+    }
+
+    /// A new private key.
+    pub fn new_key() -> Result<SecretText, WebError> {
+        Ok(KeyPair::generate().map_err(WebError::of)?.serialize_pem().into())
+    }
+
+    /// The request for a certificate with this key, DER.
+    pub fn request(domain: &Domain, key: &SecretText) -> Result<Vec<u8>, WebError> {
+        let mut params = CertificateParams::new([domain.to_string()]).map_err(WebError::of)?;
+        params.distinguished_name = DistinguishedName::new();
+        Ok(params.serialize_request(&key_pair(key)?).map_err(WebError::of)?.der().to_vec())
+    }
+}
+
+fn key_pair(key: &SecretText) -> Result<KeyPair, WebError> {
+    KeyPair::from_pem(key.reveal()).map_err(|_| WebError::of("a stored private key cannot be read"))
+}
+
+fn with_new_key(
+    sign: impl FnOnce(&KeyPair) -> Result<rcgen::Certificate, rcgen::Error>,
+) -> Result<WebCertificate, WebError> {
+    let key = WebCertificate::new_key()?;
+    Ok(WebCertificate { chain: sign(&key_pair(&key)?).map_err(WebError::of)?.pem(), key })
+}
+
+fn parameters(domain: Option<&Domain>, now_ms: u64, life: Duration) -> Result<CertificateParams, WebError> {
+    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now_ms.min(LATEST_MS) / 1000);
+    let mut params = CertificateParams::new(Vec::from_iter(domain.map(Domain::to_string))).map_err(WebError::of)?;
+    (params.not_before, params.not_after) = (now - BACK_DATING, now + life);
+    params.serial_number = Some(serial().map_err(WebError::of)?);
+    params.distinguished_name = DistinguishedName::new();
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    Ok(params)
+}

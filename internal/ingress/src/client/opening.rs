@@ -1,0 +1,150 @@
+//! Reads the start of a client's connection: the header of a trusted proxy, the TLS handshake, and the version of HTTP.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use jaco_identity::{ClientHello, HelloReader};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+
+use crate::client::admission::ClientGuard;
+use crate::client::rates::Subject;
+use crate::client::transport::{Replay, Transport};
+use crate::listen::Scheme;
+use crate::proxy_protocol::{self, Addresses, Parsed};
+use crate::routes::compiled::TlsTarget;
+use crate::routes::live_route::LiveRoute;
+use crate::worker::Worker;
+
+/// The first bytes from a client that speaks HTTP/2 (RFC 9113, 3.4).
+const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// Maximum number of bytes of a ClientHello, and of a PROXY header. Browsers send about 2 KiB.
+const MAX_BYTES: usize = 16 * 1024;
+const READ_BYTES: usize = 2048;
+
+/// The other end of a connection.
+pub(crate) struct Peer {
+    pub(crate) addresses: Addresses,
+    pub(crate) scheme: Scheme,
+    /// Whether it is a trusted proxy, whose `X-Forwarded-*` fields are believed.
+    pub(crate) is_trusted: bool,
+    /// Keeps the connection counted until it, or the tunnel made from it, has ended.
+    pub(crate) guard: ClientGuard,
+}
+
+/// A connection whose protocol is known.
+pub(super) enum Opened {
+    /// `prefix` has the bytes of HTTP that were read already.
+    Http {
+        transport: Transport,
+        prefix: Bytes,
+        multiplexed: bool,
+    },
+    Passthrough(Replay, Arc<LiveRoute>),
+}
+
+/// The caller sets the deadline. After a PROXY header, `peer` is the client that the header names.
+pub(super) async fn open(worker: &Worker, stream: TcpStream, peer: &mut Peer) -> io::Result<Opened> {
+    let mut stream = Replay::new(stream);
+    if peer.is_trusted
+        && let Some(addresses) = read_proxy_header(&mut stream).await?
+    {
+        let client = addresses.client.ip();
+        peer.guard = worker.shared.clients.enter(client).ok_or_else(|| refused(worker, "too many connections"))?;
+        (peer.addresses, peer.is_trusted) = (addresses, worker.shared.trusts(client));
+    }
+    match peer.scheme {
+        Scheme::Http => detect_version(Transport::Plain(stream)).await,
+        Scheme::Https => Box::pin(open_tls(worker, stream, peer)).await,
+    }
+}
+
+async fn open_tls(worker: &Worker, mut stream: Replay, peer: &Peer) -> io::Result<Opened> {
+    let shared = &worker.shared;
+    let mut read = Vec::new();
+    let hello = read_hello(&mut stream, &mut read).await?;
+    // Clients send no name when they connect to an address.
+    let name = hello
+        .as_ref()
+        .ok()
+        .map(|hello| hello.server_name().unwrap_or_else(|| peer.addresses.server.ip().to_canonical().to_string()));
+    let target = shared.table.load().tls_target(name.as_deref());
+    let acceptor = match target {
+        TlsTarget::Passthrough(route) => {
+            stream.put_back(&read);
+            return Ok(Opened::Passthrough(stream, route));
+        }
+        TlsTarget::Certificate(acceptor) => acceptor,
+        TlsTarget::NoCertificate => shared.placeholder()?,
+    };
+    drop(read);
+    if !peer.is_trusted {
+        let taken = shared.rates.take(
+            Subject::Handshakes,
+            peer.addresses.client.ip(),
+            shared.limits.handshakes,
+            shared.clock.now_micros(),
+        );
+        taken.map_err(|_wait| refused(worker, "too many handshakes"))?;
+    }
+    detect_version(Transport::Tls(Box::new(acceptor.accept(hello?, stream).await?))).await
+}
+
+fn refused(worker: &Worker, reason: &str) -> io::Error {
+    if let Some(stats) = worker.stats() {
+        stats.refused.fetch_add(1, Relaxed);
+    }
+    io::Error::other(reason)
+}
+
+/// Appends the next bytes to `read`, and returns them.
+async fn read_more<'a>(stream: &mut Replay, read: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
+    let before = read.len();
+    if before >= MAX_BYTES {
+        return Err(io::Error::other("the first message is too large"));
+    }
+    read.reserve(READ_BYTES);
+    if stream.take(READ_BYTES as u64).read_buf(read).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(read.get(before..).unwrap_or_default())
+}
+
+async fn read_proxy_header(stream: &mut Replay) -> io::Result<Option<Addresses>> {
+    let mut read = Vec::new();
+    let (length, addresses) = loop {
+        read_more(stream, &mut read).await?;
+        match proxy_protocol::parse(&read) {
+            Parsed::Incomplete => {}
+            Parsed::NoHeader => break (0, None),
+            Parsed::Malformed => return Err(io::Error::other("malformed PROXY header")),
+            Parsed::Header(length, addresses) => break (length, addresses),
+        }
+    };
+    stream.put_back(read.get(length..).unwrap_or_default());
+    Ok(addresses)
+}
+
+/// The inner error means that the bytes are not TLS. The service that publishes port 443 may understand them all the same.
+async fn read_hello(stream: &mut Replay, read: &mut Vec<u8>) -> io::Result<io::Result<ClientHello>> {
+    let mut reader = HelloReader::default();
+    loop {
+        if let Some(result) = reader.read(read_more(stream, read).await?).transpose() {
+            return Ok(result);
+        }
+    }
+}
+
+/// Reads until the version of HTTP is clear. After ALPN a client sends the preface of HTTP/2 as well.
+async fn detect_version(mut transport: Transport) -> io::Result<Opened> {
+    let mut read = Vec::with_capacity(HTTP2_PREFACE.len());
+    while HTTP2_PREFACE.starts_with(&read) && read.len() < HTTP2_PREFACE.len() {
+        let missing = (HTTP2_PREFACE.len() - read.len()) as u64;
+        if (&mut transport).take(missing).read_buf(&mut read).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(Opened::Http { transport, multiplexed: read == HTTP2_PREFACE, prefix: read.into() })
+}

@@ -1,0 +1,102 @@
+//! Limits how often each client does something, in bounded memory.
+//!
+//! For each client it keeps one number: the time until which its past uses are paid for (the generic cell rate algorithm).
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use jaco_types::{RateLimit, client_network};
+
+/// Clients with an entry of their own.
+const MAX_CLIENTS: usize = 100_000;
+/// Further clients share this many entries of each subject. So they stay limited, and few of them share with an attacker.
+const SHARED_ENTRIES: u64 = 256;
+const SWEEP_MICROS: u64 = 1_000_000;
+
+/// What is limited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum Subject {
+    Handshakes,
+    PasswordChecks,
+    /// The requests of the route with this id.
+    Route(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Payer {
+    Client(IpAddr),
+    Shared(u64),
+}
+
+#[derive(Default)]
+pub(crate) struct Rates(Mutex<Entries>);
+
+#[derive(Default)]
+struct Entries {
+    paid_until: HashMap<(Subject, Payer), u64>,
+    swept_at: u64,
+}
+
+impl Rates {
+    /// Counts one use at `now`, in microseconds. Over the limit it returns how long the client has to wait.
+    pub(crate) fn take(&self, subject: Subject, client: IpAddr, limit: RateLimit, now: u64) -> Result<(), Duration> {
+        self.with_entry(subject, client, now, |until| pay(*until, limit, now).map(|next| *until = next))
+    }
+
+    /// The same without counting.
+    pub(crate) fn check(&self, subject: Subject, client: IpAddr, limit: RateLimit, now: u64) -> Result<(), Duration> {
+        self.with_entry(subject, client, now, |until| pay(*until, limit, now).map(drop))
+    }
+
+    fn with_entry<T>(&self, subject: Subject, client: IpAddr, now: u64, work: impl FnOnce(&mut u64) -> T) -> T {
+        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let Entries { paid_until, swept_at } = &mut *entries;
+        if now >= *swept_at + SWEEP_MICROS {
+            paid_until.retain(|_, until| *until > now);
+            paid_until.shrink_to(2 * paid_until.len());
+            *swept_at = now;
+        }
+        let mut payer = Payer::Client(client_network(client));
+        if paid_until.len() >= MAX_CLIENTS && !paid_until.contains_key(&(subject, payer)) {
+            payer = Payer::Shared(paid_until.hasher().hash_one(payer) % SHARED_ENTRIES);
+        }
+        work(paid_until.entry((subject, payer)).or_default())
+    }
+}
+
+/// An entry's value after one more use, or the time until that use is allowed.
+fn pay(paid_until: u64, limit: RateLimit, now: u64) -> Result<u64, Duration> {
+    let cost = 1_000_000 / u64::from(limit.per_second.max(1));
+    let (next, latest) = (now.max(paid_until) + cost, now + cost * u64::from(limit.burst));
+    if next <= latest { Ok(next) } else { Err(Duration::from_micros(next - latest)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn granted(rates: &Rates, client: u32, tries: usize, now: u64) -> usize {
+        let limit = RateLimit { per_second: 20, burst: 100 };
+        (0..tries).filter(|_| rates.take(Subject::Route(1), client.to_be_bytes().into(), limit, now).is_ok()).count()
+    }
+
+    #[test]
+    fn a_client_gets_its_burst_then_its_rate_and_saves_no_more_than_the_burst() {
+        let rates = Rates::default();
+        assert_eq!([0, 1, 2, 86_400].map(|second| granted(&rates, 1, 500, second * 1_000_000)), [100, 20, 20, 100]);
+    }
+
+    #[test]
+    fn a_crowd_neither_fills_the_memory_nor_switches_the_limit_off() {
+        let rates = Rates::default();
+        let entries = || rates.0.lock().unwrap().paid_until.len();
+        assert!((0..MAX_CLIENTS as u32 + 5000).all(|client| granted(&rates, client, 1, 0) == 1));
+        assert!(entries() <= MAX_CLIENTS + SHARED_ENTRIES as usize);
+        assert!((1..=100).contains(&granted(&rates, u32::MAX, 500, 0)));
+        granted(&rates, 1, 1, 60_000_000);
+        assert_eq!(entries(), 1);
+    }
+}

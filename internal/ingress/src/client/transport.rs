@@ -1,0 +1,101 @@
+//! Defines the streams below HTTP: a socket into which bytes can be put back, with or without TLS above it.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use jaco_identity::WebStream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+
+use crate::client::small_writes::SmallWrites;
+
+/// A socket that first returns the bytes that were read ahead.
+pub(crate) struct Replay {
+    socket: SmallWrites<TcpStream>,
+    ahead: Bytes,
+}
+
+impl Replay {
+    pub(super) fn new(socket: TcpStream) -> Self {
+        Replay { socket: SmallWrites(socket), ahead: Bytes::new() }
+    }
+
+    pub(super) fn put_back(&mut self, bytes: &[u8]) {
+        self.ahead = [bytes, &self.ahead].concat().into();
+    }
+
+    fn writer(&mut self) -> &mut SmallWrites<TcpStream> {
+        &mut self.socket
+    }
+}
+
+impl AsyncRead for Replay {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.ahead.is_empty() {
+            return Pin::new(&mut self.socket).poll_read(cx, buf);
+        }
+        let length = self.ahead.len().min(buf.remaining());
+        buf.put_slice(&self.ahead.split_to(length));
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// The stream that carries a client's HTTP.
+pub(crate) enum Transport {
+    Plain(Replay),
+    Tls(Box<WebStream<Replay>>),
+}
+
+impl Transport {
+    fn writer(&mut self) -> &mut (dyn AsyncWrite + Unpin) {
+        match self {
+            Transport::Plain(stream) => stream,
+            Transport::Tls(stream) => stream,
+        }
+    }
+}
+
+impl AsyncRead for Transport {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Transport::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
+            Transport::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
+        }
+    }
+}
+
+/// Passes all writes on to the type's `writer()`.
+macro_rules! delegate_writes {
+    ($type:ty) => {
+        impl AsyncWrite for $type {
+            fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+                Pin::new(self.writer()).poll_write(cx, buf)
+            }
+
+            fn poll_write_vectored(
+                mut self: Pin<&mut Self>,
+                cx: &mut Context<'_>,
+                bufs: &[IoSlice<'_>],
+            ) -> Poll<io::Result<usize>> {
+                Pin::new(self.writer()).poll_write_vectored(cx, bufs)
+            }
+
+            fn is_write_vectored(&self) -> bool {
+                true
+            }
+
+            fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Pin::new(self.writer()).poll_flush(cx)
+            }
+
+            fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+                Pin::new(self.writer()).poll_shutdown(cx)
+            }
+        }
+    };
+}
+
+delegate_writes!(Replay);
+delegate_writes!(Transport);

@@ -1,0 +1,114 @@
+//! Decides whether an answer is compressed, and compresses it piece by piece.
+
+use std::io::{self, Write};
+
+use bytes::Bytes;
+use flate2::write::GzEncoder;
+use http::header::{
+    ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG, HeaderMap,
+    HeaderValue, VARY,
+};
+use http::{Response, StatusCode};
+use http_body::Body;
+use jaco_types::Encoding;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::headers::has_token;
+
+/// A smaller answer fits into one packet anyway.
+const MIN_BYTES: u64 = 1024;
+/// A window of 128 KiB keeps a zstd encoder below 1 MiB.
+const ZSTD_WINDOW_LOG: u32 = 17;
+
+/// The first of the route's encodings that the client accepts.
+pub(super) fn choose(offered: &[Encoding], request: &HeaderMap) -> Option<Encoding> {
+    let accepts = |item: &str, encoding: Encoding| {
+        let (name, weight) = item.split_once(';').unwrap_or((item, ""));
+        let is_refused = weight.split_once('=').is_some_and(|(_, weight)| weight.trim().parse() == Ok(0.0));
+        name.trim().eq_ignore_ascii_case(encoding.as_str()) && !is_refused
+    };
+    let items = || {
+        request.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok()).flat_map(|list| list.split(','))
+    };
+    offered.iter().copied().find(|encoding| items().any(|item| accepts(item, *encoding)))
+}
+
+fn is_compressible(answer: &Response<impl Body>) -> bool {
+    let headers = answer.headers();
+    let kind =
+        headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next()).unwrap_or_default().trim();
+    let is_text =
+        kind.starts_with("text/") || ["json", "xml", "javascript", "wasm"].iter().any(|end| kind.ends_with(end));
+    // A stream of events would keep its encoder for hours, and gRPC has a compression of its own.
+    let is_stream = kind == "text/event-stream"
+        || kind.starts_with("application/grpc")
+        || headers.contains_key(http::header::TRAILER);
+    is_text
+        && !is_stream
+        && answer.status() != StatusCode::PARTIAL_CONTENT
+        && answer.body().size_hint().upper().is_none_or(|bytes| bytes >= MIN_BYTES)
+        && !headers.contains_key(CONTENT_ENCODING)
+        && !headers.get_all(CACHE_CONTROL).iter().any(|value| has_token(value, "no-transform"))
+}
+
+/// The encoder of one answer.
+pub(crate) struct Encoder {
+    codec: Codec,
+    _permit: OwnedSemaphorePermit,
+}
+
+enum Codec {
+    Gzip(GzEncoder<Vec<u8>>),
+    Zstd(zstd::Encoder<'static, Vec<u8>>),
+}
+
+impl Encoder {
+    /// Changes the answer's head for compression. `None` if the answer stays as it is, also for lack of a permit.
+    pub(super) fn begin(
+        answer: &mut Response<impl Body>,
+        encoding: Option<Encoding>,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Option<Box<Self>> {
+        if !is_compressible(answer) {
+            return None;
+        }
+        let headers = answer.headers_mut();
+        headers.append(VARY, HeaderValue::from_static("accept-encoding"));
+        let (encoding, permit) = encoding.zip(permit)?;
+        let codec = match encoding {
+            Encoding::Gzip => Codec::Gzip(GzEncoder::new(Vec::new(), flate2::Compression::new(2))),
+            Encoding::Zstd => {
+                let mut encoder = zstd::Encoder::new(Vec::new(), 1).ok()?;
+                encoder.window_log(ZSTD_WINDOW_LOG).ok()?;
+                Codec::Zstd(encoder)
+            }
+        };
+        headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.as_str()));
+        headers.remove(CONTENT_LENGTH);
+        headers.remove(ACCEPT_RANGES);
+        // A strong tag promises the same bytes.
+        let strong = headers.get(ETAG).filter(|tag| tag.as_bytes().starts_with(b"\""));
+        if let Some(weak) = strong.and_then(|tag| HeaderValue::try_from([b"W/", tag.as_bytes()].concat()).ok()) {
+            headers.insert(ETAG, weak);
+        }
+        Some(Box::new(Encoder { codec, _permit: permit }))
+    }
+
+    /// Compresses a piece, and flushes: the client of a streamed answer must not wait for the next piece.
+    pub(super) fn encode(&mut self, piece: &[u8]) -> io::Result<Bytes> {
+        let write = |encoder: &mut dyn Write| encoder.write_all(piece).and_then(|()| encoder.flush());
+        let output = match &mut self.codec {
+            Codec::Gzip(encoder) => write(encoder).map(|()| encoder.get_mut()),
+            Codec::Zstd(encoder) => write(encoder).map(|()| encoder.get_mut()),
+        };
+        Ok(std::mem::take(output?).into())
+    }
+
+    /// The last bytes.
+    pub(super) fn finish(self) -> io::Result<Bytes> {
+        match self.codec {
+            Codec::Gzip(encoder) => encoder.finish().map(Bytes::from),
+            Codec::Zstd(encoder) => encoder.finish().map(Bytes::from),
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! Finds out where a request comes from. Only trusted proxies may name another client than themselves. Pure.
+
+use std::net::{IpAddr, SocketAddr};
+
+use http::HeaderMap;
+
+use super::headers::{X_FORWARDED_FOR, X_FORWARDED_PROTO};
+use crate::listen::Scheme;
+
+/// The client of a request, and the scheme that it used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Origin {
+    pub(super) address: IpAddr,
+    pub(super) scheme: Scheme,
+}
+
+impl Origin {
+    /// The origin that this trusted proxy reports.
+    ///
+    /// Each proxy appends its own client to `X-Forwarded-For`. So the list is read from its end, up to the first address that is no
+    /// trusted proxy. The client may have made up everything before that.
+    pub(super) fn behind_proxy(mut self, headers: &HeaderMap, trusts: impl Fn(IpAddr) -> bool) -> Origin {
+        let from_end = |name| {
+            headers
+                .get_all(name)
+                .into_iter()
+                .rev()
+                .flat_map(|value| value.as_bytes().rsplit(|byte| *byte == b','))
+                .map(<[u8]>::trim_ascii)
+        };
+        for address in from_end(X_FORWARDED_FOR).map_while(parse_address) {
+            self.address = address;
+            if !trusts(address) {
+                break;
+            }
+        }
+        if let Some(scheme) = from_end(X_FORWARDED_PROTO).next() {
+            self.scheme = if scheme.eq_ignore_ascii_case(b"https") { Scheme::Https } else { Scheme::Http };
+        }
+        self
+    }
+}
+
+fn parse_address(bytes: &[u8]) -> Option<IpAddr> {
+    let text = str::from_utf8(bytes).ok()?;
+    Some(text.parse().or_else(|_| text.parse().map(|with_port: SocketAddr| with_port.ip())).ok()?.to_canonical())
+}

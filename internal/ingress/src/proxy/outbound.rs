@@ -1,0 +1,336 @@
+//! Sends a request to a replica: chooses one, tries another after a failure, and waits for one that is starting.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING, UPGRADE};
+use http::uri::{Authority, PathAndQuery, Scheme};
+use http::{Method, Request, Response, Uri, Version};
+use hyper::body::Incoming;
+use tokio::time::Instant;
+
+use super::reply::Refusal;
+use super::request_body::{EndsUpload, Upload};
+use super::response_body::BorrowedConnection;
+use super::routing::Routed;
+use crate::client::admission::ClientGuard;
+use crate::proxy_protocol::Addresses;
+use crate::routes::live_route::LiveRoute;
+use crate::routes::table::UpstreamProtocol;
+use crate::upstream::body::RequestBody;
+use crate::upstream::{InFlightGuard, UpstreamSet, connect};
+use crate::worker::Worker;
+
+/// How often a held request tries again. No event tells when a program begins to listen.
+const HOLD_RETRY: Duration = Duration::from_millis(100);
+
+/// The head of a replica's answer, and the connection on which its body follows.
+pub(super) type Answer = (Response<Incoming>, BorrowedConnection);
+
+/// The service of a route that gets a request.
+#[derive(Clone, Copy)]
+pub(super) enum Recipient {
+    /// The one that answers. `preferred` is the upstream that a sticky cookie names.
+    Service {
+        preferred: Option<u64>,
+    },
+    AuthService,
+}
+
+/// A request on its way to a replica, with everything that another try needs.
+pub(super) struct Outbound<'a> {
+    routed: &'a Routed<'a>,
+    /// The route in the present table, once the first choice has failed.
+    reloaded: Option<Arc<LiveRoute>>,
+    recipient: Recipient,
+    path: PathAndQuery,
+    upload: Option<Arc<Upload>>,
+    /// Copy of the request's head, to send it again after it was written; `None` for a request that must not be sent twice.
+    repeatable: Option<(Method, HeaderMap)>,
+    /// Replicas that failed.
+    tried: Vec<SocketAddr>,
+    tries: u32,
+    /// Use new connections only: an idle one turned out to be closed, and others may be closed as well.
+    fresh_only: bool,
+    /// The end of its wait for a starting replica, and its place among the held requests.
+    held: Option<(Instant, ClientGuard)>,
+}
+
+/// Why a try failed.
+enum Failure {
+    /// No connection could be opened, so the request was not sent.
+    Unconnected(Box<Request<RequestBody>>),
+    /// The connection ended before an answer began; `request` is there if it was never written.
+    Unanswered { request: Option<Box<Request<RequestBody>>>, reused: bool },
+    /// The answer is not valid HTTP.
+    Unreadable,
+}
+
+impl<'a> Outbound<'a> {
+    pub(super) fn new(
+        routed: &'a Routed<'a>,
+        recipient: Recipient,
+        path: PathAndQuery,
+        upload: Option<Arc<Upload>>,
+    ) -> Self {
+        Outbound {
+            routed,
+            reloaded: None,
+            recipient,
+            path,
+            upload,
+            repeatable: None,
+            tried: Vec::new(),
+            tries: 0,
+            fresh_only: false,
+            held: None,
+        }
+    }
+
+    /// Sends the request; after a failure that allows it, sends the request again, usually to another replica.
+    pub(super) async fn send(mut self, mut request: Request<RequestBody>) -> Result<Answer, Refusal> {
+        let Routed { client, origin, .. } = self.routed;
+        let (worker, mut addresses) = (&client.worker, client.peer.addresses);
+        addresses.client.set_ip(origin.address);
+        if self.upload.is_none() && request.method().is_idempotent() {
+            self.repeatable = Some((request.method().clone(), request.headers().clone()));
+        }
+        loop {
+            let target = match self.choose() {
+                Some(target) => target,
+                None => Box::pin(self.hold()).await?,
+            };
+            let protocol = target.upstream().key.protocol;
+            self.adapt(&mut request, protocol)?;
+            let sent = match protocol {
+                UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 => {
+                    send_http1(worker, target, request, &addresses, self.fresh_only).await
+                }
+                UpstreamProtocol::H2c => Box::pin(send_http2(worker, target, request, &addresses)).await,
+            };
+            match sent {
+                Ok((answer, borrowed)) => {
+                    return Ok((answer, BorrowedConnection { _upload: self.upload.map(EndsUpload), ..borrowed }));
+                }
+                Err((failure, target)) => request = self.after_failure(worker, failure, &target)?,
+            }
+            self.reload()?;
+        }
+    }
+
+    fn upstreams(&self) -> Option<&UpstreamSet> {
+        let route = self.reloaded.as_deref().unwrap_or(self.routed.route);
+        match self.recipient {
+            Recipient::Service { .. } => Some(&route.upstreams),
+            Recipient::AuthService => route.auth_upstreams.as_deref(),
+        }
+    }
+
+    fn choose(&self) -> Option<InFlightGuard> {
+        let (worker, upstreams) = (&self.routed.client.worker, self.upstreams()?);
+        let now_ms = worker.shared.clock.now_ms();
+        let preferred = match self.recipient {
+            Recipient::Service { preferred } => preferred.and_then(|id| upstreams.take_by_id(id, now_ms)),
+            Recipient::AuthService => None,
+        };
+        preferred.or_else(|| upstreams.choose(worker.random(), now_ms, &self.tried))
+    }
+
+    /// Takes the replicas of the present table. The request has passed the checks of its own route only, so it never moves to another.
+    fn reload(&mut self) -> Result<(), Refusal> {
+        let (route, _path) = self.routed.destination.route(&self.routed.client.worker.shared.table.load())?;
+        if route.state.name != self.routed.route.state.name {
+            return Err(Refusal::NoReplica);
+        }
+        self.reloaded = Some(route);
+        Ok(())
+    }
+
+    fn expects_replica(&self) -> bool {
+        self.upstreams().is_some_and(|set| set.expects_replica(self.routed.client.worker.shared.clock.now_ms()))
+    }
+
+    /// Waits for a replica as long as one is starting. The request's body stays unread meanwhile.
+    async fn hold(&mut self) -> Result<InFlightGuard, Refusal> {
+        let shared = &self.routed.client.worker.shared;
+        let refusal = if self.tried.is_empty() && self.tries == 0 { Refusal::NoReplica } else { Refusal::Upstream };
+        loop {
+            self.reload()?;
+            if let Some(target) = self.choose() {
+                return Ok(target);
+            }
+            if !self.expects_replica() {
+                return Err(refusal);
+            }
+            if self.held.is_none() {
+                self.held = shared
+                    .held
+                    .enter(self.routed.origin.address)
+                    .map(|place| (Instant::now() + shared.limits.hold_for, place));
+            }
+            if self.held.as_ref().is_none_or(|(end, _)| Instant::now() >= *end) {
+                return Err(refusal);
+            }
+            tokio::time::sleep(HOLD_RETRY).await;
+            self.tried.clear();
+        }
+    }
+
+    /// Adapts the request's target, version and framing to the upstream's protocol.
+    fn adapt(&self, request: &mut Request<RequestBody>, protocol: UpstreamProtocol) -> Result<(), Refusal> {
+        let (host, path) = (&self.routed.destination.host, &self.path);
+        match protocol {
+            UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 => {
+                // Most requests already have the right target. A request that was tried over HTTP/2 before has lost its Host field.
+                if request.uri().authority().is_some() || request.uri().path_and_query() != Some(path) {
+                    *request.uri_mut() = Uri::from(path.clone());
+                    request.headers_mut().insert(HOST, host.clone());
+                }
+                *request.version_mut() = Version::HTTP_11;
+                if self.upload.is_some() && !request.headers().contains_key(CONTENT_LENGTH) {
+                    request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+                }
+            }
+            UpstreamProtocol::H2c => {
+                let mut parts = http::uri::Parts::default();
+                parts.scheme = Some(Scheme::HTTP);
+                parts.authority = Some(Authority::try_from(host.as_bytes()).map_err(|_| Refusal::BadHost)?);
+                parts.path_and_query = Some(path.clone());
+                *request.uri_mut() = Uri::from_parts(parts).map_err(|_| Refusal::BadHost)?;
+                *request.version_mut() = Version::HTTP_2;
+                for name in [HOST, TRANSFER_ENCODING, CONNECTION, UPGRADE] {
+                    request.headers_mut().remove(name);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a failed try; returns the request if it may be sent again.
+    fn after_failure(
+        &mut self,
+        worker: &Worker,
+        failure: Failure,
+        target: &InFlightGuard,
+    ) -> Result<Request<RequestBody>, Refusal> {
+        if let Some(upload) = &self.upload {
+            if upload.is_too_large() {
+                return Err(Refusal::BodyTooLarge);
+            }
+            if upload.is_broken() {
+                return Err(Refusal::BadBody);
+            }
+        }
+        let upstream = target.upstream();
+        let is_too_early = matches!(failure, Failure::Unconnected(_)) && self.expects_replica();
+        let (request, refusal, stale) = match failure {
+            Failure::Unconnected(request) => (Some(request), Refusal::Upstream, false),
+            Failure::Unanswered { request, reused } => (request, Refusal::Upstream, reused),
+            Failure::Unreadable => return Err(Refusal::Upstream),
+        };
+        if stale {
+            // An upstream that has closed an idle connection may still be healthy.
+            self.fresh_only = true;
+        } else {
+            upstream.eject(worker.shared.clock.now_ms(), worker.shared.limits.eject_for);
+            self.tried.push(upstream.key.address);
+            tracing::debug!(address = %upstream.key.address, "upstream failed; left out for a while");
+        }
+        let stats = worker.stats();
+        if let Some(stats) = stats {
+            stats.upstream_failures.fetch_add(1, Relaxed);
+        }
+        let request = match (request, &self.repeatable) {
+            (Some(request), _) => *request,
+            (None, Some((method, headers))) => rebuild(method.clone(), headers.clone()),
+            (None, None) => return Err(refusal),
+        };
+        // Each replica is tried once, and after that `hold` sets the limit.
+        if is_too_early {
+            return Ok(request);
+        }
+        if self.tries >= worker.shared.limits.retries {
+            return Err(refusal);
+        }
+        self.tries += 1;
+        if let Some(stats) = stats {
+            stats.retries.fetch_add(1, Relaxed);
+        }
+        Ok(request)
+    }
+}
+
+fn rebuild(method: Method, headers: HeaderMap) -> Request<RequestBody> {
+    let mut request = Request::new(RequestBody::Empty);
+    *request.method_mut() = method;
+    *request.headers_mut() = headers;
+    request
+}
+
+type Sent = Result<Answer, (Failure, InFlightGuard)>;
+
+async fn send_http1(
+    worker: &Arc<Worker>,
+    target: InFlightGuard,
+    request: Request<RequestBody>,
+    addresses: &Addresses,
+    fresh_only: bool,
+) -> Sent {
+    let limits = &worker.shared.limits;
+    let idle = if fresh_only { None } else { target.upstream().take_http1(worker.index, limits.upstream_idle_timeout) };
+    let reused = idle.is_some();
+    let mut connection = match idle {
+        Some(connection) => connection,
+        None => match Box::pin(connect::http1(worker, target.upstream(), addresses)).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                tracing::debug!(address = %target.upstream().key.address, %error, "upstream not reached");
+                return Err((Failure::Unconnected(Box::new(request)), target));
+            }
+        },
+    };
+    let answer = connection.sender.try_send_request(request).await;
+    match answer {
+        Ok(answer) => Ok((
+            answer,
+            BorrowedConnection { worker: Arc::clone(worker), target, connection: Some(connection), _upload: None },
+        )),
+        Err(mut error) => {
+            let request = error.take_message().map(Box::new);
+            Err((failure_of(error.error(), request, reused), target))
+        }
+    }
+}
+
+async fn send_http2(
+    worker: &Arc<Worker>,
+    target: InFlightGuard,
+    request: Request<RequestBody>,
+    addresses: &Addresses,
+) -> Sent {
+    let shared = target.upstream().shared_http2(worker.index);
+    let reused = shared.is_some();
+    let mut sender = match shared {
+        Some(sender) => sender,
+        None => match connect::http2(worker, target.upstream(), addresses).await {
+            Ok(sender) => sender,
+            Err(_error) => return Err((Failure::Unconnected(Box::new(request)), target)),
+        },
+    };
+    let answer = sender.try_send_request(request).await;
+    match answer {
+        Ok(answer) => {
+            Ok((answer, BorrowedConnection { worker: Arc::clone(worker), target, connection: None, _upload: None }))
+        }
+        Err(mut error) => {
+            let request = error.take_message().map(Box::new);
+            Err((failure_of(error.error(), request, reused), target))
+        }
+    }
+}
+
+fn failure_of(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, reused: bool) -> Failure {
+    if error.is_parse() { Failure::Unreadable } else { Failure::Unanswered { request, reused } }
+}

@@ -1,0 +1,100 @@
+//! Decides which route a request belongs to, and whether it is redirected. Pure.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use http::{HeaderValue, StatusCode};
+use jaco_types::{HTTP_PORT, Redirect, RouteTls};
+
+use super::origin::Origin;
+use super::reply::Refusal;
+use crate::client::ClientConnection;
+use crate::listen::Scheme;
+use crate::routes::compiled::{LiveTable, TlsTarget};
+use crate::routes::live_route::LiveRoute;
+use crate::routes::path::Target;
+
+const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
+
+/// A request whose route is known.
+pub(super) struct Routed<'a> {
+    pub(super) client: &'a ClientConnection,
+    pub(super) origin: Origin,
+    pub(super) destination: Destination,
+    pub(super) route: &'a LiveRoute,
+}
+
+/// What a request asks for.
+pub(super) struct Destination {
+    /// The listener at which it arrived.
+    pub(super) scheme: Scheme,
+    pub(super) host: HeaderValue,
+    pub(super) target: Target,
+}
+
+impl Destination {
+    fn host(&self) -> &str {
+        self.host.to_str().unwrap_or_default()
+    }
+
+    /// Tokens are base64url. Any other character could lead out of the folder in a program that reads paths in its own way.
+    fn challenge_token(&self) -> Option<&str> {
+        let token = self.target.normal.path().strip_prefix(CHALLENGE_PATH)?;
+        token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)).then_some(token)
+    }
+
+    /// The answer, if this is an open challenge of the cluster.
+    pub(super) fn key_authorization(&self, table: &LiveTable) -> Option<Bytes> {
+        table.challenges.get(self.challenge_token()?).cloned()
+    }
+
+    /// The route, with the path and query that its replicas get.
+    pub(super) fn route(&self, table: &LiveTable) -> Result<(Arc<LiveRoute>, PathAndQuery), Refusal> {
+        let found = table.router.find_target(self.host(), &self.target);
+        match (self.scheme, found) {
+            (scheme, Some((found, path))) if scheme == Scheme::Http || found.value.tls.needs_certificate() => {
+                Ok((Arc::clone(found.value), without_prefix(path, found.strip)?))
+            }
+            (Scheme::Http, _) => Ok((table.http_fallback.clone().ok_or(Refusal::NoRoute)?, self.target.normal.clone())),
+            (Scheme::Https, _) => Err(match table.tls_target(Some(self.host())) {
+                // Browsers reuse a connection for every name in its certificate. After this answer they open a new one.
+                TlsTarget::Passthrough(_) => Refusal::Misdirected,
+                TlsTarget::Certificate(_) | TlsTarget::NoCertificate => Refusal::NoRoute,
+            }),
+        }
+    }
+
+    /// Whether a client that used this scheme is sent to HTTPS.
+    pub(super) fn needs_https(&self, route: &LiveRoute, used: Scheme) -> bool {
+        route.tls == RouteTls::Passthrough
+            || (route.https_only && used == Scheme::Http && self.challenge_token().is_none())
+    }
+
+    /// The same URL with HTTPS. Only a client that has named a port gets the listener's: the others may come through NAT.
+    pub(super) fn https_url(&self, https_port: u16) -> String {
+        let target = self.target.normal.as_str().trim_start_matches('*');
+        match self.host().rsplit_once(':') {
+            Some((name, port)) if port.parse() != Ok(HTTP_PORT) => format!("https://{name}:{https_port}{target}"),
+            Some((name, _)) => format!("https://{name}{target}"),
+            None => format!("https://{}{target}", self.host()),
+        }
+    }
+}
+
+/// Status and URL of a route's `redirect`.
+pub(super) fn redirect_of(redirect: &Redirect, path: &PathAndQuery) -> (StatusCode, String) {
+    let status = StatusCode::from_u16(redirect.status).unwrap_or(StatusCode::PERMANENT_REDIRECT);
+    let keeps_path = redirect.keep_path && path.as_str().starts_with('/');
+    (status, if keeps_path { format!("{}{path}", redirect.to.trim_end_matches('/')) } else { redirect.to.clone() })
+}
+
+/// Path and query without their first `strip` bytes.
+fn without_prefix(whole: &PathAndQuery, strip: usize) -> Result<PathAndQuery, Refusal> {
+    if strip == 0 {
+        return Ok(whole.clone());
+    }
+    let rest = whole.as_str().get(strip..).unwrap_or_default();
+    let stripped = if rest.starts_with('/') { rest.to_owned() } else { format!("/{rest}") };
+    PathAndQuery::try_from(stripped).map_err(|_| Refusal::BadPath)
+}

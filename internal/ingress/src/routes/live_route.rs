@@ -1,0 +1,100 @@
+//! Defines a route in the form in which requests use it.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use jaco_types::secret::SecretText;
+use jaco_types::{HeaderChanges, RouteOptions, RouteTls};
+use sha2::{Digest, Sha256};
+
+use crate::routes::table::{RouteRule, Table};
+use crate::stats::RouteCounters;
+use crate::upstream::UpstreamSet;
+
+pub(crate) struct LiveRoute {
+    pub(crate) state: Arc<RouteState>,
+    pub(crate) tls: RouteTls,
+    pub(crate) https_only: bool,
+    pub(crate) options: RouteOptions,
+    /// Its secrets could not be opened, so it must not be served.
+    pub(crate) lacks_secrets: bool,
+    pub(crate) upstreams: Arc<UpstreamSet>,
+    /// The replicas for `forward_auth`.
+    pub(crate) auth_upstreams: Option<Arc<UpstreamSet>>,
+    pub(crate) request_headers: HeaderEdits,
+    pub(crate) response_headers: HeaderEdits,
+}
+
+/// The part of a route that outlives a change of the table.
+pub(crate) struct RouteState {
+    /// Domain and path.
+    pub(crate) name: String,
+    /// The [`short_hash`] of its name.
+    pub(crate) id: u64,
+    /// One for each worker.
+    pub(crate) counters: Box<[RouteCounters]>,
+    /// For each user of `basic_auth`: a digest of the last right password and its hash, so that bcrypt runs only once.
+    pub(crate) logins: Mutex<HashMap<String, [u8; 32]>>,
+}
+
+impl RouteState {
+    pub(crate) fn new(name: String, workers: usize) -> Self {
+        let counters = (0..workers).map(|_| RouteCounters::default()).collect();
+        RouteState { id: short_hash(&name), name, counters, logins: Mutex::default() }
+    }
+}
+
+/// A number for a text that is the same on every node.
+pub(crate) fn short_hash(text: &str) -> u64 {
+    Sha256::digest(text).first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+impl LiveRoute {
+    /// `sets` has the upstreams of the table's backends. `None` if the rule names a backend that is not there.
+    pub(crate) fn new(
+        rule: &RouteRule,
+        table: &Table,
+        sets: &[Arc<UpstreamSet>],
+        state: Arc<RouteState>,
+    ) -> Option<Self> {
+        let opened = table.secrets.route_options.get(&state.name);
+        let options = opened.unwrap_or(&rule.options).clone();
+        Some(LiveRoute {
+            state,
+            tls: rule.tls,
+            https_only: rule.https_only,
+            lacks_secrets: options.has_secrets() && opened.is_none(),
+            upstreams: Arc::clone(sets.get(rule.backend)?),
+            auth_upstreams: rule.auth_backend.and_then(|backend| sets.get(backend).cloned()),
+            request_headers: HeaderEdits::new(&options.request_headers, SecretText::reveal),
+            response_headers: HeaderEdits::new(&options.response_headers, String::as_str),
+            options,
+        })
+    }
+
+    pub(crate) fn allows(&self, client: IpAddr) -> bool {
+        self.options.allow.is_empty() || self.options.allow.iter().any(|range| range.contains(&client))
+    }
+}
+
+/// Parsed [`HeaderChanges`]. A name without a value is removed.
+pub(crate) struct HeaderEdits(Vec<(HeaderName, Option<HeaderValue>)>);
+
+impl HeaderEdits {
+    fn new<V: Default>(changes: &HeaderChanges<V>, text: fn(&V) -> &str) -> Self {
+        let removed = changes.remove.iter().map(|name| (name, None));
+        let set = changes.set.iter().map(|(name, value)| (name, text(value).parse().ok()));
+        HeaderEdits(removed.chain(set).filter_map(|(name, value)| Some((name.parse().ok()?, value))).collect())
+    }
+
+    pub(crate) fn apply(&self, headers: &mut HeaderMap) {
+        for (name, value) in &self.0 {
+            match value {
+                Some(value) => headers.insert(name, value.clone()),
+                None => headers.remove(name),
+            };
+        }
+    }
+}

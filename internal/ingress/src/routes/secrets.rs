@@ -1,0 +1,69 @@
+//! Opens the sealed values that the routing table needs: private keys, ticket secrets, and the secrets of routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_identity::{Keyring, WebCertificate};
+use jaco_state::View;
+use jaco_types::secret::SecretText;
+use jaco_types::{
+    CLUSTER_KEY, DeploymentName, Domain, ManagedCertificate, Route, RouteOptions, RouteSpec, TicketSecrets,
+};
+use serde::{Deserialize, Serialize};
+
+/// Opens sealed values with the key of this node.
+pub trait Unseal: Send + Sync + std::fmt::Debug {
+    /// The data keys of which this node has copies.
+    fn keyring(&self, view: &View) -> Keyring;
+
+    /// The routes of a deployment's active revision with their secrets; `None` when they cannot be opened.
+    fn routes(&self, view: &View, deployment: &DeploymentName) -> Option<Vec<RouteSpec>>;
+}
+
+/// The part of a [`Table`](crate::Table) that is never on disk in clear.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableSecrets {
+    /// The certificate of each domain that has one.
+    pub certificates: BTreeMap<String, WebCertificate>,
+    /// The secrets of session tickets, the newest first.
+    pub tickets: Vec<SecretText>,
+    /// The whole options of the routes that have secrets, by domain and path. Such a route answers 503 while it is missing here.
+    pub route_options: BTreeMap<String, RouteOptions>,
+}
+
+impl TableSecrets {
+    /// Leaves out the values that cannot be opened, so that all other routes are served.
+    pub(crate) fn open(view: &View, unseal: &dyn Unseal) -> Self {
+        let keyring = unseal.keyring(view);
+        let routes = || view.list::<Route>();
+        let domains: BTreeSet<_> =
+            routes().filter(|route| route.tls.needs_certificate()).map(|route| &route.domain).collect();
+        let owners: BTreeSet<_> =
+            routes().filter(|route| route.options.has_secrets()).map(|route| &route.deployment).collect();
+        let opened = owners.into_iter().filter_map(|owner| unseal.routes(view, owner)).flatten();
+        let open_tickets = |record: &TicketSecrets| {
+            record.secrets.iter().filter_map(|secret| keyring.open_text(record, secret).ok()).collect()
+        };
+        TableSecrets {
+            certificates: domains
+                .into_iter()
+                .filter_map(|domain| Some((domain.to_string(), certificate(view, &keyring, domain)?)))
+                .collect(),
+            tickets: view.get(CLUSTER_KEY).map(open_tickets).unwrap_or_default(),
+            route_options: opened.map(|route| (Route::key_of(&route.domain, &route.path), route.options)).collect(),
+        }
+    }
+}
+
+fn certificate(view: &View, keyring: &Keyring, domain: &Domain) -> Option<WebCertificate> {
+    let (issued, key) = match view.custom_certificate(domain) {
+        Some(custom) => (&custom.issued, keyring.open_text(custom, &custom.issued.key)),
+        None => {
+            let managed = view.get::<ManagedCertificate>(domain.as_str())?;
+            let issued = managed.issued.as_ref()?;
+            (issued, keyring.open_text(managed, &issued.key))
+        }
+    };
+    let key =
+        key.inspect_err(|error| tracing::warn!(%domain, %error, "the key of a certificate cannot be opened")).ok()?;
+    Some(WebCertificate { chain: issued.chain.clone(), key })
+}

@@ -1,0 +1,209 @@
+//! Reads the keys of a route that are off by default.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use jaco_types::secret::{HIDDEN, SecretText};
+use jaco_types::{Encoding, ForwardAuth, HeaderChanges, RateLimit, Redirect, RouteOptions};
+
+use super::key;
+use super::routes::{port, service};
+use crate::reading::keys::Table;
+use crate::reading::read;
+use crate::reading::report::{Field, Report, shorten};
+use crate::reading::scalar::parse_bool;
+
+/// Maximum number of address ranges, and of users.
+const MAX_ENTRIES: usize = 256;
+/// Maximum number of header fields in one list. The ingress goes through them for each request.
+const MAX_HEADERS: usize = 32;
+/// Maximum number of bytes of a URL or a header's value.
+const MAX_TEXT: usize = 4096;
+/// Highest cost of a bcrypt hash: each wrong password then takes a quarter of a second.
+const MAX_COST: u32 = 12;
+/// These fields frame a message or choose its route. Changing them would allow request smuggling.
+const FIXED_HEADERS: [&str; 8] =
+    ["connection", "content-length", "host", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade"];
+
+static RATE_LIMIT: Table = Table { scope: "jaco.routes.rate_limit", keys: &[key("per_second"), key("burst")] };
+static FORWARD_AUTH: Table =
+    Table { scope: "jaco.routes.forward_auth", keys: &[key("service"), key("port"), key("path"), key("copy_headers")] };
+static REDIRECT: Table = Table { scope: "jaco.routes.redirect", keys: &[key("to"), key("status"), key("keep_path")] };
+static HEADERS: Table = Table { scope: "jaco.routes.headers", keys: &[key("request"), key("response")] };
+static CHANGES: Table = Table { scope: "jaco.routes.headers", keys: &[key("set"), key("remove")] };
+
+/// Reads one key into `options`.
+pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, options: &mut RouteOptions) {
+    match key {
+        "allow" | "basic_auth" | "forward_auth" if field.is_off() => {
+            report.invalid(field, "is empty, which would let everybody in; fill it, or remove the key");
+        }
+        _ if field.is_off() => {}
+        "allow" => options.allow = allow(report, field),
+        "rate_limit" => options.rate_limit = rate_limit(report, field),
+        "basic_auth" => options.basic_auth = users(report, field),
+        "forward_auth" => options.forward_auth = forward_auth(report, field),
+        "redirect" => options.redirect = redirect(report, field),
+        "max_body" => options.max_body = read::size(report, field).filter(|bytes| *bytes > 0),
+        "timeout" => {
+            options.timeout_ms =
+                read::duration(report, field).and_then(|time| time.as_millis().try_into().ok()).filter(|ms| *ms > 0)
+        }
+        "sticky" => options.sticky = read::word(report, field, &["cookie"]).is_some(),
+        "compress" => options.compress = encodings(report, field),
+        _ => {
+            let sides = members(report, field, &HEADERS, &[]);
+            options.request_headers = sides.get("request").map(|side| changes(report, side)).unwrap_or_default();
+            options.response_headers = sides.get("response").map(|side| changes(report, side)).unwrap_or_default();
+        }
+    }
+}
+
+/// The values of a mapping by their keys. Reports those of `needed` that are missing.
+fn members<'a>(
+    report: &mut Report<'_>,
+    field: &Field<'a>,
+    table: &'static Table,
+    needed: &[&str],
+) -> BTreeMap<&'static str, Field<'a>> {
+    let found: BTreeMap<_, _> = report.keyed(field, table).into_iter().collect();
+    for missing in needed.iter().filter(|key| found.get(**key).is_none_or(Field::is_off)) {
+        report.invalid(field, format!("has no `{missing}`"));
+    }
+    found
+}
+
+/// A list of at least one text, and at most `limit`.
+fn list<'a>(report: &mut Report<'_>, field: &Field<'a>, limit: usize) -> Vec<(Field<'a>, String)> {
+    let texts = read::texts(report, field, true);
+    if texts.len() > limit {
+        report.too_large(field, "entries", limit);
+    } else if texts.is_empty() {
+        report.invalid(field, "needs at least one entry");
+    }
+    texts
+}
+
+fn allow(report: &mut Report<'_>, field: &Field<'_>) -> Vec<IpNet> {
+    let ranges = list(report, field, MAX_ENTRIES).into_iter().filter_map(|(item, text)| {
+        let range = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        range.map_err(|_| report.wrong_type(&item, "an address, or a range such as 192.0.2.0/24")).ok()
+    });
+    ranges.collect()
+}
+
+fn rate_limit(report: &mut Report<'_>, field: &Field<'_>) -> Option<RateLimit> {
+    let keys = match field.scalar() {
+        Some(_) => [("per_second", field.clone())].into(),
+        None => members(report, field, &RATE_LIMIT, &["per_second"]),
+    };
+    let mut number = |key| u32::try_from(read::integer(report, keys.get(key)?, 1, 100_000)?).ok();
+    let per_second = number("per_second")?;
+    Some(RateLimit { per_second, burst: number("burst").unwrap_or(per_second) })
+}
+
+/// The message never repeats an entry, as it may be a password.
+fn users(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SecretText> {
+    let mut users = BTreeMap::new();
+    for (item, line) in list(report, field, MAX_ENTRIES) {
+        match line.split_once(':').filter(|(user, hash)| is_word(user) && is_bcrypt(hash)) {
+            Some((user, hash)) => drop(users.insert(user.to_owned(), hash.to_owned().into())),
+            None => report.invalid(&item, format!("must be `user:hash` as `htpasswd -nB user` prints it: bcrypt with a cost up to {MAX_COST}, and each `$` written once")),
+        }
+    }
+    users
+}
+
+fn is_bcrypt(hash: &str) -> bool {
+    let ["", "2a" | "2b" | "2y", cost, digits] = hash.split('$').collect::<Vec<_>>()[..] else { return false };
+    cost.len() == 2
+        && cost.parse().is_ok_and(|cost: u32| (4..=MAX_COST).contains(&cost))
+        && digits.len() == 53
+        && digits.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"./".contains(&byte))
+}
+
+/// Whether the text may stand in a URL or a header's value as it is.
+fn is_word(text: &str) -> bool {
+    (1..=MAX_TEXT).contains(&text.len())
+        && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>`\\".contains(&byte))
+}
+
+fn forward_auth(report: &mut Report<'_>, field: &Field<'_>) -> Option<ForwardAuth> {
+    let keys = members(report, field, &FORWARD_AUTH, &["service", "port"]);
+    let path = keys.get("path").and_then(|path| read::text(report, path)).unwrap_or_else(|| "/".to_owned());
+    if !path.starts_with('/') || !is_word(&path) {
+        report.wrong_type(keys.get("path")?, "a path such as /verify");
+    }
+    let copy_headers = header_names(report, keys.get("copy_headers"));
+    Some(ForwardAuth {
+        service: service(report, keys.get("service")?)?,
+        port: port(report, keys.get("port")?)?,
+        path,
+        copy_headers,
+    })
+}
+
+fn redirect(report: &mut Report<'_>, field: &Field<'_>) -> Option<Redirect> {
+    let keys = match field.scalar() {
+        Some(_) => [("to", field.clone())].into(),
+        None => members(report, field, &REDIRECT, &["to"]),
+    };
+    let to = read::text(report, keys.get("to")?)?;
+    let keep_path = keys.get("keep_path").and_then(|keep| read::boolean(report, keep)).unwrap_or(true);
+    let host = to.strip_prefix("https://").or_else(|| to.strip_prefix("http://"));
+    if !host.is_some_and(|host| is_word(host) && !host.starts_with('/')) {
+        report.wrong_type(keys.get("to")?, "a URL such as https://example.org");
+    } else if keep_path && to.contains(['?', '#']) {
+        report.invalid(field, "no path can follow `?` or `#`; write `{to: …, keep_path: false}`");
+    }
+    let status = keys.get("status").and_then(|status| read::word(report, status, &["301", "302", "303", "307", "308"]));
+    Some(Redirect { to, status: status.and_then(|status| status.parse().ok()).unwrap_or(308), keep_path })
+}
+
+fn encodings(report: &mut Report<'_>, field: &Field<'_>) -> Vec<Encoding> {
+    if let Some(is_on) = field.scalar().and_then(|scalar| parse_bool(&scalar.text)) {
+        return if is_on { Encoding::ALL.into() } else { Vec::new() };
+    }
+    let items = list(report, field, Encoding::ALL.len());
+    items.iter().filter_map(|(item, _)| read::variant(report, item, Encoding::ALL, Encoding::as_str)).collect()
+}
+
+fn changes<V: Default + From<String>>(report: &mut Report<'_>, field: &Field<'_>) -> HeaderChanges<V> {
+    let keys = members(report, field, &CHANGES, &[]);
+    let mut changes = HeaderChanges { set: BTreeMap::new(), remove: header_names(report, keys.get("remove")) };
+    let Some(set) = keys.get("set") else { return changes };
+    for (name, value) in read::string_map(report, set) {
+        if value.len() > MAX_TEXT || value.contains(char::is_control) {
+            report.invalid(
+                set,
+                format!("the value of `{}` must be one line of at most {MAX_TEXT} bytes", shorten(&name)),
+            );
+        } else if value == HIDDEN {
+            report.invalid(
+                set,
+                format!("`jaco get deployment` shows {HIDDEN} instead of a secret; write the value itself"),
+            );
+        }
+        changes.set.insert(header_name(report, set, &name), value.into());
+    }
+    if changes.set.len() > MAX_HEADERS {
+        report.too_large(set, "header fields", MAX_HEADERS);
+    }
+    changes
+}
+
+fn header_names(report: &mut Report<'_>, field: Option<&Field<'_>>) -> Vec<String> {
+    let names = field.filter(|field| !field.is_off()).map(|field| list(report, field, MAX_HEADERS)).unwrap_or_default();
+    names.iter().map(|(item, name)| header_name(report, item, name)).collect()
+}
+
+fn header_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    if name.len() > 128 || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte)) {
+        report.invalid(field, "the name of a header field has only letters, digits, `-` and `_`");
+    } else if FIXED_HEADERS.contains(&name.as_str()) {
+        report.invalid(field, format!("the header field `{name}` belongs to the ingress and cannot be changed"));
+    }
+    name
+}

@@ -1,0 +1,76 @@
+//! `cluster set` and `cluster settings`: change and print the settings that all nodes share.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use clap::Args;
+use jaco_proto::v1::{GetSettingsRequest, SetSettingsRequest};
+use jaco_types::{ErrorCode, UserError};
+use serde::Serialize;
+
+use super::NORMAL;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::printer::Printable;
+use crate::secret::read_whole;
+
+const KEYS: &str = "\
+Keys (an empty text means the default):
+  acme_enabled=true|false        whether certificates are ordered at all
+  acme_email=ADDRESS             the contact of the ACME account
+  acme_ca=URL                    the CA's directory [default: Let's Encrypt]
+  acme_ca_root=FILE              the root of a private CA, PEM
+  acme_profile=NAME              a profile of the CA, such as shortlived
+  acme_skip_staging=true|false   whether new domains go straight to production
+  acme_eab_key_id=ID             external account binding
+  acme_eab_hmac_key=FILE         its key; - is standard input
+  node_down_after=DURATION       silence after which a node is down, 5s to 10m";
+
+/// Arguments of `cluster set`.
+#[derive(Debug, Args)]
+#[command(after_help = KEYS)]
+pub struct Arguments {
+    /// The settings to change, all or none.
+    #[arg(required = true, value_name = "KEY=VALUE")]
+    settings: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Settings(BTreeMap<String, String>);
+
+impl Printable for Settings {
+    fn table(&self) -> String {
+        self.0.iter().map(|(key, value)| format!("{key}={value}\n")).collect()
+    }
+
+    fn quiet(&self) -> String {
+        self.table()
+    }
+}
+
+pub async fn show(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let answer = invocation.connect().await?.get_settings(GetSettingsRequest {}, invocation.deadline(NORMAL)).await?;
+    invocation.printer().show(&Settings(answer.values))
+}
+
+pub async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let values: BTreeMap<_, _> = arguments.settings.iter().map(|text| read(text)).collect::<Result<_, _>>()?;
+    let request = SetSettingsRequest { values: values.clone(), request_id: None };
+    let mut answer = invocation.connect().await?.set_settings(request, invocation.deadline(NORMAL)).await?;
+    answer.values.retain(|key, _| values.contains_key(key));
+    invocation.printer().show(&Settings(answer.values))
+}
+
+/// The errors do not repeat the argument, which may be a secret in the place of its file.
+fn read(text: &str) -> Result<(String, String), UserError> {
+    let usage = |text| UserError::new(ErrorCode::Usage, text);
+    let (key, value) = text.split_once('=').ok_or_else(|| usage("write each setting as KEY=VALUE"))?;
+    let value = match key {
+        _ if value.is_empty() => String::new(),
+        "acme_ca_root" => read_whole(Path::new(value))?,
+        "acme_eab_hmac_key" => read_whole(Path::new(value))
+            .map_err(|_| usage("acme_eab_hmac_key takes a readable file with the key, or - for standard input"))?,
+        _ => value.to_owned(),
+    };
+    Ok((key.to_owned(), value.trim().to_owned()))
+}

@@ -1,0 +1,75 @@
+//! Connects the issuer of certificates with the ingress of every node, and the ingress with this node's key.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jaco_certificates::Surroundings;
+use jaco_client::NodeClient;
+use jaco_controlplane::Sealing;
+use jaco_identity::Keyring;
+use jaco_ingress::{Ingress, Unseal};
+use jaco_state::{BoxFuture, Store, View};
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentRevision, Domain, HTTP_PORT, Node, NodeId, NodeStatus, RouteSpec,
+};
+
+/// A node that has not applied a challenge after this time counts as unreachable.
+pub(crate) const ROUTES_WAIT: Duration = Duration::from_secs(10);
+
+pub(crate) struct ClusterSurroundings {
+    pub(crate) ingress: Arc<Ingress>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) node: NodeId,
+    pub(crate) client: NodeClient,
+}
+
+impl Surroundings for ClusterSurroundings {
+    fn routes_applied(&self, index: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let view = self.store.view();
+            let is_heard =
+                |node: &Node| !view.get::<NodeStatus>(&node.id.to_string()).is_none_or(NodeStatus::is_silent);
+            let others = view.list::<Node>().filter(|node| node.id != self.node && is_heard(node));
+            let others = join_all(others.map(|node| async {
+                if let Err(error) = self.client.routes_applied(node.id, &node.cluster_address, index, ROUTES_WAIT).await
+                {
+                    tracing::info!(node = %node.hostname, %error, "a node has not confirmed an ACME challenge");
+                }
+            }));
+            let _in_time = tokio::join!(others, tokio::time::timeout(ROUTES_WAIT, self.ingress.until_applied(index)));
+        })
+    }
+
+    fn resolve<'a>(&'a self, domain: &'a Domain) -> BoxFuture<'a, io::Result<Vec<SocketAddr>>> {
+        Box::pin(async move {
+            match tokio::net::lookup_host((domain.as_str(), HTTP_PORT)).await {
+                Ok(addresses) => Ok(addresses.collect()),
+                // The standard library has only the text of EAI_NONAME. With another text the order is merely not held back.
+                Err(error) if error.to_string().ends_with("Name or service not known") => {
+                    Err(io::ErrorKind::NotFound.into())
+                }
+                Err(error) => Err(io::Error::other(error)),
+            }
+        })
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct NodeKey(pub(crate) Sealing);
+
+impl Unseal for NodeKey {
+    fn keyring(&self, view: &View) -> Keyring {
+        // The ingress logs each value that it then cannot open.
+        self.0.keyring(view).unwrap_or_default()
+    }
+
+    fn routes(&self, view: &View, deployment: &DeploymentName) -> Option<Vec<RouteSpec>> {
+        let active = view.get::<Deployment>(deployment.as_str())?.active_revision;
+        let opened = self.0.open_revision(view, view.get(&DeploymentRevision::key_of(deployment, active))?);
+        let opened = opened.inspect_err(|error| tracing::warn!(%deployment, %error, "routes with secrets answer 503"));
+        Some(opened.ok()?.spec.routes.clone())
+    }
+}

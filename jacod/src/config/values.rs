@@ -1,0 +1,108 @@
+//! Reads single values of `jacod.yaml`. Pure.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use ipnet::{IpNet, Ipv4Net};
+use jaco_ingress::AccessLogOptions;
+use jaco_types::{Node, PublicName};
+
+pub(super) fn public_names(texts: &[String]) -> Result<Vec<PublicName>, String> {
+    if texts.len() > Node::MAX_PUBLIC_NAMES {
+        return Err(format!("{} names are given, and a node has at most {}", texts.len(), Node::MAX_PUBLIC_NAMES));
+    }
+    texts.iter().map(|text| PublicName::new(text.as_str()).map_err(|error| error.to_string())).collect()
+}
+
+pub(super) fn socket_address(text: &str) -> Result<SocketAddr, String> {
+    text.parse().map_err(|_| format!("{text:?} is not host:port with an address as host"))
+}
+
+pub(super) fn local_address(text: &str) -> Result<SocketAddr, String> {
+    let address = socket_address(text)?;
+    if address.ip().is_loopback() {
+        Ok(address)
+    } else {
+        Err(format!("{text:?} is not a loopback address; metrics have no authentication"))
+    }
+}
+
+pub(super) fn port(number: u32) -> Result<u16, String> {
+    u16::try_from(number).ok().filter(|port| *port > 0).ok_or_else(|| format!("{number} is not between 1 and 65535"))
+}
+
+pub(super) fn network(text: &str) -> Result<Ipv4Net, String> {
+    let network: Ipv4Net =
+        text.parse().map_err(|_| format!("{text:?} is not an IPv4 network such as 10.244.0.0/16"))?;
+    if network.addr() == network.network() {
+        Ok(network)
+    } else {
+        Err(format!("{text} has host bits set; did you mean {}?", network.trunc()))
+    }
+}
+
+pub(super) fn pool(text: &str) -> Result<Ipv4Net, String> {
+    let pool = network(text)?;
+    if (8..=20).contains(&pool.prefix_len()) { Ok(pool) } else { Err(format!("{text} must be between /8 and /20")) }
+}
+
+/// A size in whole MiB, as nothing finer is of use: `256MiB`, `2GiB`.
+pub(super) fn quota(text: &str) -> Result<u64, String> {
+    let number = |digits: &str| digits.trim_end().parse::<u64>().ok();
+    let mebibytes = match (text.strip_suffix("MiB"), text.strip_suffix("GiB")) {
+        (Some(digits), _) => number(digits),
+        (None, Some(digits)) => number(digits).and_then(|number| number.checked_mul(1024)),
+        (None, None) => None,
+    };
+    match mebibytes {
+        Some(mebibytes @ 16..=16_384) => Ok(mebibytes << 20),
+        Some(_) => Err(format!("{text} must be between 16MiB and 16GiB")),
+        None => Err(format!("{text:?} is not a size such as 256MiB or 1GiB")),
+    }
+}
+
+pub(super) fn duration(text: &str, least: Duration, most: Duration) -> Result<Duration, String> {
+    let value = if text == "0" { Ok(Duration::ZERO) } else { humantime::parse_duration(text) };
+    let value = value.map_err(|_| format!("{text:?} is not a duration such as 30s or 1m30s"))?;
+    if (least..=most).contains(&value) {
+        Ok(value)
+    } else {
+        Err(format!(
+            "{text} must be between {} and {}",
+            humantime::format_duration(least),
+            humantime::format_duration(most)
+        ))
+    }
+}
+
+pub(super) fn duration_or_default(
+    text: &str,
+    default: Duration,
+    least: Duration,
+    most: Duration,
+) -> Result<Duration, String> {
+    match duration(text, Duration::ZERO, most)? {
+        Duration::ZERO => Ok(default),
+        _ => duration(text, least, most),
+    }
+}
+
+/// The firewall closes the resolver's port to the outside, and port 53 is for the host and for deployments.
+pub(super) fn not_53(port: u16) -> Result<u16, String> {
+    if port == 53 { Err("containers ask at port 53 anyway; the daemon needs another one".to_owned()) } else { Ok(port) }
+}
+
+pub(super) fn address_range(text: &str) -> Result<IpNet, String> {
+    text.parse()
+        .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
+        .map_err(|_| format!("{text:?} is neither an address nor a range such as 10.0.0.0/24"))
+}
+
+pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLogOptions>, String> {
+    match text {
+        "off" => Ok(None),
+        "journal" => Ok(Some(AccessLogOptions { file: None, with_query })),
+        path if path.starts_with('/') => Ok(Some(AccessLogOptions { file: Some(path.into()), with_query })),
+        _ => Err(format!("{text:?} is none of off, journal, or a path such as /var/log/jaco/access.log")),
+    }
+}

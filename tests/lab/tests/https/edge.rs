@@ -1,0 +1,88 @@
+//! Tests the options of routes, held requests and the ports 80 and 443, from the manifest to the client.
+
+use anyhow::ensure;
+use jaco_e2e::Traffic;
+
+use crate::cluster::refused;
+use crate::fixture::{Fixture, NODES, options};
+use crate::network::{project, shell};
+use crate::workload::apply;
+
+/// The bcrypt hash of `secret`.
+const HASH: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+
+pub(crate) fn a_protected_route_survives_a_new_data_key_and_a_restart_without_majority(
+    fixture: &mut Fixture,
+) -> anyhow::Result<()> {
+    let [first, second, host] = fixture.nodes();
+    let root = host.jaco(&["certificate", "authority", "--domains", "lan"])?.ok()?;
+    fixture.outside(&format!("echo '{root}' >>/run/roots"))?;
+    fixture.deploy(
+        "wiki",
+        &format!(
+            "domain: wiki.lan, tls: internal, basic_auth: 'u:{HASH}', headers: {{request: {{set: {{k: hunter2}}}}}}"
+        ),
+    )?;
+    fixture.deploy("wiki", "domain: wiki.lan, tls: internal")?;
+    fixture.serve(&NODES, "wiki.lan")?;
+    let shown =
+        fixture.jaco(&["rollback", "wiki"])?.to_string() + &fixture.jaco(&["get", "route", "wiki.lan"])?.to_string();
+    ensure!(shown.contains(r#""basic_auth":"u""#) && !shown.contains(HASH) && !shown.contains("hunter2"), "{shown}");
+    fixture.jaco(&["cluster", "rotate-key"])?;
+    let is_protected = || {
+        fixture.answers(host, "https://wiki.lan", "HTTP/2 401")?;
+        fixture.answers(host, "-u u:secret https://wiki.lan", "hello from jaco")
+    };
+    is_protected()?;
+    let in_clear = shell(
+        host,
+        &format!("cd /var/lib/jaco; grep -rlF -e '{HASH}' -e hunter2 -e 'PRIVATE KEY' --exclude-dir node . || true"),
+    )?;
+    ensure!(in_clear.is_empty(), "{in_clear}");
+    [host, first, second].iter().try_for_each(|host| host.jacod().stop().map(drop))?;
+    host.spawn_jacod(&options())?;
+    is_protected()
+}
+
+/// The volume makes the replacement stop-first, and the program listens only after a second.
+pub(crate) fn the_only_replica_is_replaced_without_a_failed_request(fixture: &mut Fixture) -> anyhow::Result<()> {
+    for place in ["host1", "host2"] {
+        let domain = format!("{place}.test");
+        let jaco = format!(
+            "routes: [{{domain: {domain}, service: web, port: 8080, tls: off}}]\nservices: [{{name: web, placement: hosts, hosts: [{place}]}}]"
+        );
+        let deploy = |value: &str| {
+            let web = format!(
+                "$, command: sh -c 'sleep 1; exec start', environment: [VALUE={value}], volumes: ['data:/data']"
+            );
+            apply(
+                fixture.lab.host(1),
+                &project(place, &jaco, &format!("services: {{web: {{{web}}}}}\nvolumes: {{data: }}"))?,
+            )?;
+            fixture.nodes().iter().try_for_each(|host| fixture.answers(host, &format!("{domain}/cgi-bin/show"), value))
+        };
+        deploy("before")?;
+        let clients = fixture
+            .lab
+            .network()
+            .inside(|| fixture.nodes().map(|host| Traffic::start(2, (host.address(), 80).into(), &domain, "/")))?;
+        let replaced = deploy("after");
+        clients.map(Traffic::end_without_failure).into_iter().try_for_each(|requests| requests.map(drop))?;
+        replaced?;
+    }
+    Ok(())
+}
+
+pub(crate) fn a_service_publishes_80_and_443_beside_the_routes(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let compose = "services: {proxy: {$, ports: ['80:8080', '443:8080'], environment: [VALUE=fallback]}}";
+    let host = fixture.lab.host(1);
+    apply(host, &project("rest", "services: [{name: proxy, keep_client_address: true}]", compose)?)?;
+    refused(host, &["apply", &project("late", "", compose)?.jaco()], 7, &["port_conflict"])?;
+    for host in fixture.nodes() {
+        fixture.answers(host, "http://any.test/cgi-bin/show", "fallback")?;
+        fixture.answers(host, "http://any.test:443/cgi-bin/show", "fallback")?;
+    }
+    fixture.serve(&NODES, "shop.test")?;
+    fixture.jaco(&["delete", "rest", "--wait"])?;
+    fixture.answers(host, "http://any.test", " 404 ")
+}

@@ -1,0 +1,188 @@
+//! Forms the cluster that all cases share, and runs Pebble as its CA.
+//!
+//! Pebble keeps its defaults: it refuses 5 % of the nonces, and validates three times. For it every name has one address, whose
+//! connections go to the nodes in turn.
+
+use anyhow::{Context, ensure};
+use jaco_e2e::{Project, Shared};
+use jaco_lab::{Host, JacodOptions, Lab, LabOptions, Process};
+use serde_json::{Value, json};
+
+use crate::cluster::Cluster;
+use crate::network::{project, shell, upgrade_engine, within};
+use crate::workload::apply;
+
+pub(crate) const NODES: [usize; 3] = [1, 2, 3];
+const SHARED_ADDRESS: &str = "198.51.100.1";
+
+pub(crate) fn options() -> JacodOptions {
+    crate::cluster::options().with_own_clock()
+}
+
+pub(crate) struct Fixture {
+    pub(crate) ca: Option<Process>,
+    _dns: Process,
+    pub(crate) lab: Lab,
+}
+
+impl Shared for Fixture {
+    fn start() -> anyhow::Result<Self> {
+        let lab = Lab::start(LabOptions { hosts: 4, ..LabOptions::default() })?;
+        lab.build_web_image()?;
+        upgrade_engine(lab.host(2))?;
+        let names = "echo 'hosts: files' >>/etc/nsswitch.conf; sed -i '/^hosts:.*dns/d' /etc/nsswitch.conf";
+        lab.each(|host| {
+            shell(
+                host,
+                &format!("{names}; echo 127.0.0.1 shop.test killed.test quiet.test gone.test away.test >>/etc/hosts"),
+            )
+            .map(drop)
+        })?;
+        Cluster::form_of(&lab, 3, &options())?;
+        let (outside, address) = (lab.host(4), lab.host(4).address());
+        let request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -addext basicConstraints=CA:FALSE -keyout /run/key -out /run/tls";
+        shell(
+            outside,
+            &format!("{request} -addext subjectAltName=IP:{address}; ip route add {SHARED_ADDRESS} dev eth0"),
+        )?;
+        let config = json!({"listenAddress": ":14000", "managementListenAddress": ":15000", "certificate": "/run/tls", "privateKey": "/run/key", "httpPort": 80});
+        std::fs::write(outside.path("/run/pebble.json")?, json!({"pebble": config}).to_string())?;
+        std::fs::copy(outside.path("/run/tls")?, lab.host(2).path("/run/tls")?)?;
+        lab.host(2).jaco_json(&[
+            "cluster",
+            "set",
+            &format!("acme_ca=https://{address}:14000/dir"),
+            "acme_ca_root=/run/tls",
+        ])?;
+        let dns = outside.spawn(&["pebble-challtestsrv", "-defaultIPv6=", "-defaultIPv4", SHARED_ADDRESS])?;
+        let mut fixture = Fixture { ca: None, _dns: dns, lab };
+        fixture.clear()?;
+        fixture.deploy("shop", "domain: shop.test")?;
+        Ok(fixture)
+    }
+
+    fn evidence(&self) -> String {
+        self.nodes().map(|host| host.jacod().log_tail(8) + "\n").concat()
+    }
+
+    fn clear(&mut self) -> anyhow::Result<()> {
+        for host in self.nodes().iter().filter(|host| !host.jacod().is_running()) {
+            host.start_jacod(&options())?;
+        }
+        if self.ca.is_none() {
+            self.start_ca()?;
+        }
+        self.rotate(&NODES)?;
+        within(30, "all nodes are ready", || {
+            let status = crate::cluster::cluster_status(self.lab.host(1))?;
+            ensure!(crate::cluster::nodes(&status).iter().all(|node| node["status"] == "ready"), "{status}");
+            self.jaco(&["cluster", "set", "acme_enabled=true"]).map(drop)
+        })
+    }
+}
+
+impl Fixture {
+    pub(crate) fn nodes(&self) -> [&Host; 3] {
+        NODES.map(|number| self.lab.host(number))
+    }
+
+    pub(crate) fn cluster(&self) -> Cluster<'_> {
+        Cluster { lab: &self.lab, founded: Value::Null }
+    }
+
+    pub(crate) fn jaco(&self, arguments: &[&str]) -> anyhow::Result<Value> {
+        self.lab.host(1).jaco_json(arguments)
+    }
+
+    /// Runs a script on the host of the CA and the clients.
+    pub(crate) fn outside(&self, script: &str) -> anyhow::Result<String> {
+        shell(self.lab.host(4), script)
+    }
+
+    /// Each start makes a new root, which the clients then trust as well.
+    pub(crate) fn start_ca(&mut self) -> anyhow::Result<()> {
+        let command = "env -i PEBBLE_VA_NOSLEEP=1 /usr/bin/pebble -config /run/pebble.json -dnsserver 127.0.0.1:8053";
+        self.ca = Some(self.lab.host(4).spawn(&Vec::from_iter(command.split(' ')))?);
+        within(20, "the CA answers", || {
+            self.outside("curl -fks --noproxy '*' https://127.0.0.1:15000/roots/0 >>/run/roots").map(drop)
+        })
+    }
+
+    /// How often the CA's log has this text.
+    pub(crate) fn logged(&self, text: &str) -> usize {
+        self.ca.as_ref().map_or(0, |ca| ca.output().matches(text).count())
+    }
+
+    /// Leads the CA's connections to these hosts in turn. Without any they hang.
+    pub(crate) fn rotate(&self, hosts: &[usize]) -> anyhow::Result<()> {
+        let turns: Vec<_> = hosts
+            .iter()
+            .enumerate()
+            .map(|(turn, host)| format!("{turn}: {}", self.lab.host(*host).address()))
+            .collect();
+        let verdict = match turns.len() {
+            0 => "drop".to_owned(),
+            count => format!("dnat to numgen inc mod {count} map {{ {} }}", turns.join(", ")),
+        };
+        let chain = "add table ca; add chain ca out { type nat hook output priority -100; }; flush chain ca out";
+        self.outside(&format!("nft '{chain}; add rule ca out ip daddr {SHARED_ADDRESS} {verdict}'")).map(drop)
+    }
+
+    /// A project of one web server, whose route has these keys.
+    pub(crate) fn site(name: &str, keys: &str) -> anyhow::Result<Project> {
+        project(
+            name,
+            &format!("routes: [{{service: web, port: 8080, {keys}}}]"),
+            "services: {web: {$, deploy: {mode: global}}}",
+        )
+    }
+
+    pub(crate) fn deploy(&self, name: &str, keys: &str) -> anyhow::Result<()> {
+        apply(self.lab.host(1), &Fixture::site(name, keys)?).map(drop)
+    }
+
+    /// Waits until curl, sent to this host, prints the text.
+    pub(crate) fn answers(&self, host: &Host, arguments: &str, text: &str) -> anyhow::Result<()> {
+        within(60, arguments, || {
+            let answer = self.outside(&format!(
+                "curl -isS -m 5 --noproxy '*' --cacert /run/roots --connect-to ::{}: {arguments}",
+                host.address()
+            ))?;
+            ensure!(answer.contains(text), "{}: {answer}", host.name());
+            Ok(())
+        })
+    }
+
+    /// Waits until the certificate of a domain has this result in `status`, and returns it.
+    pub(crate) fn result(&self, host: &Host, domain: &str, result: &str) -> anyhow::Result<Value> {
+        within(60, result, || {
+            let all = host.jaco_json(&["status"])?["certs"].take();
+            let found = all
+                .as_array()
+                .into_iter()
+                .flatten()
+                .find(|row| row["domain"] == domain && row["last_result"] == result);
+            found.cloned().with_context(|| all.to_string())
+        })
+    }
+
+    /// The output of `openssl s_client` with these further arguments.
+    pub(crate) fn handshake(&self, host: &Host, domain: &str, more: &str) -> anyhow::Result<String> {
+        self.outside(&format!(
+            r"printf 'GET / HTTP/1.0\r\n\r\n' | openssl s_client -ign_eof -connect {}:443 -servername {domain} {more}",
+            host.address()
+        ))
+    }
+
+    /// Checks that these hosts serve the domain with one trusted certificate.
+    pub(crate) fn serve(&self, hosts: &[usize], domain: &str) -> anyhow::Result<()> {
+        let mut serials = Vec::new();
+        for host in self.cluster().hosts(hosts) {
+            self.answers(host, &format!("https://{domain}"), "hello from jaco")?;
+            serials.push(self.handshake(host, domain, "| openssl x509 -noout -serial")?);
+        }
+        serials.dedup();
+        ensure!(serials.len() == 1, "{serials:?}");
+        Ok(())
+    }
+}

@@ -1,0 +1,119 @@
+//! Tests that the cluster gets one certificate for each domain, whatever happens to its nodes and to the CA.
+
+use std::time::Instant;
+
+use anyhow::{Context, ensure};
+use jaco_e2e::announce;
+
+use crate::cluster::refused;
+use crate::fixture::{Fixture, NODES};
+use crate::network::{shell, within};
+
+const ORDER: &str = "Added order";
+
+pub(crate) fn every_node_serves_one_certificate_and_resumes_the_sessions_of_the_others(
+    fixture: &mut Fixture,
+) -> anyhow::Result<()> {
+    let began = Instant::now();
+    fixture.serve(&NODES, "shop.test")?;
+    announce(&format!("all nodes serve the certificate {:.1?} after the apply", began.elapsed()));
+    ensure!(fixture.logged(ORDER) == 1 && fixture.logged("Attempting to validate") == 3);
+    let [first, second, third] = fixture.nodes();
+    fixture.answers(first, "--http1.1 https://shop.test", "HTTP/1.1 200")?;
+    fixture.answers(second, "--http2 https://shop.test", "HTTP/2 200")?;
+    fixture.answers(third, "http://shop.test/a?b", "location: https://shop.test/a?b")?;
+    fixture.handshake(first, "shop.test", "-sess_out /run/session")?;
+    ensure!(fixture.handshake(third, "shop.test", "-sess_in /run/session")?.contains("Reused, TLSv1.3"));
+    ensure!(fixture.result(third, "shop.test", "issued")?["issuer"].to_string().contains("Pebble"));
+    ensure!(fixture.jaco(&["audit"])?.to_string().contains("certificate_issued"));
+    let metrics = shell(third, "curl -fs --noproxy '*' 127.0.0.1:7002/metrics")?;
+    for line in
+        [r#"certificate_days_left{domain="shop.test"}"#, r#"route_requests_total{route="shop.test",class="3xx"} 1"#]
+    {
+        ensure!(metrics.contains(line), "{metrics}");
+    }
+    Ok(())
+}
+
+pub(crate) fn the_next_leader_finishes_the_order_of_a_killed_one(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.serve(&NODES, "shop.test")?;
+    let (leader, before) = (fixture.cluster().leader(&NODES)?, fixture.logged(ORDER));
+    let others: Vec<_> = NODES.into_iter().filter(|node| *node != leader).collect();
+    fixture.rotate(&[])?;
+    fixture.jaco(&["apply", &Fixture::site("killed", "domain: killed.test")?.jaco()])?;
+    within(30, "the CA validates", || (fixture.logged("http://killed.test") > 0).then_some(()).context("not yet"))?;
+    fixture.lab.host(leader).jacod().kill9()?;
+    fixture.rotate(&others)?;
+    fixture.serve(&others, "killed.test")?;
+    ensure!(fixture.logged(ORDER) == before + 1, "there was a second order");
+    Ok(())
+}
+
+pub(crate) fn without_acme_no_packet_reaches_the_ca(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let host = fixture.lab.host(3);
+    host.jaco_json(&["cluster", "set", "acme_enabled=false"])?;
+    fixture.answers(host, "http://shop.test", "hello from jaco")?;
+    fixture.outside(
+        "nft 'add chain ca in { type filter hook input priority 0; }; add rule ca in tcp dport 14000 counter'",
+    )?;
+    let is_silent = || anyhow::Ok(fixture.outside("nft list chain ca in")?.contains("packets 0 "));
+    fixture.deploy("quiet", "domain: quiet.test")?;
+    fixture.result(host, "quiet.test", "acme_disabled")?;
+    fixture.answers(host, "http://quiet.test", "hello from jaco")?;
+    ensure!(is_silent()? && shell(host, "jacod config")?.contains("acme_enabled: false"));
+    host.jaco_json(&["cluster", "set", "acme_enabled=true"])?;
+    fixture.serve(&NODES, "quiet.test")?;
+    ensure!(!is_silent()?, "the counter counts nothing");
+    fixture.deploy("quiet", "domain: missing.test")?;
+    fixture.result(host, "missing.test", "name_not_found").map(drop)
+}
+
+pub(crate) fn a_deleted_deployment_loses_the_certificate_that_no_other_uses(
+    fixture: &mut Fixture,
+) -> anyhow::Result<()> {
+    let host = fixture.lab.host(2);
+    fixture.deploy("first", "domain: gone.test, path: /first")?;
+    let serial = fixture.result(host, "gone.test", "issued")?["serial"].take();
+    for keys in ["domain: gone.test, path: /first", "domain: gone.test, tls: off"] {
+        refused(host, &["apply", &Fixture::site("second", keys)?.jaco()], 7, &["route_conflict"])?;
+    }
+    fixture.deploy("second", "domain: gone.test")?;
+    fixture.jaco(&["delete", "first", "--wait"])?;
+    ensure!(fixture.result(host, "gone.test", "issued")?["serial"] == serial);
+    fixture.jaco(&["delete", "second", "--wait"])?;
+    ensure!(fixture.handshake(host, "gone.test", "")?.contains("JACO has no certificate"));
+    fixture.deploy("second", "domain: gone.test")?;
+    ensure!(fixture.result(host, "gone.test", "issued")?["serial"] != serial);
+    Ok(())
+}
+
+pub(crate) fn a_ca_that_was_away_for_an_hour_and_has_lost_its_accounts_issues_again(
+    fixture: &mut Fixture,
+) -> anyhow::Result<()> {
+    fixture.serve(&NODES, "shop.test")?;
+    fixture.ca.take().context("no CA runs")?.kill()?;
+    fixture.deploy("away", "domain: away.test")?;
+    let shift =
+        |fixture: &Fixture, minutes: i64| fixture.nodes().iter().try_for_each(|host| host.shift_clock(60 * minutes));
+    for (minutes, failures) in [(0, 1), (15, 2), (45, 3), (60, 3)] {
+        shift(fixture, minutes)?;
+        within(30, "the next attempt fails", || {
+            let found = fixture.jaco(&["audit"])?.to_string().matches("ca_unreachable").count();
+            (found == failures).then_some(()).with_context(|| format!("{found} failures after {minutes} minutes"))
+        })?;
+    }
+    fixture.start_ca()?;
+    fixture.serve(&NODES, "shop.test")?;
+    ensure!(fixture.logged(ORDER) == 0, "the backoff is not over");
+    shift(fixture, 105)?;
+    fixture.serve(&NODES, "away.test")
+}
+
+pub(crate) fn a_new_node_serves_the_certificate_without_an_order(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.serve(&NODES, "shop.test")?;
+    let before = fixture.logged(ORDER);
+    fixture.cluster().add(4, 1)?;
+    fixture.serve(&[1, 4], "shop.test")?;
+    ensure!(fixture.logged(ORDER) == before);
+    fixture.jaco(&["node", "remove", "host4"]).map(drop)
+}
