@@ -111,6 +111,15 @@ fn add(
         );
         return Err(UserError::new(ErrorCode::RequestTooLarge, text));
     }
+    let loses_cover = |routed: &&Domain| {
+        view.custom_certificate(routed).is_some_and(|present| present.name == name)
+            && !domains.iter().any(|domain| domain.covers(routed))
+    };
+    if let Some(routed) = crate::plan::domains(view).into_keys().find(loses_cover) {
+        return Err(invalid(format!(
+            "it would replace the certificate that serves {routed}, and does not cover that name; if that is meant, run `jaco certificate remove '{name}'` first"
+        )));
+    }
     let issued = seal_certificate::<CustomCertificate>(keyring, name.as_str(), certificate, now_ms)?;
     transaction.audit("certificate_add", [("domain", name.as_str()), ("serial", &issued.serial)]);
     transaction.put(CustomCertificate { name, domains, issued });
@@ -146,6 +155,7 @@ fn retry(transaction: &mut Transaction, view: &View, domain: &Domain, now_ms: u6
         return Err(UserError::new(ErrorCode::CertFailed, text).with("domain", domain));
     }
     failure.backoff_until_ms = 0;
+    record.order = None;
     transaction.check_unchanged::<ManagedCertificate>(key, view.version::<ManagedCertificate>(key)).put(record);
     transaction.audit("certificate_retry", [("domain", key)]);
     Ok(())

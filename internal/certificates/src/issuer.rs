@@ -138,7 +138,7 @@ impl LoopBody for IssuerLoop {
             self.stop_jobs_except(&BTreeMap::new());
             return Ok(());
         };
-        let goals = goals(&view, term);
+        let goals = goals(&view, term, self.issuer.clock.now_ms());
         self.stop_jobs_except(&goals);
         self.start_jobs(&view, goals);
         self.warn_of_expiry(&view);
@@ -154,8 +154,8 @@ impl LoopBody for IssuerLoop {
     }
 }
 
-fn goals(view: &View, term: u64) -> BTreeMap<&Domain, Goal> {
-    let goal = |(domain, tls)| match plan::supply(view, domain, tls) {
+fn goals(view: &View, term: u64, now_ms: u64) -> BTreeMap<&Domain, Goal> {
+    let goal = |(domain, tls)| match plan::supply(view, domain, tls, now_ms) {
         Supply::Managed(source) => {
             Some((domain, Goal { source, term, settings_version: plan::settings_version(view) }))
         }

@@ -18,6 +18,8 @@ use crate::plan::{self, MINUTE_MS};
 
 /// How often a name that does not exist is looked up again.
 const LOOKUP_EVERY: Duration = Duration::from_secs(20);
+/// Failures in a row after which an order is given up for a new one.
+const RESUMED_AT_MOST: u32 = 3;
 /// Staging has generous limits.
 const STAGING_BACKOFF_MS: u64 = 5 * MINUTE_MS;
 /// Failures in a row of the same class that are audited. More would push other events out of the audit log.
@@ -135,12 +137,23 @@ impl Job {
     async fn sign(&self) -> Result<(), UserError> {
         let view = self.issuer.store.view();
         let Some(authority) = view.get::<InternalAuthority>(CLUSTER_KEY) else { return Ok(()) };
+        let now_ms = self.issuer.clock.now_ms();
+        // A clock by which the present certificate is valid is near enough.
+        let looks_invalid = self
+            .record(&view)
+            .issued
+            .is_some_and(|issued| !(issued.not_before_ms..issued.not_after_ms).contains(&now_ms));
+        if looks_invalid && !plan::is_clock_credible(&view, &authority.root, now_ms) {
+            return Err(UserError::new(
+                jaco_types::ErrorCode::CertFailed,
+                "the leader's clock is wrong, so the certificate is not replaced; set the clock",
+            ));
+        }
         let root = WebCertificate {
             chain: authority.root.chain.clone(),
             key: self.open(&view, authority, &authority.root.key)?,
         };
-        self.store_certificate(&root.issue(&self.domain, self.issuer.clock.now_ms()).map_err(cannot_seal)?, "internal")
-            .await
+        self.store_certificate(&root.issue(&self.domain, now_ms).map_err(cannot_seal)?, "internal").await
     }
 
     async fn order(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> Result<Duration, UserError> {
@@ -212,8 +225,8 @@ impl Job {
                     ],
                 );
             }
-            // An order is still good when the CA was only away.
-            record.order.take_if(|_| class != FailureClass::CaUnreachable);
+            // An order is still good when the CA was only away, unless the order itself is stuck.
+            record.order.take_if(|_| class != FailureClass::CaUnreachable || stored.count >= RESUMED_AT_MOST);
             if on_staging && class != FailureClass::NameNotFound && !plan::holds_production_back(class, stored.count) {
                 end_staging(record);
             } else {
@@ -236,13 +249,15 @@ impl Job {
         } else {
             (before + 1, plan::backoff_ms(before + 1, record.issued.as_ref(), at_ms))
         };
+        // A wait that is no rate limit must not outlast a short-lived certificate.
+        let longest_wait_ms = if failure.class == FailureClass::RateLimited { u64::MAX } else { plan::HOUR_MS };
         CertificateFailure {
             class: failure.class,
             message: failure.message.clone(),
             count,
             at_ms,
             backoff_until_ms: at_ms + backoff_ms,
-            retry_after_ms: failure.retry_after.map_or(0, |wait| at_ms + wait.as_millis() as u64),
+            retry_after_ms: failure.retry_after.map_or(0, |wait| at_ms + longest_wait_ms.min(wait.as_millis() as u64)),
             source: self.goal.source.clone(),
             settings_version: self.goal.settings_version,
         }

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CLUSTER_KEY, CertificateFailure, CertificateSource, CustomCertificate, Domain, FailureClass,
-    InternalAuthority, IssuedCertificate, ManagedCertificate, Route, RouteTls,
+    AcmeSettings, CLOCK_SKEW_DETAIL, CLUSTER_KEY, CertificateFailure, CertificateSource, CustomCertificate, Domain,
+    FailureClass, InternalAuthority, IssuedCertificate, ManagedCertificate, NodeStatus, Route, RouteTls,
 };
 
 #[cfg(test)]
@@ -22,6 +22,8 @@ pub const LETS_ENCRYPT: &str = instant_acme::LetsEncrypt::Production.url();
 /// Zones for which no public CA issues certificates.
 const PRIVATE_ZONES: [&str; 10] =
     ["arpa", "corp", "example", "home", "internal", "invalid", "lan", "local", "localhost", "test"];
+/// Time before the end of a custom certificate at which a managed one takes over.
+const TAKE_OVER_MS: u64 = 3 * DAY_MS;
 /// Failed validations on staging after which production is tried all the same.
 const STAGING_TRIES: u32 = 3;
 /// Let's Encrypt allows an account 300 orders in three hours. New domains leave a part of them to renewals.
@@ -69,15 +71,32 @@ pub(crate) fn domains(view: &View) -> BTreeMap<&Domain, RouteTls> {
     view.list::<Route>().filter(|route| route.tls.needs_certificate()).map(|route| (&route.domain, route.tls)).collect()
 }
 
-pub(crate) fn supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls) -> Supply<'a> {
+/// A custom certificate comes first. When nobody has replaced it near its end, a managed one is ordered.
+pub(crate) fn supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls, now_ms: u64) -> Supply<'a> {
+    match (view.custom_certificate(domain), managed_supply(view, domain, tls)) {
+        (Some(custom), managed @ Supply::Managed(_))
+            if now_ms + TAKE_OVER_MS >= custom.issued.not_after_ms && is_overdue(&custom.issued, now_ms) =>
+        {
+            managed
+        }
+        (Some(custom), _) => Supply::Custom(custom),
+        (None, managed) => managed,
+    }
+}
+
+/// Whether this leader may replace an internal certificate. With a wrong clock it would replace good ones by some that no client accepts.
+pub(crate) fn is_clock_credible(view: &View, root: &IssuedCertificate, now_ms: u64) -> bool {
+    let disagreeing = view.list::<NodeStatus>().filter(|status| status.details.contains_key(CLOCK_SKEW_DETAIL)).count();
+    now_ms >= root.not_before_ms && disagreeing * 2 <= view.count::<NodeStatus>()
+}
+
+fn managed_supply<'a>(view: &'a View, domain: &Domain, tls: RouteTls) -> Supply<'a> {
     let blocked = |result, advice: &str| Supply::Blocked { result, advice: advice.to_owned() };
     let Some(acme) = view.get::<AcmeSettings>(CLUSTER_KEY) else {
         return blocked("upgrade_pending", "certificates are issued once every node runs a version with HTTPS");
     };
     let is_private = !domain.as_str().contains('.') || PRIVATE_ZONES.iter().any(|zone| domain.is_within(zone));
-    if let Some(custom) = view.custom_certificate(domain) {
-        Supply::Custom(custom)
-    } else if domain.as_str().parse::<IpAddr>().is_ok() {
+    if domain.as_str().parse::<IpAddr>().is_ok() {
         blocked("not_a_name", "an address gets no certificate; use a name, or write `tls: off`")
     } else if tls == RouteTls::Internal {
         internal_supply(view.get(CLUSTER_KEY), domain)

@@ -45,7 +45,7 @@ pub fn statuses(view: &View, now_ms: u64) -> Vec<CertificateStatus<'_>> {
 
 /// Why a domain cannot get a certificate until an operator acts, if that is so.
 pub fn obstacle(view: &View, domain: &Domain, tls: RouteTls) -> Option<String> {
-    match plan::supply(view, domain, tls) {
+    match plan::supply(view, domain, tls, view.now_ms()) {
         Supply::Blocked { advice, .. } => tls.needs_certificate().then_some(advice),
         Supply::Custom(_) | Supply::Managed(_) => None,
     }
@@ -56,7 +56,7 @@ fn of_domain<'a>(view: &'a View, domain: &'a Domain, tls: RouteTls, now_ms: u64)
     let environment = if tls == RouteTls::Internal { "internal" } else { "production" };
     let mut status = CertificateStatus::new(domain, environment, record.and_then(|record| record.issued.as_ref()));
     let mut advice = "`jaco certificate list` says why it is not renewed";
-    match (plan::supply(view, domain, tls), record) {
+    match (plan::supply(view, domain, tls, now_ms), record) {
         (Supply::Custom(custom), _) => {
             status = CertificateStatus::new(domain, "custom", Some(&custom.issued));
             advice = "replace it with `jaco certificate add`";

@@ -194,11 +194,18 @@ impl View {
         Some(&self.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, active))?.spec)
     }
 
-    /// The custom certificate that serves a domain: of those that cover it, the one that lasts longest.
+    /// The custom certificate that serves a domain: of those that cover it, the one that was added last. `None` also when a
+    /// managed certificate has taken over from it near its end.
     pub fn custom_certificate(&self, domain: &Domain) -> Option<&CustomCertificate> {
         let covering =
             self.list::<CustomCertificate>().filter(|custom| custom.domains.iter().any(|name| name.covers(domain)));
-        covering.max_by_key(|custom| custom.issued.not_after_ms)
+        let custom = covering.max_by_key(|custom| custom.issued.stored_at_ms)?;
+        let managed =
+            self.get::<jaco_types::ManagedCertificate>(domain.as_str()).and_then(|record| record.issued.as_ref());
+        let has_taken_over = managed.is_some_and(|managed| {
+            managed.stored_at_ms > custom.issued.stored_at_ms && managed.not_after_ms > custom.issued.not_after_ms
+        });
+        (!has_taken_over).then_some(custom)
     }
 
     /// Incarnation of the cluster, 0 before it is initialised.

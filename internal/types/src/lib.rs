@@ -30,7 +30,7 @@ pub use name::{
     DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,
     ServiceName, VolumeName, is_email_address,
 };
-pub use naming::{MESH_DETAIL, MESH_PEERS_DETAIL, label, rule, store_key, volume_name};
+pub use naming::{CLOCK_SKEW_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, label, rule, store_key, volume_name};
 pub use node_text::{InvalidNodeText, NodeText};
 pub use role::{Requester, Rights, Role};
 pub use scope::Scope;

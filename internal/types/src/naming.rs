@@ -38,6 +38,8 @@ pub mod label {
     pub const ALLOW_PRIVILEGED: &str = "jaco.io/allow-privileged";
 }
 
+/// The detail of a node's status that says how far its clock is from the leader's.
+pub const CLOCK_SKEW_DETAIL: &str = "clock_skew";
 /// The detail of a node's status that says why its mesh device fails.
 pub const MESH_DETAIL: &str = "mesh";
 /// The detail of a node's status that names the nodes which do not answer through the mesh.

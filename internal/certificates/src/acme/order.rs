@@ -132,7 +132,13 @@ impl Session<'_> {
                 result => return result,
             }
         }
-        Ok(self.account.new_order(&plain()).await?)
+        self.account.new_order(&plain()).await.map_err(|error| match Failure::from(error) {
+            // Nothing was validated yet, so it is the account that the CA refuses: it was deactivated.
+            failure if failure.class == FailureClass::Validation => {
+                Failure { class: FailureClass::Protocol, remedy: Remedy::NewAccount, ..failure }
+            }
+            failure => failure,
+        })
     }
 
     /// A CA that was set up anew has lost its accounts.

@@ -69,3 +69,8 @@ fn an_account_stays_below_the_limit_of_orders() {
     assert_eq!(orders_paused_until(&[NOW; NEW_ORDERS], NOW), Some(NOW + ORDER_WINDOW_MS));
     assert_eq!(orders_paused_until(&[NOW; NEW_ORDERS], NOW + ORDER_WINDOW_MS), None);
 }
+
+#[test]
+fn a_clock_from_before_the_root_is_not_credible() {
+    assert_eq!([NOW - 1, NOW].map(|now| is_clock_credible(&View::default(), &issued(DAY_MS), now)), [false, true]);
+}

@@ -111,3 +111,16 @@ async fn settings_change_all_or_not_at_all() {
     leader.set(&[("node_down_after", "1m")]).await.unwrap();
     assert_eq!(leader.store.view().cluster().unwrap().node_down_after_ms, 60_000);
 }
+
+#[tokio::test]
+async fn a_managed_certificate_takes_over_from_a_forgotten_custom_one() {
+    let leader = start().await;
+    leader.change(Change::Authority { domains: vec![domain("lan")], replace: false }).await.unwrap();
+    leader.change(Change::Add(leader.ca_root.issue(&domain("a.lan"), leader.now()).unwrap())).await.unwrap();
+    leader.route("a.lan", RouteTls::Internal);
+    leader.passes().await;
+    assert_eq!(leader.store.view().count::<ManagedCertificate>(), 0);
+    leader.clock.advance(Duration::from_millis(28 * DAY_MS));
+    leader.issued("a.lan", "").await;
+    assert!(leader.store.view().custom_certificate(&domain("a.lan")).is_none());
+}

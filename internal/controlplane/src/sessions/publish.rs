@@ -14,7 +14,7 @@ use super::table::NodeReport;
 use crate::feature_level::{ALLOWED_BINDS_LEVEL, PUBLIC_NAMES_LEVEL};
 
 /// Keys of the conditions in [`NodeStatus::details`].
-pub(crate) const CLOCK_SKEW_CONDITION: &str = "clock_skew";
+pub(crate) const CLOCK_SKEW_CONDITION: &str = jaco_types::CLOCK_SKEW_DETAIL;
 pub(crate) const DISK_FULL_CONDITION: &str = "disk_full";
 
 /// Text of the condition for a full disk.

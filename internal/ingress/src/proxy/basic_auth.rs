@@ -32,8 +32,11 @@ pub(super) async fn check(
     shared.rates.check(Subject::PasswordChecks, client, limit, now()).map_err(Refusal::RateLimited)?;
     if !is_known() {
         shared.rates.take(Subject::PasswordChecks, client, limit, now()).map_err(Refusal::RateLimited)?;
-        let waited =
-            tokio::time::timeout(shared.limits.auth_timeout, Arc::clone(&shared.password_check).acquire_owned()).await;
+        let queued = async {
+            let _first_of_route = route.state.password_queue.lock().await;
+            Arc::clone(&shared.password_check).acquire_owned().await
+        };
+        let waited = tokio::time::timeout(shared.limits.auth_timeout, queued).await;
         let turn = waited.ok().and_then(Result::ok).ok_or(Refusal::AuthUnavailable)?;
         let verify = move || {
             // The turn lasts as long as the work, even if the client leaves.

@@ -37,12 +37,20 @@ pub(crate) struct RouteState {
     pub(crate) counters: Box<[RouteCounters]>,
     /// For each user of `basic_auth`: a digest of the last right password and its hash, so that bcrypt runs only once.
     pub(crate) logins: Mutex<HashMap<String, [u8; 32]>>,
+    /// Held while a password of this route waits for its check, so that a flood on one route delays the others by one check at most.
+    pub(crate) password_queue: tokio::sync::Mutex<()>,
 }
 
 impl RouteState {
     pub(crate) fn new(name: String, workers: usize) -> Self {
         let counters = (0..workers).map(|_| RouteCounters::default()).collect();
-        RouteState { id: short_hash(&name), name, counters, logins: Mutex::default() }
+        RouteState {
+            id: short_hash(&name),
+            name,
+            counters,
+            logins: Mutex::default(),
+            password_queue: tokio::sync::Mutex::default(),
+        }
     }
 }
 

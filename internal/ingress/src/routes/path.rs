@@ -12,7 +12,7 @@ use http::uri::PathAndQuery;
 #[cfg(test)]
 mod tests;
 
-/// The path leads above the root, as `/a/../..` does, or is longer than 64 KiB with its escapes.
+/// The path leads above the root, as `/a/../..` does, hides a `..` behind `%2F`, or is longer than 64 KiB with its escapes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct BadPath;
 
@@ -28,7 +28,12 @@ impl Target {
     pub(crate) fn of(uri: &Uri) -> Result<Self, BadPath> {
         let path = normalize(uri.path())?;
         let slashes_decoded = if path.contains("%2F") {
-            Some(with_query(&normalize(&path.replace("%2F", "/"))?, uri.query())?)
+            let decoded = path.replace("%2F", "/");
+            // The two readings would name different folders, so no route and no authentication could judge both.
+            if decoded.split('/').any(|segment| segment == "..") {
+                return Err(BadPath);
+            }
+            Some(with_query(&normalize(&decoded)?, uri.query())?)
         } else {
             None
         };

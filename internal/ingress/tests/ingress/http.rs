@@ -75,7 +75,7 @@ async fn no_spelling_of_a_path_bypasses_a_protecting_route() {
         "/x/%2e%2E/admin/secret",
         "/%61dmin/secret",
         "/admin%2fsecret",
-        "/x%2f..%2fadmin%2fsecret",
+        "/.%2fadmin%2fsecret",
         "http://a.example//admin/secret",
     ];
     for path in paths {

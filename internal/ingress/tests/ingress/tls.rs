@@ -87,7 +87,7 @@ async fn names_versions_redirects_and_challenges() {
         (http, "http://off.example", " 200 "),
         (http, "http://unknown/.well-known/acme-challenge/token", "token.thumb"),
         (http, "http://a.example/.well-known/acme-challenge/other", " 200 "),
-        (http, "'http://a.example/.well-known/acme-challenge/..%2F..%2Fadmin'", " 308 "),
+        (http, "'http://a.example/.well-known/acme-challenge/..%5C..%5Cadmin'", " 308 "),
     ] {
         let answer = ca.curl(address, arguments).await;
         assert!(answer.contains(expected), "{arguments}: {answer}");

@@ -62,13 +62,14 @@ fn a_target_keeps_its_query_and_knows_both_readings_of_an_escaped_slash() {
         ("*", "*", None),
         ("/admin%2fx?y=%2f", "/admin%2Fx?y=%2f", Some("/admin/x?y=%2f")),
         ("/%2Fadmin", "/%2Fadmin", Some("/admin")),
-        ("/x%2f..%2fadmin", "/x%2F..%2Fadmin", Some("/admin")),
     ] {
         let target = Target::of(&sent.parse().unwrap()).unwrap();
         assert_eq!(target.normal, normal, "{sent}");
         assert_eq!(target.slashes_decoded.as_ref().map(|decoded| decoded.as_str()), slashes_decoded, "{sent}");
     }
-    assert_eq!(Target::of(&"/..%2f..".parse().unwrap()).unwrap_err(), BadPath);
+    for hidden in ["/..%2f..", "/pub/..%2Fsecret", "/admin/x%2F%2e%2e%2F..%2Fpublic"] {
+        assert_eq!(Target::of(&hidden.parse().unwrap()).unwrap_err(), BadPath);
+    }
     let grows: Uri = format!("/{}", "{".repeat(60_000)).parse().unwrap();
     assert_eq!(Target::of(&grows).unwrap_err(), BadPath);
 }

@@ -78,7 +78,7 @@ fn an_escaped_slash_cannot_bypass_a_rule() {
         ("/a%2fb?q=%2f", 0, 0, "/a%2Fb?q=%2f"),
         ("/admin%2fx", 1, 0, "/admin/x"),
         ("/%2Fadmin", 1, 0, "/admin"),
-        ("/x%2f..%2fadmin/?q", 1, 0, "/admin/?q"),
+        ("/.%2fadmin/?q", 1, 0, "/admin/?q"),
         ("/admin/a%2fb", 1, 0, "/admin/a%2Fb"),
         ("//%61dmin/./x", 1, 0, "/admin/x"),
         ("/api//evil.example/", 2, 4, "/api/evil.example/"),
