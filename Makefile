@@ -14,7 +14,7 @@ help:
 	@echo "make quick    the fast part of it: format, lints, policy, unit tests"
 	@echo "make sim      SEEDS=100 simulated clusters that everything happens to, from SEED=1 on; a failure prints its seed and trace"
 	@echo "make soak     CUTS=50 cuts of an exclusive service's node, then MINUTES=60 of load; two must never run, nobody be elected"
-	@echo "              also PULLS=50 pulled cables, 200 networks at once, and make kernel"
+	@echo "              also PULLS=50 pulled cables, 200 networks at once, all test projects, and make kernel"
 	@echo "make kernel   the mesh and the firewall on Debian's own kernel, with its WireGuard, in an emulator"
 	@echo "make bench    the figures, each beside its floor or peer"
 	@echo "make release  optimised programs in target/release"
@@ -65,7 +65,7 @@ integration:
 e2e:
 	@.ci/install test
 	$(CARGO) build --locked --workspace --bins
-	JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test one_node --test restart --test crash --test bad_input --test lab --test cluster --test network --test https --test soak -- --nocapture
+	JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test one_node --test restart --test crash --test bad_input --test lab --test cluster --test network --test https --test projects --test soak -- --nocapture
 
 # NODES=3: several hosts, one of which is killed.
 NODES ?= 1
@@ -97,6 +97,7 @@ soak: kernel
 	JACO_REQUIRE_ENGINE=1 JACO_SOAK_CUTS=$(CUTS) JACO_SOAK_MINUTES=$(MINUTES) $(CARGO) test --locked --workspace --test soak -- --nocapture
 	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PULLS=$(PULLS) JACO_SOAK_PULL_SECONDS=30 JACO_SOAK_SCOPES=200 \
 		$(CARGO) test --locked --workspace --test network -- --nocapture
+	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PROJECTS=1 $(CARGO) test --locked --workspace --test projects -- --nocapture
 
 kernel:
 	@.ci/install kernel

@@ -11,6 +11,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/internal.proto",
         "jaco/v1/networks.proto",
         "jaco/v1/node.proto",
+        "jaco/v1/projects.proto",
         "jaco/v1/tokens.proto",
         "jaco/v1/watch.proto",
     ];
@@ -33,7 +34,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Bytes: messages between members are passed on as they came, and records as the store holds them.
     let configured = tonic_prost_build::configure().btree_map(".").bytes(".jaco.v1.PeerMessage");
     // These requests carry secrets.
-    let configured = configured.skip_debug([".jaco.v1.AddCertificateRequest", ".jaco.v1.SetSettingsRequest"]);
+    let configured = configured.skip_debug([
+        ".jaco.v1.AddCertificateRequest",
+        ".jaco.v1.SetSettingsRequest",
+        ".jaco.v1.SetSecretRequest",
+        ".jaco.v1.LoginRequest",
+        ".jaco.v1.SecretValues",
+    ]);
     configured.bytes(".jaco.v1.Change").compile_fds(descriptors)?;
     Ok(())
 }

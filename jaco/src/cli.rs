@@ -12,8 +12,9 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::command::version::VERSION;
 use crate::command::{
-    apply, audit, backup, certificate, cluster, completions, context, debug, delete, doctor, events, exec, explain,
-    get, history, logs, network, node, ps, restore, rollback, services, status, token, top, validate, version,
+    apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec, explain,
+    get, history, logs, network, node, port_forward, ps, registry, restore, rollback, secret, services, status, token,
+    top, validate, version, volume,
 };
 use crate::global::Global;
 use crate::names;
@@ -85,6 +86,21 @@ pub enum Command {
     Logs(logs::Arguments),
     /// Run a command in a container, wherever it is.
     Exec(exec::Arguments),
+    /// Run a one-off container with the settings of a service.
+    Run(exec::RunArguments),
+    /// Copy files from or to a container.
+    Cp(cp::Arguments),
+    /// Reach a container's port from this machine.
+    PortForward(port_forward::Arguments),
+    /// Secrets that live in the cluster only.
+    #[command(subcommand)]
+    Secret(secret::Command),
+    /// Logins for private registries.
+    #[command(subcommand)]
+    Registry(registry::Command),
+    /// Volumes: where they are, backups, moves.
+    #[command(subcommand)]
+    Volume(volume::Command),
     /// What nodes and replicas use: processors, memory, network.
     Top(top::Arguments),
     /// What happened to replicas, nodes and deployments.

@@ -7,6 +7,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod completions;
 pub mod context;
+pub mod cp;
 pub mod debug;
 pub mod delete;
 pub mod doctor;
@@ -18,12 +19,16 @@ pub mod history;
 pub mod logs;
 pub mod network;
 pub mod node;
+pub mod node_label;
+pub mod port_forward;
 pub mod ps;
 pub mod recover;
+pub mod registry;
 pub mod restore;
 pub mod rollback;
 pub mod rotate_ca;
 pub mod rotate_key;
+pub mod secret;
 pub mod services;
 pub mod settings;
 pub mod status;
@@ -31,6 +36,7 @@ pub mod token;
 pub mod top;
 pub mod validate;
 pub mod version;
+pub mod volume;
 
 use std::time::Duration;
 
@@ -82,6 +88,12 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Delete(arguments) => delete::run(arguments, invocation).await,
         Command::Logs(arguments) => logs::run(arguments, invocation).await,
         Command::Exec(arguments) => exec::run(arguments, invocation).await,
+        Command::Run(arguments) => exec::one_off(arguments, invocation).await,
+        Command::Cp(arguments) => cp::run(arguments, invocation).await,
+        Command::PortForward(arguments) => port_forward::run(arguments, invocation).await,
+        Command::Secret(command) => secret::run(command, invocation).await,
+        Command::Registry(command) => registry::run(command, invocation).await,
+        Command::Volume(command) => volume::run(command, invocation).await,
         Command::Top(arguments) => top::run(arguments, invocation).await,
         Command::Events(arguments) => events::run(arguments, invocation).await,
         Command::Audit(arguments) => audit::run(arguments, invocation).await,

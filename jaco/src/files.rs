@@ -2,3 +2,6 @@
 
 pub mod manifest;
 pub mod project;
+pub mod survey;
+pub mod tree;
+pub mod upload;

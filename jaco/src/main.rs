@@ -30,6 +30,7 @@ mod systemd;
 mod table;
 mod terminal;
 mod text;
+mod transfer;
 mod transport;
 mod view;
 mod wait;

@@ -5,11 +5,12 @@
 use std::convert::Infallible;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::str::FromStr;
 
 use jaco_types::{ErrorCode, UserError};
+use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 
 /// Longest first line that is accepted, bytes. All our secrets are shorter. The limit keeps a wrong file from being read whole.
 const MAX_BYTES: u64 = 4096;
@@ -33,6 +34,50 @@ pub fn read_whole(path: &Path) -> Result<String, UserError> {
     };
     Err(UserError::new(ErrorCode::Usage, format!("{} cannot be read: {problem}", path.display()))
         .with("path", path.display()))
+}
+
+/// Reads a value byte for byte from a file or a pipe, or asks for it on the terminal. Errors do not name the file: users type the value there.
+pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) -> Result<Vec<u8>, UserError> {
+    let file = file.filter(|file| file != Path::new("-"));
+    let hidden =
+        (file.is_none() && io::IsTerminal::is_terminal(&io::stdin())).then(|| HiddenInput::begin(prompt)).transpose();
+    let hidden = hidden.map_err(|error| UserError::internal("the terminal cannot hide the input", error))?;
+    let is_typed = hidden.is_some();
+    let read = move || {
+        if is_typed {
+            return first_line(io::stdin().lock()).map(String::into_bytes);
+        }
+        let input: Box<dyn Read> = match file {
+            Some(file) => Box::new(File::open(file)?),
+            None => Box::new(io::stdin()),
+        };
+        let mut value = Vec::new();
+        input.take(jaco_types::MAX_SECRET_BYTES as u64 + 1).read_to_end(&mut value).map(|_| value)
+    };
+    match crate::transfer::in_thread(read).await? {
+Ok(value) if value.is_empty() => Err(UserError::new(ErrorCode::Usage, "the value is empty, so nothing was stored")),
+read => read.map_err(|error| UserError::new(ErrorCode::Usage, format!("the value cannot be read: {error}; it comes from a file, a pipe or a prompt, never from an argument"))),
+}
+}
+
+/// Keeps the terminal from showing what is typed, until it is dropped.
+struct HiddenInput(Termios);
+
+impl HiddenInput {
+    fn begin(prompt: &str) -> io::Result<Self> {
+        let before = tcgetattr(io::stdin())?;
+        let mut hidden = before.clone();
+        hidden.local_modes = (hidden.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+        tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
+        let guard = HiddenInput(before);
+        write!(io::stderr(), "{prompt}: ").map(|()| guard)
+    }
+}
+
+impl Drop for HiddenInput {
+    fn drop(&mut self) {
+        tcsetattr(io::stdin(), OptionalActions::Now, &self.0).ok();
+    }
 }
 
 /// A secret that the user gave. `Debug` does not show it.

@@ -39,7 +39,7 @@ impl Tone {
     /// The tone for the state of a replica, deployment or node, as tables print it. `None` for any other word.
     pub fn of_state(word: &str) -> Option<Tone> {
         match word {
-            "RUNNING" | "ACTIVE" | "READY" => Some(Tone::Good),
+            "RUNNING" | "COMPLETED" | "ACTIVE" | "READY" => Some(Tone::Good),
             "FAILED" | "DOWN" | "DRAIN_TIMEOUT" | "ISOLATION_UNAVAILABLE" => Some(Tone::Bad),
             "PENDING" | "PULLING" | "DEGRADED" | "UPDATING" | "JOINING" | "DRAINING" | "UNREACHABLE" => {
                 Some(Tone::Waiting)

@@ -31,6 +31,8 @@ const LIVE_TICK: Duration = Duration::from_secs(1);
 /// A node that cannot open a published port has reported it by this time after the change.
 const PORTS_TRIED: Duration = Duration::from_secs(2);
 
+/// The nodes have looked for the paths of binds by this time after the change.
+const PATHS_TRIED: Duration = Duration::from_secs(5);
 /// How long the wait goes on for failing replicas that depend on other services. Those services may not be healthy yet.
 const SECOND_CHANCE: Duration = Duration::from_secs(30);
 
@@ -90,6 +92,12 @@ pub fn judge(status: &StatusResponse, target: &Target) -> Result<(WaitState, Vec
     if let Some(error) = taken_port(deployment, target) {
         return Ok((WaitState::Aborted(error), steps));
     }
+    // The nodes look again after an apply, so this verdict may be one from before it.
+    let lacks_path =
+        deployment.status_details.get("reason").is_some_and(|reason| reason == ErrorCode::BindSourceMissing.as_str());
+    if let Some(why) = deployment.status_details.get("message").filter(|_| lacks_path) {
+        return Ok((WaitState::Failing(aborted(target, why).with("cause", ErrorCode::BindSourceMissing)), steps));
+    }
     let active = deployment_status(deployment.status)? == DeploymentStatus::Active;
     // The scheduler sets the deployment's status, which may be out of date. So the replicas are checked as well.
     let verdict = match (active && missing.is_empty(), leaving.is_empty()) {
@@ -113,9 +121,10 @@ fn leaving_and_missing<'r>(
     let (mut leaving, mut missing) = (Vec::new(), Vec::new());
     for replica in replicas {
         match replica_state(replica.state)? {
-            ReplicaState::Running if is_new(replica, target) => {}
+            ReplicaState::Running | ReplicaState::Completed if is_new(replica, target) => {}
             ReplicaState::Stopped => leaving.push(*replica),
             ReplicaState::Running
+            | ReplicaState::Completed
             | ReplicaState::Pending
             | ReplicaState::Pulling
             | ReplicaState::Degraded
@@ -133,7 +142,7 @@ fn failure(missing: &[&Replica], target: &Target) -> Result<Option<WaitState>, U
     let mut may_recover = false;
     for replica in missing {
         let depends = replica.code.as_deref() == Some(ErrorCode::DependsOnUnmet.as_str());
-        if depends || replica_state(replica.state)? == ReplicaState::Running {
+        if depends || matches!(replica_state(replica.state)?, ReplicaState::Running | ReplicaState::Completed) {
             continue;
         }
         if !has_failed(replica, target)? {
@@ -141,8 +150,9 @@ fn failure(missing: &[&Replica], target: &Target) -> Result<Option<WaitState>, U
         }
         failed = failed.or(Some(*replica));
         // The replica is started again and again. It may have failed only because a dependency was not ready.
-        may_recover |=
-            replica.code.as_deref() == Some(ErrorCode::RestartExhausted.as_str()) && !replica.depends_on.is_empty();
+        may_recover |= replica.code.as_deref() == Some(ErrorCode::RestartExhausted.as_str())
+            && !replica.depends_on.is_empty()
+            && !replica.details.contains_key("final");
     }
     Ok(failed.map(|replica| {
         let why = format!("{} failed: {}", replica.id, reason_of(replica));
@@ -161,9 +171,8 @@ fn has_failed(replica: &Replica, target: &Target) -> Result<bool, UserError> {
 
 /// The error for a published port that no node can open, as other programs use it.
 fn taken_port(deployment: &Deployment, target: &Target) -> Option<UserError> {
-    let code = ErrorCode::PortConflict.as_str();
     let details = &deployment.status_details;
-    details.get("reason").filter(|reason| *reason == code)?;
+    let code = details.get("reason").filter(|reason| *reason == ErrorCode::PortConflict.as_str())?.as_str();
     let why = details.get("message").map_or(code, String::as_str);
     Some(aborted(target, why).with("cause", code))
 }
@@ -188,8 +197,8 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
     let failed = has_failed(wire, target)?;
     let doing = match state {
         _ if failed => with_reason("failed"),
-        ReplicaState::Running if wire.spec_current => "running".to_owned(),
-        ReplicaState::Running => "waiting to be replaced".to_owned(),
+        ReplicaState::Running | ReplicaState::Completed if wire.spec_current => state.to_string(),
+        ReplicaState::Running | ReplicaState::Completed => "waiting to be replaced".to_owned(),
         ReplicaState::Pulling => format!("pulling {}", wire.image),
         ReplicaState::Pending => match waiting_for(wire) {
             Some(services) => format!("waiting for {services}"),
@@ -201,10 +210,11 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
         ReplicaState::Stopped => return Ok(leaving::step(wire)),
     };
     let standing = match state {
-        ReplicaState::Running if is_new(wire, target) => Standing::Done,
+        ReplicaState::Running | ReplicaState::Completed if is_new(wire, target) => Standing::Done,
         ReplicaState::Failed => Standing::Failed,
         _ if failed => Standing::Failed,
         ReplicaState::Running
+        | ReplicaState::Completed
         | ReplicaState::Pulling
         | ReplicaState::Pending
         | ReplicaState::Degraded
@@ -259,12 +269,14 @@ pub async fn until_running(
         match verdict {
             WaitState::Reached => {
                 if last.replicas.iter().all(|replica| replica.ports.is_empty()) || begun.elapsed() >= PORTS_TRIED {
+                    progress.say(&kept_files(&last));
                     return Ok(());
                 }
                 tick = tick.or(Some(LIVE_TICK));
             }
             WaitState::Failing(error) => {
-                if failing_since.get_or_insert_with(Instant::now).elapsed() >= SECOND_CHANCE {
+                let patience = if error.details.contains_key("replica") { SECOND_CHANCE } else { PATHS_TRIED };
+                if failing_since.get_or_insert_with(Instant::now).elapsed() >= patience {
                     progress.say(&explanation(&last)?);
                     return Err(error);
                 }
@@ -283,6 +295,15 @@ pub async fn until_running(
             WaitState::Waiting => {}
         }
     }
+}
+
+fn kept_files(status: &StatusResponse) -> String {
+    let kept = status
+        .replicas
+        .iter()
+        .filter_map(|replica| Some((&replica.id, replica.details.get(jaco_types::KEPT_FILES_DETAIL)?)));
+    kept.map(|(id, files)| crate::text::one_line(&format!("Note: {id} keeps what it has changed: {files}")) + "\n")
+        .collect()
 }
 
 /// Explains why replicas of a snapshot do not run.

@@ -107,6 +107,8 @@ pub(crate) struct Config {
     pub(crate) node_down_after: Duration,
     /// Bytes of records from which on an operator's changes must not make the store larger.
     pub(crate) store_quota: u64,
+    /// Bytes of blobs from which on uploads are refused.
+    pub(crate) blob_quota: u64,
     /// The node's name.
     pub(crate) hostname: Hostname,
     /// The ingress's HTTP listener.

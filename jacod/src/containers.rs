@@ -2,10 +2,12 @@
 
 mod exec;
 mod logs;
+mod session;
+mod volumes;
 
 use std::sync::Arc;
 
-use jaco_api::{AnswerStream, Containers, ExecMessages, LogOptions, ReplicaCommand, ReplicaLogLine};
+use jaco_api::{AnswerStream, Containers, ExecMessages, ExecSession, LogOptions, ReplicaLogLine, Subject};
 use jaco_controlplane::HostSampler;
 use jaco_proto::v1;
 use jaco_runtime::{ReplicaProgress, Runtime, Usage};
@@ -13,7 +15,15 @@ use jaco_state::BoxFuture;
 use jaco_types::{ReplicaId, UserError};
 use tokio::sync::mpsc;
 
-pub(crate) struct OwnContainers(pub(crate) Arc<Runtime>);
+use crate::other_nodes::OtherDaemons;
+
+#[derive(Clone)]
+pub(crate) struct OwnContainers {
+    pub(crate) runtime: Arc<Runtime>,
+    pub(crate) store: Arc<dyn jaco_state::Store>,
+    pub(crate) node: jaco_types::NodeId,
+    pub(crate) others: OtherDaemons,
+}
 
 impl Containers for OwnContainers {
     fn reports(&self) -> Vec<v1::ReplicaReport> {
@@ -28,12 +38,16 @@ impl Containers for OwnContainers {
                 layers_total: pull.layers_total,
             }),
         };
-        self.0.progress().all().iter().map(report).collect()
+        self.runtime.progress().all().iter().map(report).collect()
+    }
+
+    fn volumes(&self) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
+        Box::pin(self.list_volumes())
     }
 
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {
         Box::pin(async move {
-            let usage = self.0.usage().await;
+            let usage = self.runtime.usage().await;
             let processors = HostSampler::capacity().0 as f64 / 1e9;
             let machine = usage.machine.as_ref().map(usage_to_wire);
             v1::MeasureUsageResponse {
@@ -49,15 +63,20 @@ impl Containers for OwnContainers {
         options: LogOptions,
         lines: mpsc::Sender<ReplicaLogLine>,
     ) -> BoxFuture<'_, Result<(), UserError>> {
-        Box::pin(logs::read(&self.0, container_id, options, lines))
+        Box::pin(logs::read(&self.runtime, container_id, options, lines))
     }
 
     fn exec(
         &self,
-        command: ReplicaCommand,
+        command: ExecSession,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
-        Box::pin(exec::start(&self.0, command, messages))
+        Box::pin(async move {
+            if let (Subject::Container(container), None) = (&command.subject, &command.start.action) {
+                return exec::start(&self.runtime, container, command.start, messages).await;
+            }
+            Ok(self.clone().start_session(command, messages))
+        })
     }
 }
 

@@ -100,6 +100,7 @@ struct Built {
     clock: Arc<dyn Clock>,
     scheduling: Scheduling,
     runtime: Arc<Runtime>,
+    blobs: Arc<jaco_blobs::Blobs>,
     discovery: Arc<Discovery>,
     ingress: Arc<Ingress>,
     api: Api,

@@ -10,6 +10,7 @@ mod daemon;
 mod data_dir;
 mod diagnostics;
 mod fencing;
+mod files;
 mod listeners;
 mod logging;
 mod metrics;
@@ -86,6 +87,9 @@ enum Command {
     /// Does the work on the network that needs root, for the daemon.
     #[command(hide = true)]
     NetworkHelper,
+    /// Reads and writes files for the daemon, inside a container.
+    #[command(hide = true)]
+    FilesHelper,
     /// Watches over exclusive containers apart from the daemon, which starts it.
     #[command(hide = true)]
     Guard(fencing::GuardArguments),
@@ -122,6 +126,12 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         fencing::guard(arguments)?;
         return Ok(ExitCode::SUCCESS);
     }
+    if let Some(Command::FilesHelper) = &arguments.command {
+        // Standard output itself would look for line breaks in all data.
+        let output = std::fs::File::from(std::os::fd::AsFd::as_fd(&std::io::stdout()).try_clone_to_owned()?);
+        jaco_archive::helper::serve(std::io::stdin().lock(), output)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let mut config = Config::load(&arguments.config, &surroundings()?)?;
     config.feature_level = arguments.feature_level;
     config.certificate_validity = arguments.certificate_life.unwrap_or(config.certificate_validity);
@@ -137,7 +147,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         Some(Command::CleanNetwork) => network::commands::clean(&config).map(|()| ExitCode::SUCCESS),
         Some(Command::NetworkHelper) => network::commands::helper(&config).map(|()| ExitCode::SUCCESS),
-        Some(Command::Guard(_)) | None => {
+        Some(Command::Guard(_) | Command::FilesHelper) | None => {
             let logging = Logging::start(config.log_level)?;
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;
             runtime.block_on(daemon::run(Loaded { config, logging }))?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use jaco_api::{AnswerStream, ExecMessages, LogOptions, OtherNodes, ReplicaCommand, ReplicaLogLine};
+use jaco_api::{AnswerStream, ExecMessages, ExecSession, LogOptions, OtherNodes, ReplicaLogLine};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
@@ -11,6 +11,7 @@ use jaco_types::{ErrorCode, Node, UserError};
 use tokio::sync::mpsc;
 
 /// The client is absent until this node belongs to a cluster.
+#[derive(Clone)]
 pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);
 
 /// Deadlines: a node answers about itself from memory, or measures for a second or two; a diagnosis asks its engine.
@@ -22,7 +23,7 @@ const JOIN: Duration = Duration::from_secs(10);
 const REPORTS: Duration = Duration::from_millis(500);
 
 impl OtherDaemons {
-    fn client(&self) -> Result<&NodeClient, UserError> {
+    pub(crate) fn client(&self) -> Result<&NodeClient, UserError> {
         self.0.as_ref().ok_or_else(|| UserError::internal("no other node can be asked", "this node has no certificate"))
     }
 }
@@ -51,6 +52,12 @@ impl OtherNodes for OtherDaemons {
             let answer = self.client()?.set_log_level(node.id, &node.cluster_address, request, QUESTION).await;
             answer.map_err(|error| unreachable(&node, error))
         })
+    }
+
+    fn volumes(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
+        Box::pin(
+            async move { self.client()?.volumes(&node, QUESTION).await.map_err(|error| unreachable(&node, error)) },
+        )
     }
 
     fn reports(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::ReplicaReport>, UserError>> {
@@ -124,14 +131,14 @@ impl OtherNodes for OtherDaemons {
     fn exec(
         &self,
         node: Node,
-        command: ReplicaCommand,
+        command: ExecSession,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         Box::pin(async move {
             use v1::node_exec_request::Message;
 
             let start = v1::NodeExecStart {
-                replica_id: command.replica.to_string(),
+                replica_id: command.start.target.clone(),
                 identity: command.identity,
                 command: Some(command.start),
             };
@@ -144,7 +151,7 @@ impl OtherNodes for OtherDaemons {
     }
 }
 
-fn unreachable(node: &Node, error: NodeCallError) -> UserError {
+pub(crate) fn unreachable(node: &Node, error: NodeCallError) -> UserError {
     match error {
         NodeCallError::Answered(error) => error,
         NodeCallError::Unreachable { .. } | NodeCallError::Lost { .. } => UserError::new(

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use jaco_consensus::ReplicatedStore;
 use jaco_controlplane::{HostSampler, Sealing};
+use jaco_runtime::engine::Login;
 use jaco_runtime::{Counters, LeaseHandle, Options as RuntimeOptions, Runtime, SpecOpener};
 use jaco_state::Store;
-use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec};
+use jaco_types::secret::SecretText;
+use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec, RegistryCredential, Secret};
 
 use crate::config::Config;
 use crate::traffic::ClusterTraffic;
@@ -18,6 +20,7 @@ pub(crate) fn build(
     traffic: ClusterTraffic,
     lease: LeaseHandle,
     sealing: Option<Sealing>,
+    files: jaco_runtime::FileOptions,
 ) -> Runtime {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
     let mut options =
@@ -28,6 +31,7 @@ pub(crate) fn build(
     options.traffic = Arc::new(traffic);
     options.exclusive = Some(crate::fencing::exclusive(config, lease));
     options.allowed_binds = config.allowed_binds.clone();
+    options.files = files;
     options.machine = machine_counters;
     Runtime::new(options)
 }
@@ -39,6 +43,19 @@ struct StoredSpecs {
 }
 
 impl SpecOpener for StoredSpecs {
+    fn secret(&self, secret: &Secret) -> Option<SecretText> {
+        self.sealing.keyring(&self.store.view()).ok()?.open_text(secret, &secret.value).ok()
+    }
+
+    fn login(&self, image: &str) -> Option<Login> {
+        let view = self.store.view();
+        let login = RegistryCredential::for_image(view.list(), image)?;
+        Some(Login {
+            username: login.username.clone(),
+            password: self.sealing.keyring(&view).ok()?.open_text(login, &login.password).ok()?,
+        })
+    }
+
     fn open(&self, deployment: &DeploymentName, revision: u64) -> Result<Arc<DeploymentSpec>, String> {
         let view = self.store.view();
         let stored = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision));

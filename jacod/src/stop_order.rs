@@ -25,6 +25,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     LEADER_LOOPS,
     // Tasks that take requests stop before those that carry them out.
     &[API, API_TLS],
+    &crate::files::FILE_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
     // All others need the connections between nodes, and the store.
     &[SESSION, NODE_PORT, STORE],

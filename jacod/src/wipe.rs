@@ -27,6 +27,8 @@ pub(crate) async fn wipe(config: &Config, cluster_id: &str, now_ms: u64) -> anyh
             tracing::warn!(%error, "rules or routes of the cluster are left; `jacod clean-network` removes them");
         }
     }
+    // The directory is missing when no container had secrets.
+    drop(std::fs::remove_dir_all(crate::files::layout(config).secrets));
     let data_dir = config.data_dir.clone();
     let moved = tokio::task::spawn_blocking(move || move_aside(&data_dir, now_ms));
     let kept = moved.await?.context("the state of the cluster that this node left cannot be moved aside")?;

@@ -35,10 +35,16 @@ macro_rules! enums {
 }
 
 enums! {
-    ReplicaState <-> v1::ReplicaState { Pending, Pulling, Running, Degraded, Updating, Failed, Stopped }
+    ReplicaState <-> v1::ReplicaState { Pending, Pulling, Running, Degraded, Updating, Failed, Stopped, Completed }
     DeploymentStatus <-> v1::DeploymentStatus { Pending, Active }
     NodeState <-> v1::NodeState { Joining, Ready, IsolationUnavailable, DrainTimeout, Draining, Unreachable, Down }
     Role <-> v1::Role { Viewer, Deployer, Admin }
+}
+
+impl std::fmt::Debug for v1::SecretValues {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.values.keys()).finish()
+    }
 }
 
 /// Converts a remark to its wire form.

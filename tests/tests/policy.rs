@@ -15,6 +15,8 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("base2histogram", &[]),
     ("jaco-types", &[]),
     ("jaco-task", &[]),
+    ("jaco-archive", &[]),
+    ("jaco-blobs", &["jaco-state", "jaco-task", "jaco-types"]),
     // The guard must work even when everything else fails, so it depends on no other crate.
     ("jaco-guard", &[]),
     ("jaco-state", &["jaco-types"]),
@@ -27,6 +29,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     (
         "jaco-controlplane",
         &[
+            "jaco-blobs",
             "jaco-consensus",
             "jaco-scheduler",
             "jaco-state",
@@ -37,13 +40,14 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-types",
         ],
     ),
-    ("jaco-runtime", &["jaco-state", "jaco-task", "jaco-types"]),
+    ("jaco-runtime", &["jaco-archive", "jaco-blobs", "jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-discovery", &["jaco-runtime", "jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-ingress", &["jaco-identity", "jaco-state", "jaco-types"]),
     ("jaco-certificates", &["jaco-controlplane", "jaco-identity", "jaco-state", "jaco-task", "jaco-types"]),
     (
         "jaco-api",
         &[
+            "jaco-blobs",
             "jaco-certificates",
             "jaco-consensus",
             "jaco-controlplane",
@@ -54,11 +58,13 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-types",
         ],
     ),
-    ("jaco", &["jaco-client", "jaco-manifest", "jaco-proto", "jaco-types"]),
+    ("jaco", &["jaco-archive", "jaco-client", "jaco-manifest", "jaco-proto", "jaco-types"]),
     (
         "jacod",
         &[
             "jaco-api",
+            "jaco-archive",
+            "jaco-blobs",
             "jaco-client",
             "jaco-certificates",
             "jaco-consensus",

@@ -46,7 +46,22 @@ impl Api {
         };
         let (answers, receiver) = mpsc::channel(PIECES_IN_FLIGHT);
         let store = self.parts().store.clone();
-        let backup = Backup { store, actor, view, origin, answers, _permit: permit };
+        let keyring = self
+            .parts()
+            .enrolment
+            .as_ref()
+            .map(|enrolment| enrolment.sealing().keyring(&view))
+            .transpose()
+            .map_err(|error| to_status(&error))?;
+        let backup = Backup {
+            store,
+            blobs: self.parts().blobs.clone().zip(keyring),
+            actor,
+            view,
+            origin,
+            answers,
+            _permit: permit,
+        };
         // The task ends when the client drops the receiver.
         self.inner.sessions.spawn(backup.run());
         Ok(Box::pin(ReceiverStream::new(receiver)))
@@ -58,6 +73,8 @@ struct Backup {
     store: Arc<dyn Store>,
     actor: Arc<str>,
     view: View,
+    /// The project files, and the keys that seal them.
+    blobs: Option<(Arc<jaco_blobs::Blobs>, jaco_identity::Keyring)>,
     origin: BackupOrigin,
     answers: mpsc::Sender<Answer>,
     _permit: OwnedSemaphorePermit,
@@ -65,9 +82,19 @@ struct Backup {
 
 impl Backup {
     async fn run(self) {
-        let (view, origin) = (self.view.clone(), self.origin.clone());
+        let (view, origin, blobs) = (self.view.clone(), self.origin.clone(), self.blobs.clone());
+        if let Some((blobs, _)) = &blobs {
+            for blob in jaco_controlplane::blobs_to_back_up(&view) {
+                if let Err(error) = blobs.open(blob).await {
+                    tracing::warn!(%blob, %error, "the backup lacks project files; apply again after a restore");
+                }
+            }
+        }
         let mut sender = PieceSender { answers: self.answers.clone(), piece: Vec::new() };
-        let written = tokio::task::spawn_blocking(move || write_backup(&view, &origin, &mut sender)).await;
+        let written = tokio::task::spawn_blocking(move || {
+            write_backup(&view, &origin, blobs.as_ref().map(|(blobs, keyring)| (blobs.disk(), keyring)), &mut sender)
+        })
+        .await;
         let failed = |reason: &dyn std::fmt::Display| UserError::internal("the backup could not be made", reason);
         let last = match written {
             Ok(Ok(summary)) => self.record(summary).await,

@@ -8,11 +8,10 @@ use jaco_proto::{to_status, v1};
 use jaco_types::{CLUSTER_KEY, Domain, ErrorCode, InternalAuthority, UserError};
 use tonic::{Request, Response, Status};
 
+use crate::answer_stream::Answer;
 use crate::caller::identity;
 use crate::deploy::request_id;
 use crate::{Api, render};
-
-type Answer<T> = Result<Response<T>, Status>;
 
 fn domain(text: &str) -> Result<Domain, Status> {
     Domain::new(text).map_err(|error| to_status(&UserError::new(ErrorCode::ValidationFailed, error.to_string())))

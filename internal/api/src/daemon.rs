@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
-use jaco_types::{Node, NodeId, ReplicaId, StoreUsage, UserError};
+use jaco_types::{Node, NodeId, StoreUsage, UserError};
 use tokio::sync::mpsc;
 
 use crate::answer_stream::AnswerStream;
@@ -100,6 +100,9 @@ pub trait OtherNodes: Send + Sync + 'static {
         request: v1::TryConnectionRequest,
     ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>>;
 
+    /// [`Containers::volumes`] on that node.
+    fn volumes(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>>;
+
     /// [`Containers::logs`] on that node.
     fn logs(
         &self,
@@ -113,13 +116,16 @@ pub trait OtherNodes: Send + Sync + 'static {
     fn exec(
         &self,
         node: Node,
-        command: ReplicaCommand,
+        command: ExecSession,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
 
 /// Reaches the containers of this node, for everything about them that is not in the store.
 pub trait Containers: Send + Sync + 'static {
+    /// The cluster's volumes on this node.
+    fn volumes(&self) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>>;
+
     /// Last health checks, attempts and pulls.
     fn reports(&self) -> Vec<v1::ReplicaReport>;
 
@@ -138,7 +144,7 @@ pub trait Containers: Send + Sync + 'static {
     /// Starts a command. The answers are its output and, last, its exit code. Dropping them ends the command.
     fn exec(
         &self,
-        command: ReplicaCommand,
+        command: ExecSession,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>>;
 }
@@ -186,17 +192,27 @@ pub struct ReplicaLogLine {
 /// The client's messages after the first one, which starts the command. The command's standard input ends with them.
 pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
 
-/// A command for the container of a replica.
+/// A call of `Deploy.Exec` whose rights were checked.
 #[derive(Debug, Clone, PartialEq)]
-pub struct ReplicaCommand {
-    /// The node that runs the replica.
+pub struct ExecSession {
+    /// The node that serves it.
     pub node: NodeId,
-    /// The replica.
-    pub replica: ReplicaId,
-    /// Its container, by the engine's id.
-    pub container_id: String,
-    /// The operator who runs the command.
+    /// What it works on.
+    pub subject: Subject,
+    /// The operator.
     pub identity: String,
-    /// The command.
+    /// The request. For a container, its target is the id of the replica.
     pub start: v1::ExecStart,
+}
+
+/// What an [`ExecSession`] works on.
+#[derive(Debug, Clone, PartialEq)]
+#[allow(missing_docs)]
+pub enum Subject {
+    /// The container of a replica, by the engine's id.
+    Container(String),
+    /// A new container of this service.
+    Service { deployment: jaco_types::DeploymentName, revision: u64, service: jaco_types::ServiceName },
+    /// A volume, by its name in the engine.
+    Volume(String),
 }

@@ -1,10 +1,11 @@
-//! Serves `Deploy.Exec`: runs a command in a container, on whichever node that is.
+//! Serves `Deploy.Exec`: runs a command in a container, or an action on a container or a volume, on whichever node that is.
 //!
 //! The node that receives the call finds the container, checks the caller's rights, and writes an audit event before the command starts.
 //! The node that runs the container checks the rights again, as the first node's copy of the store may be old. Nothing is buffered on the
 //! way: a side that does not read holds the other side back. The session ends when its answer stream is dropped, so also when the authorizer
 //! ends the stream of a caller that has lost its rights ([`crate::access::authorizer`]).
 
+mod prepare;
 pub(crate) mod target;
 
 use std::pin::Pin;
@@ -13,23 +14,21 @@ use std::task::{Context, Poll};
 use futures_util::future::Fuse;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
-use jaco_controlplane::judge_exec;
+
 use jaco_proto::{to_status, v1};
-use jaco_state::{Transaction, View};
-use jaco_types::{ErrorCode, Node, ReplicaObserved, Requester, Rights, Token, UserError};
+use jaco_state::View;
+use jaco_types::{ErrorCode, Node, Requester, Rights, Token, UserError};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tonic::{Status, Streaming};
 
+use self::prepare::{audit, prepare};
 use crate::Api;
 use crate::answer_stream::AnswerStream;
 use crate::caller::{Identity, LOCAL};
-use crate::daemon::{ExecMessages, ReplicaCommand};
+use crate::daemon::{ExecMessages, ExecSession};
 use crate::limits::over_limit;
 use crate::limits::shares::Share;
 use crate::node::Target;
-
-/// Longest program name in the audit log, characters.
-const PROGRAM_LETTERS: usize = 200;
 
 impl Api {
     /// Starts a command for an operator.
@@ -41,7 +40,12 @@ impl Api {
         let permits = self.take_permits(caller).map_err(|error| to_status(&error))?;
         let start = match messages.message().await?.and_then(|first| first.message) {
             Some(v1::exec_request::Message::Start(start)) => start,
-            Some(v1::exec_request::Message::Input(_) | v1::exec_request::Message::Size(_)) | None => {
+            Some(
+                v1::exec_request::Message::Input(_)
+                | v1::exec_request::Message::Size(_)
+                | v1::exec_request::Message::End(_),
+            )
+            | None => {
                 return Err(to_status(&malformed("the first message does not say what to run")));
             }
         };
@@ -51,8 +55,9 @@ impl Api {
             .and_then(|by| prepare(&view, &by, start))
             .map_err(|error| to_status(&error))?;
         let host = view.get::<Node>(&prepared.node.to_string()).map(|node| node.hostname.to_string());
-        let started = v1::ExecStarted { replica_id: prepared.replica.to_string(), host: host.unwrap_or_default() };
-        self.record(&view, &prepared, &started.host).await.map_err(|error| to_status(&error))?;
+        let started = v1::ExecStarted { replica_id: prepared.start.target.clone(), host: host.unwrap_or_default() };
+        let event = audit(&view, &prepared, &started.host).map_err(|error| to_status(&error))?;
+        self.parts().store.propose(event).await.map_err(|error| to_status(&error.user_error()))?;
         let first = v1::ExecResponse { event: Some(v1::exec_response::Event::Started(started)) };
         let answers = self.run(prepared, messages.map(|message| message.map(Some)).boxed()).await?;
         let answers = futures_util::stream::iter([Ok(first)]).chain(answers);
@@ -77,8 +82,10 @@ impl Api {
             .and_then(|by| prepare(&view, &by, command))
             .map_err(|error| to_status(&error))?;
         if prepared.node != self.parts().node {
-            let text = format!("{} has moved to another node meanwhile: try again", prepared.replica);
-            return Err(to_status(&UserError::new(ErrorCode::Conflict, text).with("replica_id", &prepared.replica)));
+            let text = format!("{} has moved to another node meanwhile: try again", prepared.start.target);
+            return Err(to_status(
+                &UserError::new(ErrorCode::Conflict, text).with("replica_id", &prepared.start.target),
+            ));
         }
         let further = messages.map(|message| {
             message.map(|message| match message.message {
@@ -99,26 +106,9 @@ impl Api {
         Ok((share, permit))
     }
 
-    /// Writes the audit event. It has no arguments and no variables, as they may hold passwords. Some users quote a
-    /// whole command line as the program, so the program's name ends at the first space.
-    async fn record(&self, view: &View, command: &ReplicaCommand, host: &str) -> Result<(), UserError> {
-        let program = command.start.command.first().and_then(|program| program.split_whitespace().next());
-        let mut transaction = Transaction::new(&*command.identity);
-        let mut payload = vec![
-            ("replica_id", command.replica.to_string()),
-            ("host", host.to_owned()),
-            ("program", program.unwrap_or_default().chars().take(PROGRAM_LETTERS).collect()),
-        ];
-        if let Some(replica) = view.get::<ReplicaObserved>(command.replica.as_str()) {
-            payload.push(("deployment", replica.deployment.to_string()));
-        }
-        transaction.audit("exec", payload);
-        self.parts().store.propose(transaction).await.map(|_| ()).map_err(|error| error.user_error())
-    }
-
     async fn run(
         &self,
-        command: ReplicaCommand,
+        command: ExecSession,
         messages: BoxStream<'static, Result<Option<v1::ExecRequest>, Status>>,
     ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
         let (messages, failure) = split_failure(messages);
@@ -134,22 +124,6 @@ impl Api {
 
 fn malformed(text: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, text).with("field", "start")
-}
-
-/// Finds the container of a command, and checks that the requester may run commands there.
-fn prepare(view: &View, by: &Requester, start: v1::ExecStart) -> Result<ReplicaCommand, UserError> {
-    if start.command.first().is_none_or(String::is_empty) {
-        return Err(UserError::new(ErrorCode::ValidationFailed, "the command is empty").with("field", "command"));
-    }
-    let (replica, container_id) = target::find(view, &start.target)?;
-    judge_exec(view, (replica, container_id), by)?;
-    Ok(ReplicaCommand {
-        node: replica.node,
-        replica: replica.id.clone(),
-        container_id: container_id.to_owned(),
-        identity: by.identity.clone(),
-        start,
-    })
 }
 
 /// The operator with this name and its present rights.

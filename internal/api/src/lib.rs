@@ -9,6 +9,7 @@ mod access;
 mod answer_stream;
 mod audit;
 mod backup;
+mod blobs;
 mod caller;
 mod certificates;
 mod cluster;
@@ -31,11 +32,13 @@ mod render;
 mod renewal;
 mod replica_reports;
 mod resource_usage;
+mod secrets;
 mod serve;
 mod status_watch;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod volumes;
 mod watch;
 
 use std::sync::Arc;
@@ -54,8 +57,8 @@ pub use access::authorizer::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{
-    Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, LogOptions, NodeNetwork, OtherNodes,
-    ReplicaCommand, ReplicaLogLine,
+    Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, LogOptions, NodeNetwork,
+    OtherNodes, ReplicaLogLine, Subject,
 };
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
 pub use peer_service::{InternalApi, InternalParts, serve_nodes};
@@ -77,6 +80,8 @@ pub struct Parts {
     pub consensus: Arc<dyn Consensus>,
     /// Admits nodes and operators. Absent until the node belongs to a cluster.
     pub enrolment: Option<Enrolment>,
+    /// The archives of projects. Absent until the node belongs to a cluster.
+    pub blobs: Option<Arc<jaco_blobs::Blobs>>,
     /// This daemon's loops, log and metrics.
     pub diagnostics: Arc<dyn Diagnostics>,
     /// The daemons of other nodes.
@@ -98,6 +103,10 @@ pub struct Parts {
 }
 
 impl Parts {
+    fn blobs(&self) -> Result<&Arc<jaco_blobs::Blobs>, UserError> {
+        self.blobs.as_ref().ok_or_else(uninitialized)
+    }
+
     fn enrolment(&self) -> Result<&Enrolment, UserError> {
         self.enrolment.as_ref().ok_or_else(uninitialized)
     }

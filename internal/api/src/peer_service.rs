@@ -26,7 +26,8 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::Api;
 use crate::access::judge_node;
 use crate::access::node_gate::NodeGate;
-use crate::answer_stream::AnswerStream;
+use crate::answer_stream::{Answer, AnswerStream, answer};
+use crate::blobs::blob_ids;
 use crate::connections::closing::ClosingConnection;
 use crate::connections::tls_listener::{PortLimits, TlsConnection, TlsPeer, accept};
 use crate::serve::ServeError;
@@ -307,6 +308,33 @@ impl Internal for InternalApi {
         self.caller(&request)?;
         let tried = self.daemon()?.api.parts().network.try_connection(request.into_inner()).await;
         tried.map(Response::new).map_err(|error| to_status(&error))
+    }
+
+    async fn read_blob(&self, request: Request<v1::BlobPiece>) -> Answer<v1::BlobPiece> {
+        self.caller(&request)?;
+        let (parts, piece) = (self.daemon()?.api.parts(), request.into_inner());
+        answer(async {
+            Ok(v1::BlobPiece { data: parts.blobs()?.read(piece.blob.parse()?, piece.offset).await?, ..piece })
+        })
+        .await
+    }
+
+    async fn fetch_blobs(&self, request: Request<v1::BlobList>) -> Answer<v1::ReplicateResponse> {
+        let (caller, parts) = (self.caller(&request)?, self.daemon()?.api.parts());
+        answer(async {
+            parts
+                .blobs()?
+                .fetch(&blob_ids(request.into_inner())?, Some(caller.node))
+                .await
+                .map(|()| v1::ReplicateResponse { done: true })
+        })
+        .await
+    }
+
+    async fn list_volumes(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
+        self.caller(&request)?;
+        let volumes = self.daemon()?.api.parts().containers.volumes();
+        answer(async { Ok(v1::ListVolumesResponse { volumes: volumes.await?, ..Default::default() }) }).await
     }
 
     type ExecStream = AnswerStream<v1::ExecResponse>;

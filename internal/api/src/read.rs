@@ -140,7 +140,8 @@ impl Api {
             jaco_yaml: redact::jaco(
                 &clear.jaco_yaml,
                 reader,
-                clear.spec.routes.iter().any(|route| route.options.has_secrets()),
+                clear.spec.routes.iter().any(|route| route.options.has_secrets())
+                    || clear.jaco_yaml.contains("pre_backup"),
             ),
             compose_yaml: redact::compose(&clear.compose_yaml, reader),
         })

@@ -69,7 +69,7 @@ fn hide_route_secrets(node: &mut Node, parent: &str, is_secret: bool) {
         Value::Map(entries) => {
             for entry in entries {
                 let key = entry.key.as_str();
-                let holds_secrets = matches!((parent, key), (_, "basic_auth") | ("request", "set"))
+                let holds_secrets = matches!((parent, key), (_, "basic_auth" | "pre_backup") | ("request", "set"))
                     || (key.starts_with("x-") && parent != "set");
                 hide_route_secrets(&mut entry.value, key, is_secret || holds_secrets);
             }
@@ -113,7 +113,10 @@ impl Redaction {
             Value::Map(entries) => {
                 for entry in entries.iter_mut().filter(|entry| entry.key != MARKS) {
                     let is_variables = is_variables || is_for_variables(&entry.key);
-                    let is_hidden = is_secret_name(&entry.key) || is_variables && self.reader == Reader::Viewer;
+                    // These hold a config's text, and mount options with a password.
+                    let is_free_text = matches!(entry.key.as_str(), "content" | "o") && self.reader == Reader::Viewer;
+                    let is_hidden =
+                        is_secret_name(&entry.key) || is_free_text || is_variables && self.reader == Reader::Viewer;
                     match &mut entry.value.value {
                         Value::Scalar(scalar) if is_hidden => HIDDEN.clone_into(&mut scalar.text),
                         Value::Scalar(_) | Value::List(_) | Value::Map(_) => {

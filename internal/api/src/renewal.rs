@@ -44,6 +44,18 @@ impl Internal for Renewal {
     type LogsStream = AnswerStream<v1::LogsResponse>;
     type ExecStream = AnswerStream<v1::ExecResponse>;
 
+    async fn read_blob(&self, _: Request<v1::BlobPiece>) -> Result<Response<v1::BlobPiece>, Status> {
+        not_here()
+    }
+
+    async fn fetch_blobs(&self, _: Request<v1::BlobList>) -> Result<Response<v1::ReplicateResponse>, Status> {
+        not_here()
+    }
+
+    async fn list_volumes(&self, _: Request<v1::ListRequest>) -> Result<Response<v1::ListVolumesResponse>, Status> {
+        not_here()
+    }
+
     async fn peer(&self, _: Request<v1::PeerMessage>) -> Result<Response<v1::PeerMessage>, Status> {
         not_here()
     }

@@ -8,14 +8,19 @@ use std::time::Duration;
 
 use jaco_identity::Acceptor;
 use jaco_proto::v1::audit_server::AuditServer;
+use jaco_proto::v1::blobs_server::BlobsServer;
 use jaco_proto::v1::certificates_server::CertificatesServer;
 use jaco_proto::v1::cluster_server::ClusterServer;
 use jaco_proto::v1::deploy_server::DeployServer;
 use jaco_proto::v1::internal_server::InternalServer;
 use jaco_proto::v1::networks_server::NetworksServer;
+use jaco_proto::v1::node_labels_server::NodeLabelsServer;
 use jaco_proto::v1::node_server::NodeServer;
+use jaco_proto::v1::registry_server::RegistryServer;
+use jaco_proto::v1::secrets_server::SecretsServer;
 use jaco_proto::v1::settings_server::SettingsServer;
 use jaco_proto::v1::tokens_server::TokensServer;
+use jaco_proto::v1::volumes_server::VolumesServer;
 use jaco_proto::v1::watch_server::WatchServer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
@@ -129,6 +134,11 @@ where
         .add_service(AuditServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(deploy)
+        .add_service(BlobsServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(NodeLabelsServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(VolumesServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(InternalServer::new(Renewal(api.clone())).max_decoding_message_size(largest))
         .add_service(NodeServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(CertificatesServer::new(api.clone()).max_decoding_message_size(largest))

@@ -65,6 +65,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         node: NodeId(1),
         hostname: Hostname::new("node-a").unwrap(),
         version: "1.2.3",
+        blobs: None,
     }
 }
 

@@ -7,7 +7,7 @@ use jaco_identity::WebFacts;
 use jaco_state::View;
 use jaco_types::{AcmeAccount, AcmeSettings, Claim, ClaimKind, IssuedCertificate, UserError, is_email_address};
 
-use crate::job::{Job, cannot_seal};
+use crate::job::{Job, key_error};
 use crate::plan;
 use crate::settings::decode_hmac_key;
 use failure::OrderError;
@@ -58,9 +58,9 @@ impl<'a> Session<'a> {
             }
         }
         let view = job.issuer.store.view();
-        let stored = view.get::<AcmeAccount>(&account_name).ok_or_else(|| cannot_seal("the account is gone"))?;
-        let credentials = serde_json::from_str(job.open(&view, stored, &stored.credentials)?.reveal())
-            .map_err(|_| cannot_seal("the account is damaged"))?;
+        let stored = view.get::<AcmeAccount>(&account_name).ok_or_else(|| key_error("the account is gone"))?;
+        let credentials = serde_json::from_str(job.unseal(&view, stored, &stored.credentials)?.reveal())
+            .map_err(|_| key_error("the account is damaged"))?;
         let account = Account::builder_with_http(Box::new(https.clone())).from_credentials(credentials).await?;
         Ok(Session { job, settings, account, account_name, https: https.clone() })
     }
@@ -108,7 +108,7 @@ async fn create_account(
     name: &str,
 ) -> Result<(), OrderError> {
     let hmac_key =
-        settings.eab_hmac_key.as_ref().map(|key| job.open(&job.issuer.store.view(), settings, key)).transpose()?;
+        settings.eab_hmac_key.as_ref().map(|key| job.unseal(&job.issuer.store.view(), settings, key)).transpose()?;
     let binding = hmac_key
         .and_then(|key| decode_hmac_key(key.reveal()))
         .map(|key| ExternalAccountKey::new(settings.eab_key_id.clone(), &key));
@@ -118,9 +118,9 @@ async fn create_account(
     let (account, credentials) = Account::builder_with_http(Box::new(https.clone()))
         .create(&new, directory.to_owned(), binding.as_ref())
         .await?;
-    let credentials = serde_json::to_string(&credentials).map_err(cannot_seal)?.into();
+    let credentials = serde_json::to_string(&credentials).map_err(key_error)?.into();
     let stored = job.edit(|edit| {
-        let credentials = edit.keyring.seal_text::<AcmeAccount>(name, &credentials).map_err(cannot_seal)?;
+        let credentials = edit.keyring.seal_text::<AcmeAccount>(name, &credentials).map_err(key_error)?;
         edit.transaction.check_absent::<AcmeAccount>(name).put(AcmeAccount {
             name: name.to_owned(),
             url: account.id().to_owned(),

@@ -10,7 +10,7 @@ use jaco_types::{
     CLUSTER_KEY, ClusterMeta, CustomCertificate, Domain, ErrorCode, InternalAuthority, ManagedCertificate, UserError,
 };
 
-use crate::job::{cannot_seal, seal_certificate};
+use crate::job::{key_error, seal_certificate};
 use crate::plan::{MINUTE_MS, list};
 use crate::settings;
 use crate::status::date;
@@ -147,10 +147,10 @@ fn retry(transaction: &mut Transaction, view: &View, domain: &Domain, now_ms: u6
         let text = format!("{domain} has no failed order; `jaco certificate list` shows its state");
         return Err(UserError::new(ErrorCode::CertificateNotFound, text).with("domain", domain));
     };
-    if failure.retry_after_ms > now_ms {
+    if failure.retry_not_before_ms > now_ms {
         let text = format!(
             "the CA's limits allow no order for {domain} before {}; it is made then",
-            date(failure.retry_after_ms)
+            date(failure.retry_not_before_ms)
         );
         return Err(UserError::new(ErrorCode::CertFailed, text).with("domain", domain));
     }
@@ -185,7 +185,7 @@ fn authority(
     }
     // Clients may have the roots of several clusters installed, and tell them apart by name.
     let root = WebCertificate::new_root(&format!("JACO internal {:08x}", rand::random::<u32>()), domains, now_ms)
-        .map_err(cannot_seal)?;
+        .map_err(key_error)?;
     let root = seal_certificate::<InternalAuthority>(keyring, CLUSTER_KEY, &root, now_ms)?;
     transaction.check_unchanged::<InternalAuthority>(CLUSTER_KEY, view.version::<InternalAuthority>(CLUSTER_KEY));
     transaction

@@ -17,7 +17,7 @@ use jaco_types::{
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::acme::hook::DnsHook;
-use crate::job::{Goal, Job, Work, cannot_seal};
+use crate::job::{Goal, Job, Work, key_error};
 use crate::plan::{self, DAY_MS, Staging, Supply};
 use crate::status::statuses;
 
@@ -91,12 +91,12 @@ impl Issuer {
         }
         let tickets = view.get::<TicketSecrets>(CLUSTER_KEY);
         if !domains.is_empty() && tickets.is_none_or(|tickets| now_ms.abs_diff(tickets.made_at_ms) >= DAY_MS) {
-            let secret = SessionTickets::new_secret().map_err(cannot_seal)?;
+            let secret = SessionTickets::new_secret().map_err(key_error)?;
             let sealed = self
                 .sealing
                 .keyring_for(&mut transaction, view)?
                 .seal_text::<TicketSecrets>(CLUSTER_KEY, &secret)
-                .map_err(cannot_seal)?;
+                .map_err(key_error)?;
             let secrets =
                 [sealed].into_iter().chain(tickets.and_then(|tickets| tickets.secrets.first().cloned())).collect();
             transaction.check_unchanged::<TicketSecrets>(CLUSTER_KEY, view.version::<TicketSecrets>(CLUSTER_KEY));

@@ -58,7 +58,7 @@ pub(crate) struct Edit<'a> {
     pub(crate) keyring: Keyring,
 }
 
-pub(crate) fn cannot_seal(reason: impl std::fmt::Display) -> UserError {
+pub(crate) fn key_error(reason: impl std::fmt::Display) -> UserError {
     UserError::internal("a key cannot be made, sealed or opened on this node", reason)
 }
 
@@ -70,8 +70,8 @@ pub(crate) fn seal_certificate<T: Stored>(
     now_ms: u64,
 ) -> Result<IssuedCertificate, UserError> {
     let WebFacts { chain, issuer, serial, not_before_ms, not_after_ms, .. } =
-        WebFacts::read(&certificate.chain).map_err(cannot_seal)?;
-    let key = keyring.seal_text::<T>(record_key, &certificate.key).map_err(cannot_seal)?;
+        WebFacts::read(&certificate.chain).map_err(key_error)?;
+    let key = keyring.seal_text::<T>(record_key, &certificate.key).map_err(key_error)?;
     Ok(IssuedCertificate { chain, key, issuer, serial, not_before_ms, not_after_ms, stored_at_ms: now_ms })
 }
 
@@ -103,13 +103,13 @@ impl Job {
         view.get(self.domain.as_str()).cloned().unwrap_or_else(|| ManagedCertificate::new(self.domain.clone()))
     }
 
-    pub(crate) fn open<T: Stored>(
+    pub(crate) fn unseal<T: Stored>(
         &self,
         view: &View,
         record: &T,
         value: &SealedValue,
     ) -> Result<SecretText, UserError> {
-        self.issuer.sealing.keyring(view)?.open_text(record, value).map_err(cannot_seal)
+        self.issuer.sealing.keyring(view)?.open_text(record, value).map_err(key_error)
     }
 
     /// Changes the domain's record, unless another leader has taken over.
@@ -138,7 +138,7 @@ impl Job {
         let view = self.issuer.store.view();
         let Some(authority) = view.get::<InternalAuthority>(CLUSTER_KEY) else { return Ok(()) };
         let now_ms = self.issuer.clock.now_ms();
-        // A clock by which the present certificate is valid is near enough.
+        // A wrong clock makes a good certificate look invalid, so the leader's clock is checked only then.
         let looks_invalid = self
             .record(&view)
             .issued
@@ -151,9 +151,9 @@ impl Job {
         }
         let root = WebCertificate {
             chain: authority.root.chain.clone(),
-            key: self.open(&view, authority, &authority.root.key)?,
+            key: self.unseal(&view, authority, &authority.root.key)?,
         };
-        self.store_certificate(&root.issue(&self.domain, now_ms).map_err(cannot_seal)?, "internal").await
+        self.store_certificate(&root.issue(&self.domain, now_ms).map_err(key_error)?, "internal").await
     }
 
     async fn order(&self, settings: &AcmeSettings, record: &ManagedCertificate) -> Result<Duration, UserError> {
@@ -257,7 +257,9 @@ impl Job {
             count,
             at_ms,
             backoff_until_ms: at_ms + backoff_ms,
-            retry_after_ms: failure.retry_after.map_or(0, |wait| at_ms + longest_wait_ms.min(wait.as_millis() as u64)),
+            retry_not_before_ms: failure
+                .retry_after
+                .map_or(0, |wait| at_ms + longest_wait_ms.min(wait.as_millis() as u64)),
             source: self.goal.source.clone(),
             settings_version: self.goal.settings_version,
         }

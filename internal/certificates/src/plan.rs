@@ -125,7 +125,9 @@ fn internal_supply<'a>(authority: Option<&InternalAuthority>, domain: &Domain) -
                 "the internal authority signs only for {zones}; a new root is needed: `jaco certificate authority --replace --domains {zones},{zone}`"
             )
         }
-        None => format!("there is no internal authority yet; run `jaco certificate authority --domains {zone}`"),
+        None => format!(
+            "there is no internal authority yet; name all your private zones at once, with commas, in `jaco certificate authority --domains {zone}`"
+        ),
     };
     Supply::Blocked { result: "no_authority", advice }
 }
@@ -149,7 +151,7 @@ pub(crate) fn next_attempt_ms(
     let failure =
         record.failure.as_ref().filter(|failure| failure.source == *source && !is_from_future(failure.at_ms, now_ms));
     let pause_end = |failure: &CertificateFailure| {
-        failure.retry_after_ms.max(if failure.settings_version == settings_version {
+        failure.retry_not_before_ms.max(if failure.settings_version == settings_version {
             failure.backoff_until_ms
         } else {
             0
@@ -194,7 +196,8 @@ pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_
     issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.life_ms() / 12))
 }
 
-/// Whether a failure on staging holds production back. Only a failed validation predicts one there, and even that may be staging's own.
+/// Whether a failure on staging holds production back. Only validation and CAA failures are likely to repeat there, and
+/// staging itself may cause them.
 pub(crate) fn holds_production_back(class: FailureClass, failures: u32) -> bool {
     matches!(class, FailureClass::Validation | FailureClass::Caa) && failures < STAGING_TRIES
 }

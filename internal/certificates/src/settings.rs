@@ -10,7 +10,7 @@ use jaco_types::secret::{HIDDEN, SecretText};
 use jaco_types::{AcmeSettings, CLUSTER_KEY, ClusterMeta, UserError, is_email_address};
 
 use crate::change::invalid;
-use crate::job::cannot_seal;
+use crate::job::key_error;
 use crate::plan::LETS_ENCRYPT;
 
 const MAX_VALUE_BYTES: usize = 1024;
@@ -105,7 +105,7 @@ fn set_one(
         "acme_eab_hmac_key" if value.is_empty() => acme.eab_hmac_key = None,
         "acme_eab_hmac_key" => {
             acme.eab_hmac_key =
-                Some(keyring.seal_text::<AcmeSettings>(CLUSTER_KEY, &text()?.into()).map_err(cannot_seal)?)
+                Some(keyring.seal_text::<AcmeSettings>(CLUSTER_KEY, &text()?.into()).map_err(key_error)?)
         }
         "acme_eab_key_id" => acme.eab_key_id = text()?,
         "acme_email" => acme.email = text()?,

@@ -2,6 +2,7 @@
 //!
 //! Each node has one connection for consensus and short calls, and one for its logs. Each command in a container has its own.
 
+mod files;
 mod questions;
 
 use std::collections::HashMap;
@@ -106,6 +107,8 @@ enum Purpose {
     Control,
     /// Logs, whose readers may pause for any time.
     Logs,
+    /// Blobs, which would fill the connection of consensus.
+    Blobs,
 }
 
 /// A connection that many calls share.
@@ -237,6 +240,7 @@ impl NodeClient {
         let flow = match purpose {
             Purpose::Control => Flow::CONTROL,
             Purpose::Logs => Flow::LOGS,
+            Purpose::Blobs => Flow { pinged_when_idle: false, ..Flow::CONTROL },
         };
         let channel = self.channel(node, address, flow, CancellationToken::new())?;
         let shared = Shared { address: address.to_owned(), channel, logs: Arc::new(Semaphore::new(LOGS)) };

@@ -2,13 +2,18 @@
 
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::audit_client::AuditClient;
+use jaco_proto::v1::blobs_client::BlobsClient;
 use jaco_proto::v1::certificates_client::CertificatesClient;
 use jaco_proto::v1::cluster_client::ClusterClient;
 use jaco_proto::v1::deploy_client::DeployClient;
 use jaco_proto::v1::networks_client::NetworksClient;
 use jaco_proto::v1::node_client::NodeClient;
+use jaco_proto::v1::node_labels_client::NodeLabelsClient;
+use jaco_proto::v1::registry_client::RegistryClient;
+use jaco_proto::v1::secrets_client::SecretsClient;
 use jaco_proto::v1::settings_client::SettingsClient;
 use jaco_proto::v1::tokens_client::TokensClient;
+use jaco_proto::v1::volumes_client::VolumesClient;
 use jaco_proto::v1::watch_client::WatchClient;
 use jaco_proto::v1::*;
 use jaco_types::UserError;
@@ -93,6 +98,25 @@ calls! {
     pub get_authority = CertificatesClient.get_authority(GetAuthorityRequest) -> InternalAuthority, Read;
     /// The settings of the cluster.
     pub get_settings = SettingsClient.get(GetSettingsRequest) -> SettingsResponse, Read;
+    /// The blobs that the node lacks.
+    pub lacking_blobs = BlobsClient.lacking(BlobList) -> BlobList, Read;
+    /// Stores a piece of a blob. Repeating it does no harm.
+    pub write_blob = BlobsClient.write(BlobPiece) -> WriteBlobResponse, Read;
+    /// Copies blobs to a majority, or a part of them.
+    pub replicate_blobs = BlobsClient.replicate(BlobList) -> ReplicateResponse, Read;
+    /// The secrets of the cluster, without their values.
+    pub secret_list = SecretsClient.list(ListRequest) -> ListSecretsResponse, Read;
+    /// The registry logins, without their passwords.
+    pub registry_list = RegistryClient.list(ListRequest) -> ListLoginsResponse, Read;
+    /// The labels of a node.
+    pub node_labels = NodeLabelsClient.get(NodeLabelsRequest) -> NodeLabelsResponse, Read;
+    /// The volumes of all nodes.
+    pub volume_list = VolumesClient.list(ListRequest) -> ListVolumesResponse, Read;
+    pub(crate) secret_set_with_id = SecretsClient.set(SetSecretRequest) -> SetSecretResponse, Deduplicated;
+    pub(crate) secret_remove_with_id = SecretsClient.remove(RemoveRequest) -> RemoveResponse, Deduplicated;
+    pub(crate) registry_login_with_id = RegistryClient.login(LoginRequest) -> RegistryLogin, Deduplicated;
+    pub(crate) registry_logout_with_id = RegistryClient.logout(RemoveRequest) -> RemoveResponse, Deduplicated;
+    pub(crate) label_node_with_id = NodeLabelsClient.change(NodeLabelsRequest) -> NodeLabelsResponse, Deduplicated;
     pub(crate) certificate_add_with_id = CertificatesClient.add(AddCertificateRequest) -> AddCertificateResponse, Deduplicated;
     pub(crate) certificate_remove_with_id = CertificatesClient.remove(ChangeCertificateRequest) -> ChangeCertificateResponse, Deduplicated;
     pub(crate) certificate_retry_with_id = CertificatesClient.retry(ChangeCertificateRequest) -> ChangeCertificateResponse, Deduplicated;
@@ -127,6 +151,16 @@ macro_rules! changes {
 }
 
 changes! {
+    /// Stores a secret.
+    secret_set = secret_set_with_id(SetSecretRequest) -> SetSecretResponse;
+    /// Removes a secret.
+    secret_remove = secret_remove_with_id(RemoveRequest) -> RemoveResponse;
+    /// Stores a registry login.
+    registry_login = registry_login_with_id(LoginRequest) -> RegistryLogin;
+    /// Removes a registry login.
+    registry_logout = registry_logout_with_id(RemoveRequest) -> RemoveResponse;
+    /// Changes the labels of a node.
+    label_node = label_node_with_id(NodeLabelsRequest) -> NodeLabelsResponse;
     /// Adds a custom certificate.
     certificate_add = certificate_add_with_id(AddCertificateRequest) -> AddCertificateResponse;
     /// Removes a custom certificate.

@@ -1,13 +1,14 @@
 //! Writes and reads backups: the whole state of the store at one log index, as one file.
 //!
 //! Layout: a gzipped tar with two files in this order, `meta.json` ([`BackupMeta`]) and `snapshot.bin` (the state as
-//! [`jaco_state`] writes a snapshot). Sealed values stay sealed in it, and only the recovery key opens them.
+//! [`jaco_state`] writes a snapshot). Sealed values stay sealed in it, and only the recovery key opens them. The sealed pieces of project files follow.
 //!
 //! Invariants:
 //! - The bytes are produced while they are sent; neither the archive nor the state's stream is held in memory or in a file.
 //! - [`read_backup`] returns a complete and checked state, or an error. It checks lengths, the checksums of snapshot
 //!   and archive, and that nothing follows the archive.
 
+mod project_files;
 mod read;
 mod write;
 
@@ -15,6 +16,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use project_files::{BlobPiece, blobs_to_back_up};
 pub use read::{Backup, ReadBackupError, Reader, read_backup};
 pub use write::{BackupOrigin, BackupSummary, write_backup};
 

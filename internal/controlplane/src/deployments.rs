@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::feature_level::SERVICE_CHANGES_LEVEL;
 use crate::sealing::{Sealing, cannot_open};
+use crate::secrets::{update_versions, users_of_secret};
 
 /// Commands that change deployments. Cheap to clone.
 #[derive(Clone)]
@@ -185,6 +186,38 @@ impl Deployments {
         self.stored_change(&self.store.view(), &name, reply, commit.index)
     }
 
+    /// Rolls the services that restart for a new value of this secret, and returns their deployments. A repeated call does what is left.
+    pub async fn restart_for_secret(
+        &self,
+        secret: &jaco_types::SecretName,
+        by: &Requester,
+    ) -> Result<Vec<String>, UserError> {
+        let view = self.store.view();
+        let active = users_of_secret(&view, secret).filter_map(|spec| view.active_spec(&spec.name));
+        let mut outdated: Vec<String> = active
+            .filter(|spec| update_versions(&view, &mut DeploymentSpec::clone(spec)))
+            .map(|spec| spec.name.to_string())
+            .collect();
+        outdated.dedup();
+        for name in &outdated {
+            let command = ServicesCommand {
+                deployment: name.clone(),
+                change: ServiceChange::NewSecrets,
+                max_replicas: u64::MAX,
+                by: by.clone(),
+                request_id: None,
+            };
+            self.change_services(&command).await.map_err(|error| UserError {
+                message: format!(
+                    "the secret is stored, but {name} was not restarted, so run the command again: {}",
+                    error.message
+                ),
+                ..error
+            })?;
+        }
+        Ok(outdated)
+    }
+
     /// The request that applies the active revision with the change.
     fn changed_request(
         &self,
@@ -200,8 +233,12 @@ impl Deployments {
         let active = self.stored(view, name, Some(deployment.active_revision))?;
         let active = active.ok_or_else(|| missing(name, deployment.active_revision))?;
         command.change.check_data(view, name)?;
+        let mut spec = command.change.apply_to(&active.spec, command.max_replicas)?;
+        if command.change == ServiceChange::NewSecrets {
+            update_versions(view, &mut spec);
+        }
         Ok(ApplyRequest {
-            spec: Arc::new(command.change.apply_to(&active.spec, command.max_replicas)?),
+            spec: Arc::new(spec),
             jaco_yaml: active.jaco_yaml,
             compose_yaml: active.compose_yaml,
             by: command.by.clone(),
@@ -262,7 +299,7 @@ impl Deployments {
             Ok(Some(commit)) => commit,
             Ok(None) => return Err(UserError::internal("nothing was proposed", "the decision was empty")),
             // The request may have been committed already, which makes a repeat impossible. Then that commit is the answer.
-            Err(UpdateError::Plan(refusal)) => {
+            Err(UpdateError::<UserError>::Plan(refusal)) => {
                 request_id.and_then(|id| self.store.view().commit_of(&id)).ok_or(refusal)?
             }
             Err(error) => return Err(error.into_user_error()),

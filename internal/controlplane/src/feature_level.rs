@@ -1,7 +1,7 @@
 //! Lists what each feature level of a cluster has brought. During an upgrade the cluster keeps the level that all its nodes support.
 //!
 //! Level 3 has brought the mesh: see [`jaco_types::ClusterMeta::has_mesh`]. Level 4 has brought HTTPS: see
-//! [`jaco_types::ClusterMeta::has_https`].
+//! [`jaco_types::ClusterMeta::has_https`]. Level 5 has brought project files and secrets: see [`jaco_types::ClusterMeta::PROJECTS_LEVEL`].
 
 /// First feature level with public names in the records of nodes. A node of a lower level would lose them when it
 /// writes such a record.

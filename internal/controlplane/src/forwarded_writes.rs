@@ -170,7 +170,7 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };
     match kind {
-        Kind::NodeStatus | Kind::NodeSchedulability => own_key() && change.record.is_some(),
+        Kind::NodeStatus | Kind::NodeSchedulability | Kind::HostPaths => own_key() && change.record.is_some(),
         Kind::ReplicaObserved => {
             let before = view.get::<ReplicaObserved>(change.key).map(|observed| observed.node);
             let desired = view.get::<ReplicaDesired>(change.key).map(|desired| desired.node);
@@ -224,6 +224,8 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         | Kind::AcmeSettings
         | Kind::InternalAuthority
         | Kind::TicketSecrets
+        | Kind::Secret
+        | Kind::RegistryCredential
         | Kind::NodeOperation => false,
     }
 }

@@ -19,13 +19,15 @@ mod scheduling;
 mod sealed_records;
 mod sealed_revisions;
 mod sealing;
+mod secrets;
 mod sessions;
 #[cfg(test)]
 mod testing;
 
 pub use authority_change::{EndsWithAuthority, reported_authorities};
 pub use backup::{
-    BACKUP_SCHEMA, Backup, BackupMeta, BackupOrigin, BackupSummary, ReadBackupError, Reader, read_backup, write_backup,
+    BACKUP_SCHEMA, Backup, BackupMeta, BackupOrigin, BackupSummary, BlobPiece, ReadBackupError, Reader,
+    blobs_to_back_up, read_backup, write_backup,
 };
 pub use deployments::{Applied, ApplyCommand, Deployments, ServiceChange, ServicesCommand};
 pub use enrolment::{
@@ -35,7 +37,10 @@ pub use enrolment::{
 pub use follow::wake_on_changes;
 pub use forwarded_writes::ClusterWrites;
 pub use founding::JoiningMachine;
-pub use jaco_scheduler::intent::{NewToken, judge_exec};
+pub use jaco_scheduler::intent::{
+    AllowedBinds, NewToken, VolumeMove, check_projects_level, data_nodes, find_node, judge_exec, judge_host_access,
+    one_off_node,
+};
 pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};
 pub use membership_loop::{
     LEADER_LOOPS, LeaderLoops, LivenessPass, MembershipPass, MembershipPassError, OperationsPass, RaftMembership,
@@ -47,6 +52,7 @@ pub use restore::{Recovered, Recovery, Restore, Staging, open_with_recovery_key}
 pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};
 pub use sealing::{AUTHORITY_KEY, Sealing, first_data_key};
+pub use secrets::{RecordChange, fill_secrets, users_of_secret};
 pub use sessions::{
     BootClock, CLOCK_SKEW, DialError, HEARTBEAT, HostSampler, Lease, NodeReport, NodeSample, SessionClient,
     SessionDialer, SessionEvents, SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions,

@@ -32,6 +32,8 @@ pub(crate) struct Bridges {
     pub(crate) assignments: Assignments,
     /// One change at a time for each network, by its engine name.
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    /// The networks that were prepared for a one-off container, which no record names, and when.
+    one_offs: Mutex<BTreeMap<String, tokio::time::Instant>>,
 }
 
 /// The networks that the replicas of a node need; `None` while the spec of one is missing.
@@ -57,7 +59,12 @@ pub(crate) fn needed_by(view: &View, replica: &ReplicaDesired) -> Option<Vec<(Sc
 
 impl Bridges {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Bridges { assignments: Assignments::new(Arc::clone(&shared)), shared, locks: Mutex::default() }
+        Bridges {
+            assignments: Assignments::new(Arc::clone(&shared)),
+            shared,
+            locks: Mutex::default(),
+            one_offs: Mutex::default(),
+        }
     }
 
     fn engine(&self) -> &dyn Engine {
@@ -284,7 +291,25 @@ impl Bridges {
 
     /// The engine names of the networks that containers are in.
     pub(crate) fn in_use(&self) -> BTreeSet<String> {
-        self.shared.local.borrow().containers().flat_map(|container| container.addresses.keys().cloned()).collect()
+        const UNTIL_CREATED: std::time::Duration = std::time::Duration::from_secs(60);
+        let mut one_offs = self.one_offs.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        one_offs.retain(|_, since| since.elapsed() < UNTIL_CREATED);
+        self.shared
+            .local
+            .borrow()
+            .containers()
+            .flat_map(|container| container.addresses.keys())
+            .chain(one_offs.keys())
+            .cloned()
+            .collect()
+    }
+
+    /// Keeps a network until the one-off container that needs it exists.
+    pub(crate) fn keep_for_one_off(&self, scope: &Scope) {
+        self.one_offs
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+            .insert(scope.engine_name(), tokio::time::Instant::now());
     }
 
     /// Removes a network that no replica needs and no container is in, and then its record.

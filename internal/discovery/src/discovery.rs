@@ -126,6 +126,10 @@ impl Networks for Discovery {
                 )));
             };
             for (scope, settings) in &networks {
+                // Only a one-off container has no generation.
+                if replica.generation == 0 {
+                    self.bridges.keep_for_one_off(scope);
+                }
                 self.bridges.ensure(cluster, scope, settings, None).await?;
             }
             self.bridges.assignments.write_file(&store.view(), spec, service)?;

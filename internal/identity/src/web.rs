@@ -1,4 +1,4 @@
-//! Reads, requests and issues the certificates of web sites. They have nothing to do with the cluster's own authority.
+//! Reads, requests and issues the certificates of web sites. Their roots are separate from the authority that signs for nodes.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -73,7 +73,9 @@ pub(crate) fn read_chain(text: &str) -> Result<Vec<CertificateDer<'static>>, Web
 }
 
 fn no_certificate() -> WebError {
-    WebError::of("there is no certificate in PEM form (-----BEGIN CERTIFICATE-----)")
+    WebError::of(
+        "there is no certificate in PEM form (-----BEGIN CERTIFICATE-----); its file comes before that of the key",
+    )
 }
 
 fn parse<'a>(chain: &'a [CertificateDer<'_>]) -> Result<Vec<X509Certificate<'a>>, WebError> {

@@ -26,7 +26,7 @@ pub struct SpecDiff {
 /// A part of a deployment that has a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Object {
-    /// `service`, `network`, `volume`, `route` or `deployment`.
+    /// `service`, `network`, `volume`, `secret`, `config`, `route` or `deployment`.
     pub kind: &'static str,
     /// Its name; for a route, its domain and path.
     pub name: String,
@@ -142,7 +142,9 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
             variables: service.hidden_environment.iter().map(String::as_str).collect(),
             fields: marked.get(name.as_str()).cloned().unwrap_or_default(),
         };
-        let mut fields = fields(service, &secrets);
+        let (settings, files) = without_contents(spec, service);
+        let mut fields = fields(&settings, &secrets);
+        fields.extend(files);
         // A spec leaves out the default placement. It is listed here, so that a change from or to it shows both values.
         fields.insert("placement".to_owned(), visible(placement_text(&service.placement)));
         // `restarts` counts `jaco restart`, which no file has; the list of restarted services shows its effect.
@@ -155,7 +157,19 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
         objects.insert(("network", name.to_string()), fields(network, &none));
     }
     for (name, volume) in &spec.volumes {
-        objects.insert(("volume", name.to_string()), fields(volume, &none));
+        objects.insert(
+            ("volume", name.to_string()),
+            fields(&jaco_types::VolumeSpec { project: None, ..volume.clone() }, &none),
+        );
+    }
+    for (key, secret) in &spec.secrets {
+        let (kind, name) = key
+            .strip_prefix("configs.")
+            .map_or(("secret", key.trim_start_matches("secrets.")), |name| ("config", name));
+        objects.insert(
+            (kind, name.to_owned()),
+            [("value".to_owned(), FieldValue { text: secret.version.to_string(), shown: None })].into(),
+        );
     }
     for route in &spec.routes {
         let path = if route.path.is_empty() { "/" } else { &route.path };
@@ -164,6 +178,27 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
         objects.insert(("route", format!("{}{path}", route.domain)), fields);
     }
     objects
+}
+
+/// Separates a service's settings from the digests of its files, so that an edited file is one short line.
+fn without_contents(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpec, Fields) {
+    let (mut settings, mut files) = (service.clone(), Fields::new());
+    let digest = |blob: &jaco_types::BlobId| FieldValue {
+        text: blob.to_string(),
+        shown: Some(format!("{:.12}", blob.as_str())),
+    };
+    for mount in &mut settings.container.mounts {
+        if let jaco_types::Mount::Project(mount) = mount {
+            files.extend(mount.content.take().map(|content| (mount.source.clone(), digest(content.blob()))));
+        }
+    }
+    for (key, seed) in std::mem::take(&mut settings.container.seeds) {
+        files.extend(
+            spec.volumes.get(&key).and_then(|volume| Some((volume.project.as_ref()?.path.clone(), digest(&seed)))),
+        );
+    }
+    settings.container.secrets.iter_mut().for_each(|mount| mount.version = 0);
+    (settings, files)
 }
 
 fn visible(text: String) -> FieldValue {
@@ -240,7 +275,7 @@ impl Secrets<'_> {
         let (field, name) = path.split_once('.').unwrap_or((path, ""));
         match field {
             "environment" => self.variables.contains(name) || is_secret_name(name),
-            "basic_auth" => true,
+            "basic_auth" | "hooks" | "driver_opts" | "deploy_labels" => true,
             "request_headers" => name.starts_with("set."),
             "labels" | "annotations" | "logging" => self.fields.contains(field) || is_secret_name(name),
             _ => self.fields.contains(field),

@@ -13,6 +13,7 @@ pub mod interpolate;
 pub mod jaco_yaml;
 mod merge;
 pub mod model;
+pub mod project_paths;
 pub mod reading;
 mod resolve;
 mod source;

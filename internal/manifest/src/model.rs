@@ -11,9 +11,12 @@ mod devices;
 mod draft;
 mod health;
 mod ipam;
+mod lifecycle;
 mod limits;
 mod mounts;
+mod node_rules;
 mod ports;
+mod secrets;
 mod service;
 mod settings;
 #[cfg(test)]
@@ -22,7 +25,10 @@ mod top;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{DeploymentSpec, ErrorCode, NetworkAttachment, NetworkName, Placement, ServiceName, ServiceSpec};
+use jaco_types::{
+    DependencyCondition, DeploymentSpec, ErrorCode, NetworkAttachment, NetworkName, Placement, RestartMode,
+    ServiceName, ServiceSpec,
+};
 
 use crate::jaco_yaml::JacoFile;
 pub use crate::reading::MAX_PORTS;
@@ -65,6 +71,9 @@ pub fn build(
     parts.override_services(&mut report, jaco);
     let networks = parts.networks(&mut report);
     let volumes = parts.volumes(&mut report);
+    let used = parts.drafts.values().flat_map(|placed| placed.draft.secrets.clone()).collect();
+    let secrets = secrets::declared(&mut report, &parts.secrets, &used);
+    parts.let_awaited_services_end(&mut report);
     check::all(&mut report, &root, jaco, &parts.drafts, options);
     if report.has_errors() {
         return None;
@@ -72,7 +81,7 @@ pub fn build(
     let name = jaco.deployment.clone()?;
     let services = parts.drafts.into_iter().map(|(name, placed)| (name, placed.into_spec())).collect();
     let routes = jaco.routes.iter().map(|route| route.spec.clone()).collect();
-    Some(DeploymentSpec { name, services, networks, volumes, routes, acme_email: jaco.acme_email.clone() })
+    Some(DeploymentSpec { name, services, networks, volumes, routes, acme_email: jaco.acme_email.clone(), secrets })
 }
 
 /// A service with its overrides from `jaco.yaml`.
@@ -83,6 +92,7 @@ pub(crate) struct ServiceWithOverrides {
     exclusive: bool,
     keep_client_address: bool,
     reschedule: jaco_types::Reschedule,
+    on_secret_change: jaco_types::OnSecretChange,
     /// Where its count and placement are written.
     spot: FieldPosition,
 }
@@ -98,6 +108,7 @@ impl ServiceWithOverrides {
             exclusive: false,
             keep_client_address: false,
             reschedule: jaco_types::Reschedule::Auto,
+            on_secret_change: Default::default(),
             spot,
         }
     }
@@ -109,13 +120,18 @@ impl ServiceWithOverrides {
             |p: &ports::Port| jaco_types::PublishedPort { protocol: p.protocol, host_port: p.host, target: p.target };
         let mut ports: Vec<_> = self.draft.ports.iter().map(published).collect();
         ports.sort();
+        let (restart, restart_limits) = self.draft.restart.unwrap_or_default();
         let replicas = if self.placement == Placement::Global { 1 } else { self.replicas };
         ServiceSpec {
             replicas,
             placement: self.placement,
             exclusive: self.exclusive,
             reschedule: self.reschedule,
-            restart: jaco_types::RestartMode::Always,
+            restart,
+            restart_limits,
+            node_rules: self.draft.node_rules,
+            deploy_labels: self.draft.deploy_labels.into_iter().map(|(name, value)| (name, value.into())).collect(),
+            on_secret_change: self.on_secret_change,
             pull_policy: self.draft.pull_policy,
             depends_on: self.draft.depends_on.into_iter().map(|(name, (dependency, _))| (name, dependency)).collect(),
             ports,
@@ -135,11 +151,14 @@ struct Parts<'a> {
     drafts: BTreeMap<ServiceName, ServiceWithOverrides>,
     networks: Option<Field<'a>>,
     volumes: Option<Field<'a>>,
+    /// The blocks `secrets` and `configs`, with their keys.
+    secrets: Vec<(&'static str, Field<'a>)>,
 }
 
 impl<'a> Parts<'a> {
     fn read(report: &mut Report<'_>, root: &Field<'a>) -> Self {
-        let mut parts = Parts { name: None, drafts: BTreeMap::new(), networks: None, volumes: None };
+        let mut parts =
+            Parts { name: None, drafts: BTreeMap::new(), networks: None, volumes: None, secrets: Vec::new() };
         let mut has_services = false;
         for (key, value) in report.keyed(root, &keys::TOP) {
             match key {
@@ -150,8 +169,7 @@ impl<'a> Parts<'a> {
                 "name" => parts.name = Some(value),
                 "networks" => parts.networks = Some(value),
                 "volumes" => parts.volumes = Some(value),
-                "secrets" => top::files(report, &value, &keys::SECRET, is_used(root, key)),
-                _ => top::files(report, &value, &keys::CONFIG, is_used(root, key)),
+                _ => parts.secrets.push((key, value)),
             }
         }
         if !has_services {
@@ -184,6 +202,8 @@ impl<'a> Parts<'a> {
             placed.spot = overrides.spot.clone();
             placed.exclusive = overrides.exclusive;
             placed.reschedule = overrides.reschedule;
+            placed.on_secret_change = overrides.on_secret_change.clone();
+            placed.draft.container.hooks.pre_backup.extend(overrides.pre_backup.clone());
             if let Some(placement) = &overrides.placement {
                 placed.placement = placement.clone();
                 if *placement == Placement::Global && placed.draft.replicas.is_some() {
@@ -248,6 +268,26 @@ impl<'a> Parts<'a> {
         networks
     }
 
+    /// A service is kept running by default, but not when another one waits for its end.
+    fn let_awaited_services_end(&mut self, report: &mut Report<'_>) {
+        let dependencies = self.drafts.values().flat_map(|placed| placed.draft.depends_on.clone());
+        let awaited: Vec<_> = dependencies
+            .filter(|(_, (dependency, _))| dependency.condition == DependencyCondition::Completed)
+            .collect();
+        for (name, (_, spot)) in awaited {
+            let Some(placed) = self.drafts.get_mut(&name) else { continue };
+            let (mode, _) = placed.draft.restart.get_or_insert((RestartMode::No, Default::default()));
+            if *mode == RestartMode::Always {
+                *mode = RestartMode::OnFailure;
+                report.note(
+                    "restart.awaited",
+                    &spot,
+                    format!("`{name}` is restarted only after a failure, since this service waits for its end"),
+                );
+            }
+        }
+    }
+
     /// Reads the volumes that services mount.
     fn volumes(&self, report: &mut Report<'_>) -> BTreeMap<jaco_types::VolumeName, jaco_types::VolumeSpec> {
         let mut used: BTreeMap<_, Vec<FieldPosition>> = BTreeMap::new();
@@ -258,12 +298,6 @@ impl<'a> Parts<'a> {
         }
         top::volumes(report, self.volumes.as_ref(), &used)
     }
-}
-
-/// Whether any service has this key with a value.
-fn is_used(root: &Field<'_>, key: &str) -> bool {
-    let services = root.node.get("services").map(Node::entries).unwrap_or_default();
-    services.iter().filter_map(|service| service.value.get(key)).any(|node| !Field::root(node).is_off())
 }
 
 fn services(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<ServiceName, ServiceWithOverrides> {

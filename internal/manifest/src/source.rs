@@ -21,6 +21,7 @@ mod render;
 mod tests;
 
 pub use files::{Disk, Files, MapFiles, ReadError};
+pub(crate) use paths::rebased;
 pub(crate) use project::read;
 pub use project::{COMPOSE_NAMES, MAX_TEXT_BYTES, Project, ProjectRequest, read_project};
 pub(crate) use render::{finish_received, marked_service_keys};

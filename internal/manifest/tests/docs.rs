@@ -32,6 +32,11 @@ const TABLES: &[(&str, &Table)] = &[
     ("VOLUME", &keys::VOLUME),
     ("SECRET", &keys::SECRET),
     ("CONFIG", &keys::CONFIG),
+    ("RESTART_POLICY", &keys::RESTART_POLICY),
+    ("PLACEMENT", &keys::PLACEMENT),
+    ("PREFERENCE", &keys::PREFERENCE),
+    ("HOOK", &keys::HOOK),
+    ("SECRET_MOUNT", &keys::SECRET_MOUNT),
 ];
 
 type Rows = BTreeMap<String, String>;

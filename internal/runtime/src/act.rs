@@ -3,6 +3,7 @@
 //! Every step ends in bounded time. Whether it succeeds, fails or is cut short, the next plan can continue from what it leaves behind.
 
 mod create;
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -10,16 +11,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use bollard::models::{ContainerCreateBody, VolumeCreateRequest};
+use bollard::models::ContainerCreateBody;
 use jaco_types::{
-    ClusterMeta, DeploymentSpec, ErrorCode, HostAccess, Mount, ReplicaDesired, ReplicaId, ReplicaState, ServiceName,
-    ServiceSpec, label, volume_name,
+    ClusterMeta, DeploymentSpec, ErrorCode, Hook, HostAccess, ReplicaDesired, ReplicaId, ReplicaState, ServiceName,
+    ServiceSpec, UserError, label,
 };
 use tokio::sync::Semaphore;
 
 use crate::anonymous_volumes;
 use crate::container::{self, CreateError, CreateInput, CreateRequest};
-use crate::engine::{ApiVersion, Container, Engine, EngineError, Image};
+use crate::engine::{ApiVersion, Container, Engine, EngineError, ExecCommand, Image};
+use crate::files::{Files, Moment};
+use crate::hooks::{self, HOOKS_LIMIT};
 use crate::last_output;
 use crate::lease::{StartDenied, StartRight};
 use crate::network::{NetworkError, Networks};
@@ -30,6 +33,9 @@ use crate::traffic::Traffic;
 
 /// Longest time of a whole step, without a container's stop grace. The limits of its single calls add up to far more than a user waits.
 const STEP_LIMIT: Duration = Duration::from_secs(180);
+
+/// Longest time for fetching and unpacking the files of a replica, which may include the data of `--copy-data`.
+const FILES_LIMIT: Duration = Duration::from_hours(1);
 
 /// A step with everything that it needs. A copy, because the store and the containers change while the step runs.
 #[derive(Debug, Clone)]
@@ -44,6 +50,8 @@ pub(crate) struct Job {
     pub(crate) addresses: Vec<IpAddr>,
     /// Anonymous volumes that stay when the step removes its container.
     pub(crate) kept_volumes: BTreeSet<String>,
+    /// The hooks of the container that the step stops.
+    pub(crate) pre_stop: Vec<Hook>,
 }
 
 /// The wanted replica of a job.
@@ -59,6 +67,32 @@ pub(crate) struct Target {
     pub(crate) limited_binds: bool,
     /// Anonymous volumes that its container takes over, by their path in the container.
     pub(crate) volumes: BTreeMap<String, String>,
+    /// The command of `jaco run`.
+    pub(crate) one_off: Option<ExecCommand>,
+}
+
+impl Target {
+    /// For `jaco run`, the spec with the command, and without what only one container can have.
+    pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
+        let Some(run) = &self.one_off else { return spec };
+        if let Some(ServiceSpec { container, .. }) = Arc::make_mut(&mut spec).services.get_mut(&self.desired.service) {
+            let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+            container.command =
+                Some(run.command.clone()).filter(|words| !words.is_empty()).or(container.command.take());
+            container.user = given(&run.user).or(container.user.take());
+            container.working_dir = given(&run.working_dir).or(container.working_dir.take());
+            container.environment.extend(
+                run.environment
+                    .iter()
+                    .filter_map(|text| text.split_once('='))
+                    .map(|(name, value)| (name.into(), value.into())),
+            );
+            (container.tty, container.stdin_open) = (run.terminal.is_some(), run.stdin);
+            (container.container_name, container.hooks) = Default::default();
+            container.networks.values_mut().for_each(|network| network.ipv4_address = None);
+        }
+        spec
+    }
 }
 
 impl Job {
@@ -100,7 +134,14 @@ pub(crate) enum StepError {
     Problem(Problem),
 }
 
+impl From<UserError> for StepError {
+    fn from(error: UserError) -> Self {
+        StepError::Problem(problem(error.code, error.message))
+    }
+}
+
 pub(crate) struct StepRunner {
+    pub(crate) files: Files,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) networks: Arc<dyn Networks>,
     pub(crate) start_right: StartRight,
@@ -124,6 +165,9 @@ impl StepRunner {
         if let Some(found) = found.as_mut().filter(|found| last_output::is_wanted(found)) {
             found.last_log = last_output::read(self.engine.as_ref(), found).await;
         }
+        if let Some(found) = &mut found {
+            self.files.describe(found).await;
+        }
         Ok(Inspection { sequence, id: container.to_owned(), found })
     }
 
@@ -135,6 +179,7 @@ impl StepRunner {
             }
             Step::Pull | Step::Create | Step::Rename { .. } | Step::Start { .. } | Step::Withdraw { .. } => STEP_LIMIT,
         };
+        let provided = Box::pin(self.provide_files(&job)).await;
         // The limit does not include the wait for a turn, which is long when many replicas start on a slow engine.
         let turn = match &job.step {
             Step::Create | Step::Start { .. } => self.starts.acquire().await.ok(),
@@ -145,11 +190,17 @@ impl StepRunner {
             | Step::Retire { .. }
             | Step::Fence { .. } => None,
         };
-        let work = self.carry_out(&job, &mut touched);
+        let work = async {
+            provided?;
+            self.carry_out(&job, &mut touched).await
+        };
         let mut result = tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
             Err(docker_problem(format!("the step did not end within {} s; it is tried again", limit.as_secs())))
         });
         drop(turn);
+        if let (Ok(()), Step::Start { container, .. }) = (&result, &job.step) {
+            result = self.run_post_start(&job, container).await;
+        }
         let mut inspections = Vec::new();
         for container in touched {
             match self.inspect(&container).await {
@@ -164,6 +215,47 @@ impl StepRunner {
         }
         let generation = job.target.as_ref().map(|target| target.desired.generation);
         Outcome { id: job.id, step: job.step, generation, result, inspections }
+    }
+
+    async fn provide_files(&self, job: &Job) -> Result<(), StepError> {
+        let moment = match job.step {
+            Step::Create => Moment::Create,
+            Step::Start { .. } => Moment::Start,
+            Step::Pull
+            | Step::Rename { .. }
+            | Step::Withdraw { .. }
+            | Step::Halt { .. }
+            | Step::Fence { .. }
+            | Step::Retire { .. } => return Ok(()),
+        };
+        let Some(target) = &job.target else { return Ok(()) };
+        let provided =
+            tokio::time::timeout(FILES_LIMIT, self.files.provide(&target.desired, &target.spec, moment)).await;
+        Ok(provided.map_err(|_| {
+            docker_problem("its files were not in place within an hour; it is tried again".to_owned())
+        })??)
+    }
+
+    /// A container whose hook fails is killed, so that it does not serve half prepared.
+    async fn run_post_start(&self, job: &Job, container: &str) -> Result<(), StepError> {
+        let Some(target) = &job.target else { return Ok(()) };
+        let spec = self.clear_spec(target)?;
+        let commands =
+            spec.services.get(&target.desired.service).map_or(&[][..], |service| &service.container.hooks.post_start);
+        let Err(failure) = hooks::run(&*self.engine, container, "post_start", commands, HOOKS_LIMIT).await else {
+            return Ok(());
+        };
+        // The kill fails when the container has ended by itself.
+        drop(self.engine.kill(container, "SIGKILL").await);
+        Err(failure.into())
+    }
+
+    /// A hook that fails does not keep the container from being stopped.
+    async fn prepare_stop(&self, job: &Job, container: &str) {
+        self.drain_traffic(job, container).await;
+        if let Err(error) = hooks::run(&*self.engine, container, "pre_stop", &job.pre_stop, HOOKS_LIMIT).await {
+            tracing::warn!(replica = %job.id, %error, "the container is stopped all the same");
+        }
     }
 
     async fn carry_out(&self, job: &Job, touched: &mut Vec<String>) -> Result<(), StepError> {
@@ -186,7 +278,7 @@ impl StepRunner {
             }
             Step::Halt { container, grace } => {
                 touched.push(container.clone());
-                self.drain_traffic(job, container).await;
+                self.prepare_stop(job, container).await;
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_stops);
                 Ok(())
@@ -200,7 +292,7 @@ impl StepRunner {
             }
             Step::Retire { container, grace } => {
                 touched.push(container.clone());
-                self.drain_traffic(job, container).await;
+                self.prepare_stop(job, container).await;
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
                 self.engine.remove(container, &job.kept_volumes).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_stops);

@@ -188,6 +188,12 @@ fn labels(input: CreateInput<'_>) -> HashMap<String, String> {
     // A container with this label counts as exclusive, so a spec may not set it.
     labels.remove(label::EPOCH);
     labels.extend(input.epoch.map(|epoch| (label::EPOCH.to_owned(), epoch.to_string())));
+    // The label is always set, so that an image cannot name commands in it.
+    let pre_stop = Some(&input.service.container.hooks.pre_stop).filter(|hooks| !hooks.is_empty());
+    labels.insert(
+        label::PRE_STOP.to_owned(),
+        pre_stop.and_then(|hooks| serde_json::to_string(hooks).ok()).unwrap_or_default(),
+    );
     let desired = input.desired;
     labels.extend([
         (label::CLUSTER_ID.to_owned(), input.cluster_id.to_owned()),

@@ -9,7 +9,9 @@
 //! not reached, refused the call, or did not know the object, because the reconciler treats the three differently.
 
 mod counters;
+mod data;
 mod docker;
+mod error;
 mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
@@ -29,81 +31,11 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
 pub use counters::Counters;
+pub use data::{EngineData, Login};
 pub use docker::DockerEngine;
+pub use error::EngineError;
 pub use exec::{ExecCommand, ExecInput, StartedExec, TerminalSize};
 pub use network::{Network, NewNetwork};
-
-/// Why a call to the engine failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum EngineError {
-    /// The engine did not answer on its socket, or the connection broke.
-    #[error("the container engine at {socket} cannot be reached: {reason}")]
-    Unreachable {
-        /// Path of the socket.
-        socket: String,
-        /// Cause, as the system reports it.
-        reason: String,
-    },
-    /// The engine did not answer in time.
-    #[error("the container engine did not finish \"{operation}\" within {seconds} s")]
-    Timeout {
-        /// The call.
-        operation: String,
-        /// Its time limit, seconds.
-        seconds: u64,
-    },
-    /// The object does not exist.
-    #[error("{message}")]
-    NotFound {
-        /// The engine's message.
-        message: String,
-    },
-    /// The state of the object does not allow the call, or its name is taken.
-    #[error("{message}")]
-    Conflict {
-        /// The engine's message.
-        message: String,
-    },
-    /// The engine refused the call, or failed at it.
-    #[error("{message}")]
-    Refused {
-        /// HTTP status, 0 when the error came inside a stream.
-        status: u16,
-        /// The engine's message.
-        message: String,
-    },
-    /// The engine's answer could not be understood.
-    #[error("the container engine's answer to \"{operation}\" cannot be understood: {reason}")]
-    Invalid {
-        /// The call.
-        operation: String,
-        /// What is wrong with the answer.
-        reason: String,
-    },
-}
-
-impl EngineError {
-    /// Whether the engine itself is away, and did not only refuse this call.
-    pub fn is_unreachable(&self) -> bool {
-        matches!(self, EngineError::Unreachable { .. })
-    }
-
-    /// Whether the engine refused a network because its range overlaps another network's.
-    pub fn is_overlap(&self) -> bool {
-        match self {
-            EngineError::Refused { message, .. } | EngineError::Conflict { message } => message.contains("overlap"),
-            EngineError::Unreachable { .. }
-            | EngineError::Timeout { .. }
-            | EngineError::NotFound { .. }
-            | EngineError::Invalid { .. } => false,
-        }
-    }
-
-    /// Whether the object does not exist.
-    pub fn is_not_found(&self) -> bool {
-        matches!(self, EngineError::NotFound { .. })
-    }
-}
 
 /// A version of the engine API, compared by number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -220,6 +152,19 @@ pub struct Container {
     /// The last lines of its output, shortened. [`Engine::inspect`] leaves this empty; it is read only when the container has ended or is
     /// unhealthy.
     pub last_log: String,
+    /// Its project files and secrets. [`Engine::inspect`] leaves this empty, too.
+    pub files: ContainerFiles,
+}
+
+/// The files that the daemon has provided to a container.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ContainerFiles {
+    /// The daemon's directories that it mounts. They are not among [`Container::sources`].
+    pub directories: BTreeSet<std::path::PathBuf>,
+    /// Whether it has changed its copy of a project file, which makes the copy data.
+    pub has_changed_copy: bool,
+    /// Project files that were not updated, because a container had changed them.
+    pub kept: Vec<String>,
 }
 
 impl Container {
@@ -245,6 +190,10 @@ impl Container {
 /// A volume of the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Volume {
+    /// Options of its driver.
+    pub options: BTreeMap<String, jaco_types::secret::SecretText>,
+    /// Its directory on the node.
+    pub mountpoint: String,
     /// Name.
     pub name: String,
     /// Its labels.
@@ -318,7 +267,7 @@ pub struct LogOptions {
 }
 
 /// The calls that the runtime makes to a container engine. Dropping a future abandons the call; the engine may still carry it out.
-pub trait Engine: Send + Sync + 'static {
+pub trait Engine: EngineData + Send + Sync + 'static {
     /// Connects again, and negotiates the API version.
     fn version(&self) -> BoxFuture<'_, Result<EngineVersion, EngineError>>;
     /// Checks that the engine answers.
@@ -328,6 +277,7 @@ pub trait Engine: Send + Sync + 'static {
         &'a self,
         reference: &'a str,
         platform: Option<&'a str>,
+        login: Option<Login>,
         progress: ProgressSink,
     ) -> BoxFuture<'a, Result<(), EngineError>>;
     /// The local image with this reference.

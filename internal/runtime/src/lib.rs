@@ -5,8 +5,8 @@
 //! and at deadlines. Every 30 s it lists all containers again, in case an event was missed.
 //!
 //! Invariants:
-//! - only objects that carry our cluster's id are ever changed, and no named volume is ever removed;
-//! - the runtime keeps no files: after a crash it lists the containers, adopts those that match and repairs the rest;
+//! - only objects that carry our cluster's id are ever changed, and a named volume is removed only by an operator's command;
+//! - the runtime keeps no list of containers: after a crash it lists the containers, adopts those that match and repairs the rest;
 //! - one step at a time per replica, each bounded in time; a step that hangs delays no other replica;
 //! - observations are written only when they change, at most five transactions a second: an idle node writes nothing;
 //! - a container is out of routing, and that is committed, before it gets its stop signal. Exceptions: the store takes longer than 5 s,
@@ -19,6 +19,8 @@ mod act;
 mod anonymous_volumes;
 pub mod container;
 pub mod engine;
+mod files;
+mod hooks;
 mod labels;
 mod last_output;
 mod lease;
@@ -40,13 +42,15 @@ pub use engine::{
     Counters, DockerEngine, Engine, EngineError, ExecCommand, ExecInput, LogOptions, OutputStream, PullProgress,
     TerminalSize,
 };
+pub use files::helper::Pieces;
+pub use files::{FileOptions, Layout};
 pub use lease::{Exclusive, ExclusivePermits, Guard, GuardOrders, Lease, LeaseHandle};
 pub use logs::LogLine;
 pub use network::{Addressing, NetworkError, NetworkProblem, NetworkStatus, Networks, RESOLV_CONF_SUFFIX};
 pub use now::Now;
 pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan};
 pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};
-pub use runtime::{ExecHandle, Execution, HangUp, Options, Runtime, RuntimeError};
+pub use runtime::{ExecHandle, Execution, HangUp, Intervention, OpenVolume, Options, Runtime, RuntimeError};
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Machine, NodeUsage, Usage};

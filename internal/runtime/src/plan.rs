@@ -14,6 +14,7 @@
 //! - containers without our cluster's id never enter a plan;
 //! - an exclusive container that may not be up is stopped before any other step for its replica, also without a leader.
 
+mod completion;
 mod memory;
 mod observe;
 mod records;
@@ -29,6 +30,7 @@ use jaco_types::{ReplaceOrder, ReplicaId, ReplicaObserved};
 use crate::container::{DEFAULT_GRACE, container_name};
 use crate::engine::{Container, ProcessState};
 
+pub use completion::{FinalState, RestartPolicy};
 pub use memory::{Ending, ImageState, Memory, Problem, Run, backoff, restart_pause};
 pub use observe::{is_serving, observe};
 pub use records::{Records, Wanted};
@@ -150,12 +152,17 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
         let grace = world.facts.permits.grace(container.stop_grace, world.facts.now);
         return Next::Step(Step::Fence { container: container.id.clone(), grace });
     }
+    if let Some(old) = split.outgoing.iter().find(|old| old.is_up() && world.facts.is_on_held_volume(old)) {
+        return take_down(world, id, memory, old, false);
+    }
     match (world.records.wanted.get(id), split.current) {
         (None, _) if !world.facts.caught_up => Next::Nothing,
         (None, _) => {
             split.outgoing.first().map_or(Next::Nothing, |container| take_down(world, id, memory, container, true))
         }
         (Some(wanted), Some(current)) => maintain(world, wanted, memory, current, &split.outgoing),
+        // A finished replica does not run again because `docker container prune` has removed its container.
+        (Some(_), None) if memory.final_state.is_some() => Next::Nothing,
         (Some(wanted), None) => replace(world, wanted, memory, &split.outgoing),
     }
 }
@@ -191,6 +198,14 @@ fn maintain(
             wait_until_sustained(world, memory)
         }
         ProcessState::Created | ProcessState::Exited | ProcessState::Dead => {
+            if let (Some(FinalState::Completed), Some(replaced), true) =
+                (memory.final_state, outgoing.first(), world.facts.caught_up)
+            {
+                return take_down(world, id, memory, replaced, true);
+            }
+            if memory.final_state.is_some() || world.facts.is_on_held_volume(current) {
+                return Next::Nothing;
+            }
             let again = current.started_at_ms.is_some();
             let held = !again && (!world.facts.caught_up || !wanted.desired.waiting_on.is_empty());
             if held || lacks_right(world, wanted) {
@@ -212,7 +227,8 @@ fn maintain(
 /// Whether the new container has taken over anonymous volumes of the old one: then they must not run together, because two databases on
 /// one volume destroy it. The scheduler cannot know this, since an image may declare volumes that the spec does not name.
 fn share_volumes(new: &Container, old: &Container) -> bool {
-    new.anonymous.values().any(|volume| old.anonymous.values().any(|old_volume| old_volume == volume))
+    old.files.has_changed_copy
+        || new.anonymous.values().any(|volume| old.anonymous.values().any(|old_volume| old_volume == volume))
 }
 
 /// A container that does not serve yet. Without a health check it counts as up after [`UP_AFTER_MS`]; an event tells when a health check
@@ -232,6 +248,10 @@ fn wait_until_sustained(world: &World<'_>, memory: &Memory) -> Next {
     match memory.running_since {
         Some((_, since)) if memory.failures > 0 || memory.flapping(world.facts.now) => {
             let served = world.facts.now.wall_ms.saturating_sub(since);
+            // With a longer `window` the failures stay, and the safety tick is soon enough.
+            if served >= SUSTAINED_MS {
+                return Next::Nothing;
+            }
             Next::At(world.facts.now.mono_ms + SUSTAINED_MS.saturating_sub(served).max(10))
         }
         _ => Next::Nothing,

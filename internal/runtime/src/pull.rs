@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, Shared};
 use jaco_types::PullPolicy;
 use tokio::time::Instant;
 
-use crate::engine::{Engine, EngineError, ProgressSink, PullProgress};
+use crate::engine::{Engine, EngineError, Login, ProgressSink, PullProgress};
 
 /// Longest wait for the first progress of a pull when there is a local copy. An engine without internet waits for its resolvers much
 /// longer than a user would.
@@ -73,6 +73,16 @@ pub(crate) struct PullRequest {
     pub(crate) policy: PullKind,
 }
 
+impl PullRequest {
+    pub(crate) fn of(service: &jaco_types::ServiceSpec) -> Self {
+        PullRequest {
+            image: service.container.image.clone(),
+            platform: service.container.platform.clone(),
+            policy: service.pull_policy.into(),
+        }
+    }
+}
+
 /// [`PullPolicy`] in a form that can be part of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum PullKind {
@@ -109,6 +119,7 @@ impl Pulls {
     pub(crate) async fn ensure(
         &self,
         request: PullRequest,
+        login: Option<Login>,
         on_progress: impl Fn(PullProgress),
         on_begin: impl FnOnce(),
     ) -> Outcome {
@@ -119,7 +130,7 @@ impl Pulls {
                 .entry(request.clone())
                 .or_insert_with(|| {
                     on_begin();
-                    self.begin(request)
+                    self.begin(request, login)
                 })
                 .clone()
         };
@@ -133,7 +144,7 @@ impl Pulls {
         }
     }
 
-    fn begin(&self, request: PullRequest) -> SharedPull {
+    fn begin(&self, request: PullRequest, login: Option<Login>) -> SharedPull {
         let progress = Arc::new(Mutex::new(PullProgress::default()));
         let progressed = Arc::new(tokio::sync::Notify::new());
         let sink: ProgressSink = {
@@ -146,7 +157,7 @@ impl Pulls {
         let (engine, ended) = (Arc::clone(&self.engine), Arc::new(OnceLock::new()));
         let end = Arc::clone(&ended);
         let result = async move {
-            let outcome = pull_by_policy(engine, request, sink, progressed).await;
+            let outcome = pull_by_policy(engine, request, login, sink, progressed).await;
             end.get_or_init(Instant::now);
             outcome
         };
@@ -157,6 +168,7 @@ impl Pulls {
 async fn pull_by_policy(
     engine: Arc<dyn Engine>,
     request: PullRequest,
+    login: Option<Login>,
     sink: ProgressSink,
     progressed: Arc<tokio::sync::Notify>,
 ) -> Outcome {
@@ -174,7 +186,7 @@ async fn pull_by_policy(
         (PullKind::Always | PullKind::PreferRemote, _) | (PullKind::Missing, false) => {}
     }
     let reference = with_tag(&request.image);
-    let pull = tokio::time::timeout(LONGEST, engine.pull(&reference, request.platform.as_deref(), sink));
+    let pull = tokio::time::timeout(LONGEST, engine.pull(&reference, request.platform.as_deref(), login, sink));
     let too_slow = |bound: Duration| EngineError::Timeout {
         operation: format!("pull {}", request.image),
         seconds: bound.as_secs(),

@@ -3,12 +3,15 @@
 mod engine_events;
 mod exec;
 mod hang_up;
+mod interventions;
 mod job;
+mod one_off;
 mod reconciler;
 mod relevance;
 mod report;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,22 +22,25 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::{CancellationToken, Pulse};
-use jaco_types::{NodeId, ReplicaObserved, label};
-use tokio::sync::Semaphore;
+use jaco_types::{ErrorCode, NodeId, ReplicaObserved, ServiceSpec, UserError, label};
+use tokio::sync::{Semaphore, watch};
 
 use crate::act::StepRunner;
 use crate::engine::{Engine, EngineError, LogOptions};
+use crate::files::{FileOptions, Files};
 use crate::lease::{Exclusive, StartRight};
 use crate::logs::{self, LogLine};
 use crate::network::Networks;
 use crate::progress::{ProgressTable, Stats};
-use crate::pull::Pulls;
+use crate::pull::{PullRequest, Pulls};
 use crate::specs::{NothingSealed, SpecOpener};
 use crate::traffic::{NoTraffic, Traffic};
 use crate::usage::{Machine, NodeUsage, UsageMeter};
 
 pub use exec::{ExecHandle, Execution};
 pub use hang_up::HangUp;
+pub use interventions::Intervention;
+pub use volumes::OpenVolume;
 
 /// The parts and settings of a runtime.
 pub struct Options {
@@ -66,6 +72,8 @@ pub struct Options {
     pub allowed_binds: BTreeSet<String>,
     /// Reads what the machine as a whole has used.
     pub machine: Machine,
+    /// Project files and secrets.
+    pub files: FileOptions,
 }
 
 impl Options {
@@ -87,6 +95,7 @@ impl Options {
             exclusive: None,
             allowed_binds: BTreeSet::new(),
             machine: || None,
+            files: FileOptions::default(),
         }
     }
 }
@@ -115,6 +124,9 @@ pub(crate) struct Shared {
     pub(crate) reconciled: AtomicBool,
     machine: Machine,
     usage: UsageMeter,
+    interventions: watch::Sender<interventions::Interventions>,
+    /// The daemon's directories that containers mount; `None` while the containers are not all known.
+    mounted: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
 }
 
 impl Shared {
@@ -135,7 +147,17 @@ pub struct Runtime {
 impl Runtime {
     /// Connects the parts; nothing runs before [`Runtime::run`].
     pub fn new(options: Options) -> Self {
+        let files = Files {
+            options: options.files,
+            engine: Arc::clone(&options.engine),
+            store: Arc::clone(&options.store),
+            specs: Arc::clone(&options.specs),
+            node: options.node,
+            writing: Default::default(),
+            volume_commands: Default::default(),
+        };
         let runner = StepRunner {
+            files,
             engine: Arc::clone(&options.engine),
             networks: options.networks,
             start_right: StartRight::new(Arc::clone(&options.store), options.node, options.exclusive.clone()),
@@ -162,6 +184,8 @@ impl Runtime {
                 reconciled: AtomicBool::new(false),
                 machine: options.machine,
                 usage: UsageMeter::default(),
+                interventions: watch::Sender::default(),
+                mounted: watch::Sender::default(),
             }),
         }
     }
@@ -180,6 +204,42 @@ impl Runtime {
     /// State of the replicas on this node that is shown but never committed.
     pub fn progress(&self) -> ProgressTable {
         self.shared.runner.progress.clone()
+    }
+
+    /// The engine. Callers must use it on the cluster's containers only.
+    pub fn engine(&self) -> &dyn Engine {
+        &*self.shared.runner.engine
+    }
+
+    /// Makes sure that the image of a service is on this node.
+    pub async fn pull(&self, service: &ServiceSpec) -> Result<(), UserError> {
+        let pulled = self.shared.pulls.ensure(
+            PullRequest::of(service),
+            self.shared.runner.specs.login(&service.container.image),
+            |_| (),
+            || (),
+        );
+        pulled.await.map_err(|error| UserError::new(ErrorCode::ImagePullFailed, error.to_string()))
+    }
+
+    /// Brings changed secrets to running containers, and deletes the files of containers that are gone.
+    pub async fn tend_files(&self) -> Result<(), UserError> {
+        let shared = &self.shared;
+        let is_mounted = |path: &std::path::Path| {
+            !shared.interventions.borrow().one_offs.is_empty()
+                || shared.mounted.borrow().as_ref().is_none_or(|mounted| mounted.contains(path))
+        };
+        shared.runner.files.refresh_secrets().await.and(shared.runner.files.remove_unused(is_mounted).await)
+    }
+
+    /// Removes helper containers that were never started.
+    pub async fn remove_abandoned_helpers(&self) -> Result<(), UserError> {
+        self.shared.runner.files.remove_abandoned_helpers(self.shared.clock.now_ms()).await
+    }
+
+    /// Writes this node's [`jaco_types::HostPaths`], if they have changed.
+    pub async fn report_host_paths(&self) -> Result<(), UserError> {
+        self.shared.runner.files.report_host_paths().await
     }
 
     /// Counters for metrics.

@@ -51,6 +51,10 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         stopped: None,
         sealed_hash: None,
         container: ContainerSpec { image: image.to_owned(), ..Default::default() },
+        deploy_labels: Default::default(),
+        node_rules: Default::default(),
+        on_secret_change: Default::default(),
+        restart_limits: Default::default(),
     }
 }
 
@@ -62,6 +66,7 @@ pub(crate) fn deployment<const N: usize>(name: &str, services: [(&str, ServiceSp
         volumes: BTreeMap::new(),
         routes: Vec::new(),
         acme_email: None,
+        secrets: Default::default(),
     }
 }
 

@@ -10,6 +10,7 @@ use jaco_types::{
     VolumeName,
 };
 
+use crate::admission::Excluded;
 use crate::cluster::{Availability, Cluster, may_move};
 use crate::dependencies::companions;
 use crate::facts::Need;
@@ -38,6 +39,7 @@ impl<'a> SharedNodes<'a> {
         cluster: &Cluster<'_>,
         existing: &[&ReplicaDesired],
         data: &[(&ServiceName, NodeId)],
+        excluded: &BTreeMap<&ServiceName, Excluded<'_>>,
     ) -> Self {
         let groups = groups(spec, cluster.has_mesh);
         if groups.is_empty() {
@@ -51,7 +53,7 @@ impl<'a> SharedNodes<'a> {
         let mut chosen = BTreeMap::new();
         for (group, services) in services_of {
             let node = current.get(group).copied().or_else(|| pinned_node(&services, cluster));
-            let Some(node) = node.or_else(|| roomiest_node(&services, cluster)) else { continue };
+            let Some(node) = node.or_else(|| roomiest_node(&services, cluster, excluded)) else { continue };
             let is_active = cluster.availability(node) == Availability::Active;
             // With `reschedule: always` a service runs without the others rather than wait for their node.
             let waits = |service: &ServiceSpec| {
@@ -61,6 +63,35 @@ impl<'a> SharedNodes<'a> {
             chosen.extend(bound.map(|(name, _)| (name, node)));
         }
         SharedNodes(chosen)
+    }
+
+    /// A group goes only where all of its services may run, so each gets the exclusions of the others.
+    pub(crate) fn share_exclusions(
+        spec: &'a DeploymentSpec,
+        cluster: &Cluster<'_>,
+        excluded: &mut BTreeMap<&'a ServiceName, Excluded<'a>>,
+    ) {
+        if excluded.values().all(Excluded::is_empty) {
+            return;
+        }
+        let groups = groups(spec, cluster.has_mesh);
+        let mut of_group: BTreeMap<&ServiceName, Excluded<'a>> = BTreeMap::new();
+        for (name, group) in &groups {
+            of_group.entry(group).or_default().extend(excluded.get(name).into_iter().flatten());
+        }
+        for (name, group) in groups {
+            excluded.insert(name, of_group.get(group).cloned().unwrap_or_default());
+        }
+        for name in crate::dependencies::planning_order(spec).into_iter().rev() {
+            let own = excluded.get(name).cloned().unwrap_or_default();
+            for companion in spec.services.get(name).into_iter().flat_map(companions) {
+                if let Some((companion, _)) =
+                    spec.services.get_key_value(&companion).filter(|(_, service)| is_placed_freely(service))
+                {
+                    excluded.entry(companion).or_default().extend(&own);
+                }
+            }
+        }
     }
 
     /// The node of a service; `None` when the service need not share one.
@@ -125,7 +156,7 @@ pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) 
 fn volumes<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = &'a str> {
     service.container.mounts.iter().filter_map(|mount| match mount {
         Mount::Volume { source, .. } => Some(engine_name(spec, source)),
-        Mount::Bind { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) => None,
+        Mount::Bind { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
     })
 }
 
@@ -213,9 +244,18 @@ fn pinned_node(services: &[(&ServiceName, &ServiceSpec)], cluster: &Cluster<'_>)
 }
 
 /// The least loaded node with room for the whole group; when no node has that, the least loaded node.
-fn roomiest_node(services: &[(&ServiceName, &ServiceSpec)], cluster: &Cluster<'_>) -> Option<NodeId> {
+fn roomiest_node(
+    services: &[(&ServiceName, &ServiceSpec)],
+    cluster: &Cluster<'_>,
+    excluded: &BTreeMap<&ServiceName, Excluded<'_>>,
+) -> Option<NodeId> {
     let of_all = |service: &ServiceSpec| Need::of(service).times(service.replicas);
     let need = services.iter().fold(Need::default(), |sum, (_, service)| sum.plus(of_all(service)));
+    let is_excluded =
+        |node| services.iter().any(|(name, _)| excluded.get(name).is_some_and(|nodes| nodes.contains_key(&node)));
     // Of equal nodes `min_by_key` keeps the first: nodes come in the order of their host names.
-    cluster.eligible().min_by_key(|node| (!node.can_take(need), node.load.replicas)).map(|node| node.id)
+    cluster
+        .eligible()
+        .min_by_key(|node| (is_excluded(node.id), !node.can_take(need), node.load.replicas))
+        .map(|node| node.id)
 }

@@ -38,6 +38,7 @@ impl Availability {
 pub(crate) struct ClusterNode<'a> {
     pub(crate) id: NodeId,
     pub(crate) hostname: &'a Hostname,
+    pub(crate) labels: &'a BTreeMap<String, String>,
     /// It may take new replicas: it is ready and schedulable, and no operator has it drained or removed.
     pub(crate) eligible: bool,
     availability: Availability,
@@ -176,6 +177,7 @@ fn read_node<'a>(view: &'a View, node: &'a Node) -> ClusterNode<'a> {
     ClusterNode {
         id: node.id,
         hostname: &node.hostname,
+        labels: &node.labels,
         eligible: is_schedulable && state == NodeState::Ready && operation.is_none(),
         availability,
         forced: is_drained && operation.is_some_and(|operation| operation.force),

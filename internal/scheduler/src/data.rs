@@ -67,7 +67,7 @@ fn data_mounts<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl I
     service.container.mounts.iter().filter_map(|mount| match mount {
         Mount::Volume { source, read_only, .. } => Some((store_key(engine_name(spec, source)), !read_only)),
         Mount::Bind { source, read_only, .. } => Some((store_key(source), !read_only)),
-        Mount::Anonymous { .. } | Mount::Tmpfs(_) => None,
+        Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
     })
 }
 
@@ -76,7 +76,7 @@ fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl 
 }
 
 /// The key of a service's own entry for the volume or host path with this key.
-fn own_key(key: &str, service: &ServiceName) -> String {
+pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
     store_key(&format!("{key} of {service}"))
 }
 

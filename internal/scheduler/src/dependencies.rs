@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{DependencyCondition, DeploymentSpec, NetworkMode, ReplicaState, ServiceName, ServiceSpec};
+use jaco_types::{DependencyCondition, DeploymentSpec, NetworkMode, ServiceName, ServiceSpec};
 
 use crate::service_plan::{PlannedReplica, ServicePlan};
 
@@ -66,18 +66,18 @@ pub(crate) fn unmet(
         let has_none = target.replicas == 0 && target.placement != jaco_types::Placement::Global;
         let met = planned.get(name).is_some_and(|plan| {
             let counts = |replica: &&PlannedReplica<'_>| replica.is_current && !replica.node_lost;
-            plan.replicas.iter().filter(counts).any(|replica| reached(replica.state, dependency.condition))
+            let reached = plan
+                .replicas
+                .iter()
+                .filter(counts)
+                .filter(|replica| replica.state.is_some_and(|state| dependency.condition.is_met_by(state)))
+                .count();
+            let all = plan.wanted.map_or(plan.replicas.len(), |wanted| wanted as usize);
+            reached > 0 && (dependency.condition != DependencyCondition::Completed || reached >= all)
         });
         if !has_none && !met {
             names.push(name.clone());
         }
     }
     names
-}
-
-fn reached(state: Option<ReplicaState>, condition: DependencyCondition) -> bool {
-    match condition {
-        DependencyCondition::Healthy => state == Some(ReplicaState::Running),
-        DependencyCondition::Started => matches!(state, Some(ReplicaState::Running | ReplicaState::Degraded)),
-    }
 }

@@ -104,7 +104,14 @@ fn plan_services<'a>(
         data.insert(name, data::nodes_of(pass.view, counter, (spec, name, service), cluster, existing));
     }
     data::bind_companions(spec, &mut data);
-    let shared_nodes = SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing));
+    let mut excluded = spec
+        .services
+        .iter()
+        .map(|(name, service)| (name, crate::admission::excluded(pass.view, cluster, spec, service)))
+        .collect();
+    SharedNodes::share_exclusions(spec, cluster, &mut excluded);
+    let shared_nodes =
+        SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing), &excluded);
     let mut planned = BTreeMap::new();
     for name in dependencies::planning_order(spec) {
         let Some(service) = spec.services.get(name) else { continue };
@@ -119,6 +126,7 @@ fn plan_services<'a>(
             companions: companions.iter().filter_map(|companion| planned.get(companion)).collect(),
             is_companion: all_companions.contains(name),
             shared_node: shared_nodes.of(name),
+            excluded: excluded.remove(name).unwrap_or_default(),
             data: data.remove(name).unwrap_or_default(),
             services: &spec.services,
         };

@@ -19,8 +19,10 @@ mod host_access;
 mod init;
 mod membership;
 mod networks;
+mod projects;
 mod rollback;
 mod routes;
+mod volumes;
 
 pub use access::{Founding, NewToken, found, issue_token, revoke_token};
 pub use apply::{Applied, ApplyRequest, apply};
@@ -33,7 +35,9 @@ pub use membership::{
     Admission, Joining, MAX_JOIN_TOKEN_LIFE, admit, find_node, issue_join_token, join, operate, uncordon,
 };
 pub use networks::{create_network, remove_network};
+pub use projects::{check_projects_level, find_secret, label_node};
 pub use rollback::{RolledBack, rollback};
+pub use volumes::{VolumeMove, data_nodes, one_off_node};
 
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, DeploymentStatus, ErrorCode, UserError};

@@ -27,6 +27,7 @@
 //!   desired on another;
 //! - an exclusive replica is placed on a node only together with its slot ([`exclusive`]).
 
+mod admission;
 mod affinity;
 mod cluster;
 mod counters;

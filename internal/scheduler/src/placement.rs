@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{Hostname, NodeId, Placement, ServiceSpec};
+use jaco_types::{ErrorCode, Hostname, NodeId, NodeRules, Placement, ServiceSpec};
 
+use crate::admission::{Excluded, Exclusion};
 use crate::cluster::{Cluster, ClusterNode};
 use crate::facts::{Capacity, Lack, Load, Need, Resource};
 
@@ -28,6 +29,7 @@ impl BoundBy {
 /// Why replicas of a service have no node, for the status of the deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortage {
+    pub(crate) code: ErrorCode,
     /// The host names or the number of replicas in the manifest.
     pub(crate) requested: String,
     /// Host names of the possible nodes that are ready and have room for a replica.
@@ -54,6 +56,7 @@ pub(crate) enum Rebalancing {
 /// Places the replicas of one service in one planning pass.
 pub(crate) struct Placer<'a> {
     mode: &'a Placement,
+    rules: &'a NodeRules,
     need: Need,
     /// Replicas of this service by node.
     counts: BTreeMap<NodeId, usize>,
@@ -79,7 +82,7 @@ impl<'a> Placer<'a> {
                 .collect(),
             Placement::Pack | Placement::Hosts(_) | Placement::Global => BTreeSet::new(),
         };
-        Placer { mode: &service.placement, need: Need::of(service), counts, spread }
+        Placer { mode: &service.placement, rules: &service.node_rules, need: Need::of(service), counts, spread }
     }
 
     /// Chooses an allowed node for the replica with this number, and counts the replica there.
@@ -90,8 +93,18 @@ impl<'a> Placer<'a> {
         is_allowed: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
         let need = self.need;
-        let can_take = |node: NodeId| is_allowed(node) && cluster.get(node).is_some_and(|node| node.can_take(need));
+        let full: BTreeSet<NodeId> = self
+            .rules
+            .max_replicas_per_node
+            .into_iter()
+            .flat_map(|most| self.counts.iter().filter(move |(_, count)| **count >= most as usize))
+            .map(|(node, _)| *node)
+            .collect();
+        let can_take = |node: NodeId| {
+            is_allowed(node) && !full.contains(&node) && cluster.get(node).is_some_and(|node| node.can_take(need))
+        };
         let node = match self.mode {
+            Placement::Spread if !self.rules.spread_over.is_empty() => self.least_by_labels(cluster, can_take)?,
             Placement::Spread => self.least_of_service(cluster, can_take)?,
             Placement::Pack => self.fullest(cluster, can_take)?,
             Placement::Hosts(hosts) => self.listed(cluster, hosts, number, can_take)?,
@@ -106,12 +119,18 @@ impl<'a> Placer<'a> {
     /// The move that levels out the eligible nodes when two of them differ by two replicas or more. It goes from the
     /// node with the most replicas of the service (then the most loaded, then the last by host name) to the one with
     /// the fewest that can take a replica.
-    pub(crate) fn rebalancing(&self, cluster: &Cluster<'_>) -> Rebalancing {
+    pub(crate) fn rebalancing(&self, cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> Rebalancing {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
         let fullest =
             cluster.eligible().max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
         let Some(from) = fullest.map(|node| node.id) else { return Rebalancing::Even };
-        let emptier = || cluster.eligible().filter(|node| count(node.id) + 2 <= count(from));
+        let emptier = || {
+            cluster.eligible().filter(|node| {
+                count(node.id) + 2 <= count(from)
+                    && !excluded.contains_key(&node.id)
+                    && self.rules.max_replicas_per_node.is_none_or(|most| count(node.id) < most as usize)
+            })
+        };
         let to =
             emptier().filter(|node| node.can_take(self.need)).min_by_key(|node| (count(node.id), node.load.replicas));
         match to {
@@ -131,6 +150,28 @@ impl<'a> Placer<'a> {
         let (replicas, load, position) = entry;
         self.spread.insert((replicas + 1, load + 1, position));
         Some(node)
+    }
+
+    /// The node whose value of the first label has the fewest replicas; then the same for the next label; then as without labels.
+    fn least_by_labels(&self, cluster: &Cluster<'_>, is_allowed: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let values = |node: NodeId| -> Vec<Option<&String>> {
+            self.rules.spread_over.iter().map(|label| cluster.get(node)?.labels.get(label)).collect()
+        };
+        let groups = |node| {
+            let values = values(node);
+            (1..=values.len()).map(move |depth| values[..depth].to_vec())
+        };
+        let mut in_group = BTreeMap::new();
+        for (node, count) in &self.counts {
+            groups(*node).for_each(|group| *in_group.entry(group).or_insert(0) += count);
+        }
+        let crowding =
+            |node| groups(node).map(|group| in_group.get(&group)).chain([self.counts.get(&node)]).collect::<Vec<_>>();
+        cluster
+            .eligible()
+            .filter(|node| is_allowed(node.id))
+            .min_by_key(|node| (crowding(node.id), node.load.replicas))
+            .map(|node| node.id)
     }
 
     /// The node with the most replicas of the service; when no node has any, the least loaded; then by host name.
@@ -169,13 +210,22 @@ pub(crate) fn shortage(
     cluster: &Cluster<'_>,
     unplaced: usize,
     bound: Option<(NodeId, BoundBy)>,
+    excluded: &Excluded<'_>,
 ) -> Shortage {
     let need = Need::of(service);
     let may_go_to = |node: &ClusterNode<'_>| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(node.hostname),
         Placement::Spread | Placement::Pack | Placement::Global => bound.is_none_or(|(bound, _)| bound == node.id),
     };
-    let ready: Vec<&ClusterNode<'_>> = cluster.eligible().filter(|node| may_go_to(node)).collect();
+    let (refused, ready): (Vec<_>, Vec<_>) =
+        cluster.eligible().filter(|node| may_go_to(node)).partition(|node| excluded.contains_key(&node.id));
+    let lacks_path = |node: &&ClusterNode<'_>| matches!(excluded.get(&node.id), Some(Exclusion::MissingPath(_)));
+    let is_decided = !excluded.values().any(|exclusion| *exclusion == Exclusion::Undecided);
+    let code = if ready.is_empty() && is_decided && refused.iter().any(lacks_path) {
+        ErrorCode::BindSourceMissing
+    } else {
+        ErrorCode::CannotSatisfyHostPlacement
+    };
     let with_room = || ready.iter().filter(|node| node.can_take(need)).map(|node| node.hostname);
     let lack = if !ready.is_empty() && with_room().next().is_none() {
         let rooms: Vec<(Load, Capacity)> = ready.iter().filter_map(|node| node.room()).collect();
@@ -186,8 +236,13 @@ pub(crate) fn shortage(
     let bound = bound.and_then(|(node, by)| Some(format!("{}, {}", cluster.get(node)?.hostname, by.described())));
     let message = match (&lack, &bound) {
         (Some(lack), _) => Some(not_enough(lack, bound.as_deref())),
+        (None, _) if ready.is_empty() && !refused.is_empty() => Some(exclusions(cluster, excluded)),
         (None, Some(node)) if ready.is_empty() => Some(format!("it waits for {node}")),
-        (None, Some(_) | None) => None,
+        (None, Some(_) | None) => service
+            .node_rules
+            .max_replicas_per_node
+            .filter(|_| !ready.is_empty())
+            .map(|most| format!("max_replicas_per_node is {most}, and each possible node has that many")),
     };
     let (requested, eligible, missing) = match &service.placement {
         Placement::Hosts(hosts) => {
@@ -198,7 +253,16 @@ pub(crate) fn shortage(
         Placement::Spread | Placement::Pack => (service.replicas.to_string(), join(with_room()), unplaced.to_string()),
         Placement::Global => ("every ready node".to_owned(), join(with_room()), unplaced.to_string()),
     };
-    Shortage { requested, eligible, missing, lack, message }
+    Shortage { code, requested, eligible, missing, lack, message }
+}
+
+/// Each reason with the nodes that it excludes.
+fn exclusions(cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> String {
+    let mut hosts: BTreeMap<String, Vec<&Hostname>> = BTreeMap::new();
+    for (node, exclusion) in cluster.eligible().filter_map(|node| Some((node, excluded.get(&node.id)?))) {
+        hosts.entry(exclusion.described()).or_default().push(node.hostname);
+    }
+    hosts.into_iter().map(|(reason, hosts)| format!("{reason} {}", join(hosts))).collect::<Vec<_>>().join("; ")
 }
 
 fn not_enough(lack: &Lack, bound: Option<&str>) -> String {

@@ -101,7 +101,7 @@ impl Planner {
         for change in view.changes_since(&self.last_view) {
             let Some(kind) = change.known_kind() else { continue };
             match kind {
-                Kind::Node | Kind::NodeSchedulability | Kind::NodeOperation => nodes_changed = true,
+                Kind::HostPaths | Kind::Node | Kind::NodeSchedulability | Kind::NodeOperation => nodes_changed = true,
                 // The details of a status change often, and no decision depends on them.
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| status.map(|status| status.state);
@@ -136,6 +136,8 @@ impl Planner {
                 | Kind::AcmeSettings
                 | Kind::InternalAuthority
                 | Kind::TicketSecrets
+                | Kind::Secret
+                | Kind::RegistryCredential
                 | Kind::Claim
                 | Kind::Token
                 | Kind::JoinToken

@@ -15,6 +15,8 @@ pub(crate) fn replace_order(service: &ServiceSpec) -> ReplaceOrder {
     };
     let stop_first = service.exclusive
         || service.is_stateful()
+// Two runs of a migration must not overlap.
+|| service.restart == jaco_types::RestartMode::No
         // `volumes_from` mounts the data of another service, writable by default.
         || container.volumes_from.iter().any(|volumes| !volumes.read_only)
         || container.container_name.is_some()

@@ -36,6 +36,8 @@ pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) is_companion: bool,
     /// The node for its new replicas, when it only works on one node with other services.
     pub(crate) shared_node: Option<NodeId>,
+    /// The nodes that take none of its new replicas.
+    pub(crate) excluded: crate::admission::Excluded<'a>,
     /// The data of its replicas, by their number.
     pub(crate) data: BTreeMap<u32, ReplicaData>,
     /// All services of the deployment.
@@ -77,6 +79,10 @@ pub(crate) fn observed<'a>(view: &'a View, record: &ReplicaDesired) -> Option<&'
         .filter(|observed| observed.generation == record.generation && observed.node == record.node)
 }
 
+fn is_completed(observed: Option<&ReplicaObserved>) -> bool {
+    observed.is_some_and(|observed| observed.state == ReplicaState::Completed)
+}
+
 /// Plans one service. `existing` are its desired replicas in the view.
 pub(crate) fn plan_service<'a>(
     input: &ServiceInput<'a, '_>,
@@ -106,6 +112,7 @@ pub(crate) fn plan_service<'a>(
         },
         waiting: 0,
         moving: BTreeSet::new(),
+        staying: BTreeMap::new(),
     };
     let (old_copies, existing): (Vec<_>, Vec<_>) = existing.iter().copied().partition(|record| record.is_old_copy());
     let (places, surplus) = planner.places(cluster, &existing);
@@ -143,7 +150,7 @@ pub(crate) fn plan_service<'a>(
     }
     let nowhere_to_run = input.spec.placement == Placement::Global && planner.plan.replicas.is_empty();
     if planner.plan.obstacle.is_none() && (unplaced > 0 || nowhere_to_run) {
-        let shortage = placement::shortage(input.spec, cluster, unplaced, bound);
+        let shortage = placement::shortage(input.spec, cluster, unplaced, bound, &input.excluded);
         planner.plan.obstacle = Some(Obstacle::Shortage(shortage));
     }
     planner.plan
@@ -160,6 +167,8 @@ struct ServicePlanner<'a, 'i, 'p> {
     waiting: usize,
     /// Numbers of the replicas that have an old copy on another node, or had one until this pass.
     moving: BTreeSet<u32>,
+    /// Replicas found on each node so far; counted only with `max_replicas_per_node`.
+    staying: BTreeMap<NodeId, u32>,
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {
@@ -211,6 +220,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 places.insert(node.id, Place { index, id, number: 0, pinned: Some(node.id), replica: None });
             }
         }
+        places.retain(|node, _| !self.input.excluded.contains_key(node));
         let mut places: Vec<Place<'a>> = places.into_values().collect();
         places.sort_by(|a, b| a.index.cmp(&b.index));
         places
@@ -238,9 +248,12 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// they can run beside the new replicas, they are removed only when all of those serve.
     fn drop_surplus(&mut self, cluster: &mut Cluster<'a>, places: &[Place<'a>], surplus: Vec<&'a ReplicaDesired>) {
         let is_global = self.input.spec.placement == Placement::Global;
-        let replaced = places
-            .iter()
-            .all(|place| place.replica.as_ref().is_some_and(|replica| replica.serves && !replica.outdated()));
+        let replaced = places.iter().all(|place| {
+            place
+                .replica
+                .as_ref()
+                .is_some_and(|replica| (replica.serves || is_completed(replica.observed)) && !replica.outdated())
+        });
         for record in surplus {
             let same_mode = match record.index {
                 ReplicaIndex::Index(_) => !is_global,
@@ -306,7 +319,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             .filter(|(position, replica)| !(replica.serves && is_moving(*position)))
             .map(|(position, _)| position)
             .collect();
-        let all_serve = !any_created && self.waiting == 0 && replicas().all(|(_, replica)| replica.serves);
+        let all_serve = !any_created
+            && self.waiting == 0
+            && replicas().all(|(_, replica)| replica.serves || is_completed(replica.observed));
         if let Some((next, _)) =
             replicas().find(|(position, replica)| replica.outdated() && !is_harmless(replica) && !is_moving(*position))
         {
@@ -411,9 +426,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// The dependencies that an existing replica waits for. They only hold back a start: once they are met the
     /// container does not wait again, unless a new attempt finds it not running.
     fn waiting_on(&self, replica: &ExistingReplica<'a>) -> Vec<ServiceName> {
-        let runs = replica
-            .observed
-            .is_some_and(|observed| matches!(observed.state, ReplicaState::Running | ReplicaState::Degraded));
+        let runs = replica.observed.is_some_and(|observed| {
+            matches!(observed.state, ReplicaState::Running | ReplicaState::Degraded | ReplicaState::Completed)
+        });
         let new_attempt = replica.record.attempt != self.input.deployment.attempt;
         if runs || (replica.record.waiting_on.is_empty() && !new_attempt) {
             Vec::new()
@@ -440,7 +455,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         PlannedReplica {
             is_current: record.revision == self.input.deployment.active_revision && record.spec_hash == self.hash,
             is_settled,
-            node_lost: !cluster.availability(record.node).is_alive(),
+            node_lost: !cluster.availability(record.node).is_alive() && !is_completed(observed),
             state: observed.map(|observed| observed.state),
             code: observed.filter(|_| is_fresh).and_then(|observed| observed.code),
             is_fresh,

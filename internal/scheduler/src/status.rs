@@ -38,14 +38,17 @@ fn details<'t>(facts: impl IntoIterator<Item = (&'t str, &'t str)>) -> BTreeMap<
 }
 
 fn runs(replica: &PlannedReplica<'_>) -> bool {
-    replica.is_current && replica.is_settled && !replica.node_lost && replica.state == Some(ReplicaState::Running)
+    replica.is_current
+        && replica.is_settled
+        && !replica.node_lost
+        && matches!(replica.state, Some(ReplicaState::Running | ReplicaState::Completed))
 }
 
 fn obstacle_details(service: &ServiceName, obstacle: &Obstacle) -> BTreeMap<String, String> {
     match obstacle {
         Obstacle::Shortage(shortage) => {
             let mut facts = details([
-                ("reason", ErrorCode::CannotSatisfyHostPlacement.as_str()),
+                ("reason", shortage.code.as_str()),
                 ("service", service.as_str()),
                 ("requested", &shortage.requested),
                 ("eligible", &shortage.eligible),
@@ -93,7 +96,8 @@ fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
         | ReplicaState::Pulling
         | ReplicaState::Running
         | ReplicaState::Updating
-        | ReplicaState::Stopped => None,
+        | ReplicaState::Stopped
+        | ReplicaState::Completed => None,
     }
 }
 

@@ -11,6 +11,7 @@ mod intents;
 mod moves;
 mod nodes;
 mod placement;
+mod projects;
 mod property;
 mod replicas;
 mod rolling;

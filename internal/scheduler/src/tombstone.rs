@@ -1,7 +1,9 @@
 //! Replaces the records of a removed node by its tombstone.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{AddressBlock, MeshPeer, Node, NodeOperation, NodeSchedulability, NodeStatus, Stored, Tombstone};
+use jaco_types::{
+    AddressBlock, HostPaths, MeshPeer, Node, NodeOperation, NodeSchedulability, NodeStatus, Stored, Tombstone,
+};
 
 /// Maximum number of keys in a tombstone, the newest ones. A node has one key, but an old record may have two.
 const BURIED_KEYS: usize = 2;
@@ -18,6 +20,9 @@ pub fn replace_by_tombstone(transaction: &mut Transaction, view: &View, node: &N
         transaction
             .check_unchanged::<AddressBlock>(block.key(), view.version::<AddressBlock>(&block.key()))
             .delete::<AddressBlock>(block.key());
+    }
+    if view.version::<HostPaths>(&key).is_some() {
+        transaction.delete::<HostPaths>(key.clone());
     }
     let older_keys = node.public_keys.len().saturating_sub(BURIED_KEYS);
     transaction

@@ -18,6 +18,7 @@
 //! Time comes from tokio and jitter is a parameter, so that a simulation can control both.
 
 mod backoff;
+mod keyed_lock;
 mod repeat;
 mod run;
 mod status;
@@ -28,6 +29,7 @@ mod tests;
 mod wake;
 
 pub use backoff::Backoff;
+pub use keyed_lock::KeyedLock;
 pub use repeat::{FailureLog, FailureReport};
 pub use run::{LoopBody, LoopSpec, OnExit, TaskContext};
 pub use status::{Pulse, TaskState, TaskStatus};

@@ -110,6 +110,10 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         stopped: None,
         sealed_hash: None,
         container: ContainerSpec { image: image.to_owned(), networks, ..ContainerSpec::default() },
+        deploy_labels: Default::default(),
+        node_rules: Default::default(),
+        on_secret_change: Default::default(),
+        restart_limits: Default::default(),
     }
 }
 
@@ -122,6 +126,7 @@ pub fn deployment_spec<'a>(name: &str, services: impl IntoIterator<Item = (&'a s
         volumes: BTreeMap::new(),
         routes: Vec::new(),
         acme_email: None,
+        secrets: Default::default(),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 46] = [
+pub const AUDIT_TYPES: [&str; 53] = [
     "apply",
     "delete",
     "rollback",
@@ -48,6 +48,13 @@ pub const AUDIT_TYPES: [&str; 46] = [
     "certificate_retry",
     "certificate_authority",
     "cluster_set",
+    "secret_set",
+    "secret_remove",
+    "node_label",
+    "volume_backup",
+    "volume_restore",
+    "volume_move",
+    "volume_remove",
 ];
 
 /// The type of that name, letter case ignored.

@@ -9,6 +9,7 @@
 mod access;
 mod certificate;
 mod cluster;
+mod credentials;
 mod deployment;
 mod key;
 mod membership;
@@ -22,7 +23,8 @@ pub use certificate::{
     AcmeAccount, AcmeOrder, AcmeSettings, CertificateFailure, CertificateSource, CustomCertificate, FailureClass,
     InternalAuthority, IssuedCertificate, ManagedCertificate, TicketSecrets,
 };
-pub use cluster::{Claim, ClaimKind, ClusterMeta, Node, NodeSchedulability, NodeStatus};
+pub use cluster::{Claim, ClaimKind, ClusterMeta, HostPaths, Node, NodeSchedulability, NodeStatus};
+pub use credentials::{RegistryCredential, Secret};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};

@@ -194,6 +194,22 @@ codes! {
     Conflict = "conflict", 7, true;
     /// The versions of two programs are too far apart to work together.
     VersionIncompatible = "version_incompatible", 7, false;
+    /// A path of the project is missing, or cannot be sent to the nodes.
+    ProjectFileInvalid = "project_file_invalid", 3, false;
+    /// A directory of the project looks like live data, and the cluster has no volume for it.
+    DataChoiceNeeded = "data_choice_needed", 3, false;
+    /// Files that were sent do not have their digest.
+    DigestMismatch = "digest_mismatch", 1, true;
+    /// The files of a project are not on enough nodes.
+    BlobMissing = "blob_missing", 6, true;
+    /// The cluster has no such secret.
+    SecretNotFound = "secret_not_found", 4, false;
+    /// No node that answers has such a volume.
+    VolumeNotFound = "volume_not_found", 4, false;
+    /// Files cannot be read or written on a node.
+    CopyFailed = "copy_failed", 1, true;
+    /// A `post_start` or `pre_backup` command has failed.
+    HookFailed = "hook_failed", 1, true;
 }
 
 impl fmt::Display for ErrorCode {

@@ -87,6 +87,10 @@ impl HostAccess {
             exclusive: _,
             reschedule: _,
             restart: _,
+            restart_limits: _,
+            node_rules: _,
+            deploy_labels: _,
+            on_secret_change: _,
             pull_policy: _,
             depends_on,
             ports,
@@ -130,6 +134,9 @@ impl HostAccess {
             tty: _,
             stdin_open: _,
             platform: _,
+            seeds: _,
+            secrets: _,
+            hooks: _,
             // Networks, names and addresses. The process could write names and addresses into its own files as well.
             networks,
             links: _,
@@ -248,8 +255,13 @@ impl HostAccess {
                 Mount::Volume { source, target: _, read_only: _, nocopy: _, subpath } => {
                     // A literal name gives no access to another deployment's volume: the runtime checks to which
                     // deployment it belongs.
-                    if let Some(VolumeSpec { literal_name: _, external: true, labels: _ }) = volumes.get(source) {
+                    let VolumeSpec { literal_name: _, external, labels: _, driver_opts, bound_path, project: _ } =
+                        volumes.get(source).cloned().unwrap_or_default();
+                    if external {
                         self.add("volumes", format!("{source} (external)"));
+                    }
+                    if !driver_opts.is_empty() || bound_path.is_some() {
+                        self.add("volumes", format!("{source} (driver_opts)"));
                     }
                     if subpath.as_deref().is_some_and(rules::leaves_volume) {
                         self.add("volumes", format!("{source} (subpath)"));
@@ -266,6 +278,8 @@ impl HostAccess {
                         self.add("volumes", format!("{source} ({word})"));
                     }
                 }
+                // Its source is a path on the client. The node mounts a directory of the daemon.
+                Mount::Project(crate::ProjectMount { source: _, target: _, read_only: _, content: _ }) => {}
                 Mount::Anonymous { target: _, read_only: _ } => {}
                 Mount::Tmpfs(TmpfsMount { target: _, size: _, mode: _, read_only: _ }) => {}
             }
@@ -288,7 +302,7 @@ pub fn host_access(
     deployment: &DeploymentSpec,
     allowed_binds: impl Fn(&ServiceSpec) -> BTreeSet<String>,
 ) -> BTreeMap<&ServiceName, HostAccess> {
-    let DeploymentSpec { name: _, services, networks, volumes, routes, acme_email: _ } = deployment;
+    let DeploymentSpec { name: _, services, networks, volumes, routes, acme_email: _, secrets: _ } = deployment;
     // A network is a bridge of its own scope, and a route leads through the ingress. Only a fixed subnet changes the routes of hosts.
     networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
     routes

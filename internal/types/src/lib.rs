@@ -27,10 +27,12 @@ pub use entity::*;
 pub use error::{ErrorCode, UserError};
 pub use host_access::{HostAccess, HostSettings, MAX_ALLOWED_BINDS, host_access, is_time_zone_path, node_path};
 pub use name::{
-    DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,
-    ServiceName, VolumeName, is_email_address,
+    BlobId, DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,
+    SecretName, ServiceName, VolumeName, is_email_address,
 };
-pub use naming::{CLOCK_SKEW_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, label, rule, store_key, volume_name};
+pub use naming::{
+    CLOCK_SKEW_DETAIL, KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, label, rule, store_key, volume_name,
+};
 pub use node_text::{InvalidNodeText, NodeText};
 pub use role::{Requester, Rights, Role};
 pub use scope::Scope;

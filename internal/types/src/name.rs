@@ -20,6 +20,12 @@ pub struct InvalidName {
     pub rule: &'static str,
 }
 
+impl From<InvalidName> for crate::UserError {
+    fn from(problem: InvalidName) -> Self {
+        crate::UserError::new(crate::ErrorCode::ValidationFailed, problem.to_string())
+    }
+}
+
 macro_rules! name_type {
     ($(#[$doc:meta])* $type:ident, $what:literal, $rule:literal, $check:expr) => {
         $(#[$doc])*
@@ -89,6 +95,32 @@ macro_rules! name_type {
             }
         }
     };
+}
+
+name_type!(
+    /// The name of a secret of the cluster.
+    SecretName, "secret name", "it has 1 to 128 letters, digits, `_`, `.` and `-`", compose_key
+);
+
+name_type!(
+    /// The name of a blob: `<SHA-256>-<bytes>`.
+    BlobId, "blob", "it is a SHA-256 in lower-case hex, `-` and a size", |text| {
+        let (digest, bytes) = text.split_once('-').unwrap_or_default();
+        let parsed = hex::FromHex::from_hex(digest).ok().zip(bytes.parse().ok());
+        parsed.is_some_and(|(digest, bytes)| BlobId::of(digest, bytes).0 == text)
+    }
+);
+
+impl BlobId {
+    /// The name of content with this SHA-256 and size.
+    pub fn of(digest: [u8; 32], bytes: u64) -> Self {
+        BlobId(format!("{}-{bytes}", hex::encode(digest)))
+    }
+
+    /// The size of the content.
+    pub fn bytes(&self) -> u64 {
+        self.0.split_once('-').and_then(|(_, bytes)| bytes.parse().ok()).unwrap_or_default()
+    }
 }
 
 /// `[A-Za-z0-9][A-Za-z0-9_.-]*`, at most `max` bytes: what the engine accepts in a container's name.

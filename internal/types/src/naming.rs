@@ -30,6 +30,12 @@ pub mod label {
     /// On a container: nameless volumes of earlier containers of its replica that it does not mount. Each line has the
     /// engine's name of the volume, and the path at which the earlier container mounted it.
     pub const LEFT_VOLUMES: &str = "jaco.left-volumes";
+    /// On a container: its `pre_stop` hooks as JSON. They must run even when the deployment is deleted.
+    pub const PRE_STOP: &str = "jaco.pre-stop";
+    /// On a volume: the directory of the project that it stands for.
+    pub const PROJECT_PATH: &str = "jaco.project-path";
+    /// On a helper container: the node that made it.
+    pub const HELPER: &str = "jaco.helper";
     /// Network key, on networks.
     pub const NETWORK: &str = "jaco.network";
     /// Subnet in CIDR form, on networks.
@@ -38,6 +44,8 @@ pub mod label {
     pub const ALLOW_PRIVILEGED: &str = "jaco.io/allow-privileged";
 }
 
+/// The detail of a replica that names the project files which were not updated, because a container has changed them.
+pub const KEPT_FILES_DETAIL: &str = "kept_files";
 /// The detail of a node's status that says how far its clock is from the leader's.
 pub const CLOCK_SKEW_DETAIL: &str = "clock_skew";
 /// The detail of a node's status that says why its mesh device fails.

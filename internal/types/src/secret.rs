@@ -3,6 +3,8 @@
 //! Hidden are the password of a URL, and the value of an option, variable or header field whose name secrets usually
 //! have. The value of a short option is shown, because `-p 8080` and `-p hunter2` look alike.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+
 /// The text that is shown in place of a secret.
 pub const HIDDEN: &str = "(hidden)";
 
@@ -12,6 +14,16 @@ pub const HIDDEN: &str = "(hidden)";
 pub struct SecretText(String);
 
 impl SecretText {
+    /// Any bytes, as base64.
+    pub fn encode(bytes: &[u8]) -> Self {
+        SecretText(BASE64_STANDARD.encode(bytes))
+    }
+
+    /// The bytes that were given to [`SecretText::encode`].
+    pub fn decode(&self) -> Option<Vec<u8>> {
+        BASE64_STANDARD.decode(&self.0).ok()
+    }
+
     /// The text.
     pub fn reveal(&self) -> &str {
         &self.0

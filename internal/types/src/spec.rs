@@ -5,21 +5,32 @@
 
 mod container;
 mod deployment;
+mod files;
 mod hash;
+mod lifecycle;
+mod mount;
 mod network;
+mod node_rules;
 mod route;
 pub(crate) mod serde_help;
 mod texts;
 
 pub use container::{
-    ContainerSpec, DeviceMapping, DeviceRequest, HealthTest, Healthcheck, Logging, MAX_EXPOSED_PORTS, Mount,
-    NetworkAttachment, NetworkMode, Resources, TmpfsMount, Ulimit, VolumesFrom,
+    ContainerSpec, DeviceMapping, DeviceRequest, HealthTest, Healthcheck, Logging, MAX_EXPOSED_PORTS,
+    NetworkAttachment, NetworkMode, Resources, Ulimit,
 };
 pub use deployment::{
     Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, JoinedNetwork, Placement, Protocol,
-    PublishedPort, PullPolicy, Reschedule, RestartMode, ServiceSpec, StoppedService, is_ingress_port,
+    PublishedPort, PullPolicy, Reschedule, ServiceSpec, StoppedService, is_ingress_port,
+};
+pub use files::{
+    MAX_SECRET_BYTES, OnSecretChange, ProjectContent, ProjectMount, ProjectVolume, SECRETS_DIRECTORY, SecretMount,
+    SecretSource, SecretSpec,
 };
 pub use hash::SpecHash;
+pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
+pub use mount::{Mount, TmpfsMount, VolumesFrom};
 pub use network::{FixedSubnet, NetworkSpec, VolumeSpec};
+pub use node_rules::{Constraint, NodeRules};
 pub use route::{Encoding, ForwardAuth, HeaderChanges, RateLimit, Redirect, RouteOptions, RouteSpec, RouteTls};
 pub use texts::ContainerTexts;

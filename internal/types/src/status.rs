@@ -48,6 +48,8 @@ states! {
         Failed = "failed",
         /// The cluster no longer wants it to run.
         Stopped = "stopped",
+        /// Its process has ended with 0, and its service lets it end.
+        Completed = "completed",
     }
 }
 

@@ -10,7 +10,6 @@ const COMMANDS: &[(&[&str], &str)] = &[
         &["stack", "compose"],
         "`jaco apply` deploys a compose file, `jaco get deployments` lists them, `jaco delete <deployment>` removes one",
     ),
-    (&["run"], "`jaco apply` runs what a compose file says; containers of their own are not run"),
     (&["rm", "remove", "uninstall", "destroy"], "`jaco delete <deployment>` removes a deployment; its volumes stay"),
     (
         &["describe", "inspect", "show"],
@@ -40,9 +39,12 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["info", "cluster-info", "swarm"], "`jaco cluster status` shows the cluster"),
     (&["init"], "`jaco cluster init` makes this node the first of a cluster"),
     (&["join"], "`jaco node join` has this node join a cluster"),
+    (&["certificates", "certs"], "`jaco certificate list` lists them"),
+    (&["volumes"], "`jaco volume list` lists them"),
+    (&["secrets"], "`jaco secret list` lists them"),
+    (&["login", "logout"], "`jaco registry login` stores a login for all nodes"),
     (&["nodes"], "`jaco node list` lists them"),
     (&["stats"], "`jaco top` shows what nodes and replicas use"),
-    (&["cp"], "files are not copied: `jaco exec <replica> cat <file>` prints one"),
     (&["drain", "cordon"], "`jaco node drain <hostname>` empties a node"),
     (&["uncordon"], "`jaco node uncordon <hostname>` lets a node take replicas again"),
     (&["use", "use-context", "contexts"], "`jaco context use <name>` chooses a cluster"),
@@ -58,7 +60,7 @@ const OPTIONS: &[(&[&str], &str)] = &[
     (&["-l", "--selector"], "write a service as deployment/service"),
     (&["-t", "--timestamps"], "`-o json` shows the time of each line"),
     (&["-R", "--recursive", "-k", "--kustomize"], "name one file or folder for each deployment"),
-    (&["--volumes"], "volumes stay when a deployment is deleted; `docker volume rm` on the node removes them"),
+    (&["--volumes"], "volumes stay when a deployment is deleted; `jaco volume remove` removes them"),
 ];
 
 /// The advice for a command of another tool.

@@ -3,9 +3,10 @@
 use clap::Command;
 
 /// The groups: a heading, and the commands in the order in which they are listed. A name without a command is left out.
-const GROUPS: [(&str, &[&str]); 4] = [
+const GROUPS: [(&str, &[&str]); 5] = [
     ("Run something", &["apply", "scale", "restart", "stop", "start", "rollback", "history", "delete", "validate"]),
-    ("See what runs, and why not", &["status", "logs", "exec", "top", "events", "get", "network", "explain", "audit"]),
+    ("See what runs, and why not", &["status", "logs", "top", "events", "get", "network", "explain", "audit"]),
+    ("Work with containers and data", &["exec", "run", "cp", "port-forward", "volume", "secret"]),
     (
         "Make and keep a cluster",
         &[

@@ -1,14 +1,18 @@
 //! `apply`: makes the user's files the next revision of their deployment.
 
 use clap::Args;
-use jaco_proto::v1::{ApplyRequest, ApplyResponse};
+use jaco_proto::v1::{ApplyRequest, ApplyResponse, ProjectPath, SecretValues};
 use jaco_types::UserError;
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::failure::Failure;
 use crate::files::manifest::{Texts, read};
 use crate::files::project::Selection;
+use crate::files::survey::{PathChoices, local_mounts, survey};
+use crate::files::tree::Blob;
+use crate::files::upload::upload;
 use crate::invocation::Invocation;
+use crate::transfer::in_thread;
 use crate::view::change::{Applied, DryRun};
 use crate::view::remark::{Remark, remarks};
 use crate::wait::Target;
@@ -33,6 +37,8 @@ pub struct Arguments {
     /// With --dry-run: exit with 10 on a difference.
     #[arg(long, requires = "dry_run")]
     exit_code: bool,
+    #[command(flatten)]
+    paths: PathChoices,
     /// What compose users type; both are always so.
     #[arg(short, long, hide = true)]
     detach: bool,
@@ -47,9 +53,13 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let reading = read(&arguments.files, invocation.environment());
     print_remarks(invocation, &reading.remarks);
     let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
+    let (request, blobs) = request(texts, arguments, invocation).await?;
     let client = invocation.connect().await?;
+    if !arguments.dry_run {
+        upload(&client, blobs, &request, invocation).await?;
+    }
     let wait_deadline = invocation.deadline(WAIT);
-    let answer = client.apply(request(texts, arguments), invocation.deadline(NORMAL)).await?;
+    let answer = client.apply(request, invocation.deadline(NORMAL)).await?;
     print_remarks(invocation, &new_remarks(&reading.remarks, &answer)?);
     if arguments.dry_run {
         let view = DryRun::of_apply(answer, reading.remarks)?;
@@ -80,14 +90,33 @@ fn refused(errors: Vec<UserError>) -> Failure {
     Failure::Errors(errors)
 }
 
-fn request(texts: Texts, arguments: &Arguments) -> ApplyRequest {
-    ApplyRequest {
+/// Reads the paths of the project, and shows what they become. Returns the request, and the blobs that it refers to.
+async fn request(
+    texts: Texts,
+    arguments: &Arguments,
+    invocation: &Invocation<'_>,
+) -> Result<(ApplyRequest, Vec<Blob>), Failure> {
+    let choices = arguments.paths.clone();
+    let (found, texts) = in_thread(move || {
+        (texts.spec.as_ref().map(|spec| survey(&texts, spec, &choices, local_mounts)).unwrap_or_default(), texts)
+    })
+    .await?;
+    if !found.errors.is_empty() {
+        return Err(Failure::Errors(found.errors));
+    }
+    if !found.plan.is_empty() && invocation.speaks_text() {
+        invocation.note(&crate::view::volume::plan(&found.plan));
+    }
+    let request = ApplyRequest {
         jaco_yaml: texts.jaco_yaml,
         compose_yaml: texts.compose_yaml,
         dry_run: arguments.dry_run,
         strict: arguments.files.strict,
         request_id: None,
-    }
+        paths: found.paths.into_iter().map(|(path, found)| (path, ProjectPath { found: Some(found) })).collect(),
+        secrets: Some(SecretValues { values: found.secrets }),
+    };
+    Ok((request, found.blobs))
 }
 
 /// The remarks of the daemon, without those that this client has made already.

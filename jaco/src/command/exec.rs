@@ -1,10 +1,12 @@
-//! `exec`: runs a command in a container, with or without a terminal.
+//! `exec` and `run`: run a command in a running or a new container, with or without a terminal.
 
 use std::io::{self, IsTerminal, Read, Write};
 
 use clap::Args;
 use jaco_client::Events;
-use jaco_proto::v1::{ExecRequest, ExecResponse, ExecStart, ExecStarted, TerminalSize, exec_request, exec_response};
+use jaco_proto::v1::{
+    ExecRequest, ExecResponse, ExecStart, ExecStarted, OneOff, TerminalSize, exec_request, exec_response, exec_start,
+};
 use jaco_types::{ErrorCode, UserError};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{Sender, WeakSender};
@@ -17,6 +19,34 @@ use crate::raw_terminal::{self, RawTerminal};
 /// Arguments of `exec`.
 #[derive(Debug, Args)]
 pub struct Arguments {
+    #[command(flatten)]
+    options: Options,
+    /// A replica's id, or a deployment or service, of which the first running replica is taken.
+    #[arg(value_name = "REPLICA|DEPLOYMENT[/SERVICE]")]
+    target: String,
+    /// The program and its arguments.
+    #[arg(value_name = "COMMAND", required = true, num_args = 1.., trailing_var_arg = true, allow_hyphen_values = true)]
+    command: Vec<String>,
+}
+
+/// Arguments of `run`.
+#[derive(Debug, Args)]
+pub struct RunArguments {
+    #[command(flatten)]
+    options: Options,
+    /// What compose users type; it is always so.
+    #[arg(long, hide = true)]
+    rm: bool,
+    /// The service whose image, volumes, secrets and networks it gets.
+    #[arg(value_name = "DEPLOYMENT[/SERVICE]")]
+    target: String,
+    /// Replaces the service's command; the entrypoint stays.
+    #[arg(value_name = "COMMAND", trailing_var_arg = true, allow_hyphen_values = true)]
+    command: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+struct Options {
     /// Pass standard input on.
     #[arg(short, long)]
     interactive: bool,
@@ -32,12 +62,6 @@ pub struct Arguments {
     /// A further environment variable; repeatable.
     #[arg(short, long, value_name = "NAME=VALUE", value_parser = parse_variable)]
     env: Vec<String>,
-    /// A replica's id, or a deployment or service, of which the first running replica is taken.
-    #[arg(value_name = "REPLICA|DEPLOYMENT[/SERVICE]")]
-    target: String,
-    /// The program and its arguments.
-    #[arg(value_name = "COMMAND", required = true, num_args = 1.., trailing_var_arg = true, allow_hyphen_values = true)]
-    command: Vec<String>,
 }
 
 /// Largest number of bytes of standard input in one message.
@@ -55,27 +79,45 @@ fn parse_variable(text: &str) -> Result<String, String> {
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let has_terminal = arguments.tty && (!arguments.interactive || io::stdin().is_terminal());
-    if arguments.tty && !has_terminal {
+    start(
+        &arguments.options,
+        ExecStart { target: arguments.target.clone(), command: arguments.command.clone(), ..ExecStart::default() },
+        invocation,
+    )
+    .await
+}
+
+pub async fn one_off(arguments: &RunArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let action = Some(exec_start::Action::Run(OneOff { command: arguments.command.clone() }));
+    start(
+        &arguments.options,
+        ExecStart { target: arguments.target.clone(), action, ..ExecStart::default() },
+        invocation,
+    )
+    .await
+}
+
+async fn start(options: &Options, what: ExecStart, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let has_terminal = options.tty && (!options.interactive || io::stdin().is_terminal());
+    if options.tty && !has_terminal {
         invocation.warn("standard input is no terminal, so the command gets none");
     }
     let start = ExecStart {
-        target: arguments.target.clone(),
-        command: arguments.command.clone(),
-        stdin: arguments.interactive,
+        stdin: options.interactive,
         terminal: has_terminal.then(|| raw_terminal::size().unwrap_or(DEFAULT_SIZE)),
-        user: arguments.user.clone().unwrap_or_default(),
-        working_dir: arguments.workdir.clone().unwrap_or_default(),
-        environment: arguments.env.clone(),
+        user: options.user.clone().unwrap_or_default(),
+        working_dir: options.workdir.clone().unwrap_or_default(),
+        environment: options.env.clone(),
+        ..what
     };
     let client = invocation.connect().await?;
     let (sender, answers) = client.exec(start, invocation.deadline(NORMAL)).await?;
     // The terminal is restored when this function ends or is cancelled, such as by SIGINT.
-    let _raw = (has_terminal && arguments.interactive).then(RawTerminal::begin).transpose()?;
+    let _raw = (has_terminal && options.interactive).then(RawTerminal::begin).transpose()?;
     let sizes = has_terminal.then(|| sender.downgrade());
     // Without `-i` only new sizes of the terminal are sent. This sender keeps the stream of requests open for them.
-    let _open = (has_terminal && !arguments.interactive).then(|| sender.clone());
-    if arguments.interactive {
+    let _open = (has_terminal && !options.interactive).then(|| sender.clone());
+    if options.interactive {
         // Reading standard input cannot be cancelled. In a separate thread it does not keep the program from ending.
         std::thread::spawn(move || send_input(&sender));
     } else {
@@ -130,8 +172,8 @@ async fn relay(mut answers: Events<ExecResponse>, sizes: Option<WeakSender<ExecR
             Some(Some(exec_response::Event::ExitCode(code))) => {
                 return Err(Failure::Code(u8::try_from(code).unwrap_or(u8::MAX)));
             }
-            // An event that only newer daemons send.
-            Some(None) => {}
+            // Events of other actions, or of newer daemons.
+            Some(None | Some(exec_response::Event::Progress(_))) => {}
             None => {
                 let error = UserError::new(ErrorCode::Unreachable, "the daemon ended the session");
                 return Err(with_container(error, &container).into());
@@ -158,7 +200,8 @@ fn send_size(sizes: Option<&WeakSender<ExecRequest>>) {
 
 /// Adds to an error that the command may still run, as the end of the connection does not stop it.
 fn with_container(error: UserError, container: &ExecStarted) -> UserError {
-    if container.replica_id.is_empty() || error.code == ErrorCode::DockerError {
+    let is_one_off = container.replica_id.contains('/');
+    if container.replica_id.is_empty() || is_one_off || error.code == ErrorCode::DockerError {
         return error;
     }
     let message = format!("{}; the command may go on in {} on {}", error.message, container.replica_id, container.host);

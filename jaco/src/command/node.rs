@@ -37,6 +37,14 @@ pub enum Command {
     Join(JoinArguments),
     /// The nodes.
     List,
+    /// Show or change the labels that `deploy.placement` compares.
+    Label {
+        /// The node.
+        hostname: String,
+        /// NAME=VALUE sets a label, NAME- removes it.
+        #[arg(value_name = "NAME=VALUE|NAME-")]
+        changes: Vec<String>,
+    },
     /// Move everything off a node, and keep it empty.
     Drain {
         /// The node.
@@ -147,6 +155,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let answer = invocation.connect().await?.node_uncordon(request, invocation.deadline(SHORT)).await?;
             invocation.printer().show(&Uncordoned { hostname: answer.hostname, schedulable: true })
         }
+        Command::Label { hostname, changes } => super::node_label::run(hostname, changes, invocation).await,
         Command::Remove { hostname, force, no_wait } => remove(hostname, *force, *no_wait, invocation).await,
         Command::Status { hostname } => {
             let request = NodeStatusRequest { hostname: hostname.clone() };

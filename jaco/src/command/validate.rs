@@ -10,6 +10,7 @@ use super::print_remarks;
 use crate::failure::Failure;
 use crate::files::manifest::{read, read_compose};
 use crate::files::project::Selection;
+use crate::files::survey::{PathChoices, survey};
 use crate::invocation::Invocation;
 use crate::printer::{Format, Printable};
 use crate::view::remark::Remark;
@@ -70,11 +71,28 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
         files.add(path);
     }
     let only_compose = !files.has_paths() && !files.compose.is_empty();
-    let reading = if only_compose {
+    let mut reading = if only_compose {
         read_compose(&files, invocation.environment())
     } else {
         read(&files, invocation.environment())
     };
+    // Files such as certificates are often made after the check, so their problems are only warnings here.
+    let paths = reading
+        .texts
+        .as_ref()
+        .and_then(|texts| Some(survey(texts, texts.spec.as_ref()?, &PathChoices::default(), Vec::new)));
+    for problem in paths.unwrap_or_default().errors {
+        if files.strict {
+            reading.errors.push(problem);
+        } else {
+            reading.remarks.push(Remark {
+                severity: "warning",
+                code: problem.code.to_string(),
+                message: problem.message,
+                details: problem.details,
+            });
+        }
+    }
     let of = |severity: &str| reading.remarks.iter().filter(|r| r.severity == severity).map(Finding::from).collect();
     let validation = Validation {
         valid: reading.errors.is_empty(),

@@ -9,7 +9,7 @@ use crate::global::Environment;
 use crate::view::remark::Remark;
 
 /// The result of reading the files.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Reading {
     /// The texts to send; `None` when there are errors.
     pub texts: Option<Texts>,
@@ -20,10 +20,15 @@ pub struct Reading {
 }
 
 /// The files as they are sent to the daemon: they refer to no other file and to no variable.
-#[derive(Debug)]
 pub struct Texts {
     pub jaco_yaml: String,
     pub compose_yaml: String,
+    /// Their meaning; `None` for a compose file that is checked alone.
+    pub spec: Option<jaco_types::DeploymentSpec>,
+    /// The folder at which the project's paths begin.
+    pub directory: String,
+    /// The variables, from which secrets may take their values.
+    pub variables: jaco_manifest::interpolate::Variables,
 }
 
 /// Finds, reads and checks the files.
@@ -77,10 +82,13 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
             message.push_str(&format!("; this shell has it, and -e {name} takes it from there"));
         }
     }
-    reading.texts = checked
-        .project
-        .filter(|_| reading.errors.is_empty())
-        .map(|project| Texts { jaco_yaml: project.jaco_yaml, compose_yaml: project.compose_yaml });
+    reading.texts = checked.project.filter(|_| reading.errors.is_empty()).map(|project| Texts {
+        jaco_yaml: project.jaco_yaml,
+        compose_yaml: project.compose_yaml,
+        spec: checked.resolution.spec,
+        directory: project.directory,
+        variables: project.variables,
+    });
     reading
 }
 

@@ -163,9 +163,11 @@ impl Printable for Changed {
         let domains = self.domains.join(", ");
         match self.action {
             Action::Added => format!(
-                "Added the certificate of {domains}.\nRoutes with `tls: auto` or `tls: internal` serve it. JACO does not renew it.\n"
+                "Added the certificate of {domains}.\n`jaco certificate list` shows whether a route uses it. JACO does not renew it.\n"
             ),
-            Action::Removed => format!("Removed the certificate of {domains}.\n"),
+            Action::Removed => format!(
+                "Removed the certificate of {domains}.\nUntil they have another, its routes are served in plain HTTP.\n"
+            ),
             Action::Retried => format!("{domains} is tried again. The result: jaco certificate list\n"),
         }
     }

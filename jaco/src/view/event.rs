@@ -50,7 +50,8 @@ impl Event {
 }
 
 /// The details of an audit event that name its object, the most exact one first.
-const OBJECTS: [&str; 5] = ["replica_id", "replica", "deployment", "hostname", "identity"];
+const OBJECTS: [&str; 8] =
+    ["domain", "volume", "secret", "replica_id", "replica", "deployment", "hostname", "identity"];
 
 impl From<v1::AuditEvent> for Event {
     fn from(wire: v1::AuditEvent) -> Self {

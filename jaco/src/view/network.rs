@@ -7,6 +7,7 @@ use jaco_types::UserError;
 use serde::Serialize;
 
 use super::remark::{Remark, remarks};
+use super::simple::listed;
 use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
@@ -68,11 +69,6 @@ impl TryFrom<v1::ListNetworksResponse> for List {
             remarks: remarks(wire.remarks)?,
         })
     }
-}
-
-fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
-    let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
-    if names.is_empty() { "-".to_owned() } else { names.join(",") }
 }
 
 impl Network {

@@ -64,7 +64,7 @@ impl Urgency {
             ReplicaState::Failed | ReplicaState::Degraded => Urgency::Failing,
             ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating if fails => Urgency::Failing,
             ReplicaState::Pending | ReplicaState::Pulling | ReplicaState::Updating => Urgency::Coming,
-            ReplicaState::Running => Urgency::Running,
+            ReplicaState::Running | ReplicaState::Completed => Urgency::Running,
             ReplicaState::Stopped => Urgency::Going,
         }
     }

@@ -93,8 +93,9 @@ impl Status {
     fn ready(&self, deployment: &str) -> String {
         let replicas = self.replicas.iter().filter(|row| row.deployment == deployment);
         let wanted = replicas.filter(|row| row.urgency() != Urgency::Going);
-        let (running, all) = wanted
-            .fold((0, 0), |(running, all), row| (running + usize::from(row.state == ReplicaState::Running), all + 1));
+        let (running, all) = wanted.fold((0, 0), |(running, all), row| {
+            (running + usize::from(matches!(row.state, ReplicaState::Running | ReplicaState::Completed)), all + 1)
+        });
         format!("{running}/{all}")
     }
 

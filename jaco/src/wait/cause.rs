@@ -3,16 +3,18 @@
 use jaco_types::ErrorCode;
 
 /// Codes that always mean a lasting cause.
-const LASTING: [ErrorCode; 5] = [
+const LASTING: [ErrorCode; 6] = [
     ErrorCode::RestartExhausted,
     ErrorCode::BindSourceMissing,
     ErrorCode::PortConflict,
     ErrorCode::PrivilegeDenied,
     ErrorCode::ReservedPort,
+    ErrorCode::SecretNotFound,
 ];
 
 /// Parts of messages about an image that cannot be pulled later either. An unreachable registry is not among them.
-const NO_IMAGE: [&str; 8] = [
+const NO_IMAGE: [&str; 9] = [
+    "no basic auth credentials",
     "manifest unknown",
     "not found",
     "does not exist",
@@ -24,7 +26,8 @@ const NO_IMAGE: [&str; 8] = [
 ];
 
 /// Parts of messages about a container that the engine will refuse again.
-const REFUSED: [&str; 8] = [
+const REFUSED: [&str; 9] = [
+    "other driver_opts",
     "port is already allocated",
     "address already in use",
     "executable file not found",
@@ -43,6 +46,7 @@ pub fn is_lasting(code: Option<&str>, message: Option<&str>) -> bool {
     LASTING.contains(&code)
         || code == ErrorCode::ImagePullFailed && says(&NO_IMAGE)
         || code == ErrorCode::DockerError && says(&REFUSED)
+        || code == ErrorCode::CopyFailed && says(&["has earlier data"])
 }
 
 #[cfg(test)]

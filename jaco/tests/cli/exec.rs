@@ -49,7 +49,7 @@ pub async fn answer(
             script.exec_sizes.lock().unwrap().push(size);
             None
         }
-        exec_request::Message::Start(_) => None,
+        exec_request::Message::Start(_) | exec_request::Message::End(_) => None,
     });
     let end = tokio_stream::once(()).map(move |()| {
         let length = *length.lock().unwrap();

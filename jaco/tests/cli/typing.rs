@@ -38,7 +38,6 @@ const MISTAKES: &[(&str, i32, &[&str])] = &[
     ("describe shop", 2, &["`jaco get deployment <deployment>`"]),
     ("config", 2, &["`jaco validate`"]),
     ("build", 2, &["`docker build`"]),
-    ("run --rm web sh", 2, &["`jaco apply`"]),
     ("rollout undo shop", 2, &["`jaco rollback <deployment>`"]),
     ("get nodes", 2, &["`jaco node list`"]),
     ("get svc", 2, &["`jaco get replicas`"]),

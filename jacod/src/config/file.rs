@@ -36,6 +36,7 @@ pub(super) struct File {
     dns: Dns,
     node_down_after: String,
     store_quota: String,
+    blob_quota: String,
     mesh_cidr: String,
     hostname: Option<String>,
     http_addr: String,
@@ -79,6 +80,7 @@ impl Default for File {
             dns: Dns::default(),
             node_down_after: "10s".into(),
             store_quota: "256MiB".into(),
+            blob_quota: "8GiB".into(),
             mesh_cidr: "10.243.0.0/16".into(),
             hostname: None,
             http_addr: "0.0.0.0:80".into(),
@@ -133,6 +135,7 @@ pub(super) fn write(config: &Config) -> String {
         },
         node_down_after: humantime::format_duration(config.node_down_after).to_string(),
         store_quota: format!("{}MiB", config.store_quota >> 20),
+        blob_quota: format!("{}MiB", config.blob_quota >> 20),
         mesh_cidr: config.mesh_cidr.to_string(),
         hostname: Some(config.hostname.to_string()),
         http_addr: config.http_addr.to_string(),
@@ -217,7 +220,8 @@ impl File {
             "node_down_after",
             duration(&self.node_down_after, *ClusterMeta::NODE_DOWN_AFTER.start(), *ClusterMeta::NODE_DOWN_AFTER.end()),
         );
-        let store_quota = problems.keep("store_quota", quota(&self.store_quota));
+        let store_quota = problems.keep("store_quota", quota(&self.store_quota, 16));
+        let blob_quota = problems.keep("blob_quota", quota(&self.blob_quota, 4096));
         let forwarder_timeout = problems.keep(
             "dns.forwarder_timeout",
             duration_or_default(
@@ -255,6 +259,7 @@ impl File {
             Some(node_status_interval),
             Some(node_down_after),
             Some(store_quota),
+            Some(blob_quota),
             Some(dns_forwarder_timeout),
             Some(hostname),
             Some((listen_addr, cluster_addr)),
@@ -271,6 +276,7 @@ impl File {
             node_status_interval,
             node_down_after,
             store_quota,
+            blob_quota,
             forwarder_timeout,
             hostname,
             addresses,
@@ -302,6 +308,7 @@ impl File {
             dns_forwarder_timeout,
             node_down_after,
             store_quota,
+            blob_quota,
             hostname,
             http_addr,
             https_addr,

@@ -47,7 +47,7 @@ pub(super) fn pool(text: &str) -> Result<Ipv4Net, String> {
 }
 
 /// A size in whole MiB, as nothing finer is of use: `256MiB`, `2GiB`.
-pub(super) fn quota(text: &str) -> Result<u64, String> {
+pub(super) fn quota(text: &str, most_gibibytes: u64) -> Result<u64, String> {
     let number = |digits: &str| digits.trim_end().parse::<u64>().ok();
     let mebibytes = match (text.strip_suffix("MiB"), text.strip_suffix("GiB")) {
         (Some(digits), _) => number(digits),
@@ -55,8 +55,8 @@ pub(super) fn quota(text: &str) -> Result<u64, String> {
         (None, None) => None,
     };
     match mebibytes {
-        Some(mebibytes @ 16..=16_384) => Ok(mebibytes << 20),
-        Some(_) => Err(format!("{text} must be between 16MiB and 16GiB")),
+        Some(mebibytes @ 16..) if mebibytes <= most_gibibytes << 10 => Ok(mebibytes << 20),
+        Some(_) => Err(format!("{text} must be between 16MiB and {most_gibibytes}GiB")),
         None => Err(format!("{text:?} is not a size such as 256MiB or 1GiB")),
     }
 }

@@ -2,7 +2,7 @@
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
-use jaco_api::{AnswerStream, ExecMessages, ReplicaCommand};
+use jaco_api::{AnswerStream, ExecMessages};
 use jaco_proto::{to_status, v1};
 use jaco_runtime::{
     EngineError, ExecCommand, ExecHandle, ExecInput, Execution, HangUp, OutputStream, Runtime, TerminalSize,
@@ -14,17 +14,18 @@ use tonic::Status;
 /// Starts a command. The answers are its output and, last, its exit code.
 pub(super) async fn start(
     runtime: &Runtime,
-    command: ReplicaCommand,
+    container: &str,
+    start: v1::ExecStart,
     messages: ExecMessages,
 ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
-    let started = runtime.exec(&command.container_id, engine_command(command.start)).await;
+    let started = runtime.exec(container, engine_command(start)).await;
     let Execution { input, output, handle, hang_up } = started.map_err(|error| refused(&error))?;
     let feeding = Some(feed(input, messages, handle.clone()).boxed());
     let session = RunningCommand { output, feeding, handle, hang_up };
     Ok(Box::pin(stream::unfold(Some(session), |session| async move { Some(session?.next().await) })))
 }
 
-fn engine_command(start: v1::ExecStart) -> ExecCommand {
+pub(super) fn engine_command(start: v1::ExecStart) -> ExecCommand {
     ExecCommand {
         command: start.command,
         user: start.user,
@@ -35,7 +36,7 @@ fn engine_command(start: v1::ExecStart) -> ExecCommand {
     }
 }
 
-fn terminal_size(size: v1::TerminalSize) -> TerminalSize {
+pub(super) fn terminal_size(size: v1::TerminalSize) -> TerminalSize {
     let cells = |count: u32| u16::try_from(count).unwrap_or(u16::MAX);
     TerminalSize { columns: cells(size.columns), rows: cells(size.rows) }
 }
@@ -57,7 +58,7 @@ async fn feed(mut input: ExecInput, mut messages: ExecMessages, handle: ExecHand
                     tracing::debug!(%error, "the terminal of a command keeps its size");
                 }
             }
-            Some(Message::Start(_)) | None => {}
+            Some(Message::Start(_) | Message::End(_)) | None => {}
         }
     }
     drop(input.shutdown().await);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use jaco_api::{Api, Limits, Parts};
+use jaco_blobs::{BlobDisk, Blobs};
 use jaco_client::NodeClient;
 use jaco_consensus::{OpenError, Options as StoreOptions, PeerTransport, ReplicatedStore};
 use jaco_controlplane::{
@@ -62,7 +63,18 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         node,
         client: node_client.clone(),
     };
-    let runtime = Arc::new(crate::runtime::build(&config, &replicated_store, traffic, lease.clone(), sealing.clone()));
+    let others = OtherDaemons(node_client.clone());
+    let blobs = Arc::new(Blobs::new(
+        BlobDisk::new(&config.data_dir),
+        config.blob_quota,
+        node,
+        Arc::clone(&store),
+        Arc::clone(&clock),
+        Arc::new(others.clone()),
+    ));
+    let files = crate::files::options(&config, Arc::clone(&blobs))?;
+    let runtime =
+        Arc::new(crate::runtime::build(&config, &replicated_store, traffic, lease.clone(), sealing.clone(), files));
     let sessions = SessionTable::new(SessionTableOptions {
         store: Arc::clone(&store),
         predecessor: Arc::new(replicated_store.clone()),
@@ -110,8 +122,14 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
             supervisor: supervisor.clone(),
             clock: Arc::clone(&clock),
         }),
-        other_nodes: Arc::new(OtherDaemons(node_client.clone())),
-        containers: Arc::new(OwnContainers(Arc::clone(&runtime))),
+        other_nodes: Arc::new(others.clone()),
+        containers: Arc::new(OwnContainers {
+            runtime: Arc::clone(&runtime),
+            store: Arc::new(replicated_store.clone()),
+            node,
+            others,
+        }),
+        blobs: trust.as_ref().map(|_| Arc::clone(&blobs)),
         limits: Limits::default(),
         reserved_ports: reserved_ports(&config),
         node,
@@ -130,6 +148,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         clock,
         scheduling,
         runtime,
+        blobs,
         discovery,
         ingress,
         api,

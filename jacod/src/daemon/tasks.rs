@@ -50,6 +50,7 @@ impl Built {
         self.spawn_issuer(cluster);
         self.spawn_session(cluster);
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
+        crate::files::spawn(&self.supervisor, &store, &self.runtime, &self.blobs);
         let raft = Arc::new(self.replicated_store.clone());
         LeaderLoops::new(store, cluster.sessions.clone(), raft).spawn(&self.supervisor);
     }

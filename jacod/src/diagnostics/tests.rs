@@ -34,6 +34,7 @@ fn container() -> Container {
         tty: false,
         health_output: "PLANTED".into(),
         last_log: "PLANTED".into(),
+        files: Default::default(),
     }
 }
 

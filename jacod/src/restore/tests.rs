@@ -77,7 +77,7 @@ impl Cluster {
     fn backup(&self) -> Vec<u8> {
         let origin = BackupOrigin { version: VERSION.into(), leader: "node-a".into(), now_ms: 1_700_000_000_000 };
         let mut bytes = Vec::new();
-        write_backup(&self.view, &origin, &mut bytes).unwrap();
+        write_backup(&self.view, &origin, None, &mut bytes).unwrap();
         bytes
     }
 }

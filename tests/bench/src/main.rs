@@ -1,6 +1,6 @@
 //! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
 //!
-//! Usage: `jaco-bench [a b c d e f g h i j k l]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
+//! Usage: `jaco-bench [a b c d e f g h i j k l m n]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
 //! whether a part runs, but gives no useful figures. The programs under test come from `JACO_BIN_DIR`. The table goes to standard output,
 //! and the same as JSON to the file that `BENCH_JSON` names.
 //!
@@ -24,6 +24,7 @@ mod network;
 mod node;
 mod peers;
 mod process;
+mod projects;
 mod quiet;
 mod report;
 mod stats;
@@ -73,6 +74,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('k', "joins, and a killed host", hosts::run),
     ('l', "the network", network::run),
     ('m', "HTTPS", https::run),
+    ('n', "projects", projects::run),
 ];
 
 fn main() -> ExitCode {
@@ -83,7 +85,7 @@ fn main() -> ExitCode {
         return run_member(Path::new(folder));
     }
     if let Some(unknown) = wanted.iter().find(|name| !PARTS.iter().any(|(part, ..)| part.to_string() == **name)) {
-        say(&format!("there is no part {unknown}: the parts are a to l"));
+        say(&format!("there is no part {unknown}: the parts are a to n"));
         return ExitCode::from(2);
     }
     let settings = Settings { quick: std::env::var_os("BENCH_QUICK").is_some_and(|value| value != "0") };

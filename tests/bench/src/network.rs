@@ -101,12 +101,12 @@ impl<'a> Container<'a> {
     }
 }
 
-fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
+pub(crate) fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
     host.run(&["sh", "-ec", script])?.ok()
 }
 
 /// Starts a server, which ends when the result is dropped.
-fn serve(host: &Host, command: &str) -> anyhow::Result<Process> {
+pub(crate) fn serve(host: &Host, command: &str) -> anyhow::Result<Process> {
     host.spawn(&["sh", "-c", &format!("exec {command}")])
 }
 

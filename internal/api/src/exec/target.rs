@@ -63,7 +63,7 @@ fn running(replica: &ReplicaObserved) -> Option<(&ReplicaObserved, &str)> {
         | ReplicaState::Updating
         | ReplicaState::Pending
         | ReplicaState::Pulling => true,
-        ReplicaState::Failed | ReplicaState::Stopped => false,
+        ReplicaState::Failed | ReplicaState::Stopped | ReplicaState::Completed => false,
     };
     let outgoing = replica.outgoing.as_ref().map(|outgoing| outgoing.container_id.as_str());
     replica.container_id.as_deref().or(outgoing).filter(|_| may_run).map(|container| (replica, container))

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jaco_certificates::{CertificateStatus, obstacle, statuses};
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, ErrorCode, UserError};
+use jaco_types::{DeploymentSpec, Domain, ErrorCode, ManagedCertificate, UserError};
 
 /// An apply names this many domains without a certificate. `status` has all.
 const MAX_REMARKS: usize = 5;
@@ -36,5 +36,22 @@ pub(crate) fn certificate_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1:
             UserError::new(ErrorCode::CertFailed, text).with("domain", domain),
         ))
     });
-    remarks.take(MAX_REMARKS).collect()
+    let has_certificate = |domain: &Domain| {
+        view.custom_certificate(domain).is_some()
+            || view.get::<ManagedCertificate>(domain.as_str()).is_some_and(|record| record.issued.is_some())
+    };
+    let exposed = spec.routes.iter().filter(|route| {
+        !route.options.basic_auth.is_empty() && route.tls.needs_certificate() && !has_certificate(&route.domain)
+    });
+    let warnings = exposed.map(|route| {
+        let text = format!(
+            "{} asks for its password over plain HTTP until it has a certificate; see `jaco certificate list`",
+            route.domain
+        );
+        jaco_proto::remark_to_wire(
+            v1::remark::Severity::Warning,
+            UserError::new(ErrorCode::CertFailed, text).with("domain", &route.domain),
+        )
+    });
+    remarks.take(MAX_REMARKS).chain(warnings.take(MAX_REMARKS)).collect()
 }

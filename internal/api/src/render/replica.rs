@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    DependencyCondition, Deployment, DeploymentName, DeploymentRevision, ErrorCode, Node, NodeId, NodeState,
-    NodeStatus, Protocol, PublishedPort, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaState, ServiceName,
-    ServiceSpec, StateChange,
+    Deployment, DeploymentName, DeploymentRevision, ErrorCode, Node, NodeId, NodeState, NodeStatus, Protocol,
+    PublishedPort, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaState, ServiceName, ServiceSpec, StateChange,
 };
 
 use crate::replica_reports::Reports;
@@ -191,11 +190,7 @@ fn depends_on(view: &View, desired: &ReplicaDesired, spec: &ServiceSpec) -> Vec<
         .iter()
         .map(|(service, dependency)| {
             let best = best_state(view, &desired.deployment, service);
-            let satisfied = match (dependency.condition, best) {
-                (DependencyCondition::Started, Some(ReplicaState::Running | ReplicaState::Degraded))
-                | (DependencyCondition::Healthy, Some(ReplicaState::Running)) => true,
-                (DependencyCondition::Started | DependencyCondition::Healthy, _) => !dependency.required,
-            };
+            let satisfied = !dependency.required || best.is_some_and(|state| dependency.condition.is_met_by(state));
             v1::DependsOn {
                 service: service.to_string(),
                 condition: dependency.condition.as_str().to_owned(),
@@ -227,6 +222,6 @@ fn best_state(view: &View, deployment: &DeploymentName, service: &ServiceName) -
             ReplicaState::Pulling => 3,
             ReplicaState::Pending => 4,
             ReplicaState::Failed => 5,
-            ReplicaState::Stopped => 6,
+            ReplicaState::Stopped | ReplicaState::Completed => 6,
         })
 }

@@ -19,6 +19,9 @@ use super::*;
 const TABLE: &str = "
                         socket viewer deployer admin node stranger cut-off
 Audit/Query             yes    yes    yes      yes   -    -        yes
+Blobs/Lacking           yes    -      yes      yes   -    -        -
+Blobs/Replicate         yes    -      yes      yes   -    -        -
+Blobs/Write             yes    -      yes      yes   -    -        -
 Certificates/Add        yes    -      -        yes   -    -        -
 Certificates/CreateAuthority yes    -      -        yes   -    -        -
 Certificates/GetAuthority yes    yes    yes      yes   -    -        yes
@@ -58,11 +61,14 @@ Internal/Admit          -      -      -        -     -    -        -
 Internal/ConfirmNode    -      -      -        -     -    -        -
 Internal/Diagnose       -      -      -        -     -    -        -
 Internal/Exec           -      -      -        -     -    -        -
+Internal/FetchBlobs     -      -      -        -     -    -        -
+Internal/ListVolumes    -      -      -        -     -    -        -
 Internal/Logs           -      -      -        -     -    -        -
 Internal/MeasureUsage   -      -      -        -     -    -        -
 Internal/NodeStatus     -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
+Internal/ReadBlob       -      -      -        -     -    -        -
 Internal/Replicas       -      -      -        -     -    -        -
 Internal/RoutesApplied  -      -      -        -     -    -        -
 Internal/Session        -      -      -        -     -    -        -
@@ -78,11 +84,20 @@ Networks/Remove         yes    -      -        yes   -    -        -
 Node/Diagnose           yes    -      -        yes   -    -        -
 Node/SetLogLevel        yes    -      -        yes   -    -        -
 Node/Status             yes    yes    yes      yes   -    -        yes
+NodeLabels/Change       yes    -      -        yes   -    -        -
+NodeLabels/Get          yes    yes    yes      yes   -    -        yes
+Registry/List           yes    yes    yes      yes   -    -        yes
+Registry/Login          yes    -      -        yes   -    -        -
+Registry/Logout         yes    -      -        yes   -    -        -
+Secrets/List            yes    yes    yes      yes   -    -        yes
+Secrets/Remove          yes    -      yes      yes   -    -        -
+Secrets/Set             yes    -      yes      yes   -    -        -
 Settings/Get            yes    yes    yes      yes   -    -        yes
 Settings/Set            yes    -      -        yes   -    -        -
 Tokens/Issue            yes    -      -        yes   -    -        -
 Tokens/List             yes    -      -        yes   -    -        -
 Tokens/Revoke           yes    -      -        yes   -    -        -
+Volumes/List            yes    yes    yes      yes   -    -        yes
 Watch/Subscribe         yes    yes    yes      yes   -    -        yes
 ";
 
@@ -274,6 +289,9 @@ fn every_call_that_writes_needs_a_majority() {
         .map(|(path, _)| path.trim_start_matches("/jaco.v1."))
         .collect();
     let expected = [
+        "Blobs/Lacking",
+        "Blobs/Replicate",
+        "Blobs/Write",
         "Certificates/Add",
         "Certificates/CreateAuthority",
         "Certificates/Remove",
@@ -293,6 +311,11 @@ fn every_call_that_writes_needs_a_majority() {
         "Deploy/Rollback",
         "Networks/Create",
         "Networks/Remove",
+        "NodeLabels/Change",
+        "Registry/Login",
+        "Registry/Logout",
+        "Secrets/Remove",
+        "Secrets/Set",
         "Settings/Set",
         "Tokens/Issue",
         "Tokens/Revoke",

@@ -16,14 +16,15 @@ impl FakeDaemon {
     /// Runs a command that echoes its input and exits with code 3, in every container but `broken`.
     pub(super) fn echo(
         &self,
-        command: &ReplicaCommand,
+        command: &ExecSession,
         messages: ExecMessages,
     ) -> BoxFuture<'static, Result<AnswerStream<v1::ExecResponse>, UserError>> {
-        if command.container_id == "broken" {
+        let crate::Subject::Container(container) = &command.subject else { panic!("{:?}", command.subject) };
+        if container == "broken" {
             let error = UserError::new(ErrorCode::DockerError, "Container broken is not running");
             return Box::pin(std::future::ready(Err(error)));
         }
-        self.requests.lock().unwrap().push(format!("{} in {}", command.start.command.join(" "), command.container_id));
+        self.requests.lock().unwrap().push(format!("{} in {}", command.start.command.join(" "), container));
         let running = Running(self.readings.clone());
         running.0.fetch_add(1, Ordering::Relaxed);
         let echo = messages.filter_map(|message| async move {
@@ -202,7 +203,7 @@ async fn a_slow_reader_holds_the_writer_back() {
     let mut read = 0;
     loop {
         match next(&mut answers).await {
-            Event::Started(_) => {}
+            Event::Started(_) | Event::Progress(_) => {}
             Event::Stdout(bytes) => read += bytes.len(),
             Event::ExitCode(code) => break assert_eq!(code, 3),
             Event::Stderr(bytes) => panic!("{bytes:?}"),

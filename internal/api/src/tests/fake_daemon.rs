@@ -28,6 +28,10 @@ impl FakeDaemon {
 }
 
 impl OtherNodes for FakeDaemon {
+    fn volumes(&self, _: Node) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     fn admit(&self, leader: Node, request: v1::JoinRequest) -> BoxFuture<'_, Result<v1::JoinResponse, UserError>> {
         Box::pin(
             async move { self.ask(&format!("admit {} at", request.hostname), &leader, v1::JoinResponse::default()) },
@@ -83,7 +87,7 @@ impl OtherNodes for FakeDaemon {
     fn exec(
         &self,
         _: Node,
-        command: ReplicaCommand,
+        command: ExecSession,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         self.echo(&command, messages)
@@ -179,6 +183,10 @@ fn measured(number: u64) -> v1::MeasureUsageResponse {
 }
 
 impl Containers for FakeDaemon {
+    fn volumes(&self) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     fn reports(&self) -> Vec<v1::ReplicaReport> {
         report(0)
     }
@@ -189,7 +197,7 @@ impl Containers for FakeDaemon {
 
     fn exec(
         &self,
-        command: ReplicaCommand,
+        command: ExecSession,
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         self.echo(&command, messages)

@@ -14,13 +14,13 @@ impl Session<'_> {
         let authorization = order.authorizations().next().await.transpose()?.map(|authorization| authorization.status);
         match (self.job.domain.wildcard_base(), &self.job.issuer.dns_hook) {
             _ if authorization != Some(AuthorizationStatus::Pending) => Ok(verdict(order).await?),
-            (None, _) => self.by_http(order).await,
-            (Some(base), Some(hook)) => Ok(by_hook(order, base, hook).await?),
-            (Some(base), None) => Ok(self.by_lasting_record(order, base).await?),
+            (None, _) => self.validate_http01(order).await,
+            (Some(base), Some(hook)) => Ok(validate_dns01(order, base, hook).await?),
+            (Some(base), None) => Ok(self.validate_dns_persist01(order, base).await?),
         }
     }
 
-    async fn by_http(&self, order: &mut Order) -> Result<(), OrderError> {
+    async fn validate_http01(&self, order: &mut Order) -> Result<(), OrderError> {
         let (issuer, domain) = (&self.job.issuer, &self.job.domain);
         let answer = key_authorization(order, ChallengeType::Http01).await?;
         self.job
@@ -42,7 +42,7 @@ impl Session<'_> {
         }
     }
 
-    async fn by_lasting_record(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
+    async fn validate_dns_persist01(&self, order: &mut Order, base: &str) -> Result<(), Failure> {
         let Some(ca) = self.https.notes().issuer_domain.clone() else {
             let text = "a wildcard needs a proof in DNS, and this CA does not offer DNS-PERSIST-01; set `acme_dns_hook` in jacod.yaml on every node, or use `jaco certificate add`";
             return Err(Failure::new(FailureClass::DnsSetup, text));
@@ -60,7 +60,7 @@ impl Session<'_> {
     }
 }
 
-async fn by_hook(order: &mut Order, base: &str, hook: &DnsHook) -> Result<(), Failure> {
+async fn validate_dns01(order: &mut Order, base: &str, hook: &DnsHook) -> Result<(), Failure> {
     let (name, value) =
         (format!("_acme-challenge.{base}."), key_authorization(order, ChallengeType::Dns01).await?.dns_value());
     let result = match hook.run("present", &name, &value).await {

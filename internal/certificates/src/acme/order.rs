@@ -10,7 +10,7 @@ use jaco_types::{AcmeAccount, AcmeOrder, AcmeSettings, FailureClass, ManagedCert
 use super::failure::{Failure, OrderError, Remedy};
 use super::https::Https;
 use super::{Session, renewal_id};
-use crate::job::{Edit, Job, cannot_seal};
+use crate::job::{Edit, Job, key_error};
 use crate::plan::{self, ORDER_WINDOW_MS};
 
 /// How the CA is polled while it validates or signs.
@@ -61,7 +61,7 @@ impl Session<'_> {
             Box::pin(self.validate(&mut order)).await?;
         }
         if order.state().status == OrderStatus::Ready {
-            order.finalize_csr(&WebCertificate::request(domain, &key).map_err(cannot_seal)?).await?;
+            order.finalize_csr(&WebCertificate::request(domain, &key).map_err(key_error)?).await?;
         }
         let certificate = WebCertificate { chain: order.poll_certificate(&POLLING).await?, key };
         let problem = match certificate.check() {
@@ -80,7 +80,7 @@ impl Session<'_> {
         let Some(stored) = record.order.as_ref().filter(|order| order.account == self.account_name) else {
             return Ok(None);
         };
-        let key = self.job.open(&view, &record, &stored.key)?;
+        let key = self.job.unseal(&view, &record, &stored.key)?;
         match self.account.order(stored.url.clone()).await.map_err(Failure::from) {
             Ok(mut order) => Ok((order.state().status != OrderStatus::Invalid).then_some((order, key))),
             Err(failure) if failure.is_refusal() => Ok(None),
@@ -102,9 +102,9 @@ impl Session<'_> {
             return Err(Failure { retry_after: Some(Duration::from_millis(end_ms - now_ms)), ..failure }.into());
         }
         let order = self.send_order(&record).await?;
-        let key = WebCertificate::new_key().map_err(cannot_seal)?;
+        let key = WebCertificate::new_key().map_err(key_error)?;
         job.edit(|Edit { record, transaction, view, keyring }| {
-            let key = keyring.seal_text::<ManagedCertificate>(job.domain.as_str(), &key).map_err(cannot_seal)?;
+            let key = keyring.seal_text::<ManagedCertificate>(job.domain.as_str(), &key).map_err(key_error)?;
             record.order =
                 Some(AcmeOrder { account: name.to_owned(), url: order.url().to_owned(), key, key_authorization: None });
             if let Some(mut account) = view.get::<AcmeAccount>(name).cloned() {
@@ -124,7 +124,7 @@ impl Session<'_> {
             "" => NewOrder::new(&names),
             profile => NewOrder::new(&names).profile(profile),
         };
-        // An order that names the certificate it replaces is exempt from the CA's limits. A CA that refuses the name gets a plain order.
+        // An order that names the certificate it replaces is exempt from the CA's limits. If the CA refuses it, it is sent without `replaces`.
         let replaced = record.issued.as_ref().filter(|_| record.source.as_ref() == Some(&self.job.goal.source));
         if let Some(id) = replaced.and_then(renewal_id) {
             match self.account.new_order(&plain().replaces(id)).await.map_err(Failure::from) {

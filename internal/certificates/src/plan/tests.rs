@@ -45,7 +45,7 @@ fn new_settings_end_the_backoff_but_not_the_wait_that_the_ca_asked_for() {
         count: 1,
         at_ms: NOW,
         backoff_until_ms: NOW + 9,
-        retry_after_ms: NOW + 5,
+        retry_not_before_ms: NOW + 5,
         source: source(),
         settings_version: 1,
     };

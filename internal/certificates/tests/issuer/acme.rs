@@ -99,7 +99,7 @@ async fn limits_and_caa_are_named_and_retry_after_binds_the_operator_too() {
     leader.route(NAME, Auto);
     leader.result("rate_limited").await;
     assert_eq!(
-        leader.record_with(NAME, |record| record.failure.clone()).await.retry_after_ms,
+        leader.record_with(NAME, |record| record.failure.clone()).await.retry_not_before_ms,
         leader.now() + 7 * 86_400_000
     );
     assert_eq!(leader.change(Change::Retry(domain(NAME))).await.unwrap_err().code, ErrorCode::CertFailed);

@@ -8,7 +8,7 @@ use jaco_types::{ErrorCode, UserError};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::{BACKUP_SCHEMA, BackupMeta, Hex, META_NAME, SNAPSHOT_NAME};
+use super::{BACKUP_SCHEMA, BackupMeta, BlobPiece, Hex, META_NAME, SNAPSHOT_NAME};
 
 /// Maximum number of bytes of `meta.json`. A real one is far smaller; more means damage.
 const MAX_META: u64 = 64 * 1024;
@@ -31,6 +31,8 @@ pub struct Backup {
     pub meta: BackupMeta,
     /// The state in it.
     pub machine: StateMachine,
+    /// The project files.
+    pub blobs: Vec<BlobPiece>,
 }
 
 /// Why a backup cannot be used.
@@ -144,15 +146,22 @@ pub fn read_backup(reader: impl Read, by: Reader<'_>) -> Result<Backup, ReadBack
     if Hex(&hashing.hash.finalize()).to_string() != meta.snapshot_sha256 {
         return Err(damaged("its snapshot has another checksum than it says"));
     }
-    if files.next().is_some() {
-        return Err(damaged("there is more in it than belongs there"));
-    }
+    let blobs = files.map(read_piece).collect::<Result<_, _>>()?;
     read_tail(archive.into_inner())?;
     if (header.index, header.term) != (meta.snapshot_index, meta.snapshot_term) {
         return Err(damaged("its snapshot is of another index than it says"));
     }
     check_cluster(&machine, &meta, by)?;
-    Ok(Backup { meta, machine })
+    Ok(Backup { meta, machine, blobs })
+}
+
+fn read_piece(file: io::Result<tar::Entry<'_, impl Read>>) -> Result<BlobPiece, ReadBackupError> {
+    let mut file = file.map_err(not_read)?;
+    let piece = BlobPiece::named(&String::from_utf8_lossy(&file.path_bytes()))
+        .filter(|_| file.size() <= 2 * jaco_blobs::PIECE_BYTES);
+    let mut piece = piece.ok_or_else(|| damaged("there is more in it than belongs there"))?;
+    file.read_to_end(&mut piece.sealed).map_err(not_read)?;
+    Ok(piece)
 }
 
 fn check_cluster(machine: &StateMachine, meta: &BackupMeta, by: Reader<'_>) -> Result<(), ReadBackupError> {

@@ -47,7 +47,7 @@ fn state_bytes(machine: &StateMachine) -> Vec<u8> {
 
 fn archive(machine: &StateMachine) -> (Vec<u8>, BackupSummary) {
     let mut bytes = Vec::new();
-    let summary = write_backup(&machine.view(), &origin(), &mut bytes).unwrap();
+    let summary = write_backup(&machine.view(), &origin(), None, &mut bytes).unwrap();
     (bytes, summary)
 }
 
@@ -207,6 +207,6 @@ fn sealed_values_stay_sealed() {
 
 #[test]
 fn a_view_without_a_cluster_is_no_backup() {
-    let error = write_backup(&StateMachine::new().view(), &origin(), Vec::new()).unwrap_err();
+    let error = write_backup(&StateMachine::new().view(), &origin(), None, Vec::new()).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::InvalidInput);
 }

@@ -70,7 +70,12 @@ impl<W: Write> Write for Hashing<W> {
 /// # Errors
 /// Those of the writer, and [`io::ErrorKind::InvalidInput`] for a view without a cluster. The bytes written before an
 /// error are useless.
-pub fn write_backup(view: &View, origin: &BackupOrigin, writer: impl Write) -> io::Result<BackupSummary> {
+pub fn write_backup(
+    view: &View,
+    origin: &BackupOrigin,
+    blobs: Option<(&jaco_blobs::BlobDisk, &jaco_identity::Keyring)>,
+    writer: impl Write,
+) -> io::Result<BackupSummary> {
     let missing = || io::Error::new(io::ErrorKind::InvalidInput, "there is no cluster to back up");
     let cluster = view.cluster().ok_or_else(missing)?;
     // A tar has the size of a file before its content. The same state always gives the same bytes, so a first pass
@@ -101,6 +106,11 @@ pub fn write_backup(view: &View, origin: &BackupOrigin, writer: impl Write) -> i
     }
     let padding = (BLOCK - meta.snapshot_bytes % BLOCK) % BLOCK;
     file.write_all(&vec![0; usize::try_from(padding).unwrap_or(0)])?;
+    if let Some((disk, keyring)) = blobs {
+        super::project_files::seal_pieces(view, disk, keyring, |piece| {
+            archive.append(&file_header(&piece.name(), piece.sealed.len() as u64, mtime)?, &piece.sealed[..])
+        })?;
+    }
     let mut hashing = archive.into_inner()?.finish()?;
     hashing.flush()?;
     Ok(BackupSummary { meta, bytes: hashing.bytes, sha256: hashing.sha256() })

@@ -59,6 +59,8 @@ impl Restore<'_> {
                 old_nodes_are_off: self.old_nodes_are_off,
             },
         };
+        let blobs = jaco_blobs::BlobDisk::new(staging.path());
+        backup.blobs.iter().try_for_each(|piece| piece.restore(&blobs, &keys))?;
         first.build(staging.path(), backup.machine)?;
         staging.commit().map_err(|error| internal("the restored state cannot be put in place", error))?;
         Ok(backup.meta)

@@ -169,6 +169,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
         replace_by_tombstone(&mut all, view, node, new.now_ms);
     }
     delete_all::<NodeStatus>(&mut all, view, |record| record.id != own);
+    delete_all::<jaco_types::HostPaths>(&mut all, view, |_| true);
     delete_all::<NodeSchedulability>(&mut all, view, |record| record.id != own);
     delete_all::<NodeOperation>(&mut all, view, |_| true);
     delete_all::<JoinToken>(&mut all, view, |_| true);

@@ -31,7 +31,7 @@ use crate::worker::Worker;
 
 /// Time for which idle connections are still served after a stop has begun; their next answer has `Connection: close`. Closing them at
 /// once would cut off requests that are on their way.
-const LINGER: Duration = Duration::from_millis(500);
+const STOP_GRACE: Duration = Duration::from_millis(500);
 
 /// Serves a client until it leaves, is too slow, or the ingress stops.
 ///
@@ -41,7 +41,7 @@ pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut peer: Peer
         listen::prepare(&stream)?;
         tokio::select! {
             opened = tokio::time::timeout(worker.shared.limits.header_timeout, opening::open(&worker, stream, &mut peer)) => opened?,
-            () = lingered(&worker) => Err(io::Error::other("the ingress stops")),
+            () = grace_is_over(&worker) => Err(io::Error::other("the ingress stops")),
         }
     });
     let result = match opening.await {
@@ -113,16 +113,16 @@ async fn serve_http(
     Ok(())
 }
 
-/// Resolves when [`LINGER`] has passed since the stop began.
-async fn lingered(worker: &Worker) {
+/// Resolves when [`STOP_GRACE`] has passed since the stop began.
+async fn grace_is_over(worker: &Worker) {
     worker.draining.cancelled().await;
-    tokio::time::sleep(LINGER).await;
+    tokio::time::sleep(STOP_GRACE).await;
 }
 
 /// Runs a connection until it ends, is too slow, or has finished its requests after a stop.
 async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>, activity: &Activity) {
     let mut timer = pin!(tokio::time::sleep_until(Instant::now().into()));
-    let mut lingered = pin!(lingered(worker));
+    let mut grace_is_over = pin!(grace_is_over(worker));
     let mut registered = false;
     let mut closing = false;
     poll_fn(|cx| {
@@ -135,10 +135,10 @@ async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>
                 TimerDecision::Close => return Poll::Ready(()),
             }
         }
-        // After its first poll, `lingered` wakes this task by itself, so it need not be polled again with every request.
+        // After its first poll, `grace_is_over` wakes this task by itself, so it need not be polled again with every request.
         if !closing && (!registered || worker.is_draining()) {
             registered = true;
-            if lingered.as_mut().poll(cx).is_ready() {
+            if grace_is_over.as_mut().poll(cx).is_ready() {
                 closing = true;
                 connection.as_mut().close_gracefully();
                 return connection.as_mut().poll_served(cx);

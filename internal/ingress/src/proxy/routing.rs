@@ -71,7 +71,7 @@ impl Destination {
             || (route.https_only && used == Scheme::Http && self.challenge_token().is_none())
     }
 
-    /// The same URL with HTTPS. Only a client that has named a port gets the listener's: the others may come through NAT.
+    /// The same URL with HTTPS. NAT may map port 443 to another, so the URL has `https_port` only if `Host` has a port other than 80.
     pub(super) fn https_url(&self, https_port: u16) -> String {
         let target = self.target.normal.as_str().trim_start_matches('*');
         match self.host().rsplit_once(':') {

@@ -79,7 +79,7 @@ fn list<'a>(report: &mut Report<'_>, field: &Field<'a>, limit: usize) -> Vec<(Fi
     let texts = read::texts(report, field, true);
     if texts.len() > limit {
         report.too_large(field, "entries", limit);
-    } else if texts.is_empty() {
+    } else if texts.is_empty() && field.node.as_map().is_none() {
         report.invalid(field, "needs at least one entry");
     }
     texts

@@ -77,6 +77,15 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
         report.invalid(field, format!("with `tls: passthrough` the ingress sees no requests; remove `{key}`"));
     }
     let spec = RouteSpec { domain: domain?, path: path?, service: service?, port: port?, tls, strip_path, options };
+    let own_url = format!("{}://{}", if spec.tls == RouteTls::Off { "http" } else { "https" }, spec.domain);
+    if spec.options.redirect.as_ref().is_some_and(|redirect| {
+        spec.path.is_empty() && redirect.to.trim_end_matches('/').eq_ignore_ascii_case(&own_url)
+    }) {
+        report.invalid(
+            field,
+            "the route redirects to itself; remove `redirect`: with a certificate, HTTP is redirected to HTTPS anyway",
+        );
+    }
     Some(Route { spec, spot: field.spot() })
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jaco_types::{Hostname, NetworkName, Placement, Reschedule, ServiceName};
+use jaco_types::{Hook, Hostname, NetworkName, OnSecretChange, Placement, Reschedule, ServiceName};
 
 use super::key;
 use crate::reading::keys::Table;
@@ -26,6 +26,10 @@ pub struct ServiceOverride {
     pub keep_client_address: bool,
     /// What happens to replicas of a dead node.
     pub reschedule: Reschedule,
+    /// How containers learn of a new secret.
+    pub on_secret_change: OnSecretChange,
+    /// Runs before a backup of its volumes, in place of a stop.
+    pub pre_backup: Option<Hook>,
     /// Position of the whole entry.
     pub(crate) spot: FieldPosition,
 }
@@ -41,6 +45,8 @@ static SERVICE: Table = Table {
         key("exclusive"),
         key("reschedule"),
         key("keep_client_address"),
+        key("on_secret_change"),
+        key("pre_backup"),
     ],
 };
 
@@ -63,6 +69,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
     let (mut name, mut replicas, mut mode, mut hosts) = (None, None, None, None);
     let (mut networks, mut exclusive, mut reschedule) = (None, false, Reschedule::Auto);
     let (mut has_name, mut keep_client_address) = (false, false);
+    let (mut on_secret_change, mut pre_backup) = (OnSecretChange::default(), None);
     for (key, value) in report.keyed(field, &SERVICE) {
         match key {
             "name" => {
@@ -77,6 +84,12 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
             "hosts" => hosts = Some(self::hosts(report, &value)),
             "networks" => networks = network_list(report, &value),
             "keep_client_address" => keep_client_address = read::boolean(report, &value).unwrap_or_default(),
+            "on_secret_change" => on_secret_change = secret_change(report, &value),
+            "pre_backup" => {
+                pre_backup = read::command(report, &value)
+                    .filter(|words| !words.is_empty())
+                    .map(|command| Hook { command, ..Hook::default() })
+            }
             "exclusive" => exclusive = read::boolean(report, &value).unwrap_or_default(),
             _ => match read::word(report, &value, &["auto", "always", "never"]) {
                 Some("always") => reschedule = Reschedule::Always,
@@ -100,8 +113,18 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
         exclusive,
         keep_client_address,
         reschedule,
+        on_secret_change,
+        pre_backup,
         spot: field.spot(),
     })
+}
+
+fn secret_change(report: &mut Report<'_>, field: &Field<'_>) -> OnSecretChange {
+    match read::word(report, field, &["restart", "none", "SIGHUP", "SIGUSR1", "SIGUSR2"]) {
+        None | Some("restart") => OnSecretChange::Restart,
+        Some("none") => OnSecretChange::None,
+        Some(signal) => OnSecretChange::Signal(signal.to_owned()),
+    }
 }
 
 fn hosts(report: &mut Report<'_>, field: &Field<'_>) -> Vec<Hostname> {

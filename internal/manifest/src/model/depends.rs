@@ -37,17 +37,10 @@ fn condition(report: &mut Report<'_>, field: &Field<'_>) -> DependencyCondition 
     match read::text(report, field).as_deref() {
         None | Some("service_started") => DependencyCondition::Started,
         Some("service_healthy") => DependencyCondition::Healthy,
-        Some("service_completed_successfully") => {
-            report.not_yet(
-                "depends_on.completed_successfully",
-                field,
-                "run the preparing step before the apply, or in the entrypoint of the service that needs it",
-            );
-            DependencyCondition::Started
-        }
+        Some("service_completed_successfully") => DependencyCondition::Completed,
         Some(other) => {
             let message = format!(
-                "there is no condition {:?}; use service_started or service_healthy",
+                "there is no condition {:?}; use service_started, service_healthy or service_completed_successfully",
                 crate::reading::report::shorten(other)
             );
             report.error(ErrorCode::UnsupportedDependsOnCondition, field, message);

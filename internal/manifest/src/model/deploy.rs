@@ -1,7 +1,7 @@
 //! Reads `deploy`.
 
 use super::draft::Draft;
-use super::{devices, limits};
+use super::{devices, lifecycle, limits, node_rules};
 use crate::reading::report::{Field, Report};
 use crate::reading::{keys, read};
 
@@ -14,6 +14,10 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
                 draft.replicas =
                     read::integer(report, &value, 0, i64::from(u32::MAX)).and_then(|n| u32::try_from(n).ok());
             }
+            "labels" => draft.deploy_labels = read::string_map(report, &value),
+            "placement" => draft.node_rules = node_rules::read(report, &value),
+            "restart_policy" if value.is_off() => {}
+            "restart_policy" => draft.restart = Some(lifecycle::restart_policy(report, &value)),
             _ => resources(report, &value, draft),
         }
     }
@@ -23,9 +27,11 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     match read::word(report, field, &["replicated", "global", "replicated-job", "global-job"]) {
         None | Some("replicated") => {}
         Some("global") => draft.global = true,
-        Some(_) => {
-            report.not_yet("deploy.mode.job", field, "services that end come with a later version; run the job by hand")
-        }
+        Some(_) => report.not_yet(
+            "deploy.mode.job",
+            field,
+            "remove it, and write `restart: on-failure`: the service then runs until it succeeds",
+        ),
     }
 }
 

@@ -18,6 +18,14 @@ pub(crate) struct Draft {
     pub(crate) replicas: Option<u32>,
     /// `deploy.mode: global`.
     pub(crate) global: bool,
+    /// `restart` or `deploy.restart_policy`, if written.
+    pub(crate) restart: Option<super::lifecycle::Restart>,
+    /// `deploy.placement`.
+    pub(crate) node_rules: jaco_types::NodeRules,
+    /// `deploy.labels`.
+    pub(crate) deploy_labels: BTreeMap<String, String>,
+    /// The keys of the secrets and configs it names.
+    pub(crate) secrets: Vec<(String, FieldPosition)>,
     /// When the image is pulled.
     pub(crate) pull_policy: PullPolicy,
     /// The services it depends on, and where each is written.
@@ -54,6 +62,10 @@ impl Draft {
             spot,
             replicas: None,
             global: false,
+            restart: None,
+            node_rules: Default::default(),
+            deploy_labels: BTreeMap::new(),
+            secrets: Vec::new(),
             pull_policy: PullPolicy::default(),
             depends_on: BTreeMap::new(),
             hidden: BTreeSet::new(),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{Mount, ServiceName, TmpfsMount, VolumeName, VolumesFrom, is_time_zone_path};
+use jaco_types::{Mount, ProjectMount, ServiceName, TmpfsMount, VolumeName, VolumesFrom, is_time_zone_path};
 
 use super::depends::imply;
 use super::draft::Draft;
@@ -11,8 +11,6 @@ use crate::reading::{keys, read};
 
 /// Mount propagations of the engine.
 const PROPAGATIONS: [&str; 6] = ["private", "rprivate", "shared", "rshared", "slave", "rslave"];
-const PROJECT_FILES: &str = "files of the project are not sent to the nodes; use an absolute path that exists on the node, a named volume, or an image";
-
 /// `volumes`. Of two entries with the same target, the later counts.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     let mut mounts: Vec<Mount> = Vec::new();
@@ -69,7 +67,10 @@ fn short(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Mount
     let Some(source) = source else {
         return Some(Mount::Anonymous { target, read_only: options.read_only });
     };
-    if is_path(source) {
+    if source.starts_with(['.', '~']) {
+        return Some(project_mount(source, target, options.read_only));
+    }
+    if source.starts_with('/') {
         let source = bind_source(report, field, source)?;
         if options.nocopy {
             report.note("volumes.options", field, "the option \"nocopy\" has no effect on a path of the node");
@@ -119,25 +120,12 @@ impl Options {
     }
 }
 
-/// Whether the source of a short form is a path rather than a volume's name.
-fn is_path(source: &str) -> bool {
-    source.starts_with(['.', '/', '~'])
+fn project_mount(source: &str, target: String, read_only: bool) -> Mount {
+    Mount::Project(ProjectMount { source: crate::project_paths::normal(source), target, read_only, content: None })
 }
 
-/// Checks a path of the node. Paths of the project are not supported yet.
+/// Checks a path of the node.
 fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Option<String> {
-    if source.starts_with('~') {
-        report.not_yet("bind.home", field, PROJECT_FILES);
-        return None;
-    }
-    if source == ".." || source.starts_with("../") || source.starts_with("./../") {
-        report.not_yet("bind.parent", field, PROJECT_FILES);
-        return None;
-    }
-    if !source.starts_with('/') {
-        report.not_yet("bind.relative", field, PROJECT_FILES);
-        return None;
-    }
     if source.split('/').any(|part| part == "..") {
         report.invalid(field, "the path on the node must not contain `..`");
         return None;
@@ -155,7 +143,7 @@ fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Opti
 }
 
 /// A path without doubled and trailing slashes and `.` parts.
-fn clean(path: &str) -> String {
+pub(super) fn clean(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty() && *part != ".").collect();
     format!("/{}", parts.join("/"))
 }
@@ -276,6 +264,7 @@ fn long_mount(report: &mut Report<'_>, field: &Field<'_>, long: Long) -> Option<
     let (target, read_only) = (clean(&target), long.read_only);
     match (kind, long.source) {
         ("tmpfs", _) => Some(Mount::Tmpfs(TmpfsMount { target, size: long.size, mode: long.mode, read_only })),
+        ("bind", Some(source)) if !source.starts_with('/') => Some(project_mount(&source, target, read_only)),
         ("bind", Some(source)) => {
             let source = bind_source(report, field, &source)?;
             let (create_host_path, propagation) = (long.create_host_path, long.propagation);
@@ -327,9 +316,16 @@ pub(crate) fn read_from(report: &mut Report<'_>, field: &Field<'_>, draft: &mut 
     }
 }
 
-/// Checks that no path is mounted both as a volume and as a tmpfs.
+/// Checks that no path is mounted twice.
 pub(crate) fn check_targets(report: &mut Report<'_>, draft: &Draft) {
     let targets: BTreeSet<&str> = draft.container.mounts.iter().map(Mount::target).collect();
+    let directory = jaco_types::SECRETS_DIRECTORY;
+    for secret in &draft.container.secrets {
+        let path = if secret.target.starts_with(&format!("{directory}/")) { directory } else { &secret.target };
+        if targets.contains(path) || draft.container.tmpfs.contains_key(path) {
+            report.invalid(&draft.spot, format!("{path:?} is mounted already, so `{}` cannot be there", secret.source));
+        }
+    }
     for path in draft.container.tmpfs.keys().filter(|path| targets.contains(path.as_str())) {
         report.invalid(&draft.spot, format!("both `volumes` and `tmpfs` mount {path:?}; remove one of them"));
     }

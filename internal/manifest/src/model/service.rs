@@ -7,10 +7,10 @@ use jaco_types::PullPolicy;
 use crate::{Node, Value};
 
 use super::draft::Draft;
-use super::{connect, depends, deploy, devices, health, limits, mounts, ports, settings};
+use super::{connect, depends, deploy, devices, health, lifecycle, limits, mounts, ports, secrets, settings};
 use crate::reading::keys;
+use crate::reading::read;
 use crate::reading::report::{Field, Report};
-use crate::reading::{read, scalar};
 
 /// Reads one service. After a wrong key, all other keys are still read.
 pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Draft {
@@ -35,12 +35,16 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
             draft.container.image = image(report, field);
         }
         "build" => read_build(report, field, draft),
-        "command" => draft.container.command = command(report, field),
-        "entrypoint" => draft.container.entrypoint = command(report, field),
+        "command" => draft.container.command = read::command(report, field),
+        "entrypoint" => draft.container.entrypoint = read::command(report, field),
         "environment" => environment(report, field, draft),
         "container_name" => container_name(report, field, draft),
         "pull_policy" => draft.pull_policy = pull_policy(report, field),
-        "restart" => restart(report, field),
+        // `deploy.restart_policy` wins.
+        "restart" => draft.restart = draft.restart.or(Some(lifecycle::restart(report, field))),
+        "post_start" => draft.container.hooks.post_start = lifecycle::hooks(report, field),
+        "pre_stop" => draft.container.hooks.pre_stop = lifecycle::hooks(report, field),
+        "secrets" | "configs" => secrets::read_mounts(report, key, field, draft),
         "scale" => {
             draft.scale = read::integer(report, field, 0, i64::from(u32::MAX))
                 .and_then(|n| u32::try_from(n).ok())
@@ -131,30 +135,6 @@ fn read_build(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     draft.build = Some(field.spot());
 }
 
-/// `command` and `entrypoint`: words or one line; empty clears the image's own.
-fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<String>> {
-    if field.is_null() {
-        return None;
-    }
-    if let Some(line) = field.scalar() {
-        return match scalar::split_words(&line.text) {
-            Ok(words) => Some(words),
-            Err(problem) => {
-                report.invalid(field, format!("is no command line: {problem}"));
-                None
-            }
-        };
-    }
-    let mut words = Vec::new();
-    for item in report.items(field) {
-        match item.scalar().filter(|_| !item.is_null()) {
-            Some(word) => words.push(word.text.clone()),
-            None => report.wrong_type(&item, "a text"),
-        }
-    }
-    Some(words)
-}
-
 fn environment(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
     draft.hidden = interpolated(field);
     for (name, value) in read::pairs(report, field) {
@@ -211,19 +191,5 @@ fn pull_policy(report: &mut Report<'_>, field: &Field<'_>) -> PullPolicy {
             report.wrong_type(field, "one of always, missing, if_not_present, build, never");
             PullPolicy::PreferRemote
         }
-    }
-}
-
-fn restart(report: &mut Report<'_>, field: &Field<'_>) {
-    let way_out =
-        "services that may end come with a later version; use `always` or `unless-stopped` if it should keep running";
-    match read::text(report, field).as_deref() {
-        None | Some("always" | "unless-stopped") => {}
-        Some("no" | "false") => report.not_yet("restart.no", field, way_out),
-        Some("on-failure") => report.not_yet("restart.on-failure", field, way_out),
-        Some(counted) if counted.strip_prefix("on-failure:").is_some_and(|n| n.parse::<u32>().is_ok()) => {
-            report.not_yet("restart.on-failure", field, way_out);
-        }
-        Some(_) => report.wrong_type(field, "one of always, unless-stopped, no, on-failure, on-failure:<times>"),
     }
 }

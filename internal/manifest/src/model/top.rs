@@ -1,4 +1,4 @@
-//! Reads the top-level networks, volumes, secrets and configs.
+//! Reads the top-level networks and volumes.
 //!
 //! A declaration that no service uses is only checked for its shape, because it has no effect.
 
@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use jaco_types::{ErrorCode, NetworkName, NetworkSpec, VolumeName, VolumeSpec};
 
 use super::{MAX_NETWORKS, MAX_VOLUMES, connect, ipam};
-use crate::reading::keys::{self, Table};
+use crate::reading::keys;
 use crate::reading::read;
 use crate::reading::report::{Field, FieldPosition, Report};
 
@@ -162,17 +162,7 @@ fn volume(report: &mut Report<'_>, field: &Field<'_>, key: &VolumeName) -> Volum
                     );
                 }
             }
-            "driver_opts" => {
-                // An unset variable leaves an option without a value, which is accepted.
-                let options = read::pairs(report, &value);
-                if options.values().any(|option| option.as_deref().is_some_and(|text| !text.is_empty())) {
-                    report.not_yet(
-                        "volume.driver_opts",
-                        &value,
-                        "mount the file system on the node, and bind its absolute path",
-                    );
-                }
-            }
+            "driver_opts" => driver_options(report, &value, &mut spec),
             "external" => external(report, &value, &mut spec),
             "labels" => spec.labels = read::string_map(report, &value),
             _ => {
@@ -190,6 +180,19 @@ fn volume(report: &mut Report<'_>, field: &Field<'_>, key: &VolumeName) -> Volum
         }
     }
     spec
+}
+
+fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeSpec) {
+    let mut options = read::string_map(report, field);
+    // An unset variable leaves an option without a value, which is accepted.
+    options.retain(|_, value| !value.is_empty());
+    if options.get("o").is_some_and(|words| words.split(',').any(|word| matches!(word, "bind" | "rbind"))) {
+        spec.bound_path = options.get("device").filter(|path| path.starts_with('/')).cloned();
+        if spec.bound_path.is_none() {
+            report.refused("volume.relative_device", field, "`device` must be an absolute path of the node; mount a directory of the project directly, as in `./data:/data`");
+        }
+    }
+    spec.driver_opts = options.into_iter().map(|(name, value)| (name, value.into())).collect();
 }
 
 /// `external: true`, or the old form with a name inside.
@@ -218,16 +221,5 @@ fn check_volume_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) {
             field,
             "a volume's name starts with a letter or digit and has letters, digits, `_`, `.` and `-` only",
         );
-    }
-}
-
-/// `secrets` and `configs`. They are only checked for their shape: a service that uses one is refused at its own key.
-pub(crate) fn files(report: &mut Report<'_>, field: &Field<'_>, table: &'static Table, used: bool) {
-    let entries = report.entries(field);
-    for entry in entries {
-        report.keyed(&field.child(entry), table);
-    }
-    if !entries.is_empty() && !used {
-        report.note(&format!("unused.{}", table.scope), field, "no service uses these, so the block has no effect");
     }
 }

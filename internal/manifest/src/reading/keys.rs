@@ -6,8 +6,6 @@
 //! Decisions worth knowing:
 //! - `platform` is passed to the engine. The scheduler does not consider it yet; a note tells the user.
 //! - A network's `name` has no effect unless it is external: no deployment can join the network of another by name.
-//! - Named volumes, anonymous volumes and binds of absolute paths are supported. Relative paths are not yet: the files of the project
-//!   are not on the nodes.
 
 mod parts;
 
@@ -93,10 +91,7 @@ const fn client(name: &'static str, code: ErrorCode) -> Key {
 
 const WINDOWS: &str = "exists on Windows only; remove it";
 const REAL_TIME: &str = "real-time scheduling of containers is not offered; limit with `cpus` or `cpu_shares`";
-const HOOK: &str = "hooks are not run; put the command into the image's entrypoint";
 const MODEL: &str = "needs Docker Model Runner; run the model as a service and pass its URL in `environment`";
-const FILES: &str =
-    "needs files of the project on the nodes; bake them into the image, or put the text into a variable until then";
 
 /// The document itself.
 pub static TOP: Table = Table {
@@ -127,7 +122,7 @@ pub static SERVICE: Table = Table {
         yes("cgroup"),
         yes("cgroup_parent"),
         yes("command"),
-        later("configs", FILES),
+        yes("configs"),
         yes("container_name"),
         no("cpu_count", WINDOWS),
         no("cpu_percent", WINDOWS),
@@ -184,8 +179,8 @@ pub static SERVICE: Table = Table {
         yes("pids_limit"),
         yes("platform"),
         yes("ports"),
-        later("post_start", HOOK),
-        later("pre_stop", HOOK),
+        yes("post_start"),
+        yes("pre_stop"),
         yes("privileged"),
         client("profiles", ErrorCode::ValidationFailed),
         no("provider", "external provider plugins are not run; run what it provides as a service and pass its URL"),
@@ -195,7 +190,7 @@ pub static SERVICE: Table = Table {
         yes("restart"),
         yes("runtime"),
         yes("scale"),
-        later("secrets", FILES),
+        yes("secrets"),
         yes("security_opt"),
         yes("shm_size"),
         yes("stdin_open"),

@@ -197,3 +197,32 @@ pub(crate) fn network_name(report: &mut Report<'_>, field: &Field<'_>, name: &st
         }
     }
 }
+
+/// `command` and `entrypoint`: words or one line; empty clears the image's own.
+pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<String>> {
+    if field.is_null() {
+        return None;
+    }
+    if let Some(line) = field.scalar() {
+        return match super::scalar::split_words(&line.text) {
+            Ok(words) => Some(words),
+            Err(problem) => {
+                report.invalid(field, format!("is no command line: {problem}"));
+                None
+            }
+        };
+    }
+    let mut words = Vec::new();
+    for item in report.items(field) {
+        match item.scalar().filter(|_| !item.is_null()) {
+            Some(word) => words.push(word.text.clone()),
+            None => report.wrong_type(&item, "a text"),
+        }
+    }
+    Some(words)
+}
+
+/// A whole number that fits into 32 bits.
+pub(crate) fn count(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
+    integer(report, field, 0, u32::MAX.into()).and_then(|number| u32::try_from(number).ok())
+}

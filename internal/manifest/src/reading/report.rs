@@ -180,6 +180,9 @@ impl<'d> Report<'d> {
             _ if key == "compose_service" => {
                 "; write `service` in a route, and `name` in an entry of services".to_owned()
             }
+            _ if place.path().starts_with("routes") && matches!(key, "password" | "auth") => {
+                "; `basic_auth` asks for a password".to_owned()
+            }
             none if none.is_empty() => "; remove it, or write it as `x-…` if it is a note to yourself".to_owned(),
             hint => hint,
         };

@@ -46,7 +46,7 @@ pub(super) fn is_remote(path: &str) -> bool {
 }
 
 /// A path relative to `base`, in the form that compose files use: `./a`, `../a` or `/a`.
-fn rebased(base: &str, path: &str) -> String {
+pub(crate) fn rebased(base: &str, path: &str) -> String {
     let moved = normal(&join(base, path));
     if moved.is_empty() {
         ".".to_owned()

@@ -47,6 +47,10 @@ pub struct Project {
     pub compose_yaml: String,
     /// The same as a tree for the model, with the positions of the user's files.
     pub compose: Node,
+    /// The folder at which relative paths begin; empty for the current one.
+    pub directory: String,
+    /// The variables, for secrets that take their value from one.
+    pub variables: Variables,
     /// Notes and warnings.
     pub diagnostics: Diagnostics,
 }
@@ -93,6 +97,8 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
             jaco_path,
             compose_yaml,
             compose,
+            directory: reader.project_directory,
+            variables,
             diagnostics: reader.diagnostics,
         }),
         compose => Err(Box::new(Failure {

@@ -28,9 +28,19 @@ impl StepRunner {
         if !request.left_out.is_empty() {
             tracing::warn!(replica = %job.id, fields = ?request.left_out, api = %job.api, "the engine does not know these fields");
         }
-        self.volumes_of(job, target).await?;
+        for key in service.container.volumes() {
+            self.ensure_volume(&job.cluster.cluster_id, &spec, key)
+                .await
+                .map_err(|error| step_error(job, &error))??;
+        }
         let CreateRequest { name, platform, mut body, connect, .. } = request;
         self.clear_command(job, &mut body).await?;
+        for mount in self.files.options.layout.mounts(&target.desired, &service.container) {
+            body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(mount);
+        }
+        if target.one_off.is_some() {
+            body.stdin_once = Some(true);
+        }
         if !target.volumes.is_empty() {
             let image = self.image_of(job, &body).await?;
             anonymous_volumes::take_over(&mut body, &image.volumes, &target.volumes);
@@ -68,12 +78,15 @@ impl StepRunner {
 
     /// The target's spec with its sealed parts opened, such as the environment. The replica waits until this node can open them: a
     /// container without its environment would be wrong.
-    fn clear_spec(&self, target: &Target) -> Result<Arc<DeploymentSpec>, StepError> {
+    pub(super) fn clear_spec(&self, target: &Target) -> Result<Arc<DeploymentSpec>, StepError> {
         if target.spec.services.values().all(|service| service.sealed_hash.is_none()) {
             return Ok(Arc::clone(&target.spec));
         }
         let desired = &target.desired;
-        self.specs.open(&desired.deployment, desired.revision).map_err(StepError::Denied)
+        self.specs
+            .open(&desired.deployment, desired.revision)
+            .map(|spec| target.adjusted(spec))
+            .map_err(StepError::Denied)
     }
 
     /// Makes an empty command mean no command. The engine takes it for the image's command unless the request names an entrypoint, so the
@@ -123,43 +136,5 @@ impl StepRunner {
     pub(super) async fn prepare_networks(&self, job: &Job) -> Result<(), StepError> {
         let Some(target) = &job.target else { return Ok(()) };
         self.networks.prepare(&target.desired, &target.spec).await.map_err(|error| network_error(job, error))
-    }
-
-    async fn volumes_of(&self, job: &Job, target: &Target) -> Result<(), StepError> {
-        let Some(service) = target.spec.services.get(&target.desired.service) else { return Ok(()) };
-        for mount in &service.container.mounts {
-            let Mount::Volume { source, .. } = mount else { continue };
-            let spec = target.spec.volumes.get(source).cloned().unwrap_or_default();
-            let name = volume_name(&target.desired.deployment, source, &spec);
-            let found = self.engine.volume(&name).await.map_err(|error| step_error(job, &error))?;
-            match found {
-                Some(_) if spec.external => {}
-                Some(found) if found.labels.get(label::CLUSTER_ID) == Some(&job.cluster.cluster_id) => {
-                    // A volume outlives its deployment, and another deployment can give the same name.
-                    let owner = found.labels.get(label::DEPLOYMENT);
-                    if let Some(owner) = owner.filter(|owner| *owner != target.desired.deployment.as_str()) {
-                        return Err(docker_problem(format!(
-                            "the volume {name:?} belongs to deployment {owner:?}; declare it external to use it here"
-                        )));
-                    }
-                }
-                Some(_) => {
-                    return Err(docker_problem(format!(
-                        "a volume {name:?} exists that is not this cluster's; remove it, or declare it external"
-                    )));
-                }
-                None if spec.external => {
-                    return Err(docker_problem(format!("the external volume {name:?} does not exist on this node")));
-                }
-                None => {
-                    let mut labels: std::collections::HashMap<_, _> = spec.labels.clone().into_iter().collect();
-                    labels.insert(label::CLUSTER_ID.to_owned(), job.cluster.cluster_id.clone());
-                    labels.insert(label::DEPLOYMENT.to_owned(), target.desired.deployment.to_string());
-                    let request = VolumeCreateRequest { name: Some(name), labels: Some(labels), ..Default::default() };
-                    self.engine.create_volume(request).await.map_err(|error| step_error(job, &error))?;
-                }
-            }
-        }
-        Ok(())
     }
 }

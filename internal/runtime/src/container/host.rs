@@ -238,6 +238,8 @@ fn mounts(
                 read_only: Some(*read_only),
                 ..Default::default()
             }),
+            // `Layout::mounts` has these, as their paths depend on the node.
+            Mount::Project(_) => {}
             Mount::Tmpfs(tmpfs) => mounts.push(tmpfs_mount(tmpfs)),
         }
     }

@@ -1,9 +1,10 @@
 //! Talks to a Docker engine over its Unix socket.
 
 mod convert;
+mod data;
 mod exec;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::{Arc, RwLock};
 use std::time::Duration;
@@ -23,8 +24,8 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, stream};
 
 use super::{
-    ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Image, LogOptions, Network,
-    NewNetwork, OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
+    ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Image, LogOptions, Login,
+    Network, NewNetwork, OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
@@ -109,6 +110,7 @@ impl DockerEngine {
         &self,
         reference: &str,
         platform: Option<&str>,
+        login: Option<Login>,
         progress: &ProgressSink,
     ) -> Result<(), EngineError> {
         let docker = self.client().await?;
@@ -116,7 +118,12 @@ impl DockerEngine {
         if let Some(platform) = platform {
             options = options.platform(platform);
         }
-        let mut messages = docker.create_image(Some(options.build()), None, None);
+        let credentials = login.map(|login| bollard::auth::DockerCredentials {
+            username: Some(login.username),
+            password: Some(login.password.reveal().to_owned()),
+            ..Default::default()
+        });
+        let mut messages = docker.create_image(Some(options.build()), None, credentials);
         let mut layers = Layers::default();
         // An error arrives as one item of the stream, and more may follow it: the first one is the reason.
         let mut failure = None;
@@ -154,9 +161,10 @@ impl Engine for DockerEngine {
         &'a self,
         reference: &'a str,
         platform: Option<&'a str>,
+        login: Option<Login>,
         progress: ProgressSink,
     ) -> BoxFuture<'a, Result<(), EngineError>> {
-        async move { self.pull_image(reference, platform, &progress).await }.boxed()
+        async move { self.pull_image(reference, platform, login, &progress).await }.boxed()
     }
 
     fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
@@ -371,10 +379,7 @@ impl Engine for DockerEngine {
         async move {
             let docker = self.client().await?;
             let found = self.bounded("inspect volume", SHORT, docker.inspect_volume(name)).await;
-            present(found.map(|volume| Volume {
-                name: volume.name,
-                labels: volume.labels.into_iter().collect::<BTreeMap<_, _>>(),
-            }))
+            present(found.map(data::volume))
         }
         .boxed()
     }

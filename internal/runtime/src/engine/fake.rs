@@ -2,6 +2,8 @@
 //!
 //! It follows the rules of a real engine that the reconciler depends on, and fails on demand.
 
+mod data;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -241,6 +243,7 @@ impl State {
             tty: body.tty.unwrap_or_default(),
             health_output: String::new(),
             last_log: String::new(),
+            files: Default::default(),
         };
         self.calls.push(format!("create {name}"));
         self.containers.insert(id.clone(), container);
@@ -261,6 +264,7 @@ impl Engine for FakeEngine {
         &'a self,
         reference: &'a str,
         _platform: Option<&'a str>,
+        _login: Option<super::Login>,
         progress: ProgressSink,
     ) -> BoxFuture<'a, Result<(), EngineError>> {
         let plain = reference.strip_suffix(":latest").unwrap_or(reference).to_owned();
@@ -495,7 +499,12 @@ impl Engine for FakeEngine {
         ready(self.answer(|state, _| {
             let name = request.name.unwrap_or_default();
             let labels = request.labels.unwrap_or_default().into_iter().collect();
-            state.volumes.entry(name.clone()).or_insert(Volume { name, labels });
+            state.volumes.entry(name.clone()).or_insert(Volume {
+                name,
+                labels,
+                mountpoint: String::new(),
+                options: Default::default(),
+            });
             Ok(())
         }))
     }

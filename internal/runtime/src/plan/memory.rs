@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{ErrorCode, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName, StateChange};
 
-use super::{MAX_FAILURES, SUSTAINED_MS, Step, is_serving};
+use super::{FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::now::Now;
 
@@ -131,6 +131,10 @@ pub struct Memory {
     pub generation: u64,
     /// The attempt that this memory belongs to.
     pub attempt: u64,
+    /// The restart settings of its service.
+    pub policy: RestartPolicy,
+    /// Present when it is not started again.
+    pub final_state: Option<FinalState>,
     /// Failures in a row.
     pub failures: u32,
     /// Restarts since the generation began.
@@ -182,6 +186,7 @@ impl Memory {
             judged: run.filter(|_| failed && observed.state != ReplicaState::Running),
             ending: failed.then(|| Ending::read(&observed.details)),
             history: observed.history.clone(),
+            final_state: FinalState::of(observed),
             ..Memory::default()
         }
     }
@@ -192,6 +197,8 @@ impl Memory {
             return;
         }
         let fresh = Memory::default();
+        let stays_completed = self.generation == desired.generation && self.policy.is_success(0);
+        self.final_state.take_if(|state| *state == FinalState::Failed || !stays_completed);
         if self.generation != desired.generation {
             self.restart_count = 0;
             self.image = ImageState::Unknown;
@@ -213,6 +220,9 @@ impl Memory {
     /// Updates the memory from the replica's container. `watched` is false at the first plan after the daemon started or the engine came
     /// back: a container that ended before it is started again, and that is no failure of the replica.
     pub fn note(&mut self, container: &Container, now: Now, watched: bool) {
+        if self.final_state.is_some() {
+            return;
+        }
         let run = Run::of(container);
         if is_serving(container, now) {
             self.note_serving(container, run, now);
@@ -233,15 +243,20 @@ impl Memory {
             self.attempt_now();
             return;
         }
-        if ran >= SUSTAINED_MS {
+        if ran >= self.policy.window_ms() {
             self.failures = 0;
         }
         self.undo = Some((now.mono_ms, self.failures));
+        if ended && self.policy.is_success(container.exit_code) {
+            (self.final_state, self.failures) = (Some(FinalState::Completed), 0);
+            return;
+        }
         self.failures += 1;
+        self.final_state = (ended && self.policy.gives_up(self.failures)).then_some(FinalState::Failed);
         self.recent.retain(|at| at + FLAP_WINDOW_MS > now.mono_ms);
         self.recent.push(now.mono_ms);
         self.ending = Some(Ending::of(container));
-        let pause = restart_pause(self.failures);
+        let pause = self.policy.pause_ms(self.failures);
         self.retry_at = Some(now.mono_ms + pause);
         self.next_attempt_ms = Some(now.wall_ms + pause);
     }
@@ -276,8 +291,10 @@ impl Memory {
             (_, Some(_)) => now.wall_ms,
         };
         self.running_since = Some((run, since));
-        if now.wall_ms.saturating_sub(since) >= SUSTAINED_MS {
+        if now.wall_ms.saturating_sub(since) >= self.policy.window_ms() {
             self.failures = 0;
+        }
+        if now.wall_ms.saturating_sub(since) >= SUSTAINED_MS {
             self.recent.clear();
             self.failed_steps = 0;
         }
@@ -299,6 +316,7 @@ impl Memory {
             && at + ENGINE_STOP_MS > now.mono_ms
         {
             self.failures = failures;
+            self.final_state = None;
             self.attempt_now();
             self.recent.pop();
         }

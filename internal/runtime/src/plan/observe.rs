@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_types::{Endpoint, ErrorCode, JoinedNetwork, Outgoing, ReplicaId, ReplicaObserved, ReplicaState};
 
-use super::{Ending, ImageState, Memory, SUSTAINED_MS, UP_AFTER_MS, Wanted, World, split};
+use super::{Ending, FinalState, ImageState, Memory, SUSTAINED_MS, UP_AFTER_MS, Wanted, World, split};
 use crate::engine::{Container, Health, ProcessState};
 use crate::lease::ExclusivePermits;
 use crate::now::Now;
@@ -41,7 +41,10 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
             container_id: container.id.clone(),
             endpoints: reported_endpoints(committed, container).unwrap_or_else(|| endpoints(wanted, container)),
         });
-    let status = status(world, wanted, memory, split.current, outgoing.is_some());
+    let mut status = status(world, wanted, memory, split.current, outgoing.is_some());
+    if let Some(current) = split.current.filter(|current| !current.files.kept.is_empty()) {
+        status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.kept.join(", "));
+    }
     let serves = status.state == ReplicaState::Running;
     Some(ReplicaObserved {
         id: id.clone(),
@@ -64,7 +67,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         has_anonymous_volumes: split
             .current
             .or(split.outgoing.first().copied())
-            .is_some_and(|found| !found.kept_volumes().is_empty()),
+            .is_some_and(|found| !found.kept_volumes().is_empty() || found.files.has_changed_copy),
         history: Vec::new(),
     })
 }
@@ -140,6 +143,14 @@ fn status(
     let on_its_way = if being_replaced { ReplicaState::Updating } else { ReplicaState::Pending };
     let serves =
         current.is_some_and(|now| is_serving(now, world.facts.now) && !memory.withdrawing.contains_key(&now.id));
+    match memory.final_state {
+        Some(FinalState::Completed) => return Status::plain(ReplicaState::Completed),
+        Some(FinalState::Failed) => return given_up(memory),
+        None => {}
+    }
+    if current.is_some_and(|current| !serves && world.facts.is_on_held_volume(current)) {
+        return Status::because(ReplicaState::Pending, "it is stopped while its volume is copied");
+    }
     if memory.is_exhausted() && memory.problem.is_none() && !serves {
         return exhausted(memory);
     }
@@ -187,6 +198,20 @@ fn unguarded(permits: &ExclusivePermits) -> Status {
 
 fn ending_details(memory: &Memory) -> BTreeMap<String, String> {
     memory.ending.as_ref().map(Ending::details).unwrap_or_default()
+}
+
+fn given_up(memory: &Memory) -> Status {
+    let mut details = ending_details(memory);
+    details.insert(super::completion::FINAL_DETAIL.to_owned(), "true".to_owned());
+    let how = memory.problem.as_ref().map_or("its process failed", |problem| &problem.message);
+    Status {
+        code: Some(ErrorCode::RestartExhausted),
+        details,
+        ..Status::because(
+            ReplicaState::Failed,
+            format!("{how}, and its restart policy allows no more attempts before the next apply"),
+        )
+    }
 }
 
 fn exhausted(memory: &Memory) -> Status {

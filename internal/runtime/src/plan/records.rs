@@ -32,7 +32,7 @@ pub struct Records<'a> {
     pub node: NodeId,
     /// Replicas that are to run here.
     pub wanted: BTreeMap<ReplicaId, Wanted<'a>>,
-    /// Replicas that are to run here, but whose spec is missing in the store: they stay as they are.
+    /// Replicas that are to run here, but whose spec is missing in the store, and one-off containers: they stay as they are.
     pub blocked: BTreeSet<ReplicaId>,
     /// The deployments of all these replicas.
     pub deployments: BTreeSet<DeploymentName>,
@@ -75,7 +75,8 @@ impl<'a> Records<'a> {
     pub fn missing_dependencies(&self, wanted: &Wanted<'_>) -> BTreeSet<ServiceName> {
         let mut missing: BTreeSet<ServiceName> = wanted.service.depends_on.keys().cloned().collect();
         if !missing.is_empty() {
-            let runs = |observed: &&ReplicaObserved| observed.state == ReplicaState::Running;
+            let runs =
+                |observed: &&ReplicaObserved| matches!(observed.state, ReplicaState::Running | ReplicaState::Completed);
             let is_of_deployment = |observed: &&ReplicaObserved| observed.deployment == wanted.desired.deployment;
             // The id of a replica begins with the name of its deployment.
             let candidates = self.view.list_prefix::<ReplicaObserved>(wanted.desired.deployment.as_str());

@@ -1,6 +1,7 @@
 //! Tests the planner with one replica on a simulated engine.
 
 mod changes;
+mod completion;
 mod convergence;
 mod exclusive;
 mod failures;
@@ -27,6 +28,7 @@ struct Sim {
     committed: Option<ReplicaObserved>,
     caught_up: bool,
     watched: bool,
+    engine_since_ms: u64,
     pulls_fail: bool,
     health: bool,
     next: u64,
@@ -58,6 +60,7 @@ impl Sim {
             committed: None,
             caught_up: true,
             watched: true,
+            engine_since_ms: 0,
             pulls_fail: false,
             health: false,
             next: 0,
@@ -138,6 +141,8 @@ impl Sim {
             containers: &self.containers,
             busy: &BTreeSet::new(),
             retiring: &self.retiring,
+            held_volumes: &BTreeSet::new(),
+            engine_since_ms: self.engine_since_ms,
         };
         work(&World::new(&Records::read(&view, NODE), facts, &mut self.memory))
     }
@@ -246,6 +251,7 @@ impl Sim {
             tty: false,
             health_output: String::new(),
             last_log: "no database".to_owned(),
+            files: Default::default(),
         };
         self.containers.insert(container.id.clone(), container);
     }

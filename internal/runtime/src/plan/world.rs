@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{ReplicaId, SpecHash, label};
 
-use super::{Memory, OLD_SUFFIX, Records, Wanted, is_serving};
+use super::{Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::labels::{epoch_of, replica_of};
 use crate::lease::ExclusivePermits;
@@ -29,6 +29,16 @@ pub struct Facts<'a> {
     pub busy: &'a BTreeSet<ReplicaId>,
     /// Engine ids of containers that are being stopped and removed, and so cannot serve a replica again.
     pub retiring: &'a BTreeSet<String>,
+    /// Volumes that are being copied. No container may run on them.
+    pub held_volumes: &'a BTreeSet<String>,
+    /// Wall time of the boot, or of the engine's return. A container that ended before may have been stopped by a shutdown.
+    pub engine_since_ms: u64,
+}
+
+impl Facts<'_> {
+    pub(super) fn is_on_held_volume(&self, container: &Container) -> bool {
+        !container.sources.is_disjoint(self.held_volumes)
+    }
 }
 
 /// Everything that a plan is made from.
@@ -76,19 +86,20 @@ impl<'a> World<'a> {
         for id in gone {
             self.memory.remove(&id);
         }
-        let (Facts { now, watched, permits, .. }, records) = (self.facts, self.records);
+        let (Facts { now, permits, .. }, records) = (self.facts, self.records);
         for (id, wanted) in &records.wanted {
             let current = split(self, id).current;
             let needs_restart = current.is_some_and(|current| must_restart(self, current));
             let seed = || Memory::seed(records.committed.get(id).copied());
             let memory = self.memory.entry(id.clone()).or_insert_with(seed);
+            memory.policy = RestartPolicy::of(wanted.service);
             memory.follow(wanted.desired);
             if let Some(current) = current {
                 // The guard may have stopped it before this loop does: an end without the right to run is no failure.
                 if !permits.allow(current, now) {
                     memory.halted.insert(current.id.clone());
                 }
-                memory.note(current, now, watched);
+                memory.note(current, now, memory.policy.exited_by_itself(current, &self.facts));
                 // A container that need not be restarted any more returns to routing.
                 if !needs_restart {
                     memory.withdrawing.remove(&current.id);
@@ -168,10 +179,10 @@ fn is_connected(wanted: &Wanted<'_>, container: &Container) -> bool {
     joined.all(|network| container.networks.contains_key(&network.scope.engine_name()))
 }
 
-/// Whether a container that is up must be restarted: it is unhealthy, or the namespace that it shares has been replaced.
+/// Whether a container that is up must be restarted: it is unhealthy, its volume is being copied, or the namespace that it shares has been replaced.
 pub(crate) fn must_restart(world: &World<'_>, container: &Container) -> bool {
     let unhealthy = container.health == Some(Health::Unhealthy) && container.state == ProcessState::Running;
-    unhealthy || shares_stale(world, container)
+    unhealthy || shares_stale(world, container) || world.facts.is_on_held_volume(container)
 }
 
 /// Whether a container whose namespace this one shares was started after it. That start made a new namespace, and this container still

@@ -22,6 +22,7 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         epoch: world.facts.permits.epochs.get(&wanted.desired.id).copied().filter(|_| wanted.service.exclusive),
         spec: Arc::new(wanted.deployment.clone()),
         limited_binds: wanted.limited_binds,
+        one_off: None,
         volumes: if step == Step::Create { volumes_to_take_over(world, &id) } else { BTreeMap::new() },
         peers: peer_services(&wanted.service.container)
             .into_iter()
@@ -41,7 +42,13 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         | Step::Withdraw { .. }
         | Step::Fence { .. } => (Vec::new(), BTreeSet::new()),
     };
-    Job { id, step, cluster: cluster.clone(), api, target, addresses, kept_volumes }
+    let stopped = if let Step::Halt { container, .. } | Step::Retire { container, .. } = &step {
+        world.facts.containers.get(container)
+    } else {
+        None
+    };
+    let pre_stop = stopped.map(crate::hooks::pre_stop).unwrap_or_default();
+    Job { id, step, cluster: cluster.clone(), api, target, addresses, kept_volumes, pre_stop }
 }
 
 /// The addresses of a container that is up.
@@ -76,13 +83,18 @@ fn peer<'a>(world: &World<'a>, wanted: &Wanted<'_>, service: &ServiceName) -> Op
         ReplicaIndex::Host(_) => None,
     };
     let number = number.map(|number| number.to_string());
+    // A container that has done its work still lends its volumes.
+    let is_completed = |container| {
+        replica_of(container).and_then(|id| world.memory.get(&id)?.final_state)
+            == Some(crate::plan::FinalState::Completed)
+    };
     world
         .facts
         .containers
         .values()
         .filter(|container| number.as_deref().is_none_or(|number| container.label(label::REPLICA_INDEX) == number))
         .filter(|container| {
-            container.is_up()
+            (container.is_up() || is_completed(container))
                 && !container.name.ends_with(OLD_SUFFIX)
                 && container.label(label::DEPLOYMENT) == wanted.desired.deployment.as_str()
                 && container.label(label::SERVICE) == service.as_str()
@@ -139,7 +151,7 @@ fn sources<'a>(revision: &'a DeploymentSpec, services: Vec<&'a ServiceName>) -> 
                 Mount::Bind { source, .. } => {
                     sources.insert(source.clone());
                 }
-                Mount::Anonymous { .. } | Mount::Tmpfs(_) => {}
+                Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => {}
             }
         }
         open.extend(service.container.volumes_from.iter().map(|from| &from.service));

@@ -70,6 +70,10 @@ pub(super) struct Reconciler {
     /// Engine ids of containers that are being stopped and removed.
     retiring: BTreeSet<String>,
     caught_up: bool,
+    /// See [`Facts::engine_since_ms`].
+    engine_since_ms: u64,
+    /// The versions of the registry logins at the last pass.
+    login_versions: Vec<u64>,
     catching_up: Activity,
     listing: Activity,
     reporting: Activity,
@@ -84,6 +88,8 @@ impl Reconciler {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
         let (sender, engine_updates) = mpsc::channel(256);
         let guard = GuardState::take_over(&shared);
+        let uptime_s = rustix::time::clock_gettime(rustix::time::ClockId::Boottime).tv_sec.unsigned_abs();
+        let booted_ms = shared.clock.now_ms().saturating_sub(uptime_s * 1000);
         Reconciler {
             shared,
             tasks: JoinSet::new(),
@@ -100,6 +106,8 @@ impl Reconciler {
             busy: BTreeSet::new(),
             retiring: BTreeSet::new(),
             caught_up: false,
+            engine_since_ms: booted_ms,
+            login_versions: Vec::new(),
             catching_up: Activity::default(),
             listing: Activity::default(),
             reporting: Activity::default(),
@@ -116,6 +124,7 @@ impl Reconciler {
         let mut lease = self.shared.exclusive.as_ref().map(|exclusive| exclusive.lease.subscribe());
         let mut network = self.shared.runner.networks.status();
         network.mark_changed();
+        let mut interventions = self.shared.interventions.subscribe();
         let mut wake_at = self.pass();
         loop {
             pulse.beat();
@@ -132,6 +141,7 @@ impl Reconciler {
                 Some(done) = self.tasks.join_next() => self.finish(done)?,
                 Ok(()) = network.changed() => self.network.clone_from(&network.borrow()),
                 () = fencing::renewed(renewals) => {}
+                Ok(()) = interventions.changed() => {}
                 () = tokio::time::sleep(wait) => {}
             }
             // One pass handles everything that has arrived so far.
@@ -176,7 +186,13 @@ impl Reconciler {
         let now = self.now();
         let safety_tick = now.after(self.shared.safety_tick);
         let Some(cluster) = view.cluster() else { return safety_tick };
-        let records = Records::read(&view, self.shared.node);
+        let mut records = Records::read(&view, self.shared.node);
+        records.blocked.extend(self.shared.interventions.borrow().one_offs.iter().cloned());
+        self.follow_logins(&view);
+        let mounted = self.containers.values().flat_map(|container| container.files.directories.iter().cloned());
+        self.shared
+            .mounted
+            .send_replace((self.engine.is_listed() && self.knows_all_containers()).then(|| mounted.collect()));
         self.follow_engine(cluster);
         self.catch_up(now);
         self.list_all(cluster, now);
@@ -224,6 +240,7 @@ impl Reconciler {
         let EngineState::Up(engine) = &mut self.engine else { return None };
         let (api, watched) = (engine.api, std::mem::replace(&mut engine.watched, true));
         self.deployments.clone_from(&records.deployments);
+        let held_volumes = self.shared.interventions.borrow().held_volumes.keys().cloned().collect();
         let facts = Facts {
             now,
             caught_up: self.caught_up,
@@ -233,7 +250,10 @@ impl Reconciler {
             containers: &self.containers,
             busy: &self.busy,
             retiring: &self.retiring,
+            held_volumes: &held_volumes,
+            engine_since_ms: self.engine_since_ms,
         };
+        self.shared.interventions.send_if_modified(|all| all.confirm_holds(&facts));
         let mut world = World::new(records, facts, &mut self.memory);
         self.shared.runner.progress.retain(|id| world.knows(id));
         let plan = plan(&world);

@@ -20,7 +20,7 @@ pub(super) fn concerns(event: &Event, node: NodeId, deployments: &BTreeSet<Deplo
 fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<DeploymentName>) -> bool {
     let Some(kind) = change.known_kind() else { return false };
     match kind {
-        Kind::ClusterMeta => true,
+        Kind::ClusterMeta | Kind::RegistryCredential => true,
         Kind::NodeStatus | Kind::NodeSchedulability | Kind::NodeOperation | Kind::Tombstone => {
             *change.key == *node.to_string()
         }
@@ -49,6 +49,8 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::AcmeSettings
         | Kind::InternalAuthority
         | Kind::TicketSecrets
+        | Kind::Secret
+        | Kind::HostPaths
         | Kind::Token
         | Kind::JoinToken
         | Kind::Authority

@@ -65,6 +65,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     transaction.within_quota(growth::of_apply(view, spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<RevisionCounter>(name.as_str(), view.version::<RevisionCounter>(name.as_str()));
+    super::projects::check(&mut transaction, view, spec)?;
     networks::check(&mut transaction, view, spec)?;
     claims::exchange(&mut transaction, view, name, &claims::wanted(spec))?;
     routes::replace(&mut transaction, view, name, Some(spec));

@@ -21,6 +21,8 @@ pub enum ServiceChange {
     Stop(BTreeSet<ServiceName>),
     /// Stopped services get their replicas back.
     Start(BTreeSet<ServiceName>),
+    /// The services that restart for a new secret get new containers, if one of theirs has changed.
+    NewSecrets,
 }
 
 impl ServiceChange {
@@ -28,7 +30,7 @@ impl ServiceChange {
     pub fn kind(&self) -> RevisionKind {
         match self {
             ServiceChange::Scale(_) => RevisionKind::Scale,
-            ServiceChange::Restart(_) => RevisionKind::Restart,
+            ServiceChange::Restart(_) | ServiceChange::NewSecrets => RevisionKind::Restart,
             ServiceChange::Stop(_) => RevisionKind::Stop,
             ServiceChange::Start(_) => RevisionKind::Start,
         }
@@ -50,7 +52,7 @@ impl ServiceChange {
         Err(invalid(
             service,
             format!(
-                "service {service:?} keeps data in a volume without a name, which a stop would delete: name the volume in \
+                "service {service:?} keeps data in a project file or a volume without a name, which a stop would delete: name the volume in \
                  the manifest, or delete the data with `jaco scale {deployment}/{service}=0`"
             ),
         ))
@@ -70,6 +72,8 @@ impl ServiceChange {
                 }
                 check_total(&changed, max_replicas)?;
             }
+            // The caller writes the versions of the secrets, which are in the store.
+            ServiceChange::NewSecrets => {}
             ServiceChange::Restart(names) => {
                 for (_, service) in chosen(&mut changed, names)? {
                     start(service);

@@ -59,6 +59,7 @@ pub fn rollback(
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<DeploymentRevision>(key.as_str(), view.version::<DeploymentRevision>(&key));
     claims::check_container_names(view, &revision.spec)?;
+    super::projects::check(&mut transaction, view, &revision.spec)?;
     networks::check(&mut transaction, view, &revision.spec)?;
     claims::exchange(&mut transaction, view, name, &claims::wanted(&revision.spec))?;
     routes::replace(&mut transaction, view, name, Some(&revision.spec));

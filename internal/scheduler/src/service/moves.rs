@@ -42,7 +42,14 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let must_stay = is_held || self.shared_node() == Some(record.node) || !may_move(cluster, spec, record);
         let node_allows_it = match availability {
             Availability::Active => true,
-            Availability::Draining | Availability::Down => must_stay,
+            Availability::Draining => must_stay,
+            // Work that is done is not done again because its node has died.
+            Availability::Down => {
+                must_stay
+                    || (record.spec_hash == self.hash
+                        && !cluster.is_forced(record.node)
+                        && is_completed(observed(self.input.view, record)))
+            }
             Availability::Removed => false,
         };
         let placement_allows_it = match &spec.placement {
@@ -53,8 +60,19 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         // The service may have got a volume that another service has written to on another node.
         let may_go_to_data = spec.reschedule != Reschedule::Never && self.bonds.is_empty();
         let data_allows_it = !(may_go_to_data && data.is_some_and(|data| data.is_elsewhere(record.node)));
-        (node_allows_it && placement_allows_it && data_allows_it)
+        let rules_allow_it = self.rules_allow(record) || must_stay;
+        (node_allows_it && placement_allows_it && data_allows_it && rules_allow_it)
             || (!availability.is_alive() && self.may_still_run(record))
+    }
+
+    /// Whether `deploy.placement` and the paths of its node let a replica stay. Counts the replica on its node.
+    fn rules_allow(&mut self, record: &ReplicaDesired) -> bool {
+        let has_room = self.input.spec.node_rules.max_replicas_per_node.is_none_or(|most| {
+            let count = self.staying.entry(record.node).or_default();
+            *count += 1;
+            *count <= most
+        });
+        has_room && matches!(self.input.excluded.get(&record.node), None | Some(crate::admission::Exclusion::Undecided))
     }
 
     /// Whether this is an exclusive replica that may still run on its lost node.
@@ -96,8 +114,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// wait for the slot.
     pub(super) fn preferred_owner(&self, cluster: &Cluster<'a>, place: &Place<'a>) -> Option<NodeId> {
         let slot = self.input.view.get::<ExclusiveSlot>(place.id.as_str()).filter(|slot| !slot.released)?;
-        let may_run =
-            self.only_node(place).is_none_or(|node| node == slot.owner) && cluster.get(slot.owner)?.can_take(self.need);
+        let may_run = self.only_node(place).is_none_or(|node| node == slot.owner)
+            && !self.input.excluded.contains_key(&slot.owner)
+            && cluster.get(slot.owner)?.can_take(self.need);
         (self.input.spec.exclusive && may_run).then_some(slot.owner)
     }
 
@@ -119,7 +138,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Whether a place's replica may go to a node. `owner` is its [`ServicePlanner::preferred_owner`].
     pub(super) fn may_go_to(&self, owner: Option<NodeId>, place: &Place<'a>, node: NodeId) -> bool {
-        self.bonds.allow(place.number, node)
+        !self.input.excluded.contains_key(&node)
+            && self.bonds.allow(place.number, node)
             && self.only_node(place).is_none_or(|only| only == node)
             && owner.is_none_or(|owner| owner == node)
     }
@@ -228,8 +248,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             };
             let place = usize::try_from(number).ok().and_then(|number| places.get(number));
             let replica = place.filter(|place| place.index == record.index).and_then(|place| place.replica.as_ref());
-            let is_needed = replica.is_some_and(|replica| !replica.serves && replica.record.node != record.node)
-                && cluster.availability(record.node).is_alive();
+            let is_needed = replica.is_some_and(|replica| {
+                !is_completed(replica.observed) && !replica.serves && replica.record.node != record.node
+            }) && cluster.availability(record.node).is_alive();
             // Also when the old copy is deleted: its id is free for another move only after this pass.
             self.moving.insert(number);
             if is_needed {
@@ -256,12 +277,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             && self.bonds.is_empty()
             && !self.input.is_companion
             && self.input.data.is_empty()
+            && spec.node_rules.spread_over.is_empty()
             && self.input.shared_node.is_none();
         let at_rest = settled && self.waiting == 0 && self.moving.is_empty() && self.input.unmet.is_empty();
         if !may_be_levelled {
             return None;
         }
-        let (from, to) = match placer.rebalancing(cluster) {
+        let (from, to) = match placer.rebalancing(cluster, &self.input.excluded) {
             Rebalancing::Even => return None,
             Rebalancing::Full => {
                 self.plan.uneven = true;

@@ -66,7 +66,7 @@ fn an_apply_writes_everything_of_the_revision() {
         shop("shop", &[route("shop.test", "", RouteTls::Off), route("shop.test", "/api", RouteTls::Off)], &[8080]);
     wanted.networks.insert(NetworkName::new("default").unwrap(), NetworkSpec::default());
     wanted.volumes.insert(VolumeName::new("data").unwrap(), VolumeSpec::default());
-    let external = VolumeSpec { literal_name: Some("common".to_owned()), external: true, labels: BTreeMap::new() };
+    let external = VolumeSpec { literal_name: Some("common".to_owned()), external: true, ..VolumeSpec::default() };
     wanted.volumes.insert(VolumeName::new("common").unwrap(), external);
     let applied = world.try_apply(wanted).unwrap();
     assert_eq!((applied.revision, applied.previous_revision), (1, None));

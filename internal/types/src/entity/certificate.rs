@@ -118,7 +118,7 @@ pub struct CertificateFailure {
     /// The end of the backoff. `jaco certificate retry` and a change of the settings end it early.
     pub backoff_until_ms: u64,
     /// The end of the CA's `Retry-After`, or 0. Only a change to another CA ends it early.
-    pub retry_after_ms: u64,
+    pub retry_not_before_ms: u64,
     /// The source that failed.
     pub source: CertificateSource,
     /// The version of the [`AcmeSettings`] at that time.

@@ -38,8 +38,16 @@ impl ClusterMeta {
     /// First feature level with HTTPS and the options of routes. A node of a lower level would serve a route without its protection.
     pub const HTTPS_LEVEL: u32 = 4;
 
+    /// First feature level with project files, secrets, services that end, and node rules.
+    pub const PROJECTS_LEVEL: u32 = 5;
+
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
+
+    /// Whether every node supports [`Self::PROJECTS_LEVEL`].
+    pub fn has_projects(&self) -> bool {
+        self.feature_level >= Self::PROJECTS_LEVEL
+    }
 
     /// Whether every node serves HTTPS.
     pub fn has_https(&self) -> bool {
@@ -125,6 +133,25 @@ pub struct NodeSchedulability {
     pub id: NodeId,
     /// It may take new replicas.
     pub schedulable: bool,
+}
+
+/// Which of the paths that deployments bind exist on a node. The node writes this record.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostPaths {
+    /// The node.
+    pub node: NodeId,
+    /// Whether each path exists, by its [`crate::store_key`].
+    pub exists: BTreeMap<String, bool>,
+}
+
+impl HostPaths {
+    /// Maximum number of paths that a node looks for. Further ones count as present.
+    pub const MAX_PATHS: usize = 1024;
+
+    /// Whether the path exists; `None` until the node has looked.
+    pub fn has(&self, path: &str) -> Option<bool> {
+        self.exists.get(&crate::store_key(path)).copied().or((self.exists.len() >= Self::MAX_PATHS).then_some(true))
+    }
 }
 
 /// What a claim makes unique.

@@ -69,6 +69,12 @@ pub enum Kind {
     InternalAuthority = 29,
     /// [`TicketSecrets`].
     TicketSecrets = 30,
+    /// [`Secret`].
+    Secret = 31,
+    /// [`RegistryCredential`].
+    RegistryCredential = 32,
+    /// [`HostPaths`].
+    HostPaths = 33,
 }
 
 /// A record type of the store.
@@ -186,6 +192,9 @@ entities! {
     AcmeSettings, |_record| CLUSTER_KEY.to_owned();
     InternalAuthority, |_record| CLUSTER_KEY.to_owned();
     TicketSecrets, |_record| CLUSTER_KEY.to_owned();
+    Secret, |record| record.name.to_string();
+    RegistryCredential, |record| record.registry.clone();
+    HostPaths, |record| record.node.to_string();
 }
 
 /// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`] and [`TicketSecrets`], of which a cluster has one each.

@@ -195,7 +195,8 @@ pub struct ReplicaObserved {
     /// Failures in a row without a `running` of 10 s in between.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failures: u32,
-    /// Whether its container has volumes without a name, from the manifest or the image. They are deleted when the
+    /// Whether its container has volumes without a name, from the manifest or the image, or has changed its copy of a project
+    /// file. Such data is lost when the
     /// replica leaves the node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_anonymous_volumes: bool,

@@ -23,6 +23,8 @@ pub enum Part {
     Rotation,
     /// The leader's loop that gets the certificates of domains.
     Issuer,
+    /// The loops of each node for blobs, secrets and host paths.
+    Files,
 }
 
 /// The clients that may read records of a kind as they are.
@@ -50,24 +52,24 @@ pub struct KindRules {
 impl Kind {
     /// The rules for records of this kind. A new kind gets its row here.
     pub const fn rules(self) -> KindRules {
-        use Part::{Access, Certificate, Discovery, Ingress, Issuer, Membership, Rotation, Scheduler};
+        use Part::{Access, Certificate, Discovery, Files, Ingress, Issuer, Membership, Rotation, Scheduler};
         use Role::{Admin, Deployer};
         use Visibility::{ControlSocket, Hidden, Shown};
 
         let (changed_by, visibility, wakes): (Role, Visibility, &[Part]) = match self {
-            Kind::ClusterMeta => (Admin, Shown, &[Scheduler, Membership, Ingress, Access, Discovery, Issuer]),
-            Kind::Node => (Admin, Shown, &[Scheduler, Membership, Access, Certificate, Discovery]),
+            Kind::ClusterMeta => (Admin, Shown, &[Files, Scheduler, Membership, Ingress, Access, Discovery, Issuer]),
+            Kind::Node => (Admin, Shown, &[Files, Scheduler, Membership, Access, Certificate, Discovery]),
             Kind::NodeStatus => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
             Kind::NodeSchedulability => (Admin, Shown, &[Scheduler, Membership]),
             Kind::NodeOperation => (Admin, Shown, &[Scheduler, Membership]),
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
-            Kind::Deployment => (Deployer, Shown, &[Scheduler, Ingress, Discovery]),
+            Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery]),
             Kind::DeploymentRevision => (Deployer, ControlSocket, &[Scheduler, Ingress, Rotation]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
             Kind::Route => (Deployer, Shown, &[Ingress, Issuer]),
             Kind::PortRoute => (Deployer, Shown, &[Ingress]),
             Kind::Claim => (Deployer, Shown, &[]),
-            Kind::ReplicaDesired => (Deployer, Shown, &[Scheduler, Membership, Ingress, Discovery]),
+            Kind::ReplicaDesired => (Deployer, Shown, &[Files, Scheduler, Membership, Ingress, Discovery]),
             Kind::ReplicaObserved => (Admin, Shown, &[Scheduler, Membership, Ingress, Discovery]),
             Kind::ExclusiveSlot => (Admin, Shown, &[Scheduler]),
             Kind::Subnet => (Admin, Shown, &[Discovery]),
@@ -80,6 +82,9 @@ impl Kind {
             Kind::AcmeSettings => (Admin, Hidden, &[Ingress, Issuer, Rotation]),
             Kind::InternalAuthority => (Admin, Hidden, &[Issuer, Rotation]),
             Kind::TicketSecrets => (Admin, Hidden, &[Ingress, Rotation]),
+            Kind::Secret => (Deployer, Hidden, &[Files, Rotation]),
+            Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
+            Kind::HostPaths => (Admin, Hidden, &[Scheduler]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
@@ -128,6 +133,9 @@ impl Entity {
             | Entity::AcmeSettings(_)
             | Entity::InternalAuthority(_)
             | Entity::TicketSecrets(_)
+            | Entity::Secret(_)
+            | Entity::RegistryCredential(_)
+            | Entity::HostPaths(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -164,6 +172,9 @@ impl Entity {
             | Entity::AcmeSettings(_)
             | Entity::InternalAuthority(_)
             | Entity::TicketSecrets(_)
+            | Entity::Secret(_)
+            | Entity::RegistryCredential(_)
+            | Entity::HostPaths(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

@@ -117,7 +117,7 @@ macro_rules! nothing_sealed {
 
 nothing_sealed! {
     ClusterMeta Node NodeStatus NodeSchedulability Deployment RevisionCounter Route PortRoute ReplicaDesired ReplicaObserved Subnet
-    Claim Token JoinToken Tombstone DataKey RecoveryRecipient NodeOperation ExclusiveSlot MeshPeer AddressBlock ExternalNetwork
+    Claim Token JoinToken Tombstone DataKey RecoveryRecipient NodeOperation ExclusiveSlot MeshPeer AddressBlock ExternalNetwork HostPaths
 }
 
 /// The texts that a stored revision keeps sealed: both manifests, and the settings in which users write secrets. `Debug` hides them.
@@ -133,6 +133,9 @@ pub struct RevisionTexts {
     /// The secrets of all routes, in their order.
     #[serde(skip_serializing_if = "is_default")]
     routes: Vec<SecretText>,
+    /// The values of secrets, volume options and service labels, in their order.
+    #[serde(skip_serializing_if = "is_default")]
+    values: Vec<SecretText>,
 }
 
 impl fmt::Debug for RevisionTexts {
@@ -154,7 +157,15 @@ impl DeploymentRevision {
             compose_yaml: std::mem::take(&mut self.compose_yaml),
             services,
             routes: self.route_secrets().map(std::mem::take).collect(),
+            values: self.secret_values().map(std::mem::take).collect(),
         }
+    }
+
+    fn secret_values(&mut self) -> impl Iterator<Item = &mut SecretText> {
+        let spec = Arc::make_mut(&mut self.spec);
+        let options = spec.volumes.values_mut().flat_map(|volume| volume.driver_opts.values_mut());
+        let labels = spec.services.values_mut().flat_map(|service| service.deploy_labels.values_mut());
+        spec.secrets.values_mut().map(|secret| &mut secret.value).chain(options).chain(labels)
     }
 
     fn route_secrets(&mut self) -> impl Iterator<Item = &mut SecretText> {
@@ -163,7 +174,8 @@ impl DeploymentRevision {
 
     /// Puts back the texts that [`DeploymentRevision::take_texts`] took out, so that the revision is as before.
     pub fn put_texts(&mut self, texts: RevisionTexts) {
-        let RevisionTexts { jaco_yaml, compose_yaml, mut services, routes } = texts;
+        let RevisionTexts { jaco_yaml, compose_yaml, mut services, routes, values } = texts;
+        self.secret_values().zip(values).for_each(|(place, secret)| *place = secret);
         self.route_secrets().zip(routes).for_each(|(place, secret)| *place = secret);
         for (name, service) in &mut Arc::make_mut(&mut self.spec).services {
             service.sealed_hash = None;

@@ -7,7 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::{is_default, nanos};
-use crate::name::{NetworkName, ServiceName, VolumeName};
+use super::{Hooks, Mount, SecretMount, VolumesFrom};
+use crate::name::{BlobId, NetworkName, ServiceName, VolumeName};
 
 /// Maximum number of container ports of `expose` that are passed to the engine; with more, none is. They open nothing: other programs
 /// on the node, such as proxies, read them from the engine to choose a port.
@@ -166,6 +167,15 @@ pub struct ContainerSpec {
     /// Cgroup limits.
     #[serde(skip_serializing_if = "is_default")]
     pub resources: Resources,
+    /// The project's content for its seeded volumes. It is here so that a changed file rolls the service.
+    #[serde(skip_serializing_if = "is_default")]
+    pub seeds: BTreeMap<VolumeName, BlobId>,
+    /// Secrets and configs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub secrets: Vec<SecretMount>,
+    /// Commands around its life.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hooks: Hooks,
 }
 
 /// A health check. A field that is `None` has the value of the image, or else the engine's default.
@@ -205,101 +215,6 @@ pub enum HealthTest {
     Command(Vec<String>),
     /// A command line for the container's shell.
     Shell(String),
-}
-
-/// One entry of the `volumes` key.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(tag = "type", rename_all = "snake_case")]
-pub enum Mount {
-    /// A named volume of the deployment.
-    Volume {
-        /// Key in the top-level `volumes`.
-        source: VolumeName,
-        /// Path in the container.
-        target: String,
-        /// Mounted read-only.
-        #[serde(default, skip_serializing_if = "is_default")]
-        read_only: bool,
-        /// The image's content at the target is not copied into an empty volume.
-        #[serde(default, skip_serializing_if = "is_default")]
-        nocopy: bool,
-        /// Path inside the volume; needs API 1.45.
-        #[serde(default, skip_serializing_if = "is_default")]
-        subpath: Option<String>,
-    },
-    /// A path of the node.
-    Bind {
-        /// Absolute path on the node.
-        source: String,
-        /// Path in the container.
-        target: String,
-        /// Mounted read-only.
-        #[serde(default, skip_serializing_if = "is_default")]
-        read_only: bool,
-        /// A missing source is created as an empty directory; otherwise the replica fails with `bind_source_missing`.
-        #[serde(default, skip_serializing_if = "is_default")]
-        create_host_path: bool,
-        /// Mount propagation (`rprivate`, `rshared`, …).
-        #[serde(default, skip_serializing_if = "is_default")]
-        propagation: Option<String>,
-    },
-    /// A volume without a name. The next container of the replica takes it over; it is deleted when the replica leaves the node.
-    Anonymous {
-        /// Path in the container.
-        target: String,
-        /// Mounted read-only.
-        #[serde(default, skip_serializing_if = "is_default")]
-        read_only: bool,
-    },
-    /// A file system in memory.
-    Tmpfs(TmpfsMount),
-}
-
-impl Mount {
-    /// Path in the container.
-    pub fn target(&self) -> &str {
-        match self {
-            Mount::Volume { target, .. } | Mount::Bind { target, .. } | Mount::Anonymous { target, .. } => target,
-            Mount::Tmpfs(tmpfs) => &tmpfs.target,
-        }
-    }
-
-    /// Whether the container can write data here that outlives it. A replica with such a mount is stateful.
-    pub fn is_writable_state(&self) -> bool {
-        match self {
-            Mount::Volume { read_only, .. } | Mount::Bind { read_only, .. } | Mount::Anonymous { read_only, .. } => {
-                !read_only
-            }
-            Mount::Tmpfs(_) => false,
-        }
-    }
-}
-
-/// A file system in memory, in the long form of the `volumes` key.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct TmpfsMount {
-    /// Path in the container.
-    pub target: String,
-    /// Size in bytes; `None` is the kernel's default.
-    #[serde(skip_serializing_if = "is_default")]
-    pub size: Option<u64>,
-    /// Permission bits.
-    #[serde(skip_serializing_if = "is_default")]
-    pub mode: Option<u32>,
-    /// Mounted read-only.
-    #[serde(skip_serializing_if = "is_default")]
-    pub read_only: bool,
-}
-
-/// One entry of `volumes_from`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct VolumesFrom {
-    /// Service of the same deployment.
-    pub service: ServiceName,
-    /// Mounted read-only.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub read_only: bool,
 }
 
 /// How a container is connected.

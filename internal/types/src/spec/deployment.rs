@@ -5,9 +5,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
-use super::{ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, RouteSpec, SpecHash, VolumeSpec};
+use super::{
+    ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, NodeRules, OnSecretChange, RestartLimits, RestartMode,
+    RouteSpec, SecretSpec, SpecHash, VolumeSpec,
+};
 use crate::name::{DeploymentName, Hostname, NetworkName, ServiceName, VolumeName};
 use crate::scope::Scope;
+use crate::secret::SecretText;
 
 /// The resolved form of one `jaco.yaml` and its compose files.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +32,9 @@ pub struct DeploymentSpec {
     /// The contact of the ACME account that orders its certificates.
     #[serde(default, skip_serializing_if = "is_default")]
     pub acme_email: Option<String>,
+    /// The secrets and configs that services use, by keys such as `secrets.token` and `configs.site`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub secrets: BTreeMap<String, SecretSpec>,
 }
 
 impl DeploymentSpec {
@@ -95,6 +102,18 @@ pub struct ServiceSpec {
     /// Whether a container that ends is started again.
     #[serde(default, skip_serializing_if = "is_default")]
     pub restart: RestartMode,
+    /// How often and when it is started again.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restart_limits: RestartLimits,
+    /// `deploy.placement`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub node_rules: NodeRules,
+    /// `deploy.labels`: labels of the service, which its containers do not get.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deploy_labels: BTreeMap<String, SecretText>,
+    /// How its containers learn of a new secret.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub on_secret_change: OnSecretChange,
     /// When the image is pulled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pull_policy: PullPolicy,
@@ -191,15 +210,6 @@ pub enum Reschedule {
     Never,
 }
 
-/// Whether a service is kept running. Run-to-completion services come with a later version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum RestartMode {
-    /// Kept running: an exit is a failure and leads to a restart.
-    #[default]
-    Always,
-}
-
 /// When an image is pulled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -228,18 +238,31 @@ pub struct Dependency {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DependencyCondition {
-    /// `running` or `degraded`.
+    /// `running`, `degraded` or `completed`.
     Started,
     /// `running`.
     Healthy,
+    /// `completed`, for all of its replicas.
+    Completed,
 }
 
 impl DependencyCondition {
+    /// Whether a replica in this state meets the condition.
+    pub fn is_met_by(self, state: crate::ReplicaState) -> bool {
+        use crate::ReplicaState::{Completed, Degraded, Running};
+        match self {
+            DependencyCondition::Started => matches!(state, Running | Degraded | Completed),
+            DependencyCondition::Healthy => state == Running,
+            DependencyCondition::Completed => state == Completed,
+        }
+    }
+
     /// The word of the compose specification.
     pub fn as_str(self) -> &'static str {
         match self {
             DependencyCondition::Started => "service_started",
             DependencyCondition::Healthy => "service_healthy",
+            DependencyCondition::Completed => "service_completed_successfully",
         }
     }
 }

@@ -49,6 +49,15 @@ pub struct VolumeSpec {
     /// Whether the volume must exist already; it is then never created.
     #[serde(skip_serializing_if = "is_default")]
     pub external: bool,
+    /// Options of the `local` driver. They may hold a password.
+    #[serde(skip_serializing_if = "is_default")]
+    pub driver_opts: BTreeMap<String, crate::secret::SecretText>,
+    /// The path of the node that these options bind.
+    #[serde(skip_serializing_if = "is_default")]
+    pub bound_path: Option<String>,
+    /// The directory of the project that it stands for.
+    #[serde(skip_serializing_if = "is_default")]
+    pub project: Option<super::ProjectVolume>,
     /// The user's labels.
     #[serde(skip_serializing_if = "is_default")]
     pub labels: BTreeMap<String, String>,

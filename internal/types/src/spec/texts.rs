@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
-use super::{ContainerSpec, HealthTest};
+use super::{ContainerSpec, HealthTest, Hooks};
 
 /// Labels with this prefix stay readable in the spec: JACO reads them itself, and they hold no secret.
 const OWN_LABELS: &str = "jaco.";
@@ -27,6 +27,8 @@ pub struct ContainerTexts {
     labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "is_default")]
     log_options: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "is_default")]
+    hooks: Hooks,
 }
 
 impl fmt::Debug for ContainerTexts {
@@ -36,7 +38,7 @@ impl fmt::Debug for ContainerTexts {
 }
 
 impl ContainerSpec {
-    /// Takes out command, entrypoint, environment, the health check's command, labels, and the values of log options.
+    /// Takes out command, entrypoint, environment, the health check's command, hooks, labels, and the values of log options.
     ///
     /// Invariant: every setting stays that decides on which node a container may run and how it reaches its host. So the
     /// scheduler and the check of privileges come to the same result with and without the texts.
@@ -59,6 +61,7 @@ impl ContainerSpec {
             health_test,
             labels,
             log_options,
+            hooks: std::mem::take(&mut self.hooks),
         }
     }
 
@@ -80,7 +83,8 @@ impl ContainerSpec {
     ///
     /// Ignored are labels with JACO's prefix and log options that the spec does not name: the check of privileges has not seen them.
     pub fn put_texts(&mut self, texts: ContainerTexts) {
-        let ContainerTexts { command, entrypoint, environment, health_test, labels, mut log_options } = texts;
+        let ContainerTexts { command, entrypoint, environment, health_test, labels, mut log_options, hooks } = texts;
+        self.hooks = hooks;
         self.command = command;
         self.entrypoint = entrypoint;
         self.environment = environment;

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
 use anyhow::Context;
-use nix::mount::{MsFlags, mount};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
 use nix::unistd::{Gid, Uid, User};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -28,7 +28,8 @@ pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
     let user =
         User::from_name(&unit.user).context("the users")?.with_context(|| format!("there is no user {}", unit.user))?;
     let (program, arguments) = command.split_first().context("no program")?;
-    sandbox(&unit, Path::new(program), (user.uid, user.gid))?;
+    install(Path::new(program), Path::new(&unit.program))?;
+    sandbox(&unit, (user.uid, user.gid))?;
     std::env::set_current_dir("/").context("/")?;
     rustix::process::umask(rustix::fs::Mode::from_bits_truncate(unit.umask));
     // The unit's limit may be higher than this machine allows.
@@ -53,17 +54,27 @@ pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
     run(&words, true, &path)
 }
 
-/// Does what ProtectSystem=strict, ProtectHome=, PrivateTmp=, StateDirectory= and RuntimeDirectory= do. Also puts the program under test in
-/// the place of the installed one.
-fn sandbox(unit: &Unit, program: &Path, owner: (Uid, Gid)) -> anyhow::Result<()> {
+/// Puts the program under test in the place of the installed one. The whole host sees it there, because the engine mounts it into the
+/// daemon's helper containers.
+fn install(program: &Path, installed: &Path) -> anyhow::Result<()> {
+    const LAYER: &str = "/run/lab-programs";
+    let (folder, name) = installed.parent().zip(installed.file_name()).context("the program's folder")?;
+    if installed.exists() {
+        // An earlier start may have mounted another program here.
+        umount2(installed, MntFlags::MNT_DETACH).ok();
+    } else {
+        std::fs::create_dir_all(LAYER).and_then(|()| File::create(Path::new(LAYER).join(name))).context(LAYER)?;
+        mount_fs("overlay", folder, "overlay", &format!("lowerdir={LAYER}:{}", folder.display()))?;
+    }
+    let nothing: Option<&str> = None;
+    mount(Some(program), installed, nothing, MsFlags::MS_BIND, nothing).with_context(|| program.display().to_string())
+}
+
+/// Does what ProtectSystem=strict, ProtectHome=, PrivateTmp=, StateDirectory= and RuntimeDirectory= do.
+fn sandbox(unit: &Unit, owner: (Uid, Gid)) -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS).context("a mount namespace")?;
     let nothing: Option<&str> = None;
     mount(nothing, "/", nothing, MsFlags::MS_REC | MsFlags::MS_SLAVE, nothing).context("/")?;
-    let installed = Path::new(&unit.program);
-    mount_fs("tmpfs", installed.parent().context("the program's folder")?, "tmpfs", "mode=755")?;
-    File::create(installed).context("the program's place")?;
-    mount(Some(program), installed, nothing, MsFlags::MS_BIND, nothing)
-        .with_context(|| program.display().to_string())?;
     for (directory, mode) in &unit.directories {
         bind(Path::new(directory), directory)?;
         hand_over(Path::new(directory), *mode, owner)?;

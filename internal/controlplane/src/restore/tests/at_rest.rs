@@ -92,7 +92,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
     let view: View = store.view();
     let mut backup = Vec::new();
     let origin = BackupOrigin { version: "0.0.1".into(), leader: "a".into(), now_ms: NOW_MS };
-    write_backup(&view, &origin, &mut backup).unwrap();
+    write_backup(&view, &origin, None, &mut backup).unwrap();
     store.shutdown().await;
 
     let mut searched = files(folder.path());

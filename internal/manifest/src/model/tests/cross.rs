@@ -22,10 +22,7 @@ fn dependencies() {
         ("depends_on: [db]", &[]),
         ("depends_on: {db: {condition: service_started, restart: true}}", &["note:depends_on.restart"]),
         ("depends_on: {db: {condition: service_started, restart: false}}", &[]),
-        (
-            "depends_on: {db: {condition: service_completed_successfully}}",
-            &["not_yet:depends_on.completed_successfully"],
-        ),
+        ("depends_on: {db: {condition: service_completed_successfully}}", &[]),
         ("depends_on: {db: {condition: service_ready}}", &["unsupported_depends_on_condition"]),
         ("depends_on: [nobody]", &["unknown_depends_on_service"]),
         ("depends_on: [web]", &["invalid_depends_on"]),
@@ -146,7 +143,6 @@ fn all_problems_are_reported_at_once() {
     assert!(spec.is_none());
     let expected = [
         "note:top.version",
-        "not_yet:secrets",
         "note:ports.ingress",
         "unknown_depends_on_service",
         "unknown_network",

@@ -36,6 +36,7 @@ const SUPPORTED: &[(&str, &str, &str)] = &[
     ("cgroup", "private", r#""cgroup":"private""#),
     ("cgroup_parent", "/slice", r#""cgroup_parent":"/slice""#),
     ("command", "run it", r#""command":["run","it"]"#),
+    ("configs", "[a]", "configs.a"),
     ("container_name", "box", r#""container_name":"box""#),
     ("cpu_period", "100ms", r#""cpu_period":100000"#),
     ("cpu_quota", "50000", r#""cpu_quota":50000"#),
@@ -75,12 +76,15 @@ const SUPPORTED: &[(&str, &str, &str)] = &[
     ("pids_limit", "100", r#""pids":100"#),
     ("platform", "linux/amd64", r#""platform":"linux/amd64""#),
     ("ports", "['8080:80']", r#""ports":[{"protocol":"tcp","host_port":8080,"target":80}]"#),
+    ("post_start", "[{command: a}]", r#""post_start":[{"command":["a"]"#),
+    ("pre_stop", "[{command: a}]", r#""pre_stop":[{"command":["a"]"#),
     ("privileged", "false", ""),
     ("pull_policy", "never", r#""pull_policy":"never""#),
     ("read_only", "true", r#""read_only":true"#),
     ("restart", "always", ""),
     ("runtime", "nvidia", r#""runtime":"nvidia""#),
     ("scale", "2", r#""replicas":2"#),
+    ("secrets", "[a]", "secrets.a"),
     ("security_opt", "['no-new-privileges:true']", r#""security_opt":["no-new-privileges=true"]"#),
     ("shm_size", "1m", r#""shm_size":1048576"#),
     ("stdin_open", "true", r#""stdin_open":true"#),
@@ -105,7 +109,8 @@ fn every_supported_key_has_a_reader_that_acts() {
         keys::SERVICE.keys.iter().filter(|key| key.verdict == Verdict::Supported).map(|key| key.name).collect();
     assert_eq!(tested, supported);
     for (key, value, expected) in SUPPORTED {
-        let text = with_web("").replace("    image: nginx\n", "");
+        let text =
+            with_web("").replace("    image: nginx\n", "") + "\nsecrets: {a: {file: a}}\nconfigs: {a: {file: a}}\n";
         let image = if *key == "image" { "" } else { "    image: nginx\n" };
         let text = text.replace("  web:\n", &format!("  web:\n{image}    {key}: {value}\n"));
         let (spec, diagnostics) = compose(&text);
@@ -124,7 +129,6 @@ fn every_other_key_has_its_remark() {
         ("build: .", &["note:build.with_image"]),
         ("x-mine: 1", &["note:x-*"]),
         ("blkio_config: {weight: 10}", &["refused:blkio_config"]),
-        ("configs: [a]", &["not_yet:configs"]),
         ("cpu_count: 2", &["refused:cpu_count"]),
         ("cpu_percent: 50", &["refused:cpu_percent"]),
         ("cpu_rt_period: 100", &["refused:cpu_rt_period"]),
@@ -139,12 +143,9 @@ fn every_other_key_has_its_remark() {
         ("models: [a]", &["refused:models"]),
         ("oom_kill_disable: true", &["refused:oom_kill_disable"]),
         ("oom_kill_disable: false", &[]),
-        ("post_start: [{command: a}]", &["not_yet:post_start"]),
-        ("pre_stop: [{command: a}]", &["not_yet:pre_stop"]),
         ("profiles: [debug]", &["refused:profiles"]),
         ("provider: {type: a}", &["refused:provider"]),
         ("pull_refresh_after: 1d", &["refused:pull_refresh_after"]),
-        ("secrets: [a]", &["not_yet:secrets"]),
         ("storage_opt: {size: 1G}", &["refused:storage_opt"]),
         ("use_api_socket: true", &["refused:use_api_socket"]),
         ("log_driver: syslog", &["legacy_compose_field"]),
@@ -157,7 +158,6 @@ fn every_other_key_has_its_remark() {
         "attach",
         "develop",
         "blkio_config",
-        "configs",
         "cpu_count",
         "cpu_percent",
         "cpu_rt_period",
@@ -171,12 +171,9 @@ fn every_other_key_has_its_remark() {
         "mac_address",
         "models",
         "oom_kill_disable",
-        "post_start",
-        "pre_stop",
         "profiles",
         "provider",
         "pull_refresh_after",
-        "secrets",
         "storage_opt",
         "use_api_socket",
         "log_driver",

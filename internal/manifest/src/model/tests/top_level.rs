@@ -77,7 +77,7 @@ fn volumes() {
         ("", &[][..]),
         ("{driver: local}", &[]),
         ("{driver: rexray}", &["refused:volume.driver"]),
-        ("{driver_opts: {type: nfs, o: addr=1.2.3.4}}", &["not_yet:volume.driver_opts"]),
+        ("{driver_opts: {type: nfs, o: addr=1.2.3.4}}", &[]),
         ("{driver_opts: {type: '', o: }}", &[]),
         ("{external: true}", &[]),
         ("{external: {name: x}}", &[]),
@@ -105,9 +105,9 @@ fn volumes() {
 }
 
 #[test]
-fn secrets_in_use_are_reported_at_the_service_alone() {
+fn a_secret_in_use_has_no_remark() {
     let diagnostics = compose("services: {a: {image: i, secrets: [s]}}\nsecrets: {s: {file: a}}").1;
-    assert_eq!(verdicts(&diagnostics), ["not_yet:secrets".to_owned()].into());
+    assert_eq!(verdicts(&diagnostics), [].into());
 }
 
 #[test]

@@ -40,12 +40,12 @@ pub static DEPLOY: Table = Table {
     scope: "deploy",
     keys: &[
         later("endpoint_mode", "remove it: a service name already resolves to all its replicas"),
-        later("labels", "put them under the service's own `labels`"),
+        yes("labels"),
         yes("mode"),
-        later("placement", "name the nodes in jaco.yaml with `placement: hosts` and `hosts`"),
+        yes("placement"),
         yes("replicas"),
         yes("resources"),
-        later("restart_policy", "use `restart: always` or `restart: unless-stopped`"),
+        yes("restart_policy"),
         later("rollback_config", ROLL),
         later("update_config", ROLL),
     ],
@@ -222,3 +222,32 @@ pub static CONFIG: Table = Table {
         yes("template_driver"),
     ],
 };
+
+/// `deploy.restart_policy`.
+pub static RESTART_POLICY: Table = Table {
+    scope: "deploy.restart_policy",
+    keys: &[yes("condition"), yes("delay"), yes("max_attempts"), yes("window")],
+};
+
+/// `deploy.placement`.
+pub static PLACEMENT: Table =
+    Table { scope: "deploy.placement", keys: &[yes("constraints"), yes("max_replicas_per_node"), yes("preferences")] };
+
+/// One of its preferences.
+pub static PREFERENCE: Table = Table { scope: "deploy.placement.preferences", keys: &[yes("spread")] };
+
+/// One entry of `post_start` or `pre_stop`.
+pub static HOOK: Table = Table {
+    scope: "hook",
+    keys: &[
+        yes("command"),
+        yes("environment"),
+        no("privileged", "a hook has the privileges of its container; use `user: root` or `cap_add`"),
+        yes("user"),
+        yes("working_dir"),
+    ],
+};
+
+/// The long form of a service's `secrets` and `configs`.
+pub static SECRET_MOUNT: Table =
+    Table { scope: "secrets", keys: &[yes("gid"), yes("mode"), yes("source"), yes("target"), yes("uid")] };

@@ -127,6 +127,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         tty: config.tty.unwrap_or_default(),
         health_output: last_output::of_health_check(&last_check.output.unwrap_or_default()),
         last_log: String::new(),
+        files: Default::default(),
     })
 }
 

@@ -46,13 +46,27 @@ impl DockerEngine {
             ..Default::default()
         };
         let created = self.bounded("create exec", SHORT, docker.create_exec(container, options)).await?;
-        let started = tokio::time::timeout(SHORT, attach(&self.socket, &docker, &created.id, terminal)).await;
+        // Engines before API 1.42 ignore the size here; the runtime sets it again after the start.
+        let size =
+            terminal.map(|size| format!(r#","ConsoleSize":[{},{}]"#, size.rows, size.columns)).unwrap_or_default();
+        let body = format!(r#"{{"Detach":false,"Tty":{}{size}}}"#, terminal.is_some());
+        self.connect_streams(created.id.clone(), &format!("exec/{}/start", created.id), &body, terminal.is_some()).await
+    }
+
+    /// Makes a request whose connection then carries the input and the output of a command or a container.
+    pub(super) async fn connect_streams(
+        &self,
+        id: String,
+        path: &str,
+        body: &str,
+        has_terminal: bool,
+    ) -> Result<StartedExec, EngineError> {
+        let started = tokio::time::timeout(SHORT, attach(&self.socket, &self.client().await?, path, body)).await;
         let (connection, rest) = started
             .map_err(|_| EngineError::Timeout { operation: "start exec".to_owned(), seconds: SHORT.as_secs() })??;
         let (read, write) = connection.into_split();
-        let output =
-            Output { read, buffer: rest, framed: terminal.is_none(), frame: None, socket: self.socket.clone() };
-        Ok(StartedExec { id: created.id, input: Box::pin(write), output: output.pieces() })
+        let output = Output { read, buffer: rest, framed: !has_terminal, frame: None, socket: self.socket.clone() };
+        Ok(StartedExec { id, input: Box::pin(write), output: output.pieces() })
     }
 
     pub(super) async fn resize(&self, exec: &str, size: TerminalSize) -> Result<(), EngineError> {
@@ -100,20 +114,12 @@ impl DockerEngine {
     }
 }
 
-/// Starts a created command. Returns the connection, which now carries its input and output, and the output that has already been read.
-async fn attach(
-    socket: &str,
-    docker: &Docker,
-    exec: &str,
-    terminal: Option<TerminalSize>,
-) -> Result<(UnixStream, BytesMut), EngineError> {
+/// Sends the request. Returns the connection, which now carries its input and output, and the output that has already been read.
+async fn attach(socket: &str, docker: &Docker, path: &str, body: &str) -> Result<(UnixStream, BytesMut), EngineError> {
     let lost =
         |error: std::io::Error| EngineError::Unreachable { socket: socket.to_owned(), reason: error.to_string() };
-    // Engines before API 1.42 ignore the size here; the runtime sets it again after the start.
-    let size = terminal.map(|size| format!(r#","ConsoleSize":[{},{}]"#, size.rows, size.columns)).unwrap_or_default();
-    let body = format!(r#"{{"Detach":false,"Tty":{}{size}}}"#, terminal.is_some());
     let request = format!(
-        "POST /v{}/exec/{exec}/start HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\
+        "POST /v{}/{path} HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         docker.client_version(),
         body.len()

@@ -77,6 +77,9 @@ impl Reconciler {
                 if let Some(report) = self.engine_failures.recovered(Instant::now()) {
                     tracing::info!(away = ?report.lasting, "the container engine answers again");
                 }
+                if matches!(self.engine, EngineState::Down(_)) {
+                    self.engine_since_ms = self.now().wall_ms;
+                }
                 self.engine = EngineState::Up(EngineUp::new(version.api));
                 self.listing.not_before = 0;
                 self.node_reporting.not_before = 0;

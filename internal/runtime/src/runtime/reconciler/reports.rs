@@ -42,7 +42,7 @@ impl Reconciler {
     }
 
     /// Whether this node knows what should run here, and the replica of every container that is here.
-    fn knows_all_containers(&self) -> bool {
+    pub(super) fn knows_all_containers(&self) -> bool {
         self.caught_up && self.engine.up().is_some_and(|engine| !engine.has_unreadable)
     }
 

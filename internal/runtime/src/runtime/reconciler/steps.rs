@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use jaco_types::{ErrorCode, ReplicaId, ReplicaState};
+use jaco_types::{ErrorCode, RegistryCredential, ReplicaId, ReplicaState};
 
 use super::{Done, Reconciler};
 use crate::act::{Job, Outcome, StepError};
@@ -31,19 +31,32 @@ impl Reconciler {
         self.tasks.spawn(async move { Done::Step(Box::new(shared.runner.perform(job).await)) });
     }
 
+    /// Ends the pause after failed pulls when a login has changed.
+    pub(super) fn follow_logins(&mut self, view: &jaco_state::View) {
+        let logins = view
+            .list::<RegistryCredential>()
+            .filter_map(|login| view.version::<RegistryCredential>(&login.registry))
+            .collect();
+        if std::mem::replace(&mut self.login_versions, logins) != self.login_versions {
+            for memory in self
+                .memory
+                .values_mut()
+                .filter(|memory| matches!(memory.image, ImageState::Failed | ImageState::Pulling))
+            {
+                (memory.retry_at, memory.failed_steps) = (None, 0);
+            }
+        }
+    }
+
     fn pull(&mut self, job: Job) {
         let Some(target) = job.target else { return };
         let Some(service) = target.spec.services.get(&target.desired.service) else { return };
-        let request = PullRequest {
-            image: service.container.image.clone(),
-            platform: service.container.platform.clone(),
-            policy: service.pull_policy.into(),
-        };
+        let (request, login) = (PullRequest::of(service), self.shared.runner.specs.login(&service.container.image));
         let (shared, id, generation) = (Arc::clone(&self.shared), job.id, target.desired.generation);
         self.tasks.spawn(async move {
             let progress = &shared.runner.progress;
             let show = |pull| progress.update(&id, |entry| entry.pull = Some(pull));
-            let result = shared.pulls.ensure(request, show, || count(&shared.runner.stats.pulls)).await;
+            let result = shared.pulls.ensure(request, login, show, || count(&shared.runner.stats.pulls)).await;
             progress.update(&id, |entry| entry.pull = None);
             Done::Pulled { id, generation, result }
         });

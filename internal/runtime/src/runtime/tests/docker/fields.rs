@@ -154,6 +154,9 @@ fn everything(lab: &Lab) -> ContainerSpec {
             cpu_quota: Some(25_000),
             oom_score_adj: Some(100),
         },
+        hooks: Default::default(),
+        secrets: Default::default(),
+        seeds: Default::default(),
     }
 }
 

@@ -1,0 +1,158 @@
+//! Serves `Secrets`, `Registry` and `NodeLabels`.
+
+use jaco_controlplane::{RecordChange, find_node, users_of_secret};
+use jaco_proto::v1::node_labels_server::NodeLabels;
+use jaco_proto::v1::registry_server::Registry;
+use jaco_proto::v1::secrets_server::Secrets;
+use jaco_proto::{from_status, v1};
+use jaco_types::secret::SecretText;
+use jaco_types::{ErrorCode, Hostname, RegistryCredential, Secret, SecretName, UserError};
+use tonic::{Request, Response};
+
+use crate::Api;
+use crate::answer_stream::{Answer, answer};
+use crate::caller::{Identity, operator};
+use crate::deploy::request_id;
+
+impl Api {
+    async fn change_record(
+        &self,
+        change: RecordChange,
+        caller: &Identity,
+        id: Option<v1::RequestId>,
+    ) -> Result<(), UserError> {
+        let (parts, id) = (self.parts(), request_id(id).map_err(|status| from_status(&status))?);
+        // A change that seems to have no effect is not proposed, so the view must be current.
+        parts.store.linearizable_view().await.map_err(|error| error.user_error())?;
+        change
+            .commit(&*parts.store, parts.enrolment()?.sealing(), &caller.requester(), id, parts.deployments.now_ms())
+            .await
+    }
+
+    fn labels_of(&self, hostname: &str) -> Result<v1::NodeLabelsResponse, UserError> {
+        Ok(v1::NodeLabelsResponse {
+            labels: find_node(&self.parts().store.view(), &Hostname::new(hostname)?)?.labels.clone(),
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl Secrets for Api {
+    async fn set(&self, request: Request<v1::SetSecretRequest>) -> Answer<v1::SetSecretResponse> {
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        answer(async {
+            let name = SecretName::new(request.name)?;
+            let change = RecordChange::SetSecret {
+                name: name.clone(),
+                value: SecretText::encode(&request.value),
+                must_exist: request.must_exist,
+            };
+            self.change_record(change, &caller, request.request_id).await?;
+            Ok(v1::SetSecretResponse {
+                restarted: self.parts().deployments.restart_for_secret(&name, &caller.requester()).await?,
+            })
+        })
+        .await
+    }
+
+    async fn remove(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        answer(async {
+            self.change_record(
+                RecordChange::RemoveSecret(SecretName::new(&request.name)?),
+                &caller,
+                request.request_id,
+            )
+            .await?;
+            Ok(v1::RemoveResponse { name: request.name, removed: true })
+        })
+        .await
+    }
+
+    async fn list(&self, _: Request<v1::ListRequest>) -> Answer<v1::ListSecretsResponse> {
+        let view = self.view()?;
+        let summary = |secret: &Secret| {
+            let mut deployments: Vec<String> =
+                users_of_secret(&view, &secret.name).map(|spec| spec.name.to_string()).collect();
+            deployments.dedup();
+            v1::SecretSummary { name: secret.name.to_string(), updated_at_ms: secret.updated_at_ms, deployments }
+        };
+        Ok(Response::new(v1::ListSecretsResponse { secrets: view.list().map(summary).collect() }))
+    }
+}
+
+/// The error does not repeat the text, which may be a URL with a password.
+fn registry_key(given: &str) -> Result<String, UserError> {
+    RegistryCredential::key_of(given)
+        .ok_or_else(|| UserError::new(ErrorCode::ValidationFailed, "a registry is written as host[:port][/namespace]"))
+}
+
+#[tonic::async_trait]
+impl Registry for Api {
+    async fn login(&self, request: Request<v1::LoginRequest>) -> Answer<v1::RegistryLogin> {
+        let (caller, v1::LoginRequest { registry, username, password, request_id }) =
+            (operator(&request)?, request.into_inner());
+        answer(async {
+            let registry = registry_key(&registry)?;
+            self.change_record(
+                RecordChange::Login {
+                    registry: registry.clone(),
+                    username: username.clone(),
+                    password: password.into(),
+                },
+                &caller,
+                request_id,
+            )
+            .await?;
+            Ok(v1::RegistryLogin { registry, username, updated_at_ms: self.parts().deployments.now_ms() })
+        })
+        .await
+    }
+
+    async fn logout(&self, request: Request<v1::RemoveRequest>) -> Answer<v1::RemoveResponse> {
+        let (caller, request, view) = (operator(&request)?, request.into_inner(), self.current_view().await?);
+        answer(async {
+            let name = registry_key(&request.name)?;
+            self.change_record(RecordChange::Logout(name.clone()), &caller, request.request_id).await?;
+            Ok(v1::RemoveResponse { removed: view.get::<RegistryCredential>(&name).is_some(), name })
+        })
+        .await
+    }
+
+    async fn list(&self, _: Request<v1::ListRequest>) -> Answer<v1::ListLoginsResponse> {
+        let summary = |login: &RegistryCredential| v1::RegistryLogin {
+            registry: login.registry.clone(),
+            username: login.username.clone(),
+            updated_at_ms: login.updated_at_ms,
+        };
+        Ok(Response::new(v1::ListLoginsResponse { logins: self.view()?.list().map(summary).collect() }))
+    }
+}
+
+#[tonic::async_trait]
+impl NodeLabels for Api {
+    async fn get(&self, request: Request<v1::NodeLabelsRequest>) -> Answer<v1::NodeLabelsResponse> {
+        self.view()?;
+        answer(async { self.labels_of(&request.get_ref().hostname) }).await
+    }
+
+    async fn change(&self, request: Request<v1::NodeLabelsRequest>) -> Answer<v1::NodeLabelsResponse> {
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        let changes = request
+            .remove
+            .into_iter()
+            .map(|name| (name, None))
+            .chain(request.set.into_iter().map(|(name, value)| (name, Some(value))))
+            .collect();
+        answer(async {
+            self.change_record(
+                RecordChange::LabelNode(Hostname::new(&request.hostname)?, changes),
+                &caller,
+                request.request_id,
+            )
+            .await?;
+            self.labels_of(&request.hostname)
+        })
+        .await
+    }
+}

@@ -1,0 +1,134 @@
+//! Writes entries into a directory, and never outside of it.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read};
+use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::path::{Component, Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, XattrFlags};
+
+use crate::entry::{Entry, EntryKind, attributes, if_present, invalid, is_copied_attribute};
+
+/// Files are written and compared in pieces of this size.
+pub(crate) const BLOCK: u64 = 256 * 1024;
+
+/// A directory that is being written.
+pub(crate) struct Directory<'a> {
+    root: &'a Path,
+    /// Directories get their times and access lists last: new children would change the first and inherit the second.
+    unfinished: Vec<Entry>,
+}
+
+impl<'a> Directory<'a> {
+    pub(crate) fn new(root: &'a Path) -> Self {
+        Directory { root, unfinished: Vec::new() }
+    }
+
+    /// The whole path of an entry. Refuses `..`, and a way through a link or a file.
+    pub(crate) fn locate(&self, path: impl AsRef<Path>) -> io::Result<PathBuf> {
+        let mut whole = self.root.to_owned();
+        for part in path.as_ref().components().filter(|part| *part != Component::CurDir) {
+            let is_passable = if_present(whole.symlink_metadata())?.is_none_or(|parent| parent.is_dir());
+            if !is_passable || !matches!(part, Component::Normal(_)) {
+                return Err(invalid("the path leaves the directory, or leads through a link"));
+            }
+            whole.push(part);
+        }
+        Ok(whole)
+    }
+
+    /// Writes an entry in place of whatever has its path. An existing directory keeps its content.
+    pub(crate) fn put(&mut self, entry: &Entry, content: &mut dyn Read) -> io::Result<()> {
+        let path = self.locate(&entry.path)?;
+        if !(entry.kind == EntryKind::Directory && path.symlink_metadata().is_ok_and(|found| found.is_dir())) {
+            fs::create_dir_all(
+                path.parent().filter(|_| path != self.root).ok_or_else(|| invalid("the root is no directory"))?,
+            )?;
+            remove(&path)?;
+        }
+        match &entry.kind {
+            EntryKind::Directory => {
+                self.unfinished.push(entry.clone());
+                return fs::create_dir_all(&path);
+            }
+            EntryKind::HardLink(first) => return fs::hard_link(self.locate(first)?, &path),
+            EntryKind::File => write_sparse(&File::create_new(&path)?, content, entry.size)?,
+            EntryKind::Link(target) => std::os::unix::fs::symlink(target, &path)?,
+            EntryKind::Fifo => rustix::fs::mkfifoat(CWD, &path, Mode::RUSR)?,
+        }
+        set_metadata(&path, entry)
+    }
+
+    /// As [`Directory::put`], but a reader, also after a power cut, finds either the old file or the new one.
+    pub(crate) fn replace(&mut self, entry: &Entry, content: &mut dyn Read) -> io::Result<()> {
+        if entry.kind != EntryKind::File {
+            return self.put(entry, content);
+        }
+        let temporary = Path::new(&entry.path).with_file_name(".jaco-new");
+        self.put(&Entry { path: temporary.clone().into(), ..entry.clone() }, content)?;
+        File::open(self.locate(&temporary)?)?.sync_all()?;
+        fs::rename(self.locate(temporary)?, self.locate(&entry.path)?)
+    }
+
+    /// Completes the directories, and waits until everything is on the disk.
+    pub(crate) fn finish(self) -> io::Result<()> {
+        for entry in self.unfinished.iter().rev() {
+            set_metadata(&self.locate(&entry.path)?, entry)?;
+        }
+        sync(self.root)
+    }
+}
+
+pub(crate) fn sync(root: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(root)?)?)
+}
+
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match if_present(path.symlink_metadata())? {
+        Some(found) if found.is_dir() => fs::remove_dir_all(path),
+        Some(_) => fs::remove_file(path),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn clear(root: &Path) -> io::Result<()> {
+    fs::read_dir(root)?.try_for_each(|child| remove(&child?.path()))
+}
+
+pub(crate) fn is_zero(block: &[u8]) -> bool {
+    block.iter().all(|byte| *byte == 0)
+}
+
+/// Blocks of zeros become holes, so that a sparse file does not grow.
+fn write_sparse(file: &File, content: &mut dyn Read, size: u64) -> io::Result<()> {
+    let mut block = vec![0; size.min(BLOCK) as usize];
+    for offset in (0..size).step_by(BLOCK as usize) {
+        block.truncate((size - offset).min(BLOCK) as usize);
+        content.read_exact(&mut block)?;
+        if !is_zero(&block) {
+            file.write_all_at(&block, offset)?;
+        }
+    }
+    file.set_len(size)
+}
+
+pub(crate) fn set_metadata(path: &Path, entry: &Entry) -> io::Result<()> {
+    std::os::unix::fs::lchown(path, Some(entry.uid), Some(entry.gid))?;
+    if !path.symlink_metadata()?.is_symlink() {
+        for (name, _) in attributes(path)? {
+            rustix::fs::lremovexattr(path, name)?;
+        }
+        fs::set_permissions(path, Permissions::from_mode(entry.mode))?;
+        for (name, value) in entry.attributes.iter().filter(|(name, _)| is_copied_attribute(name)) {
+            rustix::fs::lsetxattr(path, name, value, XattrFlags::empty())?;
+        }
+    }
+    let Some((tv_sec, tv_nsec)) = entry.modified else { return Ok(()) };
+    let time = Timespec { tv_sec, tv_nsec };
+    Ok(rustix::fs::utimensat(
+        CWD,
+        path,
+        &Timestamps { last_access: time, last_modification: time },
+        AtFlags::SYMLINK_NOFOLLOW,
+    )?)
+}

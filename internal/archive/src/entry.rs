@@ -1,0 +1,157 @@
+//! Describes the entries of a directory tree, and walks through it.
+
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Mode, OFlags};
+use serde::{Deserialize, Serialize};
+
+/// The types of entries that can be copied.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub enum EntryKind {
+    /// A regular file.
+    #[default]
+    File,
+    /// A directory.
+    Directory,
+    /// A symbolic link, with its target.
+    Link(OsString),
+    /// Another name of the earlier entry with this path.
+    HardLink(OsString),
+    /// A named pipe.
+    Fifo,
+}
+
+/// An entry without its content.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Entry {
+    /// Path below the root; empty for the root itself.
+    pub path: OsString,
+    /// Its type.
+    pub kind: EntryKind,
+    /// Bytes of a regular file.
+    pub size: u64,
+    /// Permission bits.
+    pub mode: u32,
+    /// Owner.
+    pub uid: u32,
+    /// Group.
+    pub gid: u32,
+    /// Seconds and nanoseconds since the Unix epoch; `None` stands for the time of unpacking.
+    pub modified: Option<(i64, i64)>,
+    /// Extended attributes, which include access lists.
+    pub attributes: Vec<(String, Vec<u8>)>,
+}
+
+/// Adds the path to an error.
+pub fn at_path(path: impl AsRef<Path>) -> impl Fn(io::Error) -> io::Error {
+    move |error| io::Error::new(error.kind(), format!("{}: {error}", path.as_ref().display()))
+}
+
+pub(crate) fn invalid(text: &str) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, text)
+}
+
+/// `None` when the file does not exist.
+pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Opens a file for reading. A link or a pipe that has taken its place is neither followed nor waited for.
+pub(crate) fn open(path: &Path) -> io::Result<File> {
+    Ok(rustix::fs::open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?.into())
+}
+
+/// Visits the root and all below it, parents first and in the order of names. `visit` gets the path below the root, and returns whether to
+/// enter a directory. Links are not followed, and entries that vanish meanwhile are left out.
+pub fn walk(root: &Path, mut visit: impl FnMut(&Path, &Metadata) -> io::Result<bool>) -> io::Result<()> {
+    let mut waiting = vec![PathBuf::new()];
+    while let Some(path) = waiting.pop() {
+        let mut children = || {
+            let Some(metadata) = if_present(root.join(&path).symlink_metadata())? else { return Ok(Vec::new()) };
+            if !(visit(&path, &metadata)? && metadata.is_dir()) {
+                return Ok(Vec::new());
+            }
+            if_present(fs::read_dir(root.join(&path)))?
+                .into_iter()
+                .flatten()
+                .map(|child| Ok(path.join(child?.file_name())))
+                .collect()
+        };
+        let mut children = children().map_err(at_path(Path::new(".").join(&path)))?;
+        children.sort();
+        waiting.extend(children.into_iter().rev());
+    }
+    Ok(())
+}
+
+impl Entry {
+    /// Describes a file of data as exactly as possible. `None` for a socket, which its program makes anew. `first_names` remembers the files
+    /// with several names, by device and inode.
+    pub fn read(
+        root: &Path,
+        path: &Path,
+        metadata: &Metadata,
+        first_names: &mut HashMap<(u64, u64), PathBuf>,
+    ) -> io::Result<Option<Entry>> {
+        let kind = match metadata.file_type() {
+            kind if kind.is_file() && metadata.nlink() > 1 => {
+                let first = first_names.entry((metadata.dev(), metadata.ino())).or_insert_with(|| path.into());
+                if first == path { EntryKind::File } else { EntryKind::HardLink(first.clone().into()) }
+            }
+            kind if kind.is_file() => EntryKind::File,
+            kind if kind.is_dir() => EntryKind::Directory,
+            kind if kind.is_symlink() => EntryKind::Link(root.join(path).read_link()?.into()),
+            kind if kind.is_fifo() => EntryKind::Fifo,
+            kind if kind.is_socket() => return Ok(None),
+            _ => return Err(invalid("a device cannot be copied")),
+        };
+        Ok(Some(Entry {
+            mode: metadata.mode() & 0o7777,
+            modified: Some((metadata.mtime(), metadata.mtime_nsec())),
+            attributes: attributes(&root.join(path))?,
+            ..Entry::of_project(path, kind, metadata)
+        }))
+    }
+
+    /// Describes a file of a project. Times are left out, so that a fresh checkout has the same digest.
+    pub fn of_project(path: &Path, kind: EntryKind, metadata: &Metadata) -> Entry {
+        let size = if kind == EntryKind::File { metadata.len() } else { 0 };
+        Entry {
+            path: path.into(),
+            kind,
+            size,
+            mode: metadata.mode() & 0o1777,
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            ..Entry::default()
+        }
+    }
+}
+
+/// Whether an extended attribute belongs to the data, and not to the host's security policy.
+pub(crate) fn is_copied_attribute(name: &str) -> bool {
+    name.starts_with("user.") || name.starts_with("system.posix_acl_")
+}
+
+pub(crate) fn attributes(path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
+    const LARGEST: usize = 64 * 1024;
+    if rustix::fs::llistxattr(path, &mut [0_u8; 0]).unwrap_or(0) == 0 {
+        return Ok(Vec::new());
+    }
+    let mut buffer = vec![0; LARGEST];
+    let length = rustix::fs::llistxattr(path, &mut buffer[..])?;
+    let names = String::from_utf8_lossy(&buffer[..length]).into_owned();
+    let read = |name: &str| {
+        let length = rustix::fs::lgetxattr(path, name, &mut buffer[..])?;
+        Ok((name.to_owned(), buffer[..length].to_vec()))
+    };
+    names.split('\0').filter(|name| is_copied_attribute(name)).map(read).collect()
+}

@@ -1,0 +1,78 @@
+//! Divides a stream into frames: four bytes of length, big-endian, and the content.
+//!
+//! A body is any number of frames and then an empty one, so a broken connection never looks like its end.
+
+use std::io::{self, Cursor, Read, Write};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::entry::invalid;
+use crate::helper::MAX_FRAME_BYTES;
+
+pub(crate) fn write_frame(output: &mut impl Write, content: &[u8]) -> io::Result<()> {
+    output.write_all(&u32::try_from(content.len()).map_err(io::Error::other)?.to_be_bytes())?;
+    output.write_all(content)
+}
+
+pub(crate) fn read_frame(input: &mut impl Read) -> io::Result<Vec<u8>> {
+    let mut head = [0; 4];
+    input.read_exact(&mut head)?;
+    let length = u32::from_be_bytes(head) as usize;
+    if length > MAX_FRAME_BYTES {
+        return Err(invalid("a frame is too large"));
+    }
+    let mut content = vec![0; length];
+    input.read_exact(&mut content).map(|()| content)
+}
+
+pub(crate) fn write_json(output: &mut impl Write, value: &impl Serialize) -> io::Result<()> {
+    write_frame(output, &serde_json::to_vec(value)?)
+}
+
+/// `None` at the end of the input.
+pub(crate) fn read_json<T: DeserializeOwned>(input: &mut impl Read) -> io::Result<Option<T>> {
+    let mut first = [0];
+    if input.read(&mut first)? == 0 {
+        return Ok(None);
+    }
+    Ok(Some(serde_json::from_slice(&read_frame(&mut first.chain(input))?)?))
+}
+
+pub(crate) struct BodyReader<R> {
+    input: R,
+    frame: Cursor<Vec<u8>>,
+    has_ended: bool,
+}
+
+impl<R: Read> BodyReader<R> {
+    pub(crate) fn new(input: R) -> Self {
+        BodyReader { input, frame: Cursor::default(), has_ended: false }
+    }
+}
+
+impl<R: Read> Read for BodyReader<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if !self.has_ended && self.frame.position() == self.frame.get_ref().len() as u64 {
+            self.frame = Cursor::new(read_frame(&mut self.input)?);
+            self.has_ended = self.frame.get_ref().is_empty();
+        }
+        self.frame.read(buffer)
+    }
+}
+
+/// Writes the frames of a body, but not its end.
+pub(crate) struct BodyWriter<W>(pub(crate) W);
+
+impl<W: Write> Write for BodyWriter<W> {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        if !buffer.is_empty() {
+            write_frame(&mut self.0, buffer)?;
+        }
+        Ok(buffer.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}

@@ -1,0 +1,55 @@
+//! Replaces the content of a volume by that of an archive, all or nothing.
+//!
+//! The archive is unpacked into a folder inside the volume. The folder's name tells how far the exchange has come, so that [`finish`] can
+//! complete or undo it after a crash.
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+
+use crate::directory::{remove, set_metadata, sync};
+use crate::entry::Entry;
+use crate::tarball;
+
+/// The old content counts.
+const UNPACKING: &str = ".jaco-restore-unpacking";
+/// The new content is whole, and the old one is being deleted.
+pub(crate) const UNPACKED: &str = ".jaco-restore-unpacked";
+/// The old content is gone, and the new one is being moved up.
+pub(crate) const MOVING: &str = ".jaco-restore-moving";
+
+pub(crate) fn restore(root: &Path, mut archive: impl Read) -> io::Result<()> {
+    finish(root)?;
+    let folder = root.join(UNPACKING);
+    fs::create_dir(&folder)?;
+    let unpacked = copy_metadata(root, &folder)
+        .and_then(|()| tarball::unpack(&folder, &mut archive))
+        // The sender ends the input properly only when its checksum was right.
+        .and_then(|()| io::copy(&mut archive, &mut io::sink()))
+        .and_then(|_| fs::rename(&folder, root.join(UNPACKED)));
+    unpacked.and(finish(root))
+}
+
+pub(crate) fn finish(root: &Path) -> io::Result<()> {
+    let has = |name| root.join(name).symlink_metadata().is_ok_and(|found| found.is_dir());
+    let children = |folder: &Path| fs::read_dir(folder)?.collect::<io::Result<Vec<_>>>();
+    remove(&root.join(UNPACKING))?;
+    if has(UNPACKED) {
+        sync(root)?;
+        children(root)?.iter().filter(|old| old.file_name() != UNPACKED).try_for_each(|old| remove(&old.path()))?;
+        fs::rename(root.join(UNPACKED), root.join(MOVING))?;
+    }
+    if has(MOVING) {
+        sync(root)?;
+        children(&root.join(MOVING))?.iter().try_for_each(|new| fs::rename(new.path(), root.join(new.file_name())))?;
+        copy_metadata(&root.join(MOVING), root)?;
+        fs::remove_dir(root.join(MOVING))?;
+    }
+    sync(root)
+}
+
+fn copy_metadata(from: &Path, to: &Path) -> io::Result<()> {
+    Entry::read(from, Path::new(""), &from.metadata()?, &mut HashMap::new())?
+        .map_or(Ok(()), |entry| set_metadata(to, &entry))
+}

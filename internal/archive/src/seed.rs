@@ -1,0 +1,116 @@
+//! Updates a directory from the project's files, and keeps what a container has changed.
+//!
+//! Three versions of each path are compared, as package managers do with configuration files: the one that was shipped last, the one on the
+//! disk, and the new one.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read};
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::directory::{BLOCK, Directory, clear, remove};
+use crate::entry::{Entry, EntryKind, if_present, invalid, open};
+use crate::tarball;
+
+/// The files that a directory has got from the project.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct Seeded {
+    shipped: BTreeMap<String, Shipped>,
+    /// The paths that a container has changed or deleted, and that were left as they are.
+    pub kept: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Shipped {
+    content: Content,
+    /// Mode, owner and group.
+    access: [u32; 3],
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+enum Content {
+    Absent,
+    Directory,
+    /// With its SHA-256.
+    File(String),
+    Link(String),
+    /// Something that no project ships.
+    Other,
+}
+
+/// Without `before` the directory is new, and anything in it is left from an attempt that was cut off.
+pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> io::Result<Seeded> {
+    let is_new = before.is_none();
+    if is_new {
+        clear(root)?;
+    }
+    let (mut directory, mut before, mut after) =
+        (Directory::new(root), before.unwrap_or_default().shipped, Seeded::default());
+    tarball::read(archive, |entry, content| {
+        let (path, mut bytes) = (entry.path.to_string_lossy().into_owned(), Vec::new());
+        content.read_to_end(&mut bytes)?;
+        let (old, new) = (before.remove(&path), shipped(entry, &bytes)?);
+        let present = on_disk(&directory, &path)?;
+        if is_new {
+            directory.put(entry, &mut &bytes[..])?;
+        } else if !may_replace(old.as_ref(), &present, &new.content) {
+            after.shipped.extend(old.map(|old| (path.clone(), old)));
+            after.kept.insert(path);
+            return Ok(());
+        } else if old.as_ref() != Some(&new) && present != Content::Directory {
+            directory.replace(entry, &mut &bytes[..])?;
+        }
+        after.shipped.insert(path, new);
+        Ok(())
+    })?;
+    // These have left the project. In reverse order, children come before their directory.
+    for (path, old) in before.into_iter().rev().filter(|(path, _)| !path.is_empty()) {
+        match on_disk(&directory, &path)? {
+            Content::Absent => {}
+            // This fails for a directory with files of the container, which then stays.
+            Content::Directory => drop(std::fs::remove_dir(directory.locate(&path)?)),
+            present if present == old.content => remove(&directory.locate(&path)?)?,
+            Content::File(_) | Content::Link(_) | Content::Other => drop(after.kept.insert(path)),
+        }
+    }
+    directory.finish().map(|()| after)
+}
+
+/// Whether no work of a container is lost. A directory may hold some, so it never becomes a file.
+fn may_replace(old: Option<&Shipped>, present: &Content, new: &Content) -> bool {
+    present == new || (*present != Content::Directory && present == old.map_or(&Content::Absent, |old| &old.content))
+}
+
+fn shipped(entry: &Entry, bytes: &[u8]) -> io::Result<Shipped> {
+    let content = match &entry.kind {
+        EntryKind::File => digest(bytes)?,
+        EntryKind::Directory => Content::Directory,
+        EntryKind::Link(target) => Content::Link(target.to_string_lossy().into_owned()),
+        EntryKind::HardLink(_) | EntryKind::Fifo => {
+            return Err(invalid("a project has only files, directories and symbolic links"));
+        }
+    };
+    Ok(Shipped { content, access: [entry.mode, entry.uid, entry.gid] })
+}
+
+fn on_disk(directory: &Directory<'_>, path: &str) -> io::Result<Content> {
+    let Ok(path) = directory.locate(path) else { return Ok(Content::Other) };
+    Ok(match if_present(path.symlink_metadata())? {
+        None => Content::Absent,
+        Some(found) if found.is_dir() => Content::Directory,
+        Some(found) if found.is_file() => digest(open(&path)?)?,
+        Some(found) if found.is_symlink() => Content::Link(path.read_link()?.to_string_lossy().into_owned()),
+        Some(_) => Content::Other,
+    })
+}
+
+fn digest(mut content: impl Read) -> io::Result<Content> {
+    let (mut hash, mut block) = (Sha256::new(), Vec::new());
+    while content.by_ref().take(BLOCK).read_to_end(&mut block)? > 0 {
+        hash.update(&block);
+        block.clear();
+    }
+    Ok(Content::File(hex::encode(hash.finalize())))
+}

@@ -1,0 +1,150 @@
+use std::path::Path;
+use std::process::Command;
+
+use proptest::prelude::*;
+use tempfile::TempDir;
+
+use crate::{Entry, EntryKind, Packer, mirror, restore, seed::seed, tarball};
+
+fn shell(root: &TempDir, script: &str) -> String {
+    String::from_utf8_lossy(&Command::new("sh").args(["-c", script]).current_dir(root).output().unwrap().stdout)
+        .into_owned()
+}
+
+fn tree(script: &str) -> TempDir {
+    let root = TempDir::new().unwrap();
+    shell(&root, script);
+    root
+}
+
+fn packed(root: &TempDir) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    tarball::pack(root.path(), &mut bytes).unwrap();
+    bytes
+}
+
+/// Everything about a tree, as other programs see it.
+fn listing(root: &TempDir) -> String {
+    shell(root, r"find . -mindepth 1 -printf '%p %y %m %U:%G %n %l %Ts\n' -type f -exec md5sum {} + | sort")
+}
+
+#[test]
+fn a_restore_brings_back_owners_links_holes_attributes_and_odd_names() {
+    let source = tree(
+        r"mkdir -m 2750 d; echo 1 >d/a; chown 70:71 d/a; ln d/a b; ln -s /etc l; mkfifo p; truncate -s 2M hole; touch -d 2001-01-01 d $(printf '\377%0200d' 1)",
+    );
+    let has_attribute =
+        rustix::fs::setxattr(source.path().join("hole"), "user.a", b"1\n\0", rustix::fs::XattrFlags::empty()).is_ok();
+    let target = tree("echo old >old");
+    restore::restore(target.path(), &packed(&source)[..]).unwrap();
+    assert_eq!(listing(&target), listing(&source));
+    assert!(shell(&target, "stat -c %b hole").trim().parse::<u32>().unwrap() <= 8);
+    assert_eq!(crate::entry::attributes(&target.path().join("hole")).unwrap().len(), usize::from(has_attribute));
+}
+
+#[test]
+fn a_restore_that_is_cut_off_anywhere_leaves_the_old_content_or_the_new() {
+    let (archive, target) = (packed(&tree("echo 1 >a; echo 2 >b")), tree("echo old >a"));
+    let before = listing(&target);
+    for length in (0..archive.len()).step_by(256) {
+        assert!(restore::restore(target.path(), &archive[..length]).is_err(), "{length}");
+        assert_eq!(listing(&target), before);
+    }
+    for (folder, files) in [(restore::UNPACKED, "a b ../old"), (restore::MOVING, "../a b")] {
+        let crashed = tree(&format!("mkdir {folder}; cd {folder}; touch {files}"));
+        restore::finish(crashed.path()).unwrap();
+        assert_eq!(shell(&crashed, "ls -A"), "a\nb\n");
+    }
+}
+
+#[test]
+fn no_archive_reaches_outside() {
+    let outside = tree("echo 1 >file");
+    let before = listing(&outside);
+    let link = EntryKind::Link(outside.path().into());
+    for (path, kind) in [
+        ("l/file", EntryKind::File),
+        ("h", EntryKind::HardLink("l/file".into())),
+        ("h", EntryKind::HardLink("../x".into())),
+        ("", link.clone()),
+    ] {
+        let mut packer = Packer::new(Vec::new());
+        for (path, kind) in [("l", link.clone()), (path, kind)] {
+            packer.add(&Entry { path: path.into(), kind, ..Entry::default() }, std::io::empty()).unwrap();
+        }
+        assert!(tarball::unpack(tree("").path(), &packer.finish().unwrap()[..]).is_err(), "{path}");
+    }
+    for arguments in ["--transform s,^,../, file", "\"$PWD/file\"", "-C /dev null"] {
+        assert!(
+            tarball::unpack(tree("").path(), shell(&outside, &format!("tar -cPf - {arguments}")).as_bytes()).is_err()
+        );
+    }
+    assert_eq!(listing(&outside), before);
+}
+
+#[test]
+fn a_seed_updates_what_the_container_left_alone_and_names_the_rest() {
+    let volume = tree("touch half-written");
+    let first =
+        packed(&tree("mkdir d; for f in alone changed deleted dropped dropped-changed d/x; do echo 1 >$f; done"));
+    let mut seeded = seed(volume.path(), &first[..], None).unwrap();
+    shell(&volume, "for f in changed dropped-changed own clash d/own; do echo mine >$f; done; rm deleted");
+    let second = packed(&tree("for f in alone changed deleted clash new; do echo 2 >$f; done"));
+    for kept in ["changed clash deleted dropped-changed", "changed clash deleted"] {
+        seeded = seed(volume.path(), &second[..], Some(seeded)).unwrap();
+        assert!(seeded.kept.iter().eq(kept.split(' ')), "{seeded:?}");
+        assert_eq!(
+            shell(&volume, "grep -r . | LC_ALL=C sort | xargs"),
+            "alone:2 changed:mine clash:mine d/own:mine dropped-changed:mine new:2 own:mine\n"
+        );
+    }
+    assert!(!volume.path().join("half-written").exists());
+}
+
+fn round(sender: &mut mirror::Sender, source: &Path, target: &Path) -> usize {
+    let mut changes = Vec::new();
+    sender.round(source, &mut changes).unwrap();
+    mirror::receive(target, &changes[..]).unwrap();
+    changes.len()
+}
+
+#[test]
+fn a_later_round_sends_only_the_changed_blocks() {
+    let (source, target, mut sender) = (tree("head -c 4M /dev/urandom >a"), tree(""), mirror::Sender::default());
+    assert!(round(&mut sender, source.path(), target.path()) > 4 << 20);
+    shell(&source, "echo changed | dd of=a seek=3000 conv=notrunc");
+    assert!(round(&mut sender, source.path(), target.path()) < 300_000);
+    assert_eq!(listing(&target), listing(&source));
+}
+
+fn command() -> impl Strategy<Value = String> {
+    let path = || prop::sample::select(vec!["a", "b", "c", "a/a", "b/c"]);
+    let forms = vec![
+        "mkdir -p X",
+        "echo Y >>X",
+        "seq 60000 >X",
+        "rm -rf X",
+        "mv X Y",
+        // Two names of one symbolic link arrive as two links.
+        "[ -L X ] || ln -f X Y",
+        "ln -s Y X",
+        "truncate -s 600k X",
+        "truncate -s 3 X",
+        "chmod 700 X",
+    ];
+    (prop::sample::select(forms), path(), path())
+        .prop_map(|(form, first, second)| form.replace('X', first).replace('Y', second))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(40))]
+    #[test]
+    fn the_mirror_is_exact_after_every_round(rounds in prop::collection::vec(prop::collection::vec(command(), 1..8), 4)) {
+        let (source, target, mut sender) = (tree(""), tree(""), mirror::Sender::default());
+        for commands in rounds {
+            shell(&source, &commands.join(";"));
+            round(&mut sender, source.path(), target.path());
+            prop_assert_eq!(listing(&target), listing(&source));
+        }
+    }
+}

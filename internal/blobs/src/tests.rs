@@ -1,0 +1,68 @@
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use jaco_types::{BlobId, ErrorCode};
+use sha2::{Digest, Sha256};
+use tempfile::TempDir;
+
+use crate::BlobDisk;
+
+const QUOTA: u64 = 1 << 20;
+
+fn id(content: &[u8]) -> BlobId {
+    BlobId::of(Sha256::digest(content).into(), content.len() as u64)
+}
+
+fn disk() -> (TempDir, BlobDisk) {
+    let folder = TempDir::new().unwrap();
+    let disk = BlobDisk::new(folder.path());
+    (folder, disk)
+}
+
+#[test]
+fn an_upload_that_is_cut_off_anywhere_is_invisible_and_goes_on() {
+    let (content, blob) = (b"content", id(b"content"));
+    for cut in 0..=content.len() {
+        let (folder, disk) = disk();
+        disk.write(&blob, 0, &[], QUOTA).unwrap();
+        std::fs::write(folder.path().join(format!("blobs/{blob}.part")), &content[..cut]).unwrap();
+        assert!(disk.open(&blob).is_none() && disk.read(&blob, 1).unwrap().is_empty());
+        assert_eq!(disk.write(&blob, 99, b"out of order", QUOTA), Ok(cut as u64));
+        assert_eq!(disk.write(&blob, cut as u64, &content[cut..], QUOTA), Ok(7));
+        assert_eq!(disk.read(&blob, 0).unwrap(), content);
+    }
+}
+
+#[test]
+fn wrong_content_is_neither_stored_nor_served() {
+    let ((folder, disk), blob) = (disk(), id(b"right"));
+    for wrong in ["wrong", "right and more"] {
+        assert_eq!(disk.write(&blob, 0, wrong.as_bytes(), QUOTA).unwrap_err().code, ErrorCode::DigestMismatch);
+        assert!(disk.is_empty());
+    }
+    std::fs::write(folder.path().join(format!("blobs/{blob}")), "rotten").unwrap();
+    assert!(disk.read(&blob, 0).unwrap().is_empty() && disk.is_empty());
+    assert!(BlobId::new("../../node/key-1").is_err());
+}
+
+#[test]
+fn the_quota_counts_announced_sizes_and_the_number_of_blobs() {
+    let (_folder, disk) = disk();
+    let announce =
+        |number, bytes, quota| disk.write(&BlobId::of([number; 32], bytes), 0, &[], quota).map_err(|error| error.code);
+    assert_eq!(announce(0, u64::MAX, QUOTA), Err(ErrorCode::RequestTooLarge));
+    assert_eq!(announce(0, 1 << 60, u64::MAX), Err(ErrorCode::DiskFull));
+    assert_eq!((1..9).filter(|number| announce(*number, 1, QUOTA).is_ok()).count(), 4);
+}
+
+#[test]
+fn a_blob_goes_a_day_after_its_last_use() {
+    let ((_folder, disk), blob) = (disk(), id(b"a"));
+    disk.write(&blob, 0, b"a", QUOTA).unwrap();
+    disk.write(&id(b"abandoned"), 0, b"a", QUOTA).unwrap();
+    for (hours, is_used, files) in [(1000, true, 1), (1023, false, 1), (1025, false, 0)] {
+        let used = BTreeSet::from_iter(is_used.then(|| blob.clone()));
+        disk.collect_garbage(&used, SystemTime::now() + Duration::from_hours(hours)).unwrap();
+        assert_eq!((disk.has(&blob), disk.is_empty()), (files == 1, files == 0), "{hours}");
+    }
+}

@@ -1,0 +1,216 @@
+//! Commits secrets, registry logins and node labels, and gives the secrets of a spec their values and versions.
+
+use std::collections::BTreeMap;
+
+use jaco_identity::Keyring;
+use jaco_scheduler::intent::{self, AllowedBinds, find_secret, judge_host_access};
+use jaco_state::{Growth, RequestId, Retry, Store, Transaction, UpdateError, View, update};
+use jaco_types::secret::SecretText;
+use jaco_types::{
+    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, Hostname, MAX_SECRET_BYTES, OnSecretChange,
+    RegistryCredential, ReplicaDesired, Requester, Secret, SecretName, SecretSource, UserError,
+};
+
+use crate::sealing::{Sealing, cannot_open};
+
+/// Every pull looks through all logins.
+const MAX_LOGINS: usize = 256;
+/// User and password together. The key file of a cloud's service account has some 2.5 KiB.
+const MAX_LOGIN_BYTES: usize = 16 * 1024;
+
+/// A command of an operator that changes one record.
+#[derive(Debug)]
+#[allow(missing_docs)]
+pub enum RecordChange {
+    SetSecret {
+        name: SecretName,
+        value: SecretText,
+        must_exist: bool,
+    },
+    RemoveSecret(SecretName),
+    Login {
+        registry: String,
+        username: String,
+        password: SecretText,
+    },
+    Logout(String),
+    /// See [`intent::label_node`].
+    LabelNode(Hostname, BTreeMap<String, Option<String>>),
+}
+
+impl RecordChange {
+    /// Commits the change. A repeated request succeeds as its first try did.
+    pub async fn commit(
+        &self,
+        store: &dyn Store,
+        sealing: &Sealing,
+        by: &Requester,
+        request: Option<RequestId>,
+        now_ms: u64,
+    ) -> Result<(), UserError> {
+        let plan = |view: &View| {
+            if request.is_some_and(|request| view.commit_of(&request).is_some()) {
+                return Ok(None);
+            }
+            intent::check_projects_level(view)?;
+            let mut transaction = Transaction::new(by.identity.as_str());
+            let keyring = sealing.keyring_for(&mut transaction, view)?;
+            let mut edit = Edit { transaction, view, keyring, now_ms };
+            match self {
+                RecordChange::SetSecret { name, value, must_exist } => edit.set_secret(name, value, *must_exist, by)?,
+                RecordChange::RemoveSecret(name) => edit.remove_secret(name)?,
+                RecordChange::Login { registry, username, password } => edit.login(registry, username, password)?,
+                RecordChange::Logout(registry) => edit.logout(registry),
+                RecordChange::LabelNode(hostname, labels) => {
+                    intent::label_node(&mut edit.transaction, view, intent::find_node(view, hostname)?, labels)?
+                }
+            }
+            if let Some(request) = request {
+                edit.transaction.request_id(request);
+            }
+            Ok(Some(edit.transaction).filter(|transaction| !transaction.is_empty()))
+        };
+        update(store, Retry::default(), plan).await.map(drop).map_err(UpdateError::<UserError>::into_user_error)
+    }
+}
+
+struct Edit<'a> {
+    transaction: Transaction,
+    view: &'a View,
+    keyring: Keyring,
+    now_ms: u64,
+}
+
+impl Edit<'_> {
+    fn set_secret(
+        &mut self,
+        name: &SecretName,
+        value: &SecretText,
+        must_exist: bool,
+        by: &Requester,
+    ) -> Result<(), UserError> {
+        check_size([value])?;
+        // A config can make a container run any command, so its author needs the rights of that container.
+        for spec in users_of_secret(self.view, name) {
+            judge_host_access(spec, by, &AllowedBinds::of(self.view))?;
+        }
+        match find_secret(self.view, name) {
+            Err(missing) if must_exist => return Err(missing),
+            Ok(present) if self.keyring.open_text(present, &present.value).is_ok_and(|present| present == *value) => {
+                return Ok(());
+            }
+            Ok(_) | Err(_) => {}
+        }
+        let value = self.keyring.seal_text::<Secret>(name.as_str(), value).map_err(cannot_open)?;
+        self.transaction.within_quota(Growth::default());
+        self.transaction.audit("secret_set", [("secret", name.as_str())]);
+        self.transaction.put(Secret { name: name.clone(), value, version: rand::random(), updated_at_ms: self.now_ms });
+        Ok(())
+    }
+
+    fn remove_secret(&mut self, name: &SecretName) -> Result<(), UserError> {
+        find_secret(self.view, name)?;
+        if let Some(user) = users_of_secret(self.view, name).next() {
+            let text = format!(
+                "deployment {} uses the secret {name}; apply it without the secret first, or delete it",
+                user.name
+            );
+            return Err(UserError::new(ErrorCode::Conflict, text).with("deployment", &user.name));
+        }
+        self.transaction.delete::<Secret>(name.as_str()).audit("secret_remove", [("secret", name.as_str())]);
+        Ok(())
+    }
+
+    fn login(&mut self, registry: &str, username: &str, password: &SecretText) -> Result<(), UserError> {
+        let is_full = self.view.count::<RegistryCredential>() >= MAX_LOGINS
+            && self.view.get::<RegistryCredential>(registry).is_none();
+        if is_full || username.len() + password.reveal().len() > MAX_LOGIN_BYTES {
+            let text = format!("a cluster has at most {MAX_LOGINS} logins of {MAX_LOGIN_BYTES} bytes each");
+            return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+        }
+        let password = self.keyring.seal_text::<RegistryCredential>(registry, password).map_err(cannot_open)?;
+        self.transaction.audit("registry_credential_upsert", [("registry", registry), ("username", username)]);
+        self.transaction.put(RegistryCredential {
+            registry: registry.to_owned(),
+            username: username.to_owned(),
+            password,
+            updated_at_ms: self.now_ms,
+        });
+        Ok(())
+    }
+
+    fn logout(&mut self, registry: &str) {
+        if let Some(login) = self.view.get::<RegistryCredential>(registry) {
+            self.transaction.delete::<RegistryCredential>(registry);
+            self.transaction
+                .audit("registry_credential_remove", [("registry", registry), ("username", &login.username)]);
+        }
+    }
+}
+
+/// The specs that use a secret, and are active or still run. A deployment may have several.
+pub fn users_of_secret<'a>(view: &'a View, name: &SecretName) -> impl Iterator<Item = &'a DeploymentSpec> {
+    let is_in_use = |stored: &&DeploymentRevision| {
+        view.get::<Deployment>(stored.deployment.as_str())
+            .is_some_and(|deployment| deployment.active_revision == stored.revision)
+            || view
+                .list_prefix::<ReplicaDesired>(stored.deployment.as_str())
+                .any(|replica| replica.deployment == stored.deployment && replica.revision == stored.revision)
+    };
+    view.list::<DeploymentRevision>()
+        .filter(move |stored| stored.spec.external_secrets().any(|used| used == name))
+        .filter(is_in_use)
+        .map(|stored| &*stored.spec)
+}
+
+fn check_size<'a>(values: impl IntoIterator<Item = &'a SecretText>) -> Result<(), UserError> {
+    let bytes: usize = values.into_iter().filter_map(SecretText::decode).map(|value| value.len()).sum();
+    let text = format!(
+        "secrets and configs have {bytes} bytes and the limit is {MAX_SECRET_BYTES}; mount large files under `volumes` with `:ro`"
+    );
+    (bytes <= MAX_SECRET_BYTES)
+        .then_some(())
+        .ok_or_else(|| UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_SECRET_BYTES))
+}
+
+/// Gives the secrets of a new spec the values that the client has sent. One that is as in the opened `active` spec keeps its version.
+pub fn fill_secrets(
+    view: &View,
+    spec: &mut DeploymentSpec,
+    sent: &BTreeMap<String, Vec<u8>>,
+    active: Option<&DeploymentSpec>,
+) -> Result<(), UserError> {
+    for (key, secret) in &mut spec.secrets {
+        if let SecretSource::File(_) | SecretSource::Environment(_) = secret.source {
+            let missing = || {
+                UserError::new(
+                    ErrorCode::ProjectFileInvalid,
+                    format!("the client has sent no value for {key}; upgrade `jaco`"),
+                )
+            };
+            secret.value = SecretText::encode(sent.get(key).ok_or_else(missing)?);
+        }
+        let unchanged = active
+            .and_then(|active| active.secrets.get(key))
+            .filter(|old| old.value == secret.value && old.source == secret.source);
+        secret.version = unchanged.map_or_else(rand::random, |old| old.version);
+    }
+    update_versions(view, spec);
+    check_size(spec.secrets.values().map(|secret| &secret.value))
+}
+
+/// Writes the present versions of secrets into the services that are replaced when one changes. Returns whether any is replaced.
+pub(crate) fn update_versions(view: &View, spec: &mut DeploymentSpec) -> bool {
+    for secret in spec.secrets.values_mut() {
+        if let SecretSource::External(name) = &secret.source {
+            secret.version = find_secret(view, name).map_or(0, |external| external.version);
+        }
+    }
+    let restarting = spec.services.values_mut().filter(|service| service.on_secret_change == OnSecretChange::Restart);
+    let mut is_changed = false;
+    for mount in restarting.flat_map(|service| &mut service.container.secrets) {
+        let version = spec.secrets.get(&mount.source).map_or(0, |secret| secret.version);
+        is_changed |= std::mem::replace(&mut mount.version, version) != version;
+    }
+    is_changed
+}

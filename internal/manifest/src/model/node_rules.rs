@@ -1,0 +1,63 @@
+//! Reads `deploy.placement`.
+
+use jaco_types::{Constraint, NodeRules};
+
+use crate::reading::report::{Field, Report};
+use crate::reading::{keys, read};
+
+const LABEL: &str = "node.labels.";
+/// The scheduler checks each rule for each node.
+const MAX_RULES: usize = 32;
+
+pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> NodeRules {
+    let mut rules = NodeRules::default();
+    for (key, value) in report.keyed(field, &keys::PLACEMENT) {
+        match key {
+            "constraints" => {
+                rules.constraints = read::texts(report, &value, false)
+                    .iter()
+                    .filter_map(|(item, text)| constraint(report, item, text))
+                    .collect()
+            }
+            "preferences" => {
+                rules.spread_over = report.items(&value).iter().filter_map(|item| preference(report, item)).collect()
+            }
+            _ => rules.max_replicas_per_node = read::count(report, &value).filter(|most| *most > 0),
+        }
+    }
+    if rules.constraints.len() + rules.spread_over.len() > MAX_RULES {
+        report.too_large(field, "constraints and preferences", MAX_RULES);
+    }
+    rules
+}
+
+fn constraint(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Constraint> {
+    let split = |(sign, equals)| text.split_once(sign).map(|(subject, value)| (subject.trim(), equals, value.trim()));
+    let Some((subject, equals, value)) = [("!=", false), ("==", true)].into_iter().find_map(split) else {
+        report.wrong_type(field, "a comparison such as node.labels.disk == ssd");
+        return None;
+    };
+    let label = subject.strip_prefix(LABEL).map(str::to_owned);
+    if label.is_some() || subject == "node.hostname" {
+        return Some(Constraint { label, equals, value: value.to_owned() });
+    }
+    if subject == "node.role" {
+        report.note("deploy.placement.role", field, "`node.role` has no effect: every node is manager and worker");
+    } else if subject != "node.platform.os" || value.eq_ignore_ascii_case("linux") != equals {
+        report.refused(
+            "deploy.placement.subject",
+            field,
+            "compare node.hostname or node.labels.NAME; `jaco node label` sets labels",
+        );
+    }
+    None
+}
+
+fn preference(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
+    let (_, value) = report.keyed(field, &keys::PREFERENCE).pop()?;
+    let label = read::text(report, &value)?.strip_prefix(LABEL).map(str::to_owned);
+    if label.is_none() {
+        report.wrong_type(&value, "a label such as node.labels.zone");
+    }
+    label
+}

@@ -1,0 +1,140 @@
+//! Reads secrets and configs, at the top level and in services.
+
+use std::collections::BTreeMap;
+
+use jaco_types::secret::SecretText;
+use jaco_types::{SECRETS_DIRECTORY, SecretMount, SecretName, SecretSource, SecretSpec};
+
+use super::draft::Draft;
+use super::mounts::clean;
+use crate::reading::report::{Field, FieldPosition, Report};
+use crate::reading::{keys, read};
+
+/// Maximum number of secrets and configs of one service.
+const MAX_MOUNTS: usize = 128;
+
+/// Reads a service's list. `section` is `secrets` or `configs`.
+pub(super) fn read_mounts(report: &mut Report<'_>, section: &str, field: &Field<'_>, draft: &mut Draft) {
+    for item in report.items(field) {
+        let Some(mount) = mount(report, section, &item) else { continue };
+        if draft.secrets.len() >= MAX_MOUNTS {
+            return report.too_large(field, "secrets and configs", MAX_MOUNTS);
+        }
+        draft.secrets.push((mount.source.clone(), item.spot()));
+        draft.container.secrets.retain(|earlier| earlier.target != mount.target);
+        draft.container.secrets.push(mount);
+    }
+}
+
+fn mount(report: &mut Report<'_>, section: &str, field: &Field<'_>) -> Option<SecretMount> {
+    let (mut mount, mut source, mut target) = (SecretMount { mode: 0o444, ..SecretMount::default() }, None, None);
+    let settings = if field.scalar().is_some() {
+        vec![("source", field.clone())]
+    } else {
+        report.keyed(field, &keys::SECRET_MOUNT)
+    };
+    for (key, value) in settings {
+        match key {
+            "source" => source = read::text(report, &value),
+            "target" => target = read::text(report, &value),
+            "uid" => mount.uid = read::count(report, &value).unwrap_or_default(),
+            "gid" => mount.gid = read::count(report, &value).unwrap_or_default(),
+            _ => mount.mode = mode(report, &value).unwrap_or(mount.mode),
+        }
+    }
+    let Some(source) = source else {
+        report.invalid(field, "has no `source`");
+        return None;
+    };
+    let target = target.unwrap_or_else(|| source.clone());
+    let target = clean(&if section == "secrets" && !target.starts_with('/') {
+        format!("{SECRETS_DIRECTORY}/{target}")
+    } else {
+        target
+    });
+    if target.split('/').any(|part| part == "..") || ["/", SECRETS_DIRECTORY].contains(&target.as_str()) {
+        report.invalid(field, "the `target` must be the path of a file, without `..`");
+    }
+    Some(SecretMount { source: format!("{section}.{source}"), target, ..mount })
+}
+
+/// As in docker compose, a text is octal and a plain number decimal, unless it begins with 0.
+fn mode(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
+    let text = read::text(report, field)?;
+    let is_decimal =
+        field.scalar().is_some_and(|scalar| scalar.plain && !scalar.interpolated) && !text.starts_with('0');
+    let mode = u32::from_str_radix(text.trim_start_matches("0o"), if is_decimal { 10 } else { 8 })
+        .ok()
+        .filter(|mode| *mode <= 0o777);
+    if mode.is_none() {
+        report.wrong_type(field, "permission bits such as 0440");
+    }
+    mode
+}
+
+/// The secrets and configs that services use. `used` has the position where a service names each.
+pub(super) fn declared(
+    report: &mut Report<'_>,
+    sections: &[(&str, Field<'_>)],
+    used: &BTreeMap<String, FieldPosition>,
+) -> BTreeMap<String, SecretSpec> {
+    let mut specs = BTreeMap::new();
+    for (section, field) in sections {
+        let table = if *section == "secrets" { &keys::SECRET } else { &keys::CONFIG };
+        let (entries, before) = (report.entries(field), specs.len());
+        for entry in entries {
+            let (key, child) = (format!("{section}.{}", entry.key), field.child(entry));
+            let settings = report.keyed(&child, table);
+            if used.contains_key(&key) {
+                specs.insert(key, declaration(report, &entry.key, &child, &settings));
+            }
+        }
+        if !entries.is_empty() && specs.len() == before {
+            report.note(&format!("unused.{}", table.scope), field, "no service uses these, so the block has no effect");
+        }
+    }
+    for (key, spot) in used.iter().filter(|(key, _)| !specs.contains_key(*key)) {
+        report.invalid(spot, format!("`{key}` is not declared at the top level"));
+    }
+    specs
+}
+
+fn declaration(report: &mut Report<'_>, key: &str, field: &Field<'_>, settings: &[(&str, Field<'_>)]) -> SecretSpec {
+    let (mut sources, mut content) = (Vec::new(), String::new());
+    for (setting, value) in settings {
+        match *setting {
+            "file" => sources.extend(read::text(report, value).map(SecretSource::File)),
+            "environment" => sources.extend(read::text(report, value).map(SecretSource::Environment)),
+            "content" => {
+                content = read::text(report, value).unwrap_or_default();
+                sources.push(SecretSource::Content);
+            }
+            "external" if !value.is_off() => {
+                // The old form is `external: {name: …}`.
+                let name =
+                    value.node.get("name").or(field.node.get("name")).and_then(crate::Node::as_str).unwrap_or(key);
+                sources.extend(
+                    SecretName::new(name)
+                        .map(SecretSource::External)
+                        .map_err(|problem| report.invalid(field, problem.to_string())),
+                );
+            }
+            "driver" | "driver_opts" | "template_driver" if !value.is_off() => {
+                report.refused(
+                    "secret.driver",
+                    value,
+                    "drivers are not run; store the value with `jaco secret set`, and write `external: true`",
+                );
+            }
+            _ => {}
+        }
+    }
+    if sources.len() != 1 {
+        report.invalid(field, "needs exactly one of `file`, `environment`, `external` and, for a config, `content`");
+    }
+    SecretSpec {
+        source: sources.pop().unwrap_or(SecretSource::Content),
+        value: SecretText::encode(content.as_bytes()),
+        version: 0,
+    }
+}

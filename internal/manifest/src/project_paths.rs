@@ -1,0 +1,172 @@
+//! Completes a spec with what the client has found at the paths of the project. Pure.
+//!
+//! The compose text cannot tell a file from a directory. The client looks at each of [`used_paths`], and the daemon then calls [`bind`].
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_types::{
+    BlobId, ContainerSpec, DeploymentSpec, ErrorCode, Mount, ProjectContent, ProjectMount, ProjectVolume, UserError,
+    VolumeName, VolumeSpec, store_key,
+};
+
+/// Maximum number of different paths of a project.
+pub const MAX_PATHS: usize = 256;
+
+/// What the client has found at a path.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Found {
+    /// A file, or a directory that no service writes to.
+    Files(ProjectContent),
+    /// A directory that is written to, with its content.
+    Seed(BlobId),
+    /// Nothing, where a directory is written to.
+    Nothing,
+    /// Live data, for this reason. It stays on the client, so the cluster must have its volume already.
+    LiveData(String),
+    /// Live data with `--copy-data`.
+    CopiedData(BlobId),
+    /// Live data with `--empty-data`.
+    EmptiedData,
+}
+
+/// The paths that services mount, each with its mounts.
+pub fn used_paths(spec: &DeploymentSpec) -> BTreeMap<&str, Vec<&ProjectMount>> {
+    let mut paths: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for mount in spec.services.values().flat_map(|service| service.container.project_mounts()) {
+        paths.entry(&mount.source).or_default().push(mount);
+    }
+    paths
+}
+
+/// A path in the one form that specs have: `.`, `./a`, `../a` or `~/a`.
+pub fn normal(path: &str) -> String {
+    match path.strip_prefix('~') {
+        Some(below_home) => format!("~{}", below_home.trim_end_matches('/')),
+        None => crate::source::rebased("", path),
+    }
+}
+
+/// The rest of `path` below `parent`, if it lies there.
+pub fn below<'a>(path: &'a str, parent: &str) -> Option<&'a str> {
+    path.strip_prefix(parent)?.strip_prefix('/').filter(|rest| !rest.split('/').any(|part| part == ".."))
+}
+
+/// The key of a path's volume, such as `data-3f9a1c`. It must never change, because it leads to the data.
+fn volume_key(path: &str) -> Result<VolumeName, UserError> {
+    let words: Vec<&str> = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    let name = if words.is_empty() { "project".to_owned() } else { words.join("-") };
+    VolumeName::new(format!("{name:.40}-{:.6}", store_key(path)))
+        .map_err(|problem| refused(ErrorCode::ValidationFailed, path, &problem.to_string()))
+}
+
+fn refused(code: ErrorCode, path: &str, text: &str) -> UserError {
+    UserError::new(code, format!("{path}: {text}")).with("path", path)
+}
+
+/// What the cluster has of the deployment.
+#[derive(Debug, Default)]
+pub struct Existing<'a> {
+    /// The volumes of its stored revisions by path, each as the newest revision has it.
+    pub volumes: BTreeMap<&'a str, &'a ProjectVolume>,
+    /// The paths on whose volume a container has run.
+    pub started: BTreeSet<&'a str>,
+}
+
+/// Gives each project mount its content, and turns the directories that are written to into volumes.
+pub fn bind(
+    spec: &mut DeploymentSpec,
+    found: &BTreeMap<String, Found>,
+    existing: &Existing<'_>,
+) -> Result<(), UserError> {
+    let paths: Vec<String> = used_paths(spec).into_keys().map(str::to_owned).collect();
+    if paths.len() > MAX_PATHS {
+        let text = format!(
+            "the project mounts {} paths and the limit is {MAX_PATHS}; mount their directories instead",
+            paths.len()
+        );
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_PATHS));
+    }
+    let mut volumes = BTreeMap::new();
+    for path in paths {
+        let found = found.get(&path).ok_or_else(|| {
+            refused(ErrorCode::ProjectFileInvalid, &path, "the client has not sent it; upgrade `jaco`")
+        })?;
+        let Some(project) = project_volume(&path, found, existing)? else { continue };
+        let seed = if let (Found::Seed(seed), false) = (found, project.is_live_data) { Some(seed) } else { None };
+        let key = volume_key(&path)?;
+        if spec.volumes.insert(key.clone(), VolumeSpec { project: Some(project), ..VolumeSpec::default() }).is_some() {
+            return Err(refused(ErrorCode::NameConflict, &path, &format!("another volume is named {key}; rename it")));
+        }
+        volumes.insert(path, (key, seed));
+    }
+    let is_file = |path: &str| matches!(found.get(path), Some(Found::Files(ProjectContent::File(_))));
+    for service in spec.services.values_mut() {
+        add_inner_volumes(&mut service.container, volumes.keys());
+        for mount in &mut service.container.mounts {
+            let Mount::Project(project) = mount else { continue };
+            if let Some((key, seed)) = volumes.get(&project.source) {
+                service.container.seeds.extend(seed.map(|seed| (key.clone(), seed.clone())));
+                // `nocopy`, because a bind hides the image's files as well.
+                *mount = Mount::Volume {
+                    source: key.clone(),
+                    target: project.target.clone(),
+                    read_only: project.read_only,
+                    nocopy: true,
+                    subpath: None,
+                };
+            } else if let Some(Found::Files(content)) = found.get(&project.source) {
+                project.read_only |= !is_file(&project.source);
+                project.content = Some(content.clone());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A container that mounts `./data` must also see what another one writes to `./data/uploads`, which is a volume of its own.
+fn add_inner_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<Item = &'a String>) {
+    let outer: Vec<ProjectMount> = container.project_mounts().cloned().collect();
+    for (path, outer) in volumes.flat_map(|path| outer.iter().map(move |outer| (path, outer))) {
+        let Some(target) = below(path, &outer.source).map(|rest| format!("{}/{rest}", outer.target)) else { continue };
+        if container.mounts.iter().all(|mount| mount.target() != target) {
+            container.mounts.push(Mount::Project(ProjectMount { source: path.clone(), target, ..outer.clone() }));
+        }
+    }
+}
+
+/// The volume of a path; `None` for project files.
+fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<Option<ProjectVolume>, UserError> {
+    let has_started = existing.started.contains(path);
+    let new = |is_live_data, copied_data| Ok(Some(ProjectVolume { path: path.to_owned(), is_live_data, copied_data }));
+    let choose = |why: &str| {
+        let text = format!(
+            "{why}; apply once with `--copy-data {path}` to take this machine's content along, or with `--empty-data {path}` to start empty"
+        );
+        Err(refused(ErrorCode::DataChoiceNeeded, path, &text))
+    };
+    match (found, existing.volumes.get(path)) {
+        (Found::Files(_), _) => Ok(None),
+        (Found::CopiedData(_), _) if has_started => Err(refused(
+            ErrorCode::Conflict,
+            path,
+            "its volume is in use already; apply without --copy-data, or replace the data with `jaco volume restore`",
+        )),
+        (Found::CopiedData(blob), _) => new(true, Some(blob.clone())),
+        (Found::EmptiedData, _) => new(true, None),
+        (Found::Seed(_) | Found::Nothing | Found::LiveData(_), Some(known)) => {
+            new(known.is_live_data, known.copied_data.clone().filter(|_| !has_started))
+        }
+        (Found::LiveData(why), None) => choose(why),
+        (Found::Seed(_) | Found::Nothing, None) => {
+            match existing.started.iter().find(|outer| below(path, outer).is_some()) {
+                Some(outer) => {
+                    choose(&format!("it becomes a volume of its own, which hides what the volume of {outer} has there"))
+                }
+                None => new(false, None),
+            }
+        }
+    }
+}

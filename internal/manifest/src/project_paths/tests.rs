@@ -1,0 +1,47 @@
+use super::*;
+use crate::model::Options;
+use crate::{SourceNames, resolve};
+
+fn blob() -> BlobId {
+    BlobId::of([1; 32], 1)
+}
+
+fn bound(mounts: [&str; 2], found: &[(&str, Found)], existing: &Existing<'_>) -> Result<DeploymentSpec, ErrorCode> {
+    let compose =
+        format!("services: {{a: {{image: x, volumes: [{}]}}, b: {{image: x, volumes: [{}]}}}}", mounts[0], mounts[1]);
+    let mut spec = resolve("deployment: shop", &compose, &SourceNames::default(), &Options::default()).spec.unwrap();
+    let found = found.iter().map(|(path, found)| ((*path).to_owned(), found.clone())).collect();
+    bind(&mut spec, &found, existing).map(|()| spec).map_err(|error| error.code)
+}
+
+#[test]
+fn services_share_a_directory_however_they_reach_it() {
+    let (mounts, found) =
+        (["./x/../data/:/d:ro", "./data/up:/u"], [("./data", Found::Seed(blob())), ("./data/up", Found::Nothing)]);
+    let spec = bound(mounts, &found, &Existing::default()).unwrap();
+    let [a, b] = ["a", "b"].map(|name| &spec.services[name].container);
+    assert!(a.mounts.iter().map(Mount::target).eq(["/d", "/d/up"]));
+    assert_eq!(a.volumes().last(), b.volumes().last());
+    assert_eq!(a.volumes().next().unwrap().as_str(), "data-c2bbd0");
+    let outer_has_data = Existing { started: ["./data"].into(), ..Existing::default() };
+    assert_eq!(bound(mounts, &found, &outer_has_data), Err(ErrorCode::DataChoiceNeeded));
+}
+
+#[test]
+fn copied_data_stays_in_the_spec_until_a_container_has_run_on_it() {
+    let with = |found, existing: &Existing<'_>| bound(["./db:/db", ""], &[("./db", found)], existing);
+    let live = || Found::LiveData(String::new());
+    assert_eq!(with(live(), &Existing::default()), Err(ErrorCode::DataChoiceNeeded));
+    let first = with(Found::CopiedData(blob()), &Existing::default()).unwrap();
+    let mut existing = Existing {
+        volumes: [("./db", first.volumes.values().next().unwrap().project.as_ref().unwrap())].into(),
+        ..Existing::default()
+    };
+    assert_eq!(with(live(), &existing).as_ref(), Ok(&first));
+    existing.started.insert("./db");
+    for found in [live(), Found::Nothing, Found::Seed(blob())] {
+        let later = with(found, &existing).unwrap();
+        assert!(later.blobs().is_empty() && later.services == first.services);
+    }
+    assert_eq!(with(Found::CopiedData(blob()), &existing), Err(ErrorCode::Conflict));
+}

@@ -1,0 +1,42 @@
+//! Refuses the calls that carry data: the fake engine has no files. The tests of projects use real engines.
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+
+use super::FakeEngine;
+use crate::engine::data::Call;
+use crate::engine::{EngineData, EngineError, StartedExec, TerminalSize, Volume};
+
+fn refused<'a, T>() -> Call<'a, T> {
+    Box::pin(async { Err(EngineError::Refused { status: 501, message: "the fake engine has no files".to_owned() }) })
+}
+
+impl EngineData for FakeEngine {
+    fn attach(&self, _: &str, _: bool) -> Call<'_, StartedExec> {
+        refused()
+    }
+    fn resize_container(&self, _: &str, _: TerminalSize) -> Call<'_, ()> {
+        refused()
+    }
+    fn wait(&self, _: &str) -> Call<'_, i64> {
+        refused()
+    }
+    fn import_empty_image(&self, _: &str) -> Call<'_, ()> {
+        refused()
+    }
+    fn volumes(&self, _: &str, _: &str) -> Call<'_, Vec<Volume>> {
+        refused()
+    }
+    fn remove_volume(&self, _: &str) -> Call<'_, ()> {
+        refused()
+    }
+    fn is_directory(&self, _: &str, _: &str) -> Call<'_, bool> {
+        refused()
+    }
+    fn download(&self, _: &str, _: &str) -> Call<'_, BoxStream<'_, Result<Bytes, EngineError>>> {
+        refused()
+    }
+    fn upload(&self, _: &str, _: &str, _: BoxStream<'static, Bytes>) -> Call<'_, ()> {
+        refused()
+    }
+}

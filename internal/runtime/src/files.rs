@@ -1,0 +1,79 @@
+//! Puts project files, the seeds of volumes, and secrets in place before a container starts.
+//!
+//! [`layout`] names the directories, a [`Ledger`] records what each of them holds, and a [`helper`] container does the writing. Nothing
+//! here needs a leader, except for the first start on a volume whose move was cut off.
+
+pub(crate) mod helper;
+mod host_paths;
+pub(crate) mod layout;
+pub(crate) mod ledger;
+mod provide;
+mod secrets;
+mod upkeep;
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use jaco_blobs::Blobs;
+use jaco_state::Store;
+use jaco_task::KeyedLock;
+use jaco_types::{ErrorCode, NodeId, UserError};
+
+use crate::engine::{Container, Engine};
+use crate::specs::SpecOpener;
+pub use layout::Layout;
+use ledger::Ledger;
+pub(crate) use provide::Moment;
+
+/// Maximum number of kept files that a replica's observation names.
+const NAMED_FILES: usize = 10;
+
+/// What a runtime needs for files. With the default, a replica that has any fails.
+#[derive(Default)]
+pub struct FileOptions {
+    /// The directories on this node.
+    pub layout: Layout,
+    /// The daemon's program, which helper containers run.
+    pub program: PathBuf,
+    /// The archives of projects.
+    pub blobs: Option<Arc<Blobs>>,
+}
+
+/// The files of this node's replicas.
+pub(crate) struct Files {
+    pub(crate) options: FileOptions,
+    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) specs: Arc<dyn SpecOpener>,
+    pub(crate) node: NodeId,
+    /// Held for a [`layout::Location`] while its content or its ledger changes.
+    pub(crate) writing: KeyedLock,
+    /// Held for a volume during a backup, a restore, a move or its removal.
+    pub(crate) volume_commands: KeyedLock,
+}
+
+pub(crate) fn copy_failed(reason: impl Display) -> UserError {
+    UserError::new(ErrorCode::CopyFailed, reason.to_string())
+}
+
+impl Files {
+    /// Fills in [`Container::files`].
+    pub(crate) async fn describe(&self, container: &mut Container) {
+        let layout = &self.options.layout;
+        for (source, location) in
+            container.sources.clone().iter().filter_map(|source| Some((source, layout.location_of(source)?)))
+        {
+            let ledger = Ledger::read(layout, &location).await.ok().flatten().unwrap_or_default();
+            container
+                .files
+                .kept
+                .extend(ledger.kept_paths().take(NAMED_FILES.saturating_sub(container.files.kept.len())));
+            if let layout::Location::Directory(directory) = location {
+                container.sources.remove(source);
+                container.files.has_changed_copy |= ledger.is_changed_copy(&directory);
+                container.files.directories.insert(directory);
+            }
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Runs `jacod files-helper` in a container, and talks to it as [`jaco_archive::helper`] describes.
+//!
+//! The image is empty: the container mounts the daemon's program and the host's libraries. It ends and is removed when its input closes, so
+//! also when the daemon dies.
+
+use std::path::Path;
+
+use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig, Mount as EngineMount, MountType};
+use bytes::{Buf, Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_archive::Seeded;
+use jaco_archive::helper::{MAX_FRAME_BYTES, Operation, Reply, Request};
+use jaco_types::{ErrorCode, UserError, label};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::layout::{Location, bind};
+use super::{Files, copy_failed};
+use crate::engine::{EngineError, ExecInput, OutputStream};
+
+const IMAGE: &str = "jaco.invalid/empty";
+const PROGRAM: &str = "/jacod";
+const LIBRARIES: [&str; 4] = ["/lib", "/lib64", "/usr/lib", "/usr/lib64"];
+/// Enough to read and write the files of any user.
+const CAPABILITIES: [&str; 4] = ["CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID"];
+const MEMORY_BYTES: i64 = 2 << 30;
+const PIECE: usize = 256 * 1024;
+
+/// Data in pieces. An error means that it is incomplete.
+pub type Pieces<'a> = BoxStream<'a, Result<Bytes, UserError>>;
+
+pub(crate) fn nothing() -> Pieces<'static> {
+    stream::empty().boxed()
+}
+
+pub(super) fn pieces_of(file: std::fs::File) -> Pieces<'static> {
+    let next = |mut file: tokio::fs::File| async move {
+        let mut piece = BytesMut::with_capacity(PIECE);
+        Ok((file.read_buf(&mut piece).await.map_err(copy_failed)? > 0).then(|| (piece.freeze(), file)))
+    };
+    stream::try_unfold(file.into(), next).boxed()
+}
+
+/// A running helper. After an error it is of no more use.
+pub(crate) struct Helper {
+    input: ExecInput,
+    output: Frames,
+}
+
+struct Frames {
+    pieces: BoxStream<'static, Result<(OutputStream, Bytes), EngineError>>,
+    buffer: BytesMut,
+}
+
+fn root(index: usize) -> String {
+    format!("/data/{index}")
+}
+
+impl Files {
+    /// Creates a helper's container, and does not start it.
+    pub(super) async fn create_helper(&self, mut mounts: Vec<EngineMount>) -> Result<String, EngineError> {
+        let importing = self.writing.lock(IMAGE).await;
+        if self.engine.image(IMAGE).await?.is_none() {
+            self.engine.import_empty_image(IMAGE).await?;
+        }
+        drop(importing);
+        mounts.push(bind(&self.options.program, PROGRAM, true));
+        mounts.extend(
+            LIBRARIES.into_iter().filter(|path| Path::new(path).exists()).map(|path| bind(Path::new(path), path, true)),
+        );
+        let texts = |texts: &[&str]| Some(texts.iter().map(|&text| text.to_owned()).collect());
+        let host = HostConfig {
+            mounts: Some(mounts),
+            network_mode: Some("none".to_owned()),
+            cap_drop: texts(&["ALL"]),
+            cap_add: texts(&CAPABILITIES),
+            security_opt: texts(&["no-new-privileges", "label=disable"]),
+            readonly_rootfs: Some(true),
+            memory: Some(MEMORY_BYTES),
+            auto_remove: Some(true),
+            // Its output is the content of volumes.
+            log_config: Some(HostConfigLogConfig { typ: Some("none".to_owned()), config: None }),
+            ..Default::default()
+        };
+        let body = ContainerCreateBody {
+            image: Some(IMAGE.to_owned()),
+            cmd: texts(&[PROGRAM, "files-helper"]),
+            labels: Some([(label::HELPER.to_owned(), self.node.to_string())].into()),
+            open_stdin: Some(true),
+            stdin_once: Some(true),
+            network_disabled: Some(true),
+            host_config: Some(host),
+            ..Default::default()
+        };
+        self.engine.create_container(&format!("jaco-helper-{:016x}", rand::random::<u64>()), None, body).await
+    }
+
+    /// Starts a helper. Requests name the locations by their index.
+    pub(crate) async fn start_helper(&self, locations: Vec<Location>) -> Result<Helper, UserError> {
+        let mount = |(index, location)| match location {
+            Location::Directory(path) => bind(&path, &root(index), false),
+            Location::Volume(name) => EngineMount {
+                typ: Some(MountType::VOLUME),
+                source: Some(name),
+                target: Some(root(index)),
+                ..Default::default()
+            },
+        };
+        let container = self.create_helper(locations.into_iter().enumerate().map(mount).collect()).await?;
+        let attached = self.engine.attach(&container, false).await?;
+        self.engine.start(&container).await?;
+        Ok(Helper { input: attached.input, output: Frames { pieces: attached.output, buffer: BytesMut::new() } })
+    }
+}
+
+impl Helper {
+    /// Runs an operation that takes data.
+    pub(crate) async fn write(
+        &mut self,
+        index: usize,
+        operation: Operation,
+        body: Pieces<'_>,
+    ) -> Result<Seeded, UserError> {
+        // A failure is answered at once, while the body is still being sent.
+        let reply = async {
+            self.output.next().await?;
+            self.output.reply().await
+        };
+        tokio::try_join!(reply, send(&mut self.input, index, operation, body)).map(|(seeded, ())| seeded)
+    }
+
+    /// Runs an operation that gives data.
+    pub(crate) async fn read(&mut self, index: usize, operation: Operation) -> Result<Pieces<'_>, UserError> {
+        send(&mut self.input, index, operation, nothing()).await?;
+        Ok(stream::try_unfold(&mut self.output, |output| async move {
+            let piece = output.next().await?;
+            if piece.is_empty() { output.reply().await.map(|_| None) } else { Ok(Some((piece, output))) }
+        })
+        .boxed())
+    }
+}
+
+async fn send(
+    input: &mut ExecInput,
+    index: usize,
+    operation: Operation,
+    mut body: Pieces<'_>,
+) -> Result<(), UserError> {
+    send_frame(input, &serde_json::to_vec(&Request { root: root(index).into(), operation }).map_err(copy_failed)?)
+        .await?;
+    while let Some(piece) = body.try_next().await? {
+        if !piece.is_empty() {
+            send_frame(input, &piece).await?;
+        }
+    }
+    send_frame(input, &[]).await
+}
+
+async fn send_frame(input: &mut ExecInput, content: &[u8]) -> Result<(), UserError> {
+    input.write_u32(u32::try_from(content.len()).map_err(copy_failed)?).await.map_err(ended)?;
+    input.write_all(content).await.map_err(ended)
+}
+
+fn ended(reason: impl std::fmt::Display) -> UserError {
+    copy_failed(format!("the helper container has ended: {reason}"))
+}
+
+impl Frames {
+    async fn take(&mut self, length: usize) -> Result<Bytes, UserError> {
+        while self.buffer.len() < length {
+            match self.pieces.try_next().await? {
+                Some((OutputStream::Stdout, piece)) => self.buffer.extend_from_slice(&piece),
+                Some((OutputStream::Stderr, text)) => {
+                    return Err(ended(format!("{:.300}", String::from_utf8_lossy(&text).trim())));
+                }
+                None => return Err(ended("it was killed, or ran out of memory")),
+            }
+        }
+        Ok(self.buffer.split_to(length).freeze())
+    }
+
+    async fn next(&mut self) -> Result<Bytes, UserError> {
+        match self.take(size_of::<u32>()).await?.get_u32() as usize {
+            length @ ..=MAX_FRAME_BYTES => self.take(length).await,
+            _ => Err(copy_failed("the directory has too many files; exclude some in .jacoignore")),
+        }
+    }
+
+    async fn reply(&mut self) -> Result<Seeded, UserError> {
+        let reply: Reply = serde_json::from_slice(&self.next().await?).map_err(copy_failed)?;
+        reply.map_err(|failure| {
+            UserError::new(
+                if failure.is_disk_full { ErrorCode::DiskFull } else { ErrorCode::CopyFailed },
+                format!("{:.500}", failure.message),
+            )
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! Records what a directory or a volume holds, in a file beside it that no container sees.
+
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::Path;
+
+use jaco_archive::{SINGLE_FILE, Seeded, at_path};
+use jaco_types::{BlobId, UserError};
+use serde::{Deserialize, Serialize};
+
+use super::copy_failed;
+use super::layout::{Layout, Location};
+
+/// Longest path of a kept file in an observation, characters.
+const PATH_LETTERS: usize = 200;
+
+/// Where a location is in its life.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(crate) enum Phase {
+    /// No container has run on it, so its content may be replaced.
+    New,
+    /// It may hold data. This is assumed of a volume without a ledger.
+    #[default]
+    InUse,
+
+    /// It holds a part of a volume that moves here. No container may start on it.
+    Receiving,
+    /// It is the old or the new end of a move. The store says which of them counts.
+    Moved,
+}
+
+/// The state of one location: a volume, a directory of project files, or the secrets of a replica.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Ledger {
+    pub(crate) phase: Phase,
+    /// A restore has begun and may have been cut off.
+    pub(crate) restore_pending: bool,
+    /// The project's path, for messages.
+    pub(crate) path: String,
+    /// The archive that was unpacked last.
+    pub(crate) blob: Option<BlobId>,
+    pub(crate) seeded: Seeded,
+    /// For a replica's copy of a file: its [`stamp`] when it was written.
+    pub(crate) copy_stamp: Option<[i64; 3]>,
+    /// For secrets: the versions in the files.
+    pub(crate) versions: Vec<u64>,
+    /// For secrets: the running container has not been told of these versions.
+    pub(crate) signal_pending: bool,
+}
+
+/// Size and modification time (seconds, nanoseconds) of the single file in a directory; `None` if that is no regular file.
+pub(super) fn stamp(directory: &Path) -> Option<[i64; 3]> {
+    let file = directory.join(SINGLE_FILE).symlink_metadata().ok().filter(fs::Metadata::is_file)?;
+    Some([file.len().cast_signed(), file.mtime(), file.mtime_nsec()])
+}
+
+pub(super) fn make_private(directory: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(at_path(directory))
+}
+
+impl Ledger {
+    pub(crate) fn in_phase(phase: Phase) -> Self {
+        Ledger { phase, ..Ledger::default() }
+    }
+
+    pub(crate) async fn read(layout: &Layout, location: &Location) -> Result<Option<Self>, UserError> {
+        let path = layout.ledger(location);
+        if !path.try_exists().map_err(at_path(&path)).map_err(copy_failed)? {
+            return Ok(None);
+        }
+        let read =
+            move || fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)).map_err(at_path(&path));
+        tokio::task::spawn_blocking(read).await.map_err(copy_failed)?.map_err(copy_failed)
+    }
+
+    /// Returns when the ledger is on the disk.
+    pub(crate) async fn write(self, layout: &Layout, location: &Location) -> Result<(), UserError> {
+        let path = layout.ledger(location);
+        let write = move || {
+            let (folder, temporary) = (path.with_file_name(""), path.with_added_extension("new"));
+            make_private(&folder)?;
+            let mut file = File::create(&temporary)?;
+            file.write_all(&serde_json::to_vec(&self)?)?;
+            file.sync_all()?;
+            fs::rename(temporary, path)?;
+            File::open(folder)?.sync_all()
+        };
+        tokio::task::spawn_blocking(write)
+            .await
+            .map_err(copy_failed)?
+            .map_err(at_path(layout.ledger(location)))
+            .map_err(copy_failed)
+    }
+
+    pub(crate) fn remove(layout: &Layout, location: &Location) -> Result<(), UserError> {
+        let path = layout.ledger(location);
+        if path.exists() { fs::remove_file(path).map_err(copy_failed) } else { Ok(()) }
+    }
+
+    pub(super) fn is_changed_copy(&self, directory: &Path) -> bool {
+        self.copy_stamp.is_some() && (self.copy_stamp != stamp(directory) || !self.seeded.kept.is_empty())
+    }
+
+    /// The files that the last update left as a container had changed them, by their paths in the project.
+    pub(crate) fn kept_paths(&self) -> impl Iterator<Item = String> {
+        let whole = |name| if self.copy_stamp.is_some() { self.path.clone() } else { format!("{}/{name}", self.path) };
+        self.seeded.kept.iter().map(whole).map(|path| format!("{path:.PATH_LETTERS$}"))
+    }
+}

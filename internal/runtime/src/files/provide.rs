@@ -1,0 +1,184 @@
+//! Brings the project files and the volumes of a replica up to date.
+
+use std::collections::BTreeMap;
+
+use jaco_archive::helper::Operation;
+use jaco_types::{BlobId, ContainerSpec, DeploymentSpec, ProjectContent, ReplicaDesired, UserError};
+
+use super::helper::{nothing, pieces_of};
+use super::layout::{Location, is_copied};
+use super::ledger::{Ledger, Phase, make_private, stamp};
+use super::{Files, copy_failed};
+
+/// When files are provided.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Moment {
+    /// Before the container is created. Its predecessor may still run, so nothing in use is changed.
+    Create,
+    /// Before each start.
+    Start,
+}
+
+/// What a location must hold.
+#[derive(Debug, Clone, Copy)]
+enum Content<'a> {
+    /// Exactly this archive, at first: read-only files, and the data of `--copy-data`.
+    Once(&'a BlobId),
+    /// This archive, apart from the changes of containers.
+    Seed(&'a BlobId),
+    /// Whatever containers write.
+    Any,
+}
+
+/// The operation that a location needs, with its archive. Pure.
+fn next_write<'a>(
+    ledger: &Ledger,
+    content: Content<'a>,
+    moment: Moment,
+) -> Result<Option<(Operation, &'a BlobId)>, UserError> {
+    let is_new = ledger.phase == Phase::New;
+    Ok(match content {
+        Content::Any => None,
+        Content::Once(blob) | Content::Seed(blob) if ledger.blob.as_ref() == Some(blob) => None,
+        Content::Once(blob) if is_new => Some((Operation::Fill, blob)),
+        Content::Once(_) => {
+            let path = &ledger.path;
+            return Err(copy_failed(format!(
+                "the volume of {path} has earlier data, which --copy-data does not replace; apply with `--empty-data {path}` to go on with that data, or run `jaco delete` and `jaco volume remove` first"
+            )));
+        }
+        Content::Seed(blob) if is_new => Some((Operation::Seed(None), blob)),
+        Content::Seed(blob) => (moment == Moment::Start).then(|| (Operation::Seed(Some(ledger.seeded.clone())), blob)),
+    })
+}
+
+impl Files {
+    /// Does nothing but read ledgers when all is in place.
+    pub(crate) async fn provide(
+        &self,
+        replica: &ReplicaDesired,
+        spec: &DeploymentSpec,
+        moment: Moment,
+    ) -> Result<(), UserError> {
+        let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
+        let (mut writes, mut locks) = (Vec::new(), Vec::new());
+        // The locks are taken in the order of the map, so two replicas cannot wait for each other.
+        for (location, (path, content)) in self.contents(replica, spec, &service.container) {
+            if let (Content::Once(blob) | Content::Seed(blob), Location::Volume(_), Moment::Create) =
+                (content, &location, moment)
+            {
+                // The predecessor is stopped only once the archive is on this node.
+                self.open_blob(blob).await?;
+            }
+            if moment == Moment::Create && matches!(location, Location::Volume(_)) {
+                continue;
+            }
+            locks.push(self.writing.lock(&location.source()).await);
+            let ledger = Ledger { path: path.to_owned(), ..self.settled_ledger(replica, &location).await? };
+            match next_write(&ledger, content, moment)? {
+                Some((operation, blob)) => writes.push((
+                    location,
+                    Ledger { blob: Some(blob.clone()), ..ledger },
+                    operation,
+                    self.open_blob(blob).await?,
+                )),
+                None if ledger.phase == Phase::InUse => {}
+                None => Ledger { phase: Phase::InUse, ..ledger }.write(&self.options.layout, &location).await?,
+            }
+        }
+        self.write_all(writes).await?;
+        // The engine would follow a link here, to any path of the host.
+        let mut single_files =
+            service.container.project_mounts().filter(|mount| matches!(mount.content, Some(ProjectContent::File(_))));
+        if let Some(mount) =
+            single_files.find(|mount| stamp(&self.options.layout.project_directory(replica, mount)).is_none())
+        {
+            return Err(copy_failed(format!("{} is no regular file on this node", mount.source)));
+        }
+        drop(locks);
+        self.write_secrets(replica, spec, None).await
+    }
+
+    /// The locations of a container, each with its path in the project.
+    fn contents<'a>(
+        &self,
+        replica: &ReplicaDesired,
+        spec: &'a DeploymentSpec,
+        container: &'a ContainerSpec,
+    ) -> BTreeMap<Location, (&'a str, Content<'a>)> {
+        let files = container.project_mounts().filter_map(|mount| {
+            let blob = mount.content.as_ref()?.blob();
+            let content = if is_copied(mount) { Content::Seed(blob) } else { Content::Once(blob) };
+            Some((
+                Location::Directory(self.options.layout.project_directory(replica, mount)),
+                (mount.source.as_str(), content),
+            ))
+        });
+        let volumes = container.volumes().map(|key| {
+            let project = spec.volumes.get(key).and_then(|volume| volume.project.as_ref());
+            let copied = project.and_then(|project| project.copied_data.as_ref()).map(Content::Once);
+            let content = copied.or(container.seeds.get(key).map(Content::Seed)).unwrap_or(Content::Any);
+            (Location::Volume(spec.engine_volume(key)), (project.map_or("", |project| project.path.as_str()), content))
+        });
+        files.chain(volumes).collect()
+    }
+
+    async fn open_blob(&self, blob: &BlobId) -> Result<std::fs::File, UserError> {
+        self.options.blobs.as_ref().ok_or_else(|| copy_failed("this runtime has no blobs"))?.open(blob).await
+    }
+
+    /// The ledger of a location, after a restore or a move that was cut off has been dealt with.
+    async fn settled_ledger(&self, replica: &ReplicaDesired, location: &Location) -> Result<Ledger, UserError> {
+        let mut ledger = match (Ledger::read(&self.options.layout, location).await?, location) {
+            (ledger, Location::Volume(_)) => ledger.unwrap_or_default(),
+            (Some(ledger), Location::Directory(path)) if path.exists() => ledger,
+            (_, Location::Directory(path)) => {
+                Ledger::remove(&self.options.layout, location)?;
+                make_private(path).map_err(copy_failed)?;
+                Ledger::in_phase(Phase::New)
+            }
+        };
+        if std::mem::take(&mut ledger.restore_pending) {
+            self.start_helper(vec![location.clone()]).await?.write(0, Operation::FinishRestore, nothing()).await?;
+            ledger.clone().write(&self.options.layout, location).await?;
+        }
+        match ledger.phase {
+            Phase::New | Phase::InUse => {}
+            Phase::Receiving => {
+                return Err(copy_failed(format!("the volume {} has not arrived on this node yet", location.source())));
+            }
+            Phase::Moved => {
+                let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
+                if !view
+                    .on_node::<ReplicaDesired>(self.node)
+                    .any(|here| here.deployment == replica.deployment && here.service == replica.service)
+                {
+                    return Err(copy_failed(format!(
+                        "the volume {} was moved, and no replica of the service is on this node",
+                        location.source()
+                    )));
+                }
+            }
+        }
+        Ok(ledger)
+    }
+
+    async fn write_all(&self, writes: Vec<(Location, Ledger, Operation, std::fs::File)>) -> Result<(), UserError> {
+        if writes.is_empty() {
+            return Ok(());
+        }
+        let mut helper = self.start_helper(writes.iter().map(|(location, ..)| location.clone()).collect()).await?;
+        for (index, (location, ledger, operation, archive)) in writes.into_iter().enumerate() {
+            let is_seed = matches!(operation, Operation::Seed(_));
+            let written = helper.write(index, operation, pieces_of(archive)).await;
+            let seeded = written.map_err(|error| UserError {
+                message: format!("{} cannot be written: {}", ledger.path, error.message),
+                ..error
+            })?;
+            let copy_stamp =
+                if let (Location::Directory(path), true) = (&location, is_seed) { stamp(path) } else { None };
+            Ledger { phase: Phase::InUse, seeded, copy_stamp, ..ledger }.write(&self.options.layout, &location).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,114 @@
+//! Brings new secrets to running containers, and deletes files that no container needs any more.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use jaco_archive::helper::Operation;
+use jaco_types::{ReplicaState, UserError, label};
+
+use super::helper::nothing;
+use super::layout::Location;
+use super::ledger::{Ledger, Phase};
+use super::{Files, copy_failed};
+use crate::engine::ProcessState;
+use crate::plan::Records;
+
+/// A helper that has not been started after this time was left behind by a daemon that died.
+const ABANDONED_AFTER_MS: u64 = 300_000;
+
+fn children(directory: &Path) -> Vec<PathBuf> {
+    std::fs::read_dir(directory).into_iter().flatten().flatten().map(|child| child.path()).collect()
+}
+
+impl Files {
+    /// A failure for one replica does not hold up the others.
+    pub(crate) async fn refresh_secrets(&self) -> Result<(), UserError> {
+        let view = self.store.view();
+        let (records, mut result) = (Records::read(&view, self.node), Ok(()));
+        for (id, wanted) in &records.wanted {
+            let Some(observed) =
+                records.committed.get(id).filter(|observed| observed.generation == wanted.desired.generation)
+            else {
+                continue;
+            };
+            if matches!(observed.state, ReplicaState::Running | ReplicaState::Degraded) {
+                result = result
+                    .and(self.write_secrets(wanted.desired, wanted.deployment, observed.container_id.as_deref()).await);
+            }
+        }
+        result
+    }
+
+    /// The directories of the replicas that are to run here; `None` while the spec of one is missing.
+    fn wanted_directories(&self) -> Option<BTreeSet<PathBuf>> {
+        let (view, layout) = (self.store.view(), &self.options.layout);
+        let records = Records::read(&view, self.node);
+        let directories = records.wanted.values().flat_map(|wanted| {
+            let files =
+                wanted.service.container.project_mounts().map(|mount| layout.project_directory(wanted.desired, mount));
+            files.chain([layout.secrets_directory(wanted.desired)])
+        });
+        records.blocked.is_empty().then(|| directories.collect())
+    }
+
+    /// `is_mounted` says whether a container may mount a directory. A copy that a container has changed is data, and stays.
+    pub(crate) async fn remove_unused(&self, is_mounted: impl Fn(&Path) -> bool) -> Result<(), UserError> {
+        let (layout, mut result) = (&self.options.layout, Ok(()));
+        for path in [children(&layout.secrets), children(&layout.files)].concat() {
+            let is_mounted = is_mounted(&path);
+            result = result.and(self.remove_if_unused(path, is_mounted).await);
+        }
+        result
+    }
+
+    async fn remove_if_unused(&self, path: PathBuf, is_mounted: bool) -> Result<(), UserError> {
+        let layout = &self.options.layout;
+        if path.extension().is_some_and(|ending| ending == "volume") {
+            self.remove_half_moved(&path.file_stem().unwrap_or_default().to_string_lossy()).await?;
+        }
+        let location = Location::Directory(path.clone());
+        let Some(_writing) = self.writing.try_lock(&location.source()) else { return Ok(()) };
+        let is_unused =
+            path.is_dir() && !is_mounted && self.wanted_directories().is_some_and(|wanted| !wanted.contains(&path));
+        if !is_unused || Ledger::read(layout, &location).await?.is_some_and(|ledger| ledger.is_changed_copy(&path)) {
+            return Ok(());
+        }
+        Ledger::remove(layout, &location)?;
+        if tokio::fs::remove_dir_all(&path).await.is_err() {
+            self.start_helper(vec![location]).await?.write(0, Operation::Clear, nothing()).await?;
+            std::fs::remove_dir(&path).map_err(copy_failed)?;
+        }
+        Ok(())
+    }
+
+    /// Removes what a move that has failed left here.
+    async fn remove_half_moved(&self, volume: &str) -> Result<(), UserError> {
+        let (layout, location) = (&self.options.layout, Location::Volume(volume.to_owned()));
+        let is_half = || async {
+            Ledger::read(layout, &location)
+                .await
+                .is_ok_and(|ledger| ledger.is_some_and(|ledger| ledger.phase == Phase::Receiving))
+        };
+        // The first look keeps this loop from taking the lock of a volume in use, which would refuse an operator's command.
+        if is_half().await
+            && let Some(_no_move) = self.volume_commands.try_lock(volume)
+            && is_half().await
+        {
+            self.start_helper(vec![location.clone()]).await?.write(0, Operation::Clear, nothing()).await?;
+            Ledger::in_phase(Phase::New).write(layout, &location).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn remove_abandoned_helpers(&self, now_ms: u64) -> Result<(), UserError> {
+        for id in self.engine.list(label::HELPER, &self.node.to_string()).await? {
+            let found = self.engine.inspect(&id).await?;
+            if found.is_some_and(|helper| {
+                helper.state != ProcessState::Running && helper.created_at_ms + ABANDONED_AFTER_MS < now_ms
+            }) {
+                self.engine.remove(&id, &BTreeSet::new()).await?;
+            }
+        }
+        Ok(())
+    }
+}

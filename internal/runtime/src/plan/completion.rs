@@ -1,0 +1,80 @@
+//! Decides when a replica has ended for good, by the restart policy of its service. Pure.
+
+use std::time::Duration;
+
+use jaco_types::{ErrorCode, ReplicaObserved, ReplicaState, RestartLimits, RestartMode, ServiceSpec};
+
+use super::{Facts, SUSTAINED_MS, restart_pause};
+use crate::engine::Container;
+
+/// The detail of a replica that has failed for good.
+pub(super) const FINAL_DETAIL: &str = "final";
+/// Exit codes from this one on stand for a signal, or for an engine that has lost the process.
+const KILLED: i64 = 128;
+/// A `delay` of 0 must not keep the engine busy.
+const LEAST_DELAY_MS: u64 = 100;
+
+/// Why a replica is not started again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FinalState {
+    /// It has succeeded. Only a new spec runs it again.
+    Completed,
+    /// It has no attempt left until the next apply.
+    Failed,
+}
+
+impl FinalState {
+    pub(super) fn of(observed: &ReplicaObserved) -> Option<Self> {
+        let has_failed =
+            observed.code == Some(ErrorCode::RestartExhausted) && observed.details.contains_key(FINAL_DETAIL);
+        (observed.state == ReplicaState::Completed)
+            .then_some(FinalState::Completed)
+            .or(has_failed.then_some(FinalState::Failed))
+    }
+}
+
+/// The restart settings of a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RestartPolicy {
+    mode: RestartMode,
+    limits: RestartLimits,
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl RestartPolicy {
+    pub(super) fn of(service: &ServiceSpec) -> Self {
+        RestartPolicy { mode: service.restart, limits: service.restart_limits }
+    }
+
+    /// Whether the end of a container says something about its program. It does not when a shutdown or a power cut may have caused it.
+    pub(super) fn exited_by_itself(self, container: &Container, facts: &Facts<'_>) -> bool {
+        facts.watched
+            || (self.mode != RestartMode::Always
+                && container.exit_code < KILLED
+                && container.finished_at_ms >= Some(facts.engine_since_ms))
+    }
+
+    pub(super) fn is_success(self, exit_code: i64) -> bool {
+        self.mode != RestartMode::Always && exit_code == 0
+    }
+
+    /// Whether a replica is given up after this many failures in a row.
+    pub(super) fn gives_up(self, failures: u32) -> bool {
+        self.mode == RestartMode::No || self.limits.max_attempts.is_some_and(|restarts| failures > restarts)
+    }
+
+    pub(super) fn pause_ms(self, failures: u32) -> u64 {
+        self.limits.delay.map_or(restart_pause(failures), |delay| milliseconds(delay).max(LEAST_DELAY_MS))
+    }
+
+    /// A run of this length resets the count of failures. With `max_attempts` and no `window` the count is never reset: a slow job that
+    /// fails would restart for ever.
+    pub(super) fn window_ms(self) -> u64 {
+        self.limits
+            .window
+            .map_or(if self.limits.max_attempts.is_some() { u64::MAX } else { SUSTAINED_MS }, milliseconds)
+    }
+}

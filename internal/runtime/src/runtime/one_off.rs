@@ -1,0 +1,103 @@
+//! Runs a one-off container with the settings of a service: `jaco run`. It is in no record, so it gets no requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentRevision, ErrorCode, Hostname, ReplaceOrder, ReplicaDesired, ReplicaId,
+    ReplicaIndex, ReplicaRole, ServiceName, UserError,
+};
+
+use super::Runtime;
+use super::interventions::{Intervention, Interventions};
+use crate::act::{Job, StepError, Target};
+use crate::engine::{ExecCommand, StartedExec};
+use crate::plan::Step;
+
+fn user_error(error: StepError) -> UserError {
+    match error {
+        StepError::Problem(problem) => UserError::new(problem.code, problem.message),
+        StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
+        StepError::ImageGone => {
+            UserError::new(ErrorCode::ImagePullFailed, "the image was removed meanwhile; try again")
+        }
+    }
+}
+
+impl Runtime {
+    /// Starts the container. It is stopped and removed when the intervention is dropped. `revision` is the one for which the operator's
+    /// rights were checked.
+    pub async fn run_one_off(
+        &self,
+        deployment: &DeploymentName,
+        revision: u64,
+        service: &ServiceName,
+        command: ExecCommand,
+    ) -> Result<(StartedExec, Intervention), UserError> {
+        let (shared, view, terminal) = (&self.shared, self.shared.store.view(), command.terminal);
+        let changed = || UserError::new(ErrorCode::Conflict, "the deployment has changed meanwhile; try again");
+        let stored =
+            view.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision)).ok_or_else(changed)?;
+        let (cluster, spec) = view.cluster().zip(stored.spec.services.get(service)).ok_or_else(changed)?;
+        let name = Hostname::new(format!("run-{:08x}", rand::random::<u32>())).map_err(|_| changed())?;
+        let id = ReplicaId::global(deployment, service, &name)
+            .map_err(|problem| UserError::new(ErrorCode::ValidationFailed, problem.to_string()))?;
+        let desired = ReplicaDesired {
+            id: id.clone(),
+            deployment: deployment.clone(),
+            service: service.clone(),
+            index: ReplicaIndex::Host(name.clone()),
+            role: ReplicaRole::Current,
+            node: shared.node,
+            hostname: name,
+            revision,
+            spec_hash: spec.hash(),
+            generation: 0,
+            attempt: view.get::<Deployment>(deployment.as_str()).ok_or_else(changed)?.attempt,
+            order: ReplaceOrder::StartFirst,
+            waiting_on: Vec::new(),
+        };
+        let mut target = Target {
+            desired,
+            raft_index: view.index(),
+            epoch: None,
+            spec: Arc::clone(&stored.spec),
+            peers: BTreeMap::new(),
+            limited_binds: stored.limited_binds,
+            volumes: BTreeMap::new(),
+            one_off: Some(command),
+        };
+        target.spec = target.adjusted(Arc::clone(&stored.spec));
+        let api = shared.runner.engine.version().await?.api;
+        let job = Job {
+            id: id.clone(),
+            step: Step::Create,
+            cluster: cluster.clone(),
+            api,
+            target: Some(target),
+            addresses: Vec::new(),
+            kept_volumes: BTreeSet::new(),
+            pre_stop: Vec::new(),
+        };
+        self.pull(spec).await?;
+        let intervention =
+            Intervention::begin(&shared.interventions, Interventions { one_offs: [id].into(), ..Default::default() });
+        let mut created = shared.runner.perform(job.clone()).await;
+        created.result.map_err(user_error)?;
+        let container = created.inspections.pop().ok_or_else(changed)?.id;
+        if shared.interventions.borrow().held_volumes.keys().any(|volume| stored.spec.mounts_volume(spec, volume)) {
+            return Err(UserError::new(
+                ErrorCode::Conflict,
+                "a volume of the service is being copied; try again afterwards",
+            ));
+        }
+        let attached = shared.runner.engine.attach(&container, terminal.is_some()).await?;
+        shared
+            .runner
+            .perform(Job { step: Step::Start { container, again: false }, ..job })
+            .await
+            .result
+            .map_err(user_error)?;
+        Ok((attached, intervention))
+    }
+}

@@ -1,0 +1,232 @@
+//! Lists, reads, writes and removes the volumes of this node, for the commands of operators.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_archive::helper::Operation;
+use jaco_types::{DeploymentSpec, ErrorCode, UserError, label};
+use tokio::sync::OwnedMutexGuard;
+
+use super::interventions::{Intervention, Interventions};
+use super::{Runtime, Shared};
+use crate::engine::{EngineError, Volume};
+use crate::files::copy_failed;
+use crate::files::helper::{Helper, Pieces, nothing};
+use crate::files::layout::Location;
+use crate::files::ledger::{Ledger, Phase};
+use crate::hooks;
+use crate::plan::Records;
+
+/// Longest wait for the containers on a volume to stop.
+const STOP_LIMIT: Duration = Duration::from_secs(300);
+/// A dump of a large database takes long.
+const PRE_BACKUP_LIMIT: Duration = Duration::from_hours(6);
+
+/// A volume with a helper on it. One command at a time has a volume open.
+pub struct OpenVolume {
+    shared: Arc<Shared>,
+    location: Location,
+    helper: Helper,
+    _command: OwnedMutexGuard<()>,
+}
+
+fn conflict(text: String) -> UserError {
+    UserError::new(ErrorCode::Conflict, text)
+}
+
+impl Runtime {
+    fn cluster_id(&self) -> String {
+        self.shared.store.view().cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default()
+    }
+
+    /// The cluster's volumes on this node, each with the project files that were kept as containers had changed them.
+    pub async fn volumes(&self) -> Result<Vec<(Volume, Vec<String>)>, UserError> {
+        const NAMED_FILES: usize = 100;
+        let mut volumes = Vec::new();
+        for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
+            let kept = self
+                .shared
+                .ledger(&Location::Volume(volume.name.clone()))
+                .await?
+                .kept_paths()
+                .take(NAMED_FILES)
+                .collect();
+            volumes.push((volume, kept));
+        }
+        Ok(volumes)
+    }
+
+    async fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, UserError> {
+        let lock = self
+            .shared
+            .runner
+            .files
+            .volume_commands
+            .try_lock(name)
+            .ok_or_else(|| conflict(format!("another command works on {name}; wait until it ends")))?;
+        let found = self
+            .engine()
+            .volume(name)
+            .await?
+            .filter(|found| found.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id()));
+        found.map(|_| lock).ok_or_else(|| {
+            UserError::new(ErrorCode::VolumeNotFound, format!("the node has no volume {name} of this cluster"))
+        })
+    }
+
+    /// Opens a volume of the cluster by its name in the engine.
+    pub async fn open_volume(&self, name: &str) -> Result<OpenVolume, UserError> {
+        let (_command, location) = (self.lock_volume(name).await?, Location::Volume(name.to_owned()));
+        let mut helper = self.shared.runner.files.start_helper(vec![location.clone()]).await?;
+        if self.shared.ledger(&location).await?.restore_pending {
+            helper.write(0, Operation::FinishRestore, nothing()).await?;
+        }
+        Ok(OpenVolume { shared: Arc::clone(&self.shared), location, helper, _command })
+    }
+
+    /// Makes an empty volume for a move. Only what an earlier move has left is replaced.
+    pub async fn open_for_move(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
+        self.refuse_mounted(name)?;
+        let key = spec
+            .volumes
+            .keys()
+            .find(|key| spec.engine_volume(key) == name)
+            .ok_or_else(|| conflict(format!("no service mounts {name}")))?;
+        self.shared.runner.ensure_volume(&self.cluster_id(), spec, key).await??;
+        let mut volume = self.open_volume(name).await?;
+        let writing = self.shared.runner.files.writing.lock(name).await;
+        match self.shared.ledger(&volume.location).await?.phase {
+            Phase::New | Phase::Receiving | Phase::Moved => volume.record(Ledger::in_phase(Phase::Receiving)).await?,
+            Phase::InUse => {
+                return Err(conflict(format!(
+                    "the new node has earlier data in {name}; `jaco volume remove {name} --node NODE` deletes it"
+                )));
+            }
+        }
+        drop(writing);
+        volume.helper.write(0, Operation::Clear, nothing()).await.map(|_| volume)
+    }
+
+    fn refuse_mounted(&self, volume: &str) -> Result<(), UserError> {
+        let view = self.shared.store.view();
+        match Records::read(&view, self.shared.node)
+            .wanted
+            .iter()
+            .find(|(_, wanted)| wanted.deployment.mounts_volume(wanted.service, volume))
+        {
+            Some((replica, _)) => Err(conflict(format!("{replica} mounts {volume}; stop or delete its service first"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes a volume that no replica mounts.
+    pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
+        let _command = self.lock_volume(name).await?;
+        self.refuse_mounted(name)?;
+        // The container of a replica or a helper that has just ended is removed a moment later, and no event tells of a helper.
+        let mut attempts = tokio::time::interval(Duration::from_millis(250));
+        let deadline = tokio::time::Instant::now() + crate::container::DEFAULT_GRACE * 2;
+        while let Err(error) = self.engine().remove_volume(name).await {
+            if !matches!(error, EngineError::Conflict { .. }) || attempts.tick().await > deadline {
+                return Err(error.into());
+            }
+        }
+        Ledger::remove(&self.shared.runner.files.options.layout, &Location::Volume(name.to_owned()))
+    }
+
+    /// Stops the containers on these open volumes, and keeps them stopped until the result is dropped.
+    pub async fn hold(&self, volumes: &[String]) -> Result<Intervention, UserError> {
+        // The runtime sets the flag of a volume when its last container has stopped.
+        let held_volumes = volumes.iter().map(|volume| (volume.clone(), false)).collect();
+        let hold =
+            Intervention::begin(&self.shared.interventions, Interventions { held_volumes, ..Default::default() });
+        let mut changes = self.shared.interventions.subscribe();
+        let idle = changes.wait_for(|all| volumes.iter().all(|volume| all.held_volumes.get(volume) == Some(&true)));
+        let late = |_| {
+            conflict(format!(
+                "a container on the volume did not stop within {} s; end any `jaco run` of its service",
+                STOP_LIMIT.as_secs()
+            ))
+        };
+        tokio::time::timeout(STOP_LIMIT, idle).await.map(|_| hold).map_err(late)
+    }
+
+    /// Runs the `pre_backup` commands of the running replicas on a volume. Returns whether there was one.
+    pub async fn run_pre_backup(&self, volume: &str) -> Result<bool, UserError> {
+        let view = self.shared.store.view();
+        let (records, mut has_run) = (Records::read(&view, self.shared.node), false);
+        for (id, wanted) in
+            records.wanted.iter().filter(|(_, wanted)| wanted.deployment.mounts_volume(wanted.service, volume))
+        {
+            let running =
+                records.committed.get(id).filter(|observed| observed.state == jaco_types::ReplicaState::Running);
+            let Some(container) = running.and_then(|observed| observed.container_id.as_ref()) else { continue };
+            let spec = self
+                .shared
+                .runner
+                .specs
+                .open(&wanted.desired.deployment, wanted.desired.revision)
+                .map_err(copy_failed)?;
+            let commands = spec
+                .services
+                .get(&wanted.desired.service)
+                .map_or(&[][..], |service| &service.container.hooks.pre_backup);
+            hooks::run(self.engine(), container, "pre_backup", commands, PRE_BACKUP_LIMIT).await?;
+            has_run |= !commands.is_empty();
+        }
+        Ok(has_run)
+    }
+}
+
+impl Shared {
+    async fn ledger(&self, location: &Location) -> Result<Ledger, UserError> {
+        Ok(Ledger::read(&self.runner.files.options.layout, location).await?.unwrap_or_default())
+    }
+}
+
+impl OpenVolume {
+    async fn record(&mut self, ledger: Ledger) -> Result<(), UserError> {
+        ledger.write(&self.shared.runner.files.options.layout, &self.location).await
+    }
+
+    /// Its content as a tar archive.
+    pub async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
+        self.helper.read(0, Operation::Pack).await
+    }
+
+    /// Replaces its content, all or nothing. The volume must be held.
+    pub async fn restore(&mut self, archive: Pieces<'_>) -> Result<(), UserError> {
+        let ledger = self.shared.ledger(&self.location).await?;
+        // A restore that is cut off may still be completed, so a new volume must not be cleared any more. The guards of a move stay.
+        let phase = if ledger.phase == Phase::New { Phase::InUse } else { ledger.phase };
+        self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;
+        self.helper.write(0, Operation::Restore, archive).await?;
+        self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await
+    }
+
+    /// The changes since the last call; at first everything.
+    pub async fn changes(&mut self) -> Result<Pieces<'_>, UserError> {
+        self.helper.read(0, Operation::SendChanges).await
+    }
+
+    /// Writes the [`OpenVolume::changes`] of another node's volume, and returns when they are on the disk.
+    pub async fn receive(&mut self, changes: Pieces<'_>) -> Result<(), UserError> {
+        self.helper.write(0, Operation::ReceiveChanges, changes).await.map(drop)
+    }
+
+    /// Ends a move on the old node: from now on a container starts here only if the leader confirms that it should. Returns the ledger for
+    /// [`OpenVolume::take_over`].
+    pub async fn hand_over(&mut self) -> Result<Vec<u8>, UserError> {
+        let mut ledger = self.shared.ledger(&self.location).await?;
+        if ledger.phase != Phase::New {
+            ledger.phase = Phase::Moved;
+        }
+        self.record(ledger.clone()).await?;
+        serde_json::to_vec(&ledger).map_err(copy_failed)
+    }
+
+    /// Ends a move on the new node.
+    pub async fn take_over(&mut self, ledger: &[u8]) -> Result<(), UserError> {
+        self.record(serde_json::from_slice(ledger).map_err(copy_failed)?).await
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds the nodes that a service may not run on, because of its constraints or a path that they lack.
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{Constraint, DeploymentSpec, HostPaths, Node, NodeId, Placement, ServiceSpec};
+
+use crate::cluster::Cluster;
+
+/// Why a node is excluded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exclusion<'a> {
+    Constraint(&'a Constraint),
+    MissingPath(&'a str),
+    /// Another node has not looked for a path yet. Without this wait the fastest node would get all replicas.
+    Undecided,
+}
+
+pub(crate) type Excluded<'a> = BTreeMap<NodeId, Exclusion<'a>>;
+
+pub(crate) fn excluded<'a>(
+    view: &View,
+    cluster: &Cluster<'_>,
+    spec: &'a DeploymentSpec,
+    service: &'a ServiceSpec,
+) -> Excluded<'a> {
+    // Without a choice of nodes the replica itself reports a missing path.
+    let has_choice = service.placement != Placement::Global && view.count::<Node>() > 1;
+    let paths: Vec<&String> = spec.host_paths(service).filter(|_| has_choice).collect();
+    if paths.is_empty() && service.node_rules.constraints.is_empty() {
+        return Excluded::new();
+    }
+    // A node of an older version has no record.
+    let has =
+        |node: NodeId, path: &str| view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |known| known.has(path));
+    let is_undecided = cluster.eligible().any(|node| paths.iter().any(|path| has(node.id, path).is_none()));
+    let exclusion = |node: &Node| {
+        let missing =
+            paths.iter().find(|path| has(node.id, path) == Some(false)).map(|path| Exclusion::MissingPath(path));
+        service
+            .node_rules
+            .unmet_by(node)
+            .map(Exclusion::Constraint)
+            .or(missing)
+            .or(is_undecided.then_some(Exclusion::Undecided))
+    };
+    view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))).collect()
+}
+
+impl Exclusion<'_> {
+    /// The beginning of a sentence that ends with host names.
+    pub(crate) fn described(self) -> String {
+        match self {
+            Exclusion::Constraint(constraint) => format!("`{constraint}` is not true of"),
+            Exclusion::MissingPath(path) => format!("{path} does not exist on"),
+            Exclusion::Undecided => "its paths are being looked for on".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Checks that the cluster has what a spec needs besides its text, and changes the labels of nodes.
+
+use std::collections::BTreeMap;
+
+use jaco_state::{Transaction, View};
+use jaco_types::{ClusterMeta, DeploymentSpec, ErrorCode, Node, Secret, SecretName, UserError};
+
+const MAX_LABELS: usize = 64;
+const MAX_LABEL_BYTES: usize = 128;
+
+/// Errors: `version_incompatible` below [`ClusterMeta::PROJECTS_LEVEL`].
+pub fn check_projects_level(view: &View) -> Result<(), UserError> {
+    let text = "a node runs a version without project files, secrets, volume commands, placement rules and services that end: upgrade every node first";
+    view.cluster()
+        .is_some_and(ClusterMeta::has_projects)
+        .then_some(())
+        .ok_or_else(|| UserError::new(ErrorCode::VersionIncompatible, text))
+}
+
+/// Errors: `secret_not_found`.
+pub fn find_secret<'a>(view: &'a View, name: &SecretName) -> Result<&'a Secret, UserError> {
+    let text = || format!("the cluster has no secret {name}; `jaco secret set {name}` makes it");
+    view.get(name.as_str()).ok_or_else(|| UserError::new(ErrorCode::SecretNotFound, text()).with("secret", name))
+}
+
+pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    if spec.needs_projects_level() {
+        check_projects_level(view)?;
+    }
+    for name in spec.external_secrets() {
+        find_secret(view, name)?;
+        transaction.check_unchanged::<Secret>(name.as_str(), view.version::<Secret>(name.as_str()));
+    }
+    Ok(())
+}
+
+/// Sets the labels that have a value, and removes the others.
+pub fn label_node(
+    transaction: &mut Transaction,
+    view: &View,
+    node: &Node,
+    changes: &BTreeMap<String, Option<String>>,
+) -> Result<(), UserError> {
+    let mut node = node.clone();
+    for (name, value) in changes {
+        node.labels.remove(name);
+        node.labels.extend(value.clone().map(|value| (name.clone(), value)));
+    }
+    let is_plain = |text: &str| {
+        (1..=MAX_LABEL_BYTES).contains(&text.len())
+            && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-/".contains(c))
+    };
+    if node.labels.len() > MAX_LABELS || !node.labels.iter().all(|(name, value)| is_plain(name) && is_plain(value)) {
+        let text = format!(
+            "a node has at most {MAX_LABELS} labels, whose names and values have 1 to {MAX_LABEL_BYTES} letters, digits, `.`, `_`, `-` and `/`"
+        );
+        return Err(UserError::new(ErrorCode::ValidationFailed, text));
+    }
+    let key = node.id.to_string();
+    transaction.audit("node_label", [("hostname", node.hostname.to_string())]);
+    transaction.check_unchanged::<Node>(key.as_str(), view.version::<Node>(&key)).put(node);
+    Ok(())
+}

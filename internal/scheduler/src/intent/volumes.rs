@@ -1,0 +1,210 @@
+//! Plans the move of a volume to another node, and chooses the node of a one-off container.
+
+use std::collections::BTreeSet;
+
+use jaco_state::{Transaction, View};
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, Placement, ReplicaDesired,
+    ReplicaObserved, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeName, store_key,
+};
+
+use crate::affinity::engine_name;
+use crate::cluster::Cluster;
+use crate::data::own_key;
+use crate::dependencies::companions;
+use crate::facts::Facts;
+
+/// Everything that goes to the new node with a volume: the services that mount it, their other volumes, and so on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VolumeMove {
+    deployment: DeploymentName,
+    from: NodeId,
+    to: NodeId,
+    /// The volumes, by their names in the engine.
+    pub volumes: BTreeSet<String>,
+    /// The services whose replicas on the old node move.
+    pub services: BTreeSet<ServiceName>,
+    /// Their keys in [`RevisionCounter::data_nodes`].
+    data_keys: BTreeSet<String>,
+}
+
+fn conflict(text: String) -> UserError {
+    UserError::new(ErrorCode::Conflict, text)
+}
+
+/// The services that are tied to a volume, directly or through each other.
+fn tied_services(spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
+    let mut waiting: Vec<_> = spec.services.iter().filter(|(_, service)| spec.mounts_volume(service, volume)).collect();
+    let mut tied: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
+    while let Some((name, service)) = waiting.pop() {
+        for (other_name, other) in &spec.services {
+            let shares_volume =
+                || service.container.volumes().any(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
+            if !tied.contains(other_name)
+                && (shares_volume() || companions(service).contains(other_name) || companions(other).contains(name))
+            {
+                tied.insert(other_name.clone());
+                waiting.push((other_name, other));
+            }
+        }
+    }
+    tied
+}
+
+/// Why a service cannot follow its volumes to this node.
+fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node) -> Option<String> {
+    let is_pinned = match service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement) {
+        Placement::Spread | Placement::Pack => false,
+        Placement::Hosts(hosts) => !hosts.contains(&to.hostname),
+        Placement::Global => true,
+    };
+    let lacks =
+        |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
+    let mut volumes = service.container.volumes().filter_map(|key| spec.volumes.get(key));
+    let reasons = [
+        (
+            is_pinned || service.node_rules.unmet_by(to).is_some(),
+            "its placement does not allow that node; apply one that allows both nodes first",
+        ),
+        (
+            service.container.mounts.iter().any(|mount| matches!(mount, Mount::Bind { read_only: false, .. })),
+            "it writes to a path of its node",
+        ),
+        (spec.host_paths(service).any(lacks), "that node lacks a path that it mounts"),
+        (
+            volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()),
+            "it has a volume that is external or has driver_opts",
+        ),
+        (spec.fixed_subnets_of(service).next().is_some(), "its network has a fixed subnet"),
+    ];
+    reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason.to_owned())
+}
+
+impl VolumeMove {
+    /// The active spec that a volume belongs to.
+    pub fn owner<'a>(view: &'a View, volume: &str) -> Option<&'a DeploymentSpec> {
+        let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+        specs.find(|spec| spec.volumes.iter().any(|(key, own)| !own.external && spec.engine_volume(key) == volume))
+    }
+
+    /// Errors: `conflict` when the move would lose data or leave a replica without a node.
+    pub fn plan(view: &View, volume: &str, from: NodeId, to: &Node) -> Result<Self, UserError> {
+        let unused = || {
+            conflict(format!(
+                "no replica has its data in {volume} on that node; `jaco volume list` shows where the volume is in use"
+            ))
+        };
+        let spec = VolumeMove::owner(view, volume).ok_or_else(unused)?;
+        if !Cluster::new(view, &Default::default(), &Facts::default()).get(to.id).is_some_and(|node| node.eligible) {
+            return Err(conflict(format!("{} takes no replicas now; see `jaco node list`", to.hostname)));
+        }
+        let services = tied_services(spec, volume);
+        let (mut volumes, mut data_keys) = (BTreeSet::new(), BTreeSet::new());
+        for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
+            if let Some(reason) = obstacle(view, spec, service, to) {
+                return Err(conflict(format!("service {name} cannot move to {}: {reason}", to.hostname)));
+            }
+            volumes.extend(service.container.volumes().map(|key| spec.engine_volume(key)));
+            data_keys.extend(service.container.volumes().flat_map(|key| data_keys_of(spec, name, key)));
+        }
+        let planned = VolumeMove { deployment: spec.name.clone(), from, to: to.id, volumes, services, data_keys };
+        if planned.has_data_on(view, to.id) {
+            return Err(conflict(format!("{} has data in {volume} already", to.hostname)));
+        }
+        if !planned.has_data_on(view, from) {
+            return Err(unused());
+        }
+        planned.check_replicas(view, spec).map(|()| planned)
+    }
+
+    fn replicas_on<'a>(&self, view: &'a View, node: NodeId) -> impl Iterator<Item = &'a ReplicaDesired> {
+        view.on_node::<ReplicaDesired>(node)
+            .filter(|replica| replica.deployment == self.deployment && self.services.contains(&replica.service))
+    }
+
+    fn has_data_on(&self, view: &View, node: NodeId) -> bool {
+        let counter = view.get::<RevisionCounter>(self.deployment.as_str());
+        let mut nodes =
+            self.data_keys.iter().filter_map(|key| counter?.data_nodes.get(key)).flat_map(|nodes| nodes.values());
+        nodes.any(|known| *known == node)
+    }
+
+    fn check_replicas(&self, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+        for replica in self.replicas_on(view, self.from) {
+            if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| observed.has_anonymous_volumes) {
+                return Err(conflict(format!(
+                    "{} also has data in a volume without a name, or in a project file, which a move would lose; put it into a named volume",
+                    replica.id
+                )));
+            }
+            if spec.services.get(&replica.service).is_none_or(|service| service.hash() != replica.spec_hash) {
+                return Err(conflict(format!("{} is being replaced; try again when the rollout is over", replica.id)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that the data is on the new node, and deletes the replicas. The scheduler creates them again beside their data.
+    pub fn transaction(&self, view: &View, actor: &str) -> Transaction {
+        let (mut transaction, name) = (Transaction::new(actor), self.deployment.as_str());
+        transaction.check_unchanged::<Deployment>(name, view.version::<Deployment>(name));
+        transaction.check_unchanged::<RevisionCounter>(name, view.version::<RevisionCounter>(name));
+        if let Some(mut counter) = view.get::<RevisionCounter>(name).cloned() {
+            let nodes = counter
+                .data_nodes
+                .iter_mut()
+                .filter(|(key, _)| self.data_keys.contains(*key))
+                .flat_map(|(_, nodes)| nodes.values_mut());
+            nodes.filter(|node| **node == self.from).for_each(|node| *node = self.to);
+            transaction.put(counter);
+        }
+        for replica in self.replicas_on(view, self.from) {
+            transaction.delete::<ReplicaDesired>(replica.id.as_str());
+        }
+        transaction
+    }
+}
+
+/// The service's own entry for a volume, and the common one.
+fn data_keys_of(spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> [String; 2] {
+    let common = store_key(engine_name(spec, volume));
+    [own_key(&common, service), common]
+}
+
+/// The nodes where a service has, or will find, the data of a volume. This includes the data of stopped replicas.
+pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {
+    let counter = view.get::<RevisionCounter>(spec.name.as_str());
+    let nodes = data_keys_of(spec, service, volume).into_iter().find_map(|key| counter?.data_nodes.get(&key));
+    nodes.into_iter().flat_map(|nodes| nodes.values().copied()).collect()
+}
+
+/// The node for `jaco run`: that of the service's data, else one with a replica of it, else any that it may run on.
+pub fn one_off_node(
+    view: &View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+    service: &ServiceSpec,
+) -> Result<NodeId, UserError> {
+    if service.exclusive || !companions(service).is_empty() {
+        return Err(conflict(format!(
+            "service {name} is exclusive, or shares the namespaces or mounts of another; use `jaco exec`"
+        )));
+    }
+    let cluster = Cluster::new(view, &Default::default(), &Facts::default());
+    let excluded = crate::admission::excluded(view, &cluster, spec, service);
+    let replicas =
+        view.list::<ReplicaDesired>().filter(|replica| replica.deployment == spec.name && replica.service == *name);
+    let is_listed = |hostname| !matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(hostname));
+    let mut nodes = service
+        .container
+        .volumes()
+        .flat_map(|volume| data_nodes(view, spec, name, volume))
+        .chain(replicas.map(|replica| replica.node))
+        .chain(
+            cluster
+                .eligible()
+                .filter(|node| !excluded.contains_key(&node.id) && is_listed(node.hostname))
+                .map(|node| node.id),
+        );
+    nodes.next().ok_or_else(|| conflict(format!("no node can run service {name}; see `jaco status {}`", spec.name)))
+}

@@ -1,0 +1,128 @@
+//! Defines the records of cluster secrets and registry logins, and chooses the login for an image.
+
+use serde::{Deserialize, Serialize};
+
+use super::{SealedValue, SealedValues};
+use crate::name::SecretName;
+
+/// A value of `jaco secret set`. Compose files use it as an `external` secret or config.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Secret {
+    /// Its name.
+    pub name: SecretName,
+    /// The value, sealed in base64.
+    pub value: SealedValue,
+    /// As [`crate::SecretSpec::version`].
+    pub version: u64,
+    /// Time of the last change, milliseconds since the Unix epoch.
+    pub updated_at_ms: u64,
+}
+
+/// A login of `jaco registry login`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistryCredential {
+    /// `host[:port][/namespace…]`, as [`RegistryCredential::key_of`] writes it.
+    pub registry: String,
+    /// The user.
+    pub username: String,
+    /// The password or token.
+    pub password: SealedValue,
+    /// Time of the login, milliseconds since the Unix epoch.
+    pub updated_at_ms: u64,
+}
+
+impl SealedValues for Secret {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        vec![&self.value]
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        vec![&mut self.value]
+    }
+}
+
+impl SealedValues for RegistryCredential {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        vec![&self.password]
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        vec![&mut self.password]
+    }
+}
+
+const DOCKER_HUB: &str = "docker.io";
+const DOCKER_HUB_ALIASES: [&str; 4] =
+    ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com", "hub.docker.com"];
+
+fn host_of(key: &str) -> &str {
+    key.split('/').next().unwrap_or(key)
+}
+
+impl RegistryCredential {
+    /// The key of a registry as a user names it; `None` for a text that names none.
+    pub fn key_of(given: &str) -> Option<String> {
+        let lower = given.trim().to_ascii_lowercase();
+        let bare = lower.split(['?', '#']).next()?.rsplit("://").next()?.trim_end_matches('/');
+        let (host, path) = bare.split_at(host_of(bare).len());
+        let key = match (DOCKER_HUB_ALIASES.contains(&host), path) {
+            (true, "/v1" | "/v2") => DOCKER_HUB.to_owned(),
+            (true, _) => format!("{DOCKER_HUB}{path}"),
+            (false, _) => bare.to_owned(),
+        };
+        let is_plain = key.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/[]".contains(c));
+        (!host.is_empty() && key.len() <= 255 && is_plain).then_some(key)
+    }
+
+    /// The login with the longest path above the image. The only login of a host also covers its other paths.
+    pub fn for_image<'a>(all: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
+        let name = image.split('@').next()?;
+        let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
+        // This must be the engine's own rule. Otherwise a password could go to another host.
+        let is_host =
+            |first: &str| first == "localhost" || first.contains(|c: char| ".:".contains(c) || c.is_uppercase());
+        let repository = Self::key_of(&match name.split_once('/') {
+            Some((first, _)) if is_host(first) => name.to_owned(),
+            Some(_) => format!("{DOCKER_HUB}/{name}"),
+            None => format!("{DOCKER_HUB}/library/{name}"),
+        })?;
+        let of_host: Vec<&Self> = all.filter(|login| host_of(&login.registry) == host_of(&repository)).collect();
+        let covers =
+            |login: &&Self| of_host.len() == 1 || format!("{repository}/").starts_with(&format!("{}/", login.registry));
+        of_host.iter().copied().filter(covers).max_by_key(|login| login.registry.len())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pull_takes_the_longest_path_and_never_the_login_of_another_host() {
+        let all =
+            ["https://index.docker.io/v1/", "R.example/a/", "r.example/a/b?x", "one.example:5000/team"].map(|given| {
+                RegistryCredential {
+                    registry: RegistryCredential::key_of(given).unwrap(),
+                    username: String::new(),
+                    password: SealedValue { epoch: 1, bytes: String::new() },
+                    updated_at_ms: 0,
+                }
+            });
+        for (image, key) in [
+            ("nginx:1", Some("docker.io")),
+            ("r.example/a/b:1@sha256:00", Some("r.example/a/b")),
+            ("r.example/a/bc", Some("r.example/a")),
+            ("r.example/ab", None),
+            ("one.example:5000/other", Some("one.example:5000/team")),
+            ("one.example/team/x", None),
+            ("Host/x", None),
+        ] {
+            assert_eq!(
+                RegistryCredential::for_image(all.iter(), image).map(|login| login.registry.as_str()),
+                key,
+                "{image}"
+            );
+        }
+        assert_eq!(RegistryCredential::key_of("user:password@r.example"), None);
+    }
+}

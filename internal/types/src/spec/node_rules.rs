@@ -1,0 +1,54 @@
+//! Defines `deploy.placement`: the nodes that a service may run on, and those that it prefers.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::serde_help::is_default;
+use crate::Node;
+
+/// The rules for the nodes of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRules {
+    /// A node must meet all of them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub constraints: Vec<Constraint>,
+    /// Labels over whose values the replicas are spread evenly, the most important first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub spread_over: Vec<String>,
+    /// Maximum number of replicas on one node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_replicas_per_node: Option<u32>,
+}
+
+/// A comparison such as `node.labels.disk == ssd`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Constraint {
+    /// The label that is compared; `None` for the host name.
+    pub label: Option<String>,
+    /// `==` or `!=`.
+    pub equals: bool,
+    /// Letter case does not count, as in Swarm.
+    pub value: String,
+}
+
+impl NodeRules {
+    /// The first constraint that the node does not meet.
+    pub fn unmet_by(&self, node: &Node) -> Option<&Constraint> {
+        self.constraints.iter().find(|constraint| {
+            let actual = match &constraint.label {
+                Some(label) => node.labels.get(label).map(String::as_str),
+                None => Some(node.hostname.as_str()),
+            };
+            actual.is_some_and(|actual| actual.eq_ignore_ascii_case(&constraint.value)) != constraint.equals
+        })
+    }
+}
+
+impl fmt::Display for Constraint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = self.label.as_ref().map_or("hostname".to_owned(), |label| format!("labels.{label}"));
+        write!(f, "node.{subject} {} {}", if self.equals { "==" } else { "!=" }, self.value)
+    }
+}

@@ -1,0 +1,37 @@
+//! `node label`: shows and changes the labels of a node.
+
+use jaco_proto::v1::NodeLabelsRequest;
+use jaco_types::{ErrorCode, UserError};
+
+use super::SHORT;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::view::simple::Listing;
+
+pub async fn run(hostname: &str, changes: &[String], invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let mut request = NodeLabelsRequest { hostname: hostname.to_owned(), ..Default::default() };
+    for change in changes {
+        match (change.split_once('='), change.strip_suffix('-')) {
+            (Some((name, value)), _) => drop(request.set.insert(name.to_owned(), value.to_owned())),
+            (None, Some(name)) => request.remove.push(name.to_owned()),
+            (None, None) => {
+                return Err(UserError::new(
+                    ErrorCode::Usage,
+                    format!("write {change}=VALUE to set the label, or {change}- to remove it"),
+                )
+                .into());
+            }
+        }
+    }
+    let (client, deadline) = (invocation.connect().await?, invocation.deadline(SHORT));
+    let answer = if changes.is_empty() {
+        client.node_labels(request, deadline).await
+    } else {
+        client.label_node(request, deadline).await
+    }?;
+    let rows = answer
+        .labels
+        .into_iter()
+        .map(|(name, value)| (serde_json::json!({"name": name, "value": value}), [name, value]));
+    invocation.printer().show(&Listing::new("labels", ["LABEL", "VALUE"], rows))
+}

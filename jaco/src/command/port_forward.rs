@@ -1,0 +1,96 @@
+//! `port-forward`: leads TCP connections from a port of this machine to a container, through the API.
+
+use std::net::IpAddr;
+
+use clap::Args;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use jaco_proto::v1::exec_start::Action;
+use jaco_proto::v1::{ExecRequest, exec_request};
+use jaco_types::{ErrorCode, UserError};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::transfer::{PIECE, Transfer, local};
+use crate::view::simple::Sentence;
+
+/// The daemon allows an identity this many sessions. Further connections wait.
+const CONNECTIONS: usize = 8;
+
+/// Arguments of `port-forward`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// A replica's id, or a deployment or service, of which the first running replica is taken.
+    #[arg(value_name = "REPLICA|DEPLOYMENT[/SERVICE]")]
+    target: String,
+    /// The container's port, after the local one if that differs; 0 takes a free one.
+    #[arg(value_name = "[LOCAL:]PORT", value_parser = parse_ports)]
+    ports: (u16, u16),
+    /// The address to listen on.
+    #[arg(long, default_value = "127.0.0.1")]
+    address: IpAddr,
+}
+
+fn parse_ports(text: &str) -> Result<(u16, u16), String> {
+    let (here, there) = text.split_once(':').unwrap_or((text, text));
+    here.parse().ok().zip(there.parse().ok()).ok_or_else(|| "write 5432, or 15432:5432".to_owned())
+}
+
+pub async fn run(
+    Arguments { target, ports: (here, there), address }: &Arguments,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let start = || Transfer::start(&client, target, Action::ForwardPort((*there).into()), "", invocation);
+    // A wrong name must show now, and not at the first connection.
+    drop(start().await?);
+    let taken = |error| {
+        UserError::new(
+            ErrorCode::PortConflict,
+            format!("port {here} of this machine cannot be opened: {error}; choose another, as in 0:{there}"),
+        )
+    };
+    let listener = TcpListener::bind((*address, *here)).await.map_err(taken)?;
+    let address = listener.local_addr().map_err(taken)?;
+    invocation.printer().show(&Sentence::new(
+        format!("Forwarding {address} to {target}:{there}; Ctrl-C ends it."),
+        "address",
+        address,
+    ))?;
+    let mut connections = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < CONNECTIONS => {
+                let (stream, started) = (accepted.map_err(local)?.0, start());
+                connections.push(async move { relay(stream, started.await?).await });
+            }
+            Some(ended) = connections.next() => ended.unwrap_or_else(|error| invocation.warn(&error.message)),
+        }
+    }
+}
+
+async fn relay(stream: TcpStream, mut transfer: Transfer) -> Result<(), UserError> {
+    let ((mut reader, mut writer), input) = (stream.into_split(), transfer.input.take());
+    let send = async move {
+        let mut piece = vec![0; PIECE];
+        while let (Ok(count @ 1..), Some(input)) = (reader.read(&mut piece).await, &input) {
+            drop(
+                input.send(ExecRequest { message: Some(exec_request::Message::Input(piece[..count].to_vec())) }).await,
+            );
+        }
+        drop(input);
+        std::future::pending().await
+    };
+    let receive = async {
+        while let Some(piece) = transfer.next().await?
+            && writer.write_all(&piece).await.is_ok()
+        {}
+        Ok(())
+    };
+    tokio::select! {
+        ended = receive => ended,
+        never = send => never,
+    }
+}

@@ -1,0 +1,78 @@
+//! `registry`: manages the logins with which the nodes pull images.
+
+use std::io::IsTerminal;
+
+use clap::Subcommand;
+use jaco_proto::v1::{ListRequest, LoginRequest, RemoveRequest};
+use jaco_types::{ErrorCode, UserError};
+
+use super::SHORT;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::secret::read_value;
+use crate::text::timestamp;
+use crate::view::credentials;
+use crate::view::simple::Sentence;
+
+/// The commands below `registry`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Store a login for all nodes, or replace it.
+    Login {
+        /// A host, or a namespace on it: ghcr.io/acme.
+        registry: String,
+        /// The user.
+        #[arg(short, long)]
+        username: String,
+        /// Read the password from standard input.
+        #[arg(long)]
+        password_stdin: bool,
+    },
+    /// Remove a login.
+    Logout {
+        /// As at the login.
+        registry: String,
+    },
+    /// The logins, without their passwords.
+    #[command(alias = "ls")]
+    List,
+}
+
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    match command {
+        Command::Login { registry, username, password_stdin } => {
+            if !password_stdin && !std::io::stdin().is_terminal() {
+                return Err(UserError::new(
+                    ErrorCode::Usage,
+                    "there is no terminal to ask for the password; pass --password-stdin",
+                )
+                .into());
+            }
+            let password =
+                String::from_utf8_lossy(&read_value(None, "Password").await?).trim_end_matches(['\r', '\n']).to_owned();
+            let request =
+                LoginRequest { registry: registry.clone(), username: username.clone(), password, request_id: None };
+            let login = client.registry_login(request, invocation.deadline(SHORT)).await?;
+            let said = Sentence::new(
+                format!("Stored credential for {} (user {username})", login.registry),
+                "registry",
+                &login.registry,
+            );
+            invocation
+                .printer()
+                .show(&said.with("username", login.username).with("updated_at", timestamp(login.updated_at_ms)))
+        }
+        Command::Logout { registry } => {
+            let answer = client
+                .registry_logout(RemoveRequest { name: registry.clone(), request_id: None }, invocation.deadline(SHORT))
+                .await?;
+            let text =
+                format!("{} credential for {}", if answer.removed { "Removed" } else { "There is no" }, answer.name);
+            invocation.printer().show(&Sentence::new(text, "registry", &answer.name).with("removed", answer.removed))
+        }
+        Command::List => invocation
+            .printer()
+            .show(&credentials::logins(client.registry_list(ListRequest {}, invocation.deadline(SHORT)).await?.logins)),
+    }
+}

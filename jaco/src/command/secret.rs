@@ -1,0 +1,74 @@
+//! `secret`: manages the values that live in the cluster only.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use jaco_proto::v1::{ListRequest, RemoveRequest, SetSecretRequest};
+
+use super::NORMAL;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::secret::read_value;
+use crate::view::credentials;
+use crate::view::simple::Sentence;
+
+/// The commands below `secret`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Store a value, for secrets and configs with `external: true`.
+    #[command(alias = "create")]
+    Set(Value),
+    /// Replace the value of an existing secret, also in running containers.
+    Rotate(Value),
+    /// The names, and the deployments that use them.
+    #[command(alias = "ls")]
+    List,
+    /// Remove a secret that no deployment uses.
+    #[command(alias = "rm")]
+    Remove {
+        /// The secret.
+        name: String,
+    },
+}
+
+/// A secret, and where its value is.
+#[derive(Debug, Args)]
+pub struct Value {
+    /// The secret.
+    name: String,
+    /// The file with the value [default: standard input, or a prompt].
+    file: Option<PathBuf>,
+}
+
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    match command {
+        Command::Set(Value { name, file }) | Command::Rotate(Value { name, file }) => {
+            let value = read_value(file.clone(), "Value").await?;
+            let request = SetSecretRequest {
+                name: name.clone(),
+                value,
+                must_exist: matches!(command, Command::Rotate(_)),
+                request_id: None,
+            };
+            let restarted = client.secret_set(request, invocation.deadline(NORMAL)).await?.restarted;
+            let more = if restarted.is_empty() {
+                String::new()
+            } else {
+                format!(" Replacing its containers in {}.", restarted.join(", "))
+            };
+            invocation.printer().show(
+                &Sentence::new(format!("Stored the secret {name}.{more}"), "secret", name).with("restarted", restarted),
+            )
+        }
+        Command::List => invocation.printer().show(&credentials::secrets(
+            client.secret_list(ListRequest {}, invocation.deadline(NORMAL)).await?.secrets,
+        )),
+        Command::Remove { name } => {
+            client
+                .secret_remove(RemoveRequest { name: name.clone(), request_id: None }, invocation.deadline(NORMAL))
+                .await?;
+            invocation.printer().show(&Sentence::new(format!("Removed the secret {name}."), "secret", name))
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! `volume`: lists, backs up, restores, moves and removes the volumes of deployments.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use flate2::Compression;
+use flate2::bufread::MultiGzDecoder;
+use flate2::write::GzEncoder;
+use jaco_archive::at_path;
+use jaco_proto::v1::exec_start::Action;
+use jaco_proto::v1::volume_action::Verb;
+use jaco_proto::v1::{ListRequest, Volume, VolumeAction};
+use jaco_types::{ErrorCode, UserError};
+
+use super::NORMAL;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::transfer::{Transfer, local};
+use crate::view::simple::Sentence;
+use crate::view::volume::{self, name};
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// The commands below `volume`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// The volumes on all nodes, also those of deleted deployments.
+    #[command(alias = "ls")]
+    List,
+    /// One volume in detail.
+    Inspect(Choice),
+    /// Write a volume to a tar file. Its services stop meanwhile, unless one has `pre_backup`.
+    Backup {
+        #[command(flatten)]
+        volume: Choice,
+        /// The file, compressed if it ends in .gz; - is standard output.
+        file: PathBuf,
+    },
+    /// Replace the content of a volume by a tar file. Its services stop meanwhile.
+    Restore {
+        #[command(flatten)]
+        volume: Choice,
+        /// The file, plain or gzipped; - is standard input.
+        file: PathBuf,
+    },
+    /// Move a volume and its services. They stop only for the last changes.
+    #[command(alias = "mv")]
+    Move {
+        #[command(flatten)]
+        volume: Choice,
+        /// The new node.
+        #[arg(value_name = "NODE")]
+        to: String,
+    },
+    /// Delete a volume that no replica mounts, with its data.
+    #[command(alias = "rm")]
+    Remove(Choice),
+}
+
+/// A volume on one node.
+#[derive(Debug, Args)]
+pub struct Choice {
+    /// As `jaco volume list` names it: shop/db, or shop/./data.
+    volume: String,
+    /// Its node, if several have it.
+    #[arg(long, value_name = "NODE")]
+    node: Option<String>,
+}
+
+impl Choice {
+    /// With `prefers_used`, the only copy in use wins over those that a move has left behind.
+    fn find<'a>(&self, all: &'a [Volume], prefers_used: bool) -> Result<&'a Volume, UserError> {
+        let given = &self.volume;
+        let on_node = || {
+            all.iter().filter(|volume| self.node.as_ref().is_none_or(|node| node.eq_ignore_ascii_case(&volume.host)))
+        };
+        let wanted =
+            if all.iter().any(|volume| name(volume) == *given) { given.clone() } else { given.replacen('/', "/./", 1) };
+        let mut found: Vec<&Volume> =
+            on_node().filter(|volume| name(volume) == wanted || volume.engine_name == *given).collect();
+        if prefers_used && found.iter().any(|volume| !volume.services.is_empty()) {
+            found.retain(|volume| !volume.services.is_empty());
+        }
+        match found[..] {
+            [only] => Ok(only),
+            [] => Err(UserError::new(
+                ErrorCode::VolumeNotFound,
+                format!("there is no volume {given}; `jaco volume list` shows those there are"),
+            )),
+            _ => {
+                let hosts: Vec<&str> = found.iter().map(|volume| volume.host.as_str()).collect();
+                Err(UserError::new(
+                    ErrorCode::Usage,
+                    format!("{given} is on {}; choose one with --node", hosts.join(", ")),
+                ))
+            }
+        }
+    }
+}
+
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+    for (host, reason) in &listed.unanswered {
+        invocation.warn(&format!("the volumes of {host} are missing: {reason}"));
+    }
+    let start = async |choice: &Choice, verb: Verb, to: &str| {
+        let volume = choice.find(&listed.volumes, verb != Verb::Remove)?;
+        if choice.node.is_none()
+            && !listed.unanswered.is_empty()
+            && (volume.services.is_empty() || verb == Verb::Remove)
+        {
+            return Err(UserError::new(
+                ErrorCode::Usage,
+                format!(
+                    "a node that does not answer may have it too; pass `--node {}` if that copy is meant",
+                    volume.host
+                ),
+            ));
+        }
+        let action = Action::Volume(VolumeAction { verb: verb.into(), host: volume.host.clone(), to: to.to_owned() });
+        Ok((
+            name(volume),
+            &volume.host,
+            Transfer::start(&client, &volume.engine_name, action, &name(volume), invocation).await?,
+        ))
+    };
+    let done = |text: String, name: &str, host: &str| {
+        invocation.printer().show(&Sentence::new(text, "volume", name).with("host", host))
+    };
+    match command {
+        Command::List => invocation.printer().show(&volume::list(&listed.volumes)),
+        Command::Inspect(choice) => invocation.printer().show(&volume::detail(choice.find(&listed.volumes, true)?)),
+        Command::Backup { volume, file } if file == Path::new("-") => {
+            if io::stdout().is_terminal() {
+                return Err(
+                    UserError::new(ErrorCode::Usage, "an archive is not written to a terminal; name a file").into()
+                );
+            }
+            Ok(start(volume, Verb::Backup, "")
+                .await?
+                .2
+                .receive(|archive| write_archive(archive, io::stdout(), false))
+                .await?)
+        }
+        Command::Backup { volume, file } => {
+            let failed = |error| local(at_path(file)(error));
+            let partial =
+                tempfile::NamedTempFile::with_prefix_in(".jaco-backup", file.with_file_name("")).map_err(failed)?;
+            let (output, is_compressed) = (
+                partial.reopen().map_err(failed)?,
+                file.extension().is_some_and(|ending| ending == "gz" || ending == "tgz"),
+            );
+            let (name, host, transfer) = start(volume, Verb::Backup, "").await?;
+            transfer
+                .receive(move |archive| write_archive(archive, &output, is_compressed).and_then(|()| output.sync_all()))
+                .await?;
+            partial.persist(file).map_err(|error| failed(error.error))?;
+            done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host)
+        }
+        Command::Restore { volume, file } => {
+            let mut archive = open_archive(file).map_err(at_path(file)).map_err(local)?;
+            let (name, host, transfer) = start(volume, Verb::Restore, "").await?;
+            transfer.send(move |output| io::copy(&mut archive, output).map(drop)).await?;
+            done(format!("Restored {name} on {host}."), &name, host)
+        }
+        Command::Move { volume, to } => {
+            let (name, host, mut transfer) = start(volume, Verb::Move, to).await?;
+            transfer.next().await?;
+            done(
+                format!(
+                    "Moved {name} to {to}, where its services start now.\nThe old copy stays until `jaco volume remove {name} --node {host}`."
+                ),
+                &name,
+                to,
+            )
+        }
+        Command::Remove(volume) => {
+            let (name, host, mut transfer) = start(volume, Verb::Remove, "").await?;
+            transfer.next().await?;
+            done(format!("Removed {name} from {host}."), &name, host)
+        }
+    }
+}
+
+fn write_archive(archive: &mut dyn Read, mut output: impl Write, is_compressed: bool) -> io::Result<()> {
+    if !is_compressed {
+        return io::copy(archive, &mut output).and_then(|_| output.flush());
+    }
+    let mut compressed = GzEncoder::new(output, Compression::fast());
+    io::copy(archive, &mut compressed).and_then(|_| compressed.try_finish())
+}
+
+fn open_archive(path: &Path) -> io::Result<Box<dyn Read + Send>> {
+    let input: Box<dyn Read + Send> =
+        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut input = BufReader::new(input);
+    Ok(if input.fill_buf()?.starts_with(&GZIP_MAGIC) { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) })
+}

@@ -1,0 +1,371 @@
+//! Looks at each path that a project mounts, and decides what it becomes in the cluster. `docs/concepts/volumes.md` has the rule.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::io::{ErrorKind, Read};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueHint};
+use jaco_manifest::project_paths::{below, normal, used_paths};
+use jaco_proto::v1::project_path::Found;
+use jaco_types::{DeploymentSpec, ErrorCode, MAX_SECRET_BYTES, ProjectMount, SecretSource, UserError};
+
+use super::manifest::Texts;
+use super::tree::{Blob, IgnoreFiles, Tree, pack_data};
+use crate::text::bytes;
+
+/// Files that only keep an empty directory in git.
+const PLACEHOLDERS: [&str; 5] = [".gitkeep", ".gitignore", ".keep", "README", "README.md"];
+const NAMED_FILES: usize = 3;
+
+/// The arguments about the paths of the project.
+#[derive(Debug, Clone, Default, Args)]
+pub struct PathChoices {
+    /// Copy this directory of live data to the cluster, once.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    copy_data: Vec<String>,
+    /// Leave this directory's data behind; deletes nothing.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    empty_data: Vec<String>,
+    /// Also send files from outside of the project.
+    #[arg(long)]
+    allow_outside: bool,
+    /// Limit of all project files together [default: 64].
+    #[arg(long, value_name = "MIB")]
+    files_limit: Option<u32>,
+}
+
+/// What an apply sends besides the two texts.
+#[derive(Default)]
+pub struct Survey {
+    pub paths: BTreeMap<String, Found>,
+    pub blobs: Vec<Blob>,
+    pub secrets: BTreeMap<String, Vec<u8>>,
+    /// Each path with what it becomes.
+    pub plan: Vec<(String, String)>,
+    pub errors: Vec<UserError>,
+}
+
+/// The folders of this machine that running containers mount, each with the container's name.
+pub type LocalMounts = Vec<(PathBuf, String)>;
+
+/// Asks the local engine; a machine without one has no containers.
+pub fn local_mounts() -> LocalMounts {
+    let listed =
+        std::process::Command::new("docker").args(["ps", "--no-trunc", "--format", "{{.Names}} {{.Mounts}}"]).output();
+    let text = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let mounts = text
+        .lines()
+        .filter_map(|line| line.split_once(' '))
+        .flat_map(|(name, mounts)| mounts.split(',').map(move |source| (Path::new(source), name)));
+    mounts
+        .filter(|(source, _)| source.is_absolute())
+        .filter_map(|(source, name)| Some((source.canonicalize().ok()?, name.to_owned())))
+        .collect()
+}
+
+fn invalid(path: &str, text: impl Display) -> UserError {
+    UserError::new(ErrorCode::ProjectFileInvalid, format!("{path}: {text}")).with("path", path)
+}
+
+/// Whether a missing path was meant to be a file. Docker would make a directory there, and the program would fail in some obscure way.
+fn is_named_like_a_file(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    let is_ending = |ending: &str| {
+        ending != "d" && ending.starts_with(char::is_alphabetic) && ending.chars().all(char::is_alphanumeric)
+    };
+    Path::new(name).extension().and_then(|ending| ending.to_str()).is_some_and(is_ending)
+        || [".env", "htpasswd", "Caddyfile", "Corefile", "crontab", "authorized_keys"]
+            .iter()
+            .any(|known| name.ends_with(known))
+        || (name.starts_with('.') && name.ends_with("rc"))
+}
+
+struct Surveyor<'a> {
+    choices: &'a PathChoices,
+    /// The compose file's folder.
+    base: PathBuf,
+    /// The git working tree around it, or else the folder itself.
+    root: PathBuf,
+    git: Option<IgnoreFiles>,
+    excluded: IgnoreFiles,
+    /// The directories that become volumes.
+    volumes: BTreeSet<PathBuf>,
+    /// The files of secrets, which no directory takes along in clear.
+    secret_files: BTreeSet<PathBuf>,
+    local_mounts: std::cell::LazyCell<LocalMounts>,
+    /// The trees to pack, once they are known to fit into the limit.
+    shipped: Vec<Shipment>,
+    survey: Survey,
+}
+
+struct Shipment {
+    path: String,
+    tree: Tree,
+    found: fn(String) -> Found,
+}
+
+/// Blocks while it reads the files.
+pub fn survey(
+    texts: &Texts,
+    spec: &DeploymentSpec,
+    choices: &PathChoices,
+    local_mounts: fn() -> LocalMounts,
+) -> Survey {
+    let base = Path::new(".").join(&texts.directory);
+    let base = base.canonicalize().unwrap_or(base);
+    let git_root = base.ancestors().find(|folder| folder.join(".git").exists());
+    let root = git_root.unwrap_or(&base).to_owned();
+    let mut surveyor = Surveyor {
+        choices,
+        git: git_root.map(|root| IgnoreFiles::new(".gitignore", root)),
+        excluded: IgnoreFiles::new(".jacoignore", &root),
+        base,
+        root,
+        volumes: BTreeSet::new(),
+        secret_files: BTreeSet::new(),
+        local_mounts: std::cell::LazyCell::new(local_mounts),
+        shipped: Vec::new(),
+        survey: Survey::default(),
+    };
+    let mut errors: Vec<UserError> = spec
+        .secrets
+        .iter()
+        .filter_map(|(key, secret)| surveyor.read_secret(key, &secret.source, texts).err())
+        .collect();
+    let paths = used_paths(spec);
+    let volumes: Vec<&str> = paths.keys().copied().filter(|path| surveyor.is_volume(path, &paths)).collect();
+    surveyor.volumes = volumes.iter().map(|path| surveyor.locate(path)).collect();
+    for given in choices
+        .copy_data
+        .iter()
+        .chain(&choices.empty_data)
+        .filter(|given| !volumes.iter().any(|path| surveyor.refers_to(given, path)))
+    {
+        errors.push(UserError::new(
+            ErrorCode::Usage,
+            format!("no service writes to a directory {given}; name it as the compose file does"),
+        ));
+    }
+    errors.extend(paths.keys().filter_map(|path| {
+        if volumes.contains(path) { surveyor.plan_volume(path) } else { surveyor.plan_files(path, &paths[path]) }.err()
+    }));
+    errors.extend(surveyor.pack_shipments().err());
+    Survey { errors, ..surveyor.survey }
+}
+
+impl Surveyor<'_> {
+    /// The path on this machine, with its links resolved if it exists.
+    fn locate(&self, path: &str) -> PathBuf {
+        let below_home = Path::new(path).strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
+        let absolute = below_home.unwrap_or_else(|| self.base.join(path));
+        absolute.canonicalize().unwrap_or(absolute)
+    }
+
+    /// As [`Self::locate`], for a path that is going to be read.
+    fn locate_allowed(&self, path: &str) -> Result<PathBuf, UserError> {
+        let absolute = self.locate(path);
+        match absolute.metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(invalid(path, "it does not exist; create the file, or the directory if it is one"))
+            }
+            Err(error) => Err(invalid(path, error)),
+            Ok(_) if absolute.starts_with(&self.root) || self.choices.allow_outside => Ok(absolute),
+            Ok(_) => Err(invalid(
+                path,
+                format!(
+                    "{} is outside of the project {}; --allow-outside sends it",
+                    absolute.display(),
+                    self.root.display()
+                ),
+            )),
+        }
+    }
+
+    /// Whether an argument names this path, as the compose file does or from the current folder.
+    fn refers_to(&self, given: &str, path: &str) -> bool {
+        normal(given) == path || Path::new(given).canonicalize().is_ok_and(|given| given == self.locate(path))
+    }
+
+    fn limit(&self) -> u64 {
+        u64::from(self.choices.files_limit.unwrap_or(64)) << 20
+    }
+
+    fn read_secret(&mut self, key: &str, source: &SecretSource, texts: &Texts) -> Result<(), UserError> {
+        let mut value = Vec::new();
+        match source {
+            SecretSource::Content | SecretSource::External(_) => return Ok(()),
+            SecretSource::Environment(name) => {
+                let unset =
+                    || invalid(key, format!("the variable {name} is not set; write it into .env, or pass `-e {name}`"));
+                value.extend(texts.variables.get(name).ok_or_else(unset)?.bytes());
+            }
+            SecretSource::File(path) => {
+                let absolute = Some(self.locate_allowed(path)?)
+                    .filter(|absolute| absolute.is_file())
+                    .ok_or_else(|| invalid(path, "a secret or config must be a regular file"))?;
+                std::fs::File::open(&absolute)
+                    .and_then(|file| file.take(MAX_SECRET_BYTES as u64 + 1).read_to_end(&mut value))
+                    .map_err(|error| invalid(path, error))?;
+                self.survey.plan.push((path.clone(), format!("sealed as {key}")));
+                self.secret_files.extend(key.starts_with("secrets.").then_some(absolute));
+            }
+        }
+        if self.survey.secrets.values().map(Vec::len).sum::<usize>() + value.len() > MAX_SECRET_BYTES {
+            let text = format!(
+                "{key}: secrets and configs together may have {}; mount large files under `volumes` with `:ro`",
+                bytes(MAX_SECRET_BYTES as u64)
+            );
+            return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+        }
+        self.survey.secrets.insert(key.to_owned(), value);
+        Ok(())
+    }
+
+    /// Whether the path is a directory that a service writes to, itself or through a directory above it.
+    fn is_volume(&self, path: &str, all: &BTreeMap<&str, Vec<&ProjectMount>>) -> bool {
+        let mut reaching = all
+            .iter()
+            .filter(|(outer, _)| **outer == path || below(path, outer).is_some())
+            .flat_map(|(_, mounts)| mounts);
+        let mut names = all.get(path).into_iter().flatten().map(|mount| mount.target.as_str()).chain([path]);
+        reaching.any(|mount| !mount.read_only)
+            && self.locate(path).metadata().map_or_else(|_| !names.any(is_named_like_a_file), |found| found.is_dir())
+    }
+
+    fn list(&mut self, absolute: &Path) -> std::io::Result<Tree> {
+        if self.excluded.matches(absolute, absolute.is_dir()) {
+            return Err(std::io::Error::other(".jacoignore excludes it"));
+        }
+        Tree::list(absolute, &self.volumes, |path, is_directory| {
+            path.ends_with(".git") || self.secret_files.contains(path) || self.excluded.matches(path, is_directory)
+        })
+    }
+
+    fn ship(&mut self, path: &str, tree: Tree, found: fn(String) -> Found, becomes: &str) {
+        let size = match (tree.files().count(), bytes(tree.files().map(|(_, size)| size).fold(0, u64::saturating_add)))
+        {
+            (0, _) => String::new(),
+            (1, size) => format!(", {size}"),
+            (count, size) => format!(", {count} files, {size}"),
+        };
+        self.survey.plan.push((path.to_owned(), format!("{becomes}{size}")));
+        self.shipped.push(Shipment { path: path.to_owned(), tree, found });
+    }
+
+    fn plan_files(&mut self, path: &str, mounts: &[&ProjectMount]) -> Result<(), UserError> {
+        let absolute = self.locate_allowed(path)?;
+        let tree = self.list(&absolute).map_err(|error| invalid(path, error))?;
+        match (absolute.is_dir(), mounts.iter().all(|mount| mount.read_only)) {
+            (true, _) => self.ship(path, tree, Found::Directory, "project files"),
+            (false, true) => self.ship(path, tree, Found::File, "project file"),
+            (false, false) => self.ship(path, tree, Found::File, "project file, a copy for each replica"),
+        }
+        Ok(())
+    }
+
+    fn plan_volume(&mut self, path: &str) -> Result<(), UserError> {
+        let is_in = |given: &[String]| given.iter().any(|given| self.refers_to(given, path));
+        let (found, becomes) = match (is_in(&self.choices.copy_data), is_in(&self.choices.empty_data)) {
+            (true, true) => {
+                return Err(UserError::new(ErrorCode::Usage, format!("{path} has both --copy-data and --empty-data")));
+            }
+            (true, false) => self.copy_data(path)?,
+            (false, true) => (Found::EmptiedData(true), "volume, without this machine's data".to_owned()),
+            // A link without a target may lead to a disk that is not mounted.
+            (false, false)
+                if self.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) =>
+            {
+                (Found::Nothing(true), "volume".to_owned())
+            }
+            (false, false) => match self.seed_unless_live(&self.locate_allowed(path)?) {
+                Ok(tree) => {
+                    let becomes = if tree.files().next().is_none() { "volume" } else { "seeded volume" };
+                    self.ship(path, tree, Found::Seed, becomes);
+                    return Ok(());
+                }
+                Err(why) => {
+                    (Found::LiveData(format!("it looks like live data, as {why}")), format!("not sent, as {why}"))
+                }
+            },
+        };
+        self.survey.plan.push((path.to_owned(), becomes));
+        self.survey.paths.insert(path.to_owned(), found);
+        Ok(())
+    }
+
+    /// The content of a directory that is written to, or why it is taken for live data.
+    fn seed_unless_live(&mut self, absolute: &Path) -> Result<Tree, String> {
+        let tree = self.list(absolute).map_err(|error| format!("it cannot be read ({error})"))?;
+        let content: Vec<PathBuf> = tree
+            .files()
+            .map(|(file, _)| file)
+            .filter(|file| !PLACEHOLDERS.iter().any(|name| file.ends_with(name)))
+            .collect();
+        let ignored = self.git.as_mut().map(|git| content.iter().filter(|file| git.matches(file, false)).count());
+        if content.is_empty() {
+            Ok(tree)
+        } else if ignored == Some(content.len()) {
+            Err("git ignores it".to_owned())
+        } else if tree.bytes() > self.limit() {
+            Err(format!("it has more than {} MiB ({})", self.limit() >> 20, self.largest(tree.files())))
+        } else if ignored == Some(0) {
+            // Files under version control are no database, whoever mounts them.
+            Ok(tree)
+        } else {
+            self.in_use(absolute).map_or(Ok(tree), Err)
+        }
+    }
+
+    /// Mounts above the project do not count: monitoring containers mount all of `/`.
+    fn in_use(&self, absolute: &Path) -> Option<String> {
+        let overlaps = |source: &Path| {
+            source.starts_with(absolute) || (absolute.starts_with(source) && source.starts_with(&self.root))
+        };
+        let (_, name) = self.local_mounts.iter().find(|(source, _)| overlaps(source))?;
+        Some(format!("the running container {name} mounts it (`docker compose down` stops it)"))
+    }
+
+    fn copy_data(&mut self, path: &str) -> Result<(Found, String), UserError> {
+        let absolute = self.locate_allowed(path)?;
+        if let Some(why) = self.in_use(&absolute) {
+            return Err(invalid(path, format!("it is not copied while {why}")));
+        }
+        let blob = pack_data(&absolute, &self.volumes, &self.secret_files).map_err(|error| invalid(path, error))?;
+        let planned =
+            (Found::CopiedData(blob.id.to_string()), format!("volume, copied once, {}", bytes(blob.id.bytes())));
+        self.survey.blobs.push(blob);
+        Ok(planned)
+    }
+
+    fn largest(&self, files: impl Iterator<Item = (PathBuf, u64)>) -> String {
+        let by_size: BTreeSet<_> = files.map(|(file, size)| (size, file)).collect();
+        let described = |(size, file): &(u64, PathBuf)| {
+            format!("{} {}", file.strip_prefix(&self.base).unwrap_or(file).display(), bytes(*size))
+        };
+        by_size.iter().rev().take(NAMED_FILES).map(described).collect::<Vec<_>>().join(", ")
+    }
+
+    fn pack_shipments(&mut self) -> Result<(), UserError> {
+        let total = self.shipped.iter().map(|shipment| shipment.tree.bytes()).fold(0, u64::saturating_add);
+        if total > self.limit() {
+            let largest = self.largest(self.shipped.iter().flat_map(|shipment| shipment.tree.files()));
+            let text = format!(
+                "the project's files have {} and the limit is {} MiB; the largest are {largest}; exclude some in .jacoignore, or raise --files-limit",
+                bytes(total),
+                self.limit() >> 20
+            );
+            return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", self.limit()));
+        }
+        for Shipment { path, tree, found } in &self.shipped {
+            let blob =
+                tree.pack((!self.choices.allow_outside).then_some(&self.root)).map_err(|error| invalid(path, error))?;
+            self.survey.paths.insert(path.clone(), found(blob.id.to_string()));
+            self.survey.blobs.push(blob);
+        }
+        Ok(())
+    }
+}

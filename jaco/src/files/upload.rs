@@ -1,0 +1,71 @@
+//! Sends the blobs of a project that the cluster lacks.
+
+use std::io::{Read, Seek, SeekFrom};
+use std::time::Duration;
+
+use jaco_client::Client;
+use jaco_proto::v1::{ApplyRequest, BlobList, BlobPiece};
+use jaco_types::{ErrorCode, UserError};
+
+use super::tree::Blob;
+use crate::invocation::Invocation;
+use crate::transfer::Meter;
+
+const PIECE_BYTES: u64 = 512 * 1024;
+/// The deadline of each call. The upload as a whole has none.
+const CALL: Duration = Duration::from_secs(60);
+
+/// Returns when a majority of the nodes has the blobs.
+pub async fn upload(
+    client: &Client,
+    mut blobs: Vec<Blob>,
+    apply: &ApplyRequest,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    if blobs.is_empty() {
+        return Ok(());
+    }
+    let all = BlobList { blobs: blobs.iter().map(|blob| blob.id.to_string()).collect() };
+    let lacking = client.lacking_blobs(all.clone(), invocation.deadline(CALL)).await?.blobs;
+    blobs.retain(|blob| lacking.iter().any(|id| id == blob.id.as_str()));
+    let mut meter = Meter::new("project files", invocation);
+    if !blobs.is_empty() {
+        // No file leaves this machine for a manifest that the cluster refuses.
+        client.apply(ApplyRequest { dry_run: true, ..apply.clone() }, invocation.deadline(CALL)).await?;
+        meter.show("sending", 0);
+    }
+    for blob in &mut blobs {
+        match send(client, blob, &mut meter, invocation).await {
+            // After a power cut the node may have had a damaged beginning. It has dropped that now.
+            Err(error) if error.code == ErrorCode::DigestMismatch => send(client, blob, &mut meter, invocation).await?,
+            sent => sent?,
+        }
+    }
+    while !client.replicate_blobs(all.clone(), invocation.deadline(CALL)).await?.done {
+        meter.show("copying to other nodes", 0);
+    }
+    meter.finish();
+    Ok(())
+}
+
+async fn send(
+    client: &Client,
+    blob: &mut Blob,
+    meter: &mut Meter,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    let mut offset = 0;
+    while offset < blob.id.bytes() {
+        let mut data = Vec::new();
+        let read = blob
+            .content
+            .seek(SeekFrom::Start(offset))
+            .and_then(|_| blob.content.by_ref().take(PIECE_BYTES).read_to_end(&mut data));
+        meter.add(read.map_err(|error| UserError::internal("a temporary file cannot be read", error))?);
+        offset = client
+            .write_blob(BlobPiece { blob: blob.id.to_string(), offset, data }, invocation.deadline(CALL))
+            .await?
+            .offset;
+    }
+    Ok(())
+}

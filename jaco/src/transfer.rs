@@ -1,0 +1,205 @@
+//! Carries bytes between blocking code and a session with the daemon, and shows how far that is.
+
+use std::io::{self, BufWriter, Cursor, Read, Write};
+use std::time::{Duration, Instant};
+
+use jaco_client::{Client, Events};
+use jaco_proto::v1::exec_request::Message;
+use jaco_proto::v1::exec_response::Event;
+use jaco_proto::v1::exec_start::Action;
+use jaco_proto::v1::{ExecRequest, ExecResponse, ExecStart, InputEnd};
+use jaco_types::{ErrorCode, UserError};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::failure::write_stderr;
+use crate::invocation::Invocation;
+use crate::terminal::stderr_screen;
+use crate::text::{bytes, one_line};
+
+pub const PIECE: usize = 64 * 1024;
+const START: Duration = Duration::from_secs(30);
+
+/// Runs blocking work in a thread that does not keep the program from ending.
+pub fn in_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, UserError>> {
+    let (sender, result) = oneshot::channel();
+    std::thread::spawn(move || drop(sender.send(work())));
+    async { result.await.map_err(|error| UserError::internal("a thread has failed", error)) }
+}
+
+/// The error for a file of this machine.
+pub fn local(error: impl std::fmt::Display) -> UserError {
+    UserError::new(ErrorCode::CopyFailed, error.to_string())
+}
+
+/// One line of progress. A pipe gets a new line for each stage, and every ten seconds.
+pub struct Meter {
+    /// `None`: nothing is shown.
+    subject: Option<String>,
+    doing: String,
+    bytes: u64,
+    shown_at: Option<Instant>,
+}
+
+impl Meter {
+    pub fn new(subject: &str, invocation: &Invocation<'_>) -> Self {
+        let subject =
+            (!subject.is_empty() && !invocation.is_quiet() && invocation.speaks_text()).then(|| subject.to_owned());
+        Meter { subject, doing: "copying".to_owned(), bytes: 0, shown_at: None }
+    }
+
+    pub fn show(&mut self, doing: &str, bytes: u64) {
+        self.bytes = bytes;
+        if std::mem::replace(&mut self.doing, doing.to_owned()) == doing { self.add(0) } else { self.print() }
+    }
+
+    pub fn add(&mut self, count: usize) {
+        self.bytes += count as u64;
+        let waited = self.shown_at.map_or(Duration::MAX, |at| at.elapsed());
+        if waited >= Duration::from_secs(10)
+            || (waited >= Duration::from_millis(200) && stderr_screen().is_some_and(|screen| screen.replaces))
+        {
+            self.print();
+        }
+    }
+
+    pub fn finish(&mut self) {
+        if self.shown_at.is_some() {
+            self.show("done", self.bytes);
+        }
+    }
+
+    fn print(&mut self) {
+        let Some(subject) = &self.subject else { return };
+        let amount = if self.bytes > 0 { format!(", {}", bytes(self.bytes)) } else { String::new() };
+        let line = one_line(&format!("{subject}: {}{amount}", self.doing));
+        let up = if self.shown_at.replace(Instant::now()).is_some() { "\x1b[1A\x1b[J" } else { "" };
+        match stderr_screen().filter(|screen| screen.replaces) {
+            Some(screen) => write_stderr(&format!("{up}{}", console::truncate_str(&line, screen.columns, "…"))),
+            None => write_stderr(&line),
+        }
+    }
+}
+
+/// An action of `Deploy.Exec`.
+pub struct Transfer {
+    /// The input ends when this is dropped.
+    pub input: Option<mpsc::Sender<ExecRequest>>,
+    answers: Events<ExecResponse>,
+    meter: Meter,
+}
+
+impl Transfer {
+    /// `subject` names it in the line of progress; an empty one means no such line.
+    pub async fn start(
+        client: &Client,
+        target: &str,
+        action: Action,
+        subject: &str,
+        invocation: &Invocation<'_>,
+    ) -> Result<Self, UserError> {
+        let start = ExecStart { target: target.to_owned(), action: Some(action), ..ExecStart::default() };
+        let (input, answers) = client.exec(start, invocation.deadline(START)).await?;
+        Ok(Transfer { input: Some(input), answers, meter: Meter::new(subject, invocation) })
+    }
+
+    /// The next piece of output; `None` when the action has succeeded. Cancelling loses nothing.
+    pub async fn next(&mut self) -> Result<Option<Vec<u8>>, UserError> {
+        loop {
+            match self
+                .answers
+                .next()
+                .await?
+                .ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the daemon ended the session"))?
+                .event
+            {
+                Some(Event::Stdout(piece)) => return Ok(Some(piece)),
+                Some(Event::Progress(progress)) => self.meter.show(&progress.doing, progress.bytes),
+                Some(Event::ExitCode(_)) => {
+                    self.meter.finish();
+                    return Ok(None);
+                }
+                Some(Event::Started(_) | Event::Stderr(_)) | None => {}
+            }
+        }
+    }
+
+    /// Gives the output to `read`, and waits for both to end.
+    pub async fn receive(
+        mut self,
+        read: impl FnOnce(&mut dyn Read) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), UserError> {
+        let (sender, pieces) = mpsc::channel(4);
+        let reading = in_thread(move || {
+            let mut reader = PieceReader(pieces, Cursor::default());
+            read(&mut reader).and_then(|()| io::copy(&mut reader, &mut io::sink()))
+        });
+        while let Some(piece) = self.next().await? {
+            self.meter.add(piece.len());
+            if sender.send(piece).await.is_err() {
+                break;
+            }
+        }
+        drop(sender);
+        reading.await?.map(drop).map_err(local)
+    }
+
+    /// Sends what `write` writes, and waits for the action's end. The input is declared whole only if `write` succeeds.
+    pub async fn send(
+        mut self,
+        write: impl FnOnce(&mut dyn Write) -> io::Result<()> + Send + 'static,
+    ) -> Result<(), UserError> {
+        let ((sender, mut pieces), input) =
+            (mpsc::channel(4), self.input.take().ok_or_else(|| local("the input has ended"))?);
+        let writing = in_thread(move || {
+            let mut writer = BufWriter::with_capacity(PIECE, PieceWriter(sender));
+            write(&mut writer).and_then(|()| writer.flush())
+        });
+        loop {
+            let next = async { (input.reserve().await, pieces.recv().await) };
+            let (room, piece) = tokio::select! {
+                biased;
+                ended = self.next() => return ended.map(drop),
+                next = next => next,
+            };
+            // When the daemon takes no more, its answer tells why.
+            let Ok(room) = room else { break };
+            let Some(piece) = piece else {
+                writing.await?.map_err(local)?;
+                room.send(ExecRequest { message: Some(Message::End(InputEnd { is_last: true })) });
+                break;
+            };
+            self.meter.add(piece.len());
+            room.send(ExecRequest { message: Some(Message::Input(piece)) });
+        }
+        drop(input);
+        self.next().await.map(drop)
+    }
+}
+
+struct PieceReader(mpsc::Receiver<Vec<u8>>, Cursor<Vec<u8>>);
+
+impl Read for PieceReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.1.position() == self.1.get_ref().len() as u64
+            && let Some(piece) = self.0.blocking_recv()
+        {
+            self.1 = Cursor::new(piece);
+        }
+        self.1.read(buffer)
+    }
+}
+
+struct PieceWriter(mpsc::Sender<Vec<u8>>);
+
+impl Write for PieceWriter {
+    fn write(&mut self, buffer: &[u8]) -> io::Result<usize> {
+        let piece = &buffer[..buffer.len().min(PIECE)];
+        self.0.blocking_send(piece.to_vec()).map(|()| piece.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,52 @@
+//! Formats volumes, and the plan for the paths of a project.
+
+use jaco_proto::v1::Volume;
+
+use super::simple::{Listing, Sentence, listed};
+use crate::text::one_line;
+
+/// The name by which commands take a volume.
+pub fn name(volume: &Volume) -> String {
+    one_line(&format!("{}/{}", volume.deployment, volume.source))
+}
+
+pub fn list(volumes: &[Volume]) -> Listing {
+    let row = |volume: &Volume| {
+        (serde_json::json!(detail(volume)), [name(volume), volume.host.clone(), listed(&volume.services)])
+    };
+    Listing::new("volumes", ["VOLUME", "NODE", "USED_BY"], volumes.iter().map(row))
+}
+
+pub fn detail(volume: &Volume) -> Sentence {
+    let Volume { engine_name, host, mountpoint, services, kept_files, .. } = volume.clone();
+    let lines = [
+        ("Volume:", &name(volume)),
+        ("Node:", &host),
+        ("Used by:", &listed(&services)),
+        ("In Docker:", &engine_name),
+        ("Directory:", &mountpoint),
+    ];
+    let mut text = lines.map(|(label, value)| format!("{label:<11}{}", one_line(value))).join("\n");
+    if !kept_files.is_empty() {
+        text += "\nChanged by a container, so not updated from the project:";
+        text.extend(kept_files.iter().map(|file| format!("\n  {}", one_line(file))));
+    }
+    Sentence::new(text, "volume", name(volume))
+        .with("host", host)
+        .with("services", services)
+        .with("engine_name", engine_name)
+        .with("mountpoint", mountpoint)
+        .with("kept_files", kept_files)
+}
+
+/// Each path with what it becomes.
+pub fn plan(paths: &[(String, String)]) -> String {
+    const WIDEST_COLUMN: usize = 30;
+    let width = paths.iter().map(|(path, _)| path.len()).max().unwrap_or_default().min(WIDEST_COLUMN);
+    let mut text = "Paths of the project:".to_owned();
+    text.extend(paths.iter().map(|(path, becomes)| format!("\n  {:<width$}  {}", one_line(path), one_line(becomes))));
+    if paths.iter().any(|(_, becomes)| becomes.starts_with("seeded")) {
+        text += "\nA seeded volume binds its replicas to their node; `:ro` would free them.";
+    }
+    text
+}

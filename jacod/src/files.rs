@@ -1,0 +1,89 @@
+//! Connects blobs with the other nodes, chooses the directories for files and secrets, and runs the loops that look after them.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_blobs::{BlobPeers, Blobs};
+use jaco_controlplane::wake_on_changes;
+use jaco_runtime::{FileOptions, Layout, Runtime};
+use jaco_state::{BoxFuture, Store};
+use jaco_task::{Backoff, LoopSpec, Supervisor, TaskContext, Wake};
+use jaco_types::{BlobId, Node, Part, UserError, store_key};
+
+use crate::config::Config;
+use crate::other_nodes::{OtherDaemons, unreachable};
+
+pub(crate) const FILE_LOOPS: [&str; 4] = ["files", "host-paths", "blobs", "blob-cleanup"];
+const TICK: Duration = Duration::from_secs(10);
+const PASS_LIMIT: Duration = Duration::from_secs(60);
+const CLEANUP_TICK: Duration = Duration::from_secs(600);
+
+impl BlobPeers for OtherDaemons {
+    fn read<'a>(&'a self, node: &'a Node, blob: &'a BlobId, offset: u64) -> BoxFuture<'a, Result<Vec<u8>, UserError>> {
+        Box::pin(
+            async move { self.client()?.read_blob(node, blob, offset).await.map_err(|error| unreachable(node, error)) },
+        )
+    }
+
+    fn fetch<'a>(&'a self, node: &'a Node, blobs: &'a [BlobId]) -> BoxFuture<'a, Result<(), UserError>> {
+        Box::pin(async move { self.client()?.fetch_blobs(node, blobs).await.map_err(|error| unreachable(node, error)) })
+    }
+}
+
+/// Secrets are beside the control socket, which is below /run unless the configuration says otherwise.
+pub(crate) fn layout(config: &Config) -> Layout {
+    let absolute = |path: PathBuf| std::path::absolute(&path).unwrap_or(path);
+    let secrets = match config.unix_socket.parent().filter(|folder| Layout::is_in_memory(folder)) {
+        Some(folder) => folder.join("secrets"),
+        None => Path::new("/dev/shm").join(format!("jaco-{}", store_key(&config.data_dir.to_string_lossy()))),
+    };
+    Layout { files: absolute(config.data_dir.join("files")), secrets: absolute(secrets) }
+}
+
+pub(crate) fn options(config: &Config, blobs: Arc<Blobs>) -> std::io::Result<FileOptions> {
+    // The kernel adds this ending after an upgrade has replaced the file.
+    let program = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").into();
+    Ok(FileOptions { layout: layout(config), program, blobs: Some(blobs) })
+}
+
+pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, blobs: &Arc<Blobs>) {
+    let [files, host_paths, fetching, cleanup] = FILE_LOOPS;
+    spawn_woken(supervisor, store, files, runtime, |runtime| Box::pin(runtime.tend_files()));
+    spawn_woken(supervisor, store, host_paths, runtime, |runtime| Box::pin(runtime.report_host_paths()));
+    spawn_woken(supervisor, store, fetching, blobs, |blobs| Box::pin(blobs.fetch_missing()));
+    let parts = (Arc::clone(runtime), Arc::clone(blobs));
+    supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_TICK), Wake::new(), move |context: TaskContext| {
+        let (runtime, blobs) = parts.clone();
+        let pass = async move {
+            // The runtime reports an engine that is away.
+            drop(runtime.remove_abandoned_helpers().await);
+            blobs.collect_garbage().await
+        };
+        async move { context.shutdown.run_until_cancelled(pass).await.unwrap_or(Ok(())) }
+    });
+}
+
+fn spawn_woken<T: Send + Sync + 'static>(
+    supervisor: &Supervisor,
+    store: &Arc<dyn Store>,
+    name: &str,
+    part: &Arc<T>,
+    pass: fn(&T) -> BoxFuture<'_, Result<(), UserError>>,
+) {
+    let (store, part) = (Arc::clone(store), Arc::clone(part));
+    let body = move |context: TaskContext| {
+        let part = Arc::clone(&part);
+        // The watchdog takes a long pass for a hung one. A pass that is cut off here goes on in the next.
+        async move {
+            let Ok(ended) = tokio::time::timeout(PASS_LIMIT, context.shutdown.run_until_cancelled(pass(&part))).await
+            else {
+                context.run_again_at(tokio::time::Instant::now());
+                return Ok(());
+            };
+            ended.unwrap_or(Ok(()))
+        }
+    };
+    let spec = LoopSpec::new(name, TICK).backoff(Backoff { max: TICK, ..Backoff::default() });
+    supervisor.spawn_woken_loop(spec, body, move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Files));
+}

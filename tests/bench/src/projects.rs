@@ -1,0 +1,94 @@
+//! Measures the apply of many small files beside `tar` over ssh, and the pause of a service while its volume moves.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use jaco_e2e::Project;
+use jaco_lab::{Host, Lab};
+
+use crate::Settings;
+use crate::hosts::{form, start_lab};
+use crate::network::{comparison, serve, shell, when_ready};
+use crate::report::{Bar, Figure, Report};
+
+const FILES: usize = 1_000;
+const LONG: Duration = Duration::from_secs(600);
+/// 32 files of 64 MiB. One of them changes 20 times a second, and a log has the time of each change.
+const WRITER: &str = r"
+services:
+  db:
+    image: jaco.test/web:1
+    pull_policy: never
+    init: true
+    volumes: [data:/data]
+    command: sh -c 'while sleep 0.05; do cat /proc/uptime | tee -a /data/log | dd of=/data/1 seek=$$RANDOM conv=notrunc 2>/dev/null; done'
+volumes: {data: }
+";
+
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    let Some(lab) = start_lab("(n) projects", 3, report)? else { return Ok(()) };
+    form(&lab)?;
+    applies(settings, &lab)?.into_iter().for_each(|figure| report.add(Figure { part: 'n', ..figure }));
+    report.add(Figure { part: 'n', ..moves(settings, lab.host(1))? });
+    Ok(())
+}
+
+/// Milliseconds that a script takes, without the way into the host.
+fn timed(host: &Host, script: &str) -> anyhow::Result<f64> {
+    Ok(shell(host, &format!("begin=$(date +%s%N); ({script}) >&2; echo $(($(date +%s%N) - begin))"))?
+        .trim()
+        .parse::<f64>()?
+        / 1e6)
+}
+
+fn applies(settings: &Settings, lab: &Lab) -> anyhow::Result<[Figure; 2]> {
+    let project =
+        Project::new("deployment: files", "services: {web: {image: x, volumes: [./site:/site:ro], scale: 0}}")?;
+    let (client, folder) = (lab.host(1), project.folder().display());
+    shell(
+        lab.host(2),
+        &format!("mkdir -p /run/sshd; cd {folder}; mkdir site copy; ssh-keygen -qt ed25519 -N '' -f key"),
+    )?;
+    let _server = serve(
+        lab.host(2),
+        &format!(
+            "/usr/sbin/sshd -De -f /dev/null -h {folder}/key -o AuthorizedKeysFile={folder}/key.pub -o StrictModes=no"
+        ),
+    )?;
+    let ssh = format!(
+        "ssh -F /dev/null -i {folder}/key -o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null {}",
+        lab.host(2).address()
+    );
+    when_ready(|| shell(client, &format!("{ssh} true")))?;
+    let (mut changed, mut unchanged, mut copied) = (Vec::new(), Vec::new(), Vec::new());
+    for round in 0..settings.rounds(7, 2) {
+        (0..FILES)
+            .try_for_each(|file| project.write(&format!("site/{file}"), &format!("{round} {file:04}\n").repeat(300)))?;
+        changed.push(timed(client, &format!("jaco apply {folder}"))?);
+        unchanged.push(timed(client, &format!("jaco apply {folder}"))?);
+        copied.push(timed(client, &format!("tar -C {folder} -c site | {ssh} tar -C {folder}/copy -x"))?);
+    }
+    Ok([
+        comparison("apply of 1,000 new files", "ms", &changed, ("tar over ssh", &copied), Some(Bar::RatioAtMost(1.5))),
+        comparison("apply without a change", "ms", &unchanged, ("tar over ssh", &copied), Some(Bar::AtMost(300.0))),
+    ])
+}
+
+fn moves(settings: &Settings, host: &Host) -> anyhow::Result<Figure> {
+    let inside = |script: &str| host.jaco_within(LONG, &["exec", "data", "sh", "-c", script])?.ok();
+    host.jaco_json(&["apply", &Project::new("deployment: data", WRITER)?.jaco(), "--wait"])?;
+    inside("for file in $(seq 32); do dd if=/dev/urandom of=/data/$file bs=1M count=64 conv=fsync; done")?;
+    let (mut pauses, mut copies) = (Vec::new(), Vec::new());
+    for _ in 0..settings.rounds(3, 1) {
+        let from = host.jaco_json(&["volume", "inspect", "data/data"])?["host"].as_str().context("no host")?.to_owned();
+        inside("rm /data/log")?;
+        let (begun, to) = (Instant::now(), if from == "host2" { "host3" } else { "host2" });
+        host.jaco_within(LONG, &["volume", "move", "data/data", to])?.ok()?;
+        copies.push(begun.elapsed().as_secs_f64());
+        let longest_gap =
+            "sleep 1; awk 'last && $1 - last > gap { gap = $1 - last } { last = $1 } END { print gap }' /data/log";
+        pauses.push(when_ready(|| inside(longest_gap))?.trim().parse()?);
+        host.jaco_json(&["volume", "remove", "data/data", "--node", &from])?;
+    }
+    Ok(comparison("downtime of a move of 2 GB", "s", &pauses, ("the whole copy", &copies), Some(Bar::RatioAtMost(0.1))))
+}

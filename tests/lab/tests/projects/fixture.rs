@@ -1,0 +1,72 @@
+//! Forms the cluster that all cases share, and runs scripts in the folders of projects.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use jaco_e2e::Shared;
+use jaco_lab::{DataDisk, Lab, LabOptions};
+use serde_json::Value;
+
+use crate::cluster::{Cluster, options};
+use crate::network::upgrade_engine;
+
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../projects");
+
+pub(crate) struct Fixture {
+    pub(crate) lab: Lab,
+    pub(crate) founded: Value,
+    /// A git working tree that all hosts see, with a folder for each project.
+    tree: tempfile::TempDir,
+}
+
+impl Shared for Fixture {
+    fn start() -> anyhow::Result<Self> {
+        let lab = Lab::start(LabOptions { data_disk: DataDisk::Ext4 { mib: 512 }, ..LabOptions::default() })?;
+        lab.build_web_image()?;
+        upgrade_engine(lab.host(2))?;
+        let (founded, tree) = (Cluster::form(&lab, 3)?.founded, tempfile::tempdir()?);
+        std::fs::create_dir(tree.path().join(".git"))?;
+        Ok(Fixture { lab, founded, tree })
+    }
+
+    fn evidence(&self) -> String {
+        self.lab.hosts().iter().map(|host| host.jacod().log_tail(5) + "\n").collect()
+    }
+
+    fn clear(&mut self) -> anyhow::Result<()> {
+        Ok(())
+    }
+}
+
+impl Fixture {
+    pub(crate) fn folder(&self, project: &str) -> PathBuf {
+        self.tree.path().join(project)
+    }
+
+    /// Runs a script with the functions of `common.sh` on a host.
+    pub(crate) fn script(&self, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
+        std::fs::create_dir_all(self.folder(project))?;
+        let script = format!("cd '{}'; . '{SOURCES}/common.sh'; {script}", self.folder(project).display());
+        self.lab.host(host).run_within(Duration::from_secs(300), &["bash", "-c", &script])?.ok().map(drop)
+    }
+
+    pub(crate) fn check(&self, project: &str) -> anyhow::Result<()> {
+        self.script(1, project, &format!("cp -r '{SOURCES}/{project}/.' .; . ./check.sh"))
+    }
+
+    /// Writes a compose file whose one service `web` has these further keys.
+    pub(crate) fn write_project(&self, project: &str, keys: &str, top: &str) -> anyhow::Result<()> {
+        std::fs::create_dir_all(self.folder(project))?;
+        let compose = format!("services: {{web: {{image: 'jaco.test/web:1', pull_policy: never, {keys}}}}}\n{top}");
+        Ok(std::fs::write(self.folder(project).join("compose.yml"), compose)?)
+    }
+
+    pub(crate) fn boot(&self, number: usize) -> anyhow::Result<()> {
+        self.lab.host(number).boot()?;
+        self.lab.host(number).start_jacod(&options()).map(drop)
+    }
+
+    pub(crate) fn settled(&self) -> anyhow::Result<()> {
+        Cluster { lab: &self.lab, founded: Value::Null }.settled(&[1, 2, 3])
+    }
+}

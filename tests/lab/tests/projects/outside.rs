@@ -1,0 +1,62 @@
+//! Tests with things that others have made: Debian's registry, and a public repository.
+
+use jaco_e2e::announce;
+
+use crate::fixture::Fixture;
+
+/// The user `ci` with the password `classified`.
+const HTPASSWD: &str = "ci:$2b$04$/an1xqp9NlfPe49yGxzLPeNfx.P7Z9dRPzAiJQk5vZcLABk6qCDZO";
+/// `JACO_REAL_PROJECT` may name a mirror of it.
+const REPOSITORY: &str = "https://github.com/vegasbrianc/prometheus";
+
+pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (address, folder) = (fixture.lab.host(1).address(), fixture.folder("private").display().to_string());
+    let (registry, image) = (format!("{address}:5000"), format!("{address}:5000/team/web:1"));
+    fixture.script(1, "private", &format!("
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:{address} -keyout key -out ca.crt
+        echo '{HTPASSWD}' >users
+        echo 'services: {{web: {{image: \"{image}\", deploy: {{mode: global}}}}}}' >compose.yml"))?;
+    let config = serde_json::json!({
+        "version": "0.1",
+        "storage": {"inmemory": {}},
+        "auth": {"htpasswd": {"realm": "test", "path": format!("{folder}/users")}},
+        "http": {"addr": ":5000", "tls": {"certificate": format!("{folder}/ca.crt"), "key": format!("{folder}/key")}},
+    });
+    std::fs::write(format!("{folder}/registry.yml"), config.to_string())?;
+    let _server = fixture.lab.host(1).spawn(&["docker-registry", "serve", &format!("{folder}/registry.yml")])?;
+    (1..=3).try_for_each(|host| {
+        fixture.script(host, "private", &format!("install -D ca.crt /etc/docker/certs.d/{registry}/ca.crt"))
+    })?;
+    fixture.script(1, "private", &format!("
+        soon docker --config . login -u ci -p classified {registry}
+        docker tag jaco.test/web:1 {image}; docker --config . push {image}; docker rmi {image}
+        refuses 'no basic auth credentials' apply
+        echo wrong | jaco registry login {registry} -u ci --password-stdin
+        echo classified | says 'for {registry}/team (user ci)' jaco registry login https://{registry}/team/ -u ci --password-stdin
+        soon says 'running running running' replicas web state
+        says Removed jaco registry logout {registry}; jaco registry logout unknown.test
+        test \"$(jaco registry list -q)\" = {registry}/team
+        jaco delete private"))
+}
+
+pub(crate) fn a_real_repository_starts_with_one_apply(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let source = std::env::var("JACO_REAL_PROJECT").unwrap_or(REPOSITORY.to_owned());
+    let cloned = std::process::Command::new("timeout")
+        .args(["120", "git", "clone", "--quiet", "--depth=1", &source])
+        .arg(fixture.folder("real"))
+        .status()?;
+    if !cloned.success() {
+        announce(&format!("SKIPPED a_real_repository_starts_with_one_apply: {source} cannot be cloned"));
+        return Ok(());
+    }
+    // An override file replaces the images. The repository's own files stay as they are.
+    fixture.script(1, "real", "
+        echo services: >docker-compose.override.yml
+        for service in prometheus node-exporter alertmanager cadvisor grafana; do
+            echo \"  $service: {image: 'jaco.test/web:1', pull_policy: never, entrypoint: start}\" >>docker-compose.override.yml
+        done
+        apply
+        inside prometheus 'cat /etc/prometheus/prometheus.yml' | cmp - prometheus/prometheus.yml
+        says 'hello from jaco' inside grafana 'wget -qO- prometheus:8080'
+        jaco delete real")
+}

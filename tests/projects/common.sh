@@ -1,0 +1,39 @@
+# Functions for the checks. The current folder is a copy of the project, and has the deployment's name.
+set -euo pipefail
+trap 'echo "failed: $BASH_COMMAND" >&2' ERR
+name=${PWD##*/}
+
+apply() { jaco apply --wait --timeout 40s "$@"; }
+inside() { jaco exec "$name/$1" sh -c "$2"; }
+replicas() { jaco status "$name/$1" -o json | jq -r "[.replicas[].$2] | sort | join(\" \")"; }
+
+# says PATTERN COMMAND…: the command succeeds, and prints the pattern.
+says() {
+    local output
+    output=$("${@:2}" 2>&1) && [[ $output == *$1* ]] || { echo "${*:2} did not say $1: $output" >&2; return 1; }
+}
+
+# refuses PATTERN COMMAND…: the command fails, and prints the pattern.
+refuses() {
+    local output
+    ! output=$("${@:2}" 2>&1) && [[ $output == *$1* ]] || { echo "${*:2} did not refuse with $1: $output" >&2; return 1; }
+}
+
+soon() {
+    local end=$((SECONDS + 40))
+    until "$@" 2>/dev/null; do ((SECONDS < end)) || { "$@"; return; }; sleep 0.2; done
+}
+
+# five_applies FILE SERVICE PATH DATA_SERVICE DATA_PATH
+# An edit of FILE must arrive at PATH. What was written to DATA_PATH must stay while ROUND replaces its container.
+five_applies() {
+    inside "$4" "echo precious >$5"
+    echo "soon says precious inside $4 'cat $5'" >.has-data.sh
+    for round in 1 2 3 4 5; do
+        echo "edit $round" >>"$1"
+        echo "ROUND=$round" >>.env
+        apply
+        says "edit $round" inside "$2" "cat $3"
+        says "precious*round $round" inside "$4" "cat $5; echo round \$ROUND"
+    done
+}

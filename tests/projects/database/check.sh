@@ -1,0 +1,36 @@
+mkdir -m 700 data; echo data >.gitignore; echo old >data/table; head -c 3M /dev/urandom >data/large; chown -R 999 data
+refuses 'data_choice_needed*--copy-data ./data*--empty-data ./data' apply
+docker run --detach --name local --network none --volume "$PWD/data:/data" jaco.test/web:1
+refuses 'docker compose down' apply --copy-data data
+docker rm --force local
+apply --copy-data data
+says 'old?999 700' inside db 'cat /data/table; stat -c "%u %a" /data'
+refuses 'in use already' apply --copy-data data
+five_applies init.sql db /init.sql db /data/table
+
+says 'services stopped' jaco volume backup database/data saved.tar.gz
+says precious tar -xOf saved.tar.gz table
+soon inside db 'echo later >/data/later'
+head -c 2M saved.tar.gz >cut.tar.gz
+refuses copy_failed jaco volume restore database/data cut.tar.gz
+soon says later inside db 'test "$(ls -A /data | wc -l)" = 4 && cat /data/later'
+jaco volume restore database/data saved.tar.gz
+soon says precious inside db 'test ! -e /data/later && cat /data/table'
+refuses 'mounts jaco_database_wal' jaco volume remove database/wal
+
+# Every host gets the data once, so it crosses from the oldest engine to the newest and back.
+first=$(replicas db host)
+for host in $(printf 'host%s\n' 1 2 3 | grep -v "$first") "$first"; do
+    rows=$(inside db 'wc -l </wal/rows')
+    jaco volume move database/data "$host"
+    soon says "$host" replicas db 'host'; soon says running replicas db state
+    says "$(md5sum <data/large)" inside db "test \$(wc -l </wal/rows) -gt $rows && awk '\$1 != NR { exit 1 }' /data/rows && md5sum </data/large"
+    [ "$host" = "$first" ] || left=$host
+done
+refuses 'choose one with --node' jaco volume remove database/wal
+jaco volume remove database/wal --node "$left"
+
+echo '{deployment: database, services: [{name: db, pre_backup: cp /data/table /data/dump}]}' >jaco.yaml
+apply
+jaco volume backup database/data - | says precious tar -xO dump
+test "$(replicas db restart_count)" = 0

@@ -1,0 +1,3 @@
+deployment: fleet
+services:
+  - { name: agent, on_secret_change: SIGHUP }
