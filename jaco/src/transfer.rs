@@ -203,3 +203,12 @@ impl Write for PieceWriter {
         Ok(())
     }
 }
+
+/// A finished copy is renamed into place, which must not replace something like `/dev/null` or `/dev/stdout`.
+pub fn check_replaceable(path: &std::path::Path) -> std::io::Result<()> {
+    if path.parent() == Some("/dev".as_ref()) || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
+    {
+        return Err(std::io::Error::other("it is no regular file"));
+    }
+    Ok(())
+}

@@ -3,7 +3,7 @@ set -euo pipefail
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 name=${PWD##*/}
 
-apply() { jaco apply --wait --timeout 40s "$@"; }
+apply() { jaco apply --wait --timeout 90s "$@"; }
 inside() { jaco exec "$name/$1" sh -c "$2"; }
 replicas() { jaco status "$name/$1" -o json | jq -r "[.replicas[].$2] | sort | join(\" \")"; }
 

@@ -143,7 +143,7 @@ pub(crate) fn is_copied_attribute(name: &str) -> bool {
 
 pub(crate) fn attributes(path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
     const LARGEST: usize = 64 * 1024;
-    if rustix::fs::llistxattr(path, &mut [0_u8; 0]).unwrap_or(0) == 0 {
+    if rustix::fs::llistxattr_query(path).unwrap_or(0) == 0 {
         return Ok(Vec::new());
     }
     let mut buffer = vec![0; LARGEST];

@@ -19,16 +19,23 @@ pub(crate) const UNPACKED: &str = ".jaco-restore-unpacked";
 /// The old content is gone, and the new one is being moved up.
 pub(crate) const MOVING: &str = ".jaco-restore-moving";
 
+/// An earlier restore must have been finished.
 pub(crate) fn restore(root: &Path, mut archive: impl Read) -> io::Result<()> {
-    finish(root)?;
+    remove_markers(root)?;
     let folder = root.join(UNPACKING);
     fs::create_dir(&folder)?;
     let unpacked = copy_metadata(root, &folder)
         .and_then(|()| tarball::unpack(&folder, &mut archive))
         // The sender ends the input properly only when its checksum was right.
         .and_then(|()| io::copy(&mut archive, &mut io::sink()))
-        .and_then(|_| fs::rename(&folder, root.join(UNPACKED)));
+        .and_then(|_| remove_markers(&folder))
+        .and_then(|()| fs::rename(&folder, root.join(UNPACKED)));
     unpacked.and(finish(root))
+}
+
+/// Folders of these names that a container or an archive has made would mislead [`finish`].
+fn remove_markers(folder: &Path) -> io::Result<()> {
+    [UNPACKING, UNPACKED, MOVING].iter().try_for_each(|name| remove(&folder.join(name)))
 }
 
 pub(crate) fn finish(root: &Path) -> io::Result<()> {

@@ -6,12 +6,14 @@ use std::path::{Component, Path, PathBuf};
 
 use tar::EntryType;
 
-use crate::directory::Directory;
+use crate::directory::{Directory, is_zero};
 use crate::entry::{Entry, EntryKind, at_path, if_present, invalid, open, walk};
 
 const ATTRIBUTE: &str = "SCHILY.xattr.";
 /// For values with a line break, which the library cannot read back.
 const HEX_ATTRIBUTE: &str = "JACO.xattr.";
+/// The placeholder for a name that is in a record of its own.
+const LONG_NAME: &str = "@LongLink";
 /// An archive ends with two blocks of zeros of this size.
 const TAR_BLOCK: usize = 512;
 
@@ -50,20 +52,27 @@ impl<W: Write> Packer<W> {
         header.set_gid(entry.gid.into());
         header.set_mtime(entry.modified.map_or(0, |(seconds, _)| seconds.max(1).unsigned_abs()));
         let path = if entry.path.is_empty() { Path::new(".") } else { Path::new(&entry.path) };
-        let path = if path.to_str().is_some() { path } else { self.add_raw_name(path)? };
-        match target {
-            Some(target) => self.0.append_link(&mut header, path, target),
-            None => self.0.append_data(&mut header, path, content.chain(io::repeat(0)).take(entry.size)),
+        // The library would tidy the target of a link, and fails on a long name that is not UTF-8.
+        if let Some(target) = target
+            && header.set_link_name_literal(target.as_encoded_bytes()).is_err()
+        {
+            self.add_long_name(EntryType::GNULongLink, target)?;
         }
+        let path = if path.to_str().is_some() {
+            path
+        } else {
+            self.add_long_name(EntryType::GNULongName, &entry.path)?;
+            Path::new(LONG_NAME)
+        };
+        self.0.append_data(&mut header, path, content.chain(io::repeat(0)).take(entry.size))
     }
 
-    /// Writes the name of the next entry as a record of its own, and returns a placeholder for its header. The library cannot do this for
-    /// a long name that is not UTF-8.
-    fn add_raw_name(&mut self, path: &Path) -> io::Result<&'static Path> {
-        let (mut header, name) = (tar::Header::new_gnu(), [path.as_os_str().as_encoded_bytes(), b"\0"].concat());
-        header.set_entry_type(EntryType::GNULongName);
+    /// Writes the name or the link target of the next entry as a record of its own.
+    fn add_long_name(&mut self, kind: EntryType, name: &std::ffi::OsStr) -> io::Result<()> {
+        let (mut header, name) = (tar::Header::new_gnu(), [name.as_encoded_bytes(), b"\0"].concat());
+        header.set_entry_type(kind);
         header.set_size(name.len() as u64);
-        self.0.append_data(&mut header, "@LongLink", &name[..]).map(|()| Path::new("@LongLink"))
+        self.0.append_data(&mut header, LONG_NAME, &name[..])
     }
 
     /// Ends the archive.
@@ -97,14 +106,23 @@ pub(crate) fn unpack(root: &Path, input: impl Read) -> io::Result<()> {
 
 /// Visits each entry of an archive with its content.
 pub(crate) fn read(input: impl Read, mut visit: impl FnMut(&Entry, &mut dyn Read) -> io::Result<()>) -> io::Result<()> {
-    let mut archive = tar::Archive::new(input);
+    let (mut archive, mut is_empty) = (tar::Archive::new(input), true);
     for found in archive.entries()? {
+        is_empty = false;
         let mut found = found.map_err(|_| invalid("this is no tar archive, or it is cut off"))?;
         let path: PathBuf = found.path()?.components().filter(|part| *part != Component::CurDir).collect();
         describe(&path, &mut found).and_then(|entry| visit(&entry, &mut found)).map_err(at_path(path))?;
     }
     // The library takes an input that ends between two entries for a whole archive. It has not read the second block of the end.
-    archive.into_inner().read_exact(&mut [0; TAR_BLOCK]).map_err(|_| invalid("the archive is cut off"))
+    let (mut rest, mut block) = (archive.into_inner(), [0; TAR_BLOCK]);
+    rest.read_exact(&mut block).map_err(|_| invalid("the archive is cut off"))?;
+    // It also takes any block of zeros for the end, such as the start of a disk image.
+    while is_zero(&block) && !is_empty {
+        if rest.read(&mut block)? == 0 {
+            return Ok(());
+        }
+    }
+    Err(invalid("this is no tar archive, or it is empty or damaged"))
 }
 
 fn describe(path: &Path, found: &mut tar::Entry<'_, impl Read>) -> io::Result<Entry> {

@@ -31,7 +31,7 @@ fn listing(root: &TempDir) -> String {
 #[test]
 fn a_restore_brings_back_owners_links_holes_attributes_and_odd_names() {
     let source = tree(
-        r"mkdir -m 2750 d; echo 1 >d/a; chown 70:71 d/a; ln d/a b; ln -s /etc l; mkfifo p; truncate -s 2M hole; touch -d 2001-01-01 d $(printf '\377%0200d' 1)",
+        r"mkdir -m 2750 d; echo 1 >d/a; chown 70:71 d/a; ln d/a b; ln -s /a//./b l; ln -s $(printf '%0200d' 1) long; mkfifo p; truncate -s 2M hole; touch -d 2001-01-01 d $(printf '\377%0200d' 1)",
     );
     let has_attribute =
         rustix::fs::setxattr(source.path().join("hole"), "user.a", b"1\n\0", rustix::fs::XattrFlags::empty()).is_ok();
@@ -55,6 +55,20 @@ fn a_restore_that_is_cut_off_anywhere_leaves_the_old_content_or_the_new() {
         restore::finish(crashed.path()).unwrap();
         assert_eq!(shell(&crashed, "ls -A"), "a\nb\n");
     }
+}
+
+#[test]
+fn neither_zeros_nor_false_markers_make_a_restore_lose_data() {
+    let whole = packed(&tree(&format!("mkdir -p {}/e; touch a b", restore::MOVING)));
+    let mut damaged = whole.clone();
+    damaged[512..1536].fill(0);
+    let target = tree(&format!("touch old; mkdir {}", restore::UNPACKED));
+    for wrong in [vec![0; 4096], damaged] {
+        assert!(restore::restore(target.path(), &wrong[..]).is_err());
+        assert_eq!(shell(&target, "ls -A"), "old\n");
+    }
+    restore::restore(target.path(), &whole[..]).unwrap();
+    assert_eq!(shell(&target, "ls -A"), "a\nb\n");
 }
 
 #[test]

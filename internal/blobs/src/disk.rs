@@ -17,6 +17,8 @@ pub const PIECE_BYTES: u64 = 512 * 1024;
 const PARTIAL: &str = "part";
 const UNUSED_RETENTION: Duration = Duration::from_hours(24);
 const PARTIAL_KEPT: Duration = Duration::from_hours(1);
+/// An upload that has paused this long gives way to another when the quota is used up.
+const PARTIAL_IDLE: Duration = Duration::from_secs(60);
 /// Each blob counts at least this much, so that the quota limits their number as well.
 const LEAST_BYTES: u64 = 256 * 1024;
 /// Blobs leave this much of the disk to the log.
@@ -144,10 +146,25 @@ impl BlobDisk {
         if fits { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }
 
+    /// A blob that is not whole yet counts with its announced size.
+    fn used_bytes(&self) -> u64 {
+        self.files().fold(0, |sum, (_, blob)| sum.saturating_add(blob.bytes().max(LEAST_BYTES)))
+    }
+
+    fn remove_idle_partials(&self) {
+        let age = |path: &Path| path.metadata().ok()?.modified().ok()?.elapsed().ok();
+        for (path, _) in self.files().filter(|(path, _)| path.extension().is_some() && age(path) > Some(PARTIAL_IDLE)) {
+            drop(fs::remove_file(path));
+        }
+    }
+
     fn open_partial(&self, blob: &BlobId, partial: &Path, quota: u64) -> Result<File, UserError> {
         let _admitting = self.admitting.lock().unwrap_or_else(PoisonError::into_inner);
         if !partial.exists() {
-            let used = self.files().fold(0_u64, |sum, (_, blob)| sum.saturating_add(blob.bytes().max(LEAST_BYTES)));
+            if self.used_bytes().saturating_add(blob.bytes().max(LEAST_BYTES)) > quota {
+                self.remove_idle_partials();
+            }
+            let used = self.used_bytes();
             if used.saturating_add(blob.bytes().max(LEAST_BYTES)) > quota {
                 let [used, wanted, limit] = [used, blob.bytes(), quota].map(|bytes| bytes.div_ceil(1 << 20));
                 let text = format!(

@@ -47,12 +47,15 @@ fn wrong_content_is_neither_stored_nor_served() {
 
 #[test]
 fn the_quota_counts_announced_sizes_and_the_number_of_blobs() {
-    let (_folder, disk) = disk();
+    let (folder, disk) = disk();
     let announce =
         |number, bytes, quota| disk.write(&BlobId::of([number; 32], bytes), 0, &[], quota).map_err(|error| error.code);
     assert_eq!(announce(0, u64::MAX, QUOTA), Err(ErrorCode::RequestTooLarge));
     assert_eq!(announce(0, 1 << 60, u64::MAX), Err(ErrorCode::DiskFull));
     assert_eq!((1..9).filter(|number| announce(*number, 1, QUOTA).is_ok()).count(), 4);
+    let abandoned = folder.path().join(format!("blobs/{}.part", BlobId::of([1; 32], 1)));
+    std::fs::File::open(abandoned).unwrap().set_modified(SystemTime::now() - Duration::from_secs(61)).unwrap();
+    assert_eq!((5..9).filter(|number| announce(*number, 1, QUOTA).is_ok()).count(), 1);
 }
 
 #[test]

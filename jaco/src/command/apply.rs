@@ -6,9 +6,10 @@ use jaco_types::UserError;
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::failure::Failure;
+use crate::files::local::local_mounts;
 use crate::files::manifest::{Texts, read};
 use crate::files::project::Selection;
-use crate::files::survey::{PathChoices, local_mounts, survey};
+use crate::files::survey::{PathChoices, survey};
 use crate::files::tree::Blob;
 use crate::files::upload::upload;
 use crate::invocation::Invocation;

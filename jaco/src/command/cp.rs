@@ -22,7 +22,7 @@ Examples:
 pub struct Arguments {
     /// A file or directory: PATH, or REPLICA|DEPLOYMENT[/SERVICE]:PATH.
     source: String,
-    /// The same. An existing directory gets the source as a child.
+    /// The same. An existing directory gets the source as a child, or the content of `SOURCE/.`.
     destination: String,
 }
 
@@ -40,7 +40,7 @@ pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Inv
             let name = Path::new(path)
                 .file_name()
                 .ok_or_else(|| UserError::new(ErrorCode::Usage, format!("{path} has no name to copy it by")))?;
-            let destination = if Path::new(destination).is_dir() {
+            let destination = if Path::new(destination).is_dir() && !path.ends_with("/.") {
                 Path::new(destination).join(name)
             } else {
                 PathBuf::from(destination)
@@ -64,7 +64,8 @@ pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Inv
                 .await?
                 .filter(|name| !name.is_empty())
                 .map(|name| PathBuf::from(&*String::from_utf8_lossy(&name)));
-            let name = asked.or(Path::new(source).file_name().map(PathBuf::from)).unwrap_or(".".into());
+            let own_name = Path::new(source).file_name().filter(|_| !source.ends_with("/."));
+            let name = asked.or(own_name.map(PathBuf::from)).unwrap_or(".".into());
             Ok(transfer.send(move |output| pack(&whole, &name, output)).await?)
         }
         (Some(_), Some(_)) | (None, None) => Err(UserError::new(
@@ -89,5 +90,6 @@ fn merge(from: &Path, to: &Path) -> io::Result<()> {
         return fs::read_dir(from)?
             .try_for_each(|child| child.and_then(|child| merge(&child.path(), &to.join(child.file_name()))));
     }
+    crate::transfer::check_replaceable(to)?;
     fs::rename(from, to)
 }

@@ -48,7 +48,8 @@ pub struct RunArguments {
 #[derive(Debug, Args)]
 struct Options {
     /// Pass standard input on.
-    #[arg(short, long)]
+    // `-T` is what compose users type before a pipe.
+    #[arg(short, long, short_alias = 'T')]
     interactive: bool,
     /// Run the command in a terminal.
     #[arg(short, long)]
@@ -101,6 +102,9 @@ async fn start(options: &Options, what: ExecStart, invocation: &Invocation<'_>) 
     let has_terminal = options.tty && (!options.interactive || io::stdin().is_terminal());
     if options.tty && !has_terminal {
         invocation.warn("standard input is no terminal, so the command gets none");
+    }
+    if !options.interactive && std::fs::metadata("/dev/stdin").is_ok_and(|input| input.is_file() && input.len() > 0) {
+        invocation.warn("standard input is a file, but only -i passes it on");
     }
     let start = ExecStart {
         stdin: options.interactive,

@@ -36,6 +36,7 @@ pub enum Command {
     /// Have this node join a cluster; its join token is in --token-file or JACO_JOIN_TOKEN, or it is --token.
     Join(JoinArguments),
     /// The nodes.
+    #[command(alias = "ls")]
     List,
     /// Show or change the labels that `deploy.placement` compares.
     Label {

@@ -147,6 +147,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         }
         Command::Backup { volume, file } => {
             let failed = |error| local(at_path(file)(error));
+            crate::transfer::check_replaceable(file).map_err(failed)?;
             let partial =
                 tempfile::NamedTempFile::with_prefix_in(".jaco-backup", file.with_file_name("")).map_err(failed)?;
             let (output, is_compressed) = (
@@ -171,7 +172,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             transfer.next().await?;
             done(
                 format!(
-                    "Moved {name} to {to}, where its services start now.\nThe old copy stays until `jaco volume remove {name} --node {host}`."
+                    "Moved {name} to {to}, with all other volumes of its services.\nThey start there now; a service that had completed runs again.\n`jaco volume list` shows the old copies. Remove each, for example:\n  jaco volume remove {name} --node {host}"
                 ),
                 &name,
                 to,
@@ -197,5 +198,12 @@ fn open_archive(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     let input: Box<dyn Read + Send> =
         if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     let mut input = BufReader::new(input);
-    Ok(if input.fill_buf()?.starts_with(&GZIP_MAGIC) { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) })
+    let mut archive: Box<dyn Read + Send> =
+        if input.fill_buf()?.starts_with(&GZIP_MAGIC) { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
+    // A wrong file must not stop the services.
+    let mut first = tar::Header::new_old();
+    if archive.read_exact(first.as_mut_bytes()).is_err() || first.cksum().is_err() {
+        return Err(io::Error::other("this is no tar archive, so nothing was changed"));
+    }
+    Ok(Box::new(io::Cursor::new(*first.as_bytes()).chain(archive)))
 }

@@ -13,6 +13,7 @@ use jaco_manifest::project_paths::{below, normal, used_paths};
 use jaco_proto::v1::project_path::Found;
 use jaco_types::{DeploymentSpec, ErrorCode, MAX_SECRET_BYTES, ProjectMount, SecretSource, UserError};
 
+use super::local::{LocalMounts, is_tracked};
 use super::manifest::Texts;
 use super::tree::{Blob, IgnoreFiles, Tree, pack_data};
 use crate::text::bytes;
@@ -47,24 +48,6 @@ pub struct Survey {
     /// Each path with what it becomes.
     pub plan: Vec<(String, String)>,
     pub errors: Vec<UserError>,
-}
-
-/// The folders of this machine that running containers mount, each with the container's name.
-pub type LocalMounts = Vec<(PathBuf, String)>;
-
-/// Asks the local engine; a machine without one has no containers.
-pub fn local_mounts() -> LocalMounts {
-    let listed =
-        std::process::Command::new("docker").args(["ps", "--no-trunc", "--format", "{{.Names}} {{.Mounts}}"]).output();
-    let text = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
-    let mounts = text
-        .lines()
-        .filter_map(|line| line.split_once(' '))
-        .flat_map(|(name, mounts)| mounts.split(',').map(move |source| (Path::new(source), name)));
-    mounts
-        .filter(|(source, _)| source.is_absolute())
-        .filter_map(|(source, name)| Some((source.canonicalize().ok()?, name.to_owned())))
-        .collect()
 }
 
 fn invalid(path: &str, text: impl Display) -> UserError {
@@ -202,6 +185,7 @@ impl Surveyor<'_> {
                 let unset =
                     || invalid(key, format!("the variable {name} is not set; write it into .env, or pass `-e {name}`"));
                 value.extend(texts.variables.get(name).ok_or_else(unset)?.bytes());
+                self.secret_files.extend(key.starts_with("secrets.").then(|| self.base.join(".env")));
             }
             SecretSource::File(path) => {
                 let absolute = Some(self.locate_allowed(path)?)
@@ -300,19 +284,21 @@ impl Surveyor<'_> {
     /// The content of a directory that is written to, or why it is taken for live data.
     fn seed_unless_live(&mut self, absolute: &Path) -> Result<Tree, String> {
         let tree = self.list(absolute).map_err(|error| format!("it cannot be read ({error})"))?;
-        let content: Vec<PathBuf> = tree
-            .files()
-            .map(|(file, _)| file)
-            .filter(|file| !PLACEHOLDERS.iter().any(|name| file.ends_with(name)))
-            .collect();
-        let ignored = self.git.as_mut().map(|git| content.iter().filter(|file| git.matches(file, false)).count());
-        if content.is_empty() {
-            Ok(tree)
-        } else if ignored == Some(content.len()) {
-            Err("git ignores it".to_owned())
+        let content = tree.files().filter(|(file, _)| !PLACEHOLDERS.iter().any(|name| file.ends_with(name)));
+        let (ignored, others): (Vec<_>, Vec<_>) =
+            content.partition(|(file, _)| self.git.as_mut().is_some_and(|git| git.matches(file, false)));
+        let size = |files: &[(PathBuf, u64)]| files.iter().map(|(_, size)| *size).fold(0, u64::saturating_add);
+        if others.is_empty() {
+            if ignored.is_empty() { Ok(tree) } else { Err("git ignores it".to_owned()) }
+        } else if size(&ignored) > size(&others) {
+            // For example a database beside its configuration file.
+            Err(format!(
+                "git ignores most of it ({}; name what is no data in .jacoignore)",
+                self.largest(ignored.into_iter())
+            ))
         } else if tree.bytes() > self.limit() {
             Err(format!("it has more than {} MiB ({})", self.limit() >> 20, self.largest(tree.files())))
-        } else if ignored == Some(0) {
+        } else if self.git.is_some() && is_tracked(absolute) {
             // Files under version control are no database, whoever mounts them.
             Ok(tree)
         } else {

@@ -46,7 +46,7 @@ pub fn plan(paths: &[(String, String)]) -> String {
     let mut text = "Paths of the project:".to_owned();
     text.extend(paths.iter().map(|(path, becomes)| format!("\n  {:<width$}  {}", one_line(path), one_line(becomes))));
     if paths.iter().any(|(_, becomes)| becomes.starts_with("seeded")) {
-        text += "\nA seeded volume binds its replicas to their node; `:ro` would free them.";
+        text += "\nA seeded volume starts with your files, and binds its replicas to their node.\nIf nothing writes there, `:ro` frees them.";
     }
     text
 }

@@ -1,7 +1,7 @@
 refuses './certs: it does not exist' apply
 says 'Warning: ./certs' jaco validate
 mkdir certs; echo certs >.gitignore; echo key >certs/key; chown 70:71 certs/key; chmod 640 certs/key
-says 'seeded volume*`:ro` would free' apply
+says 'seeded volume*`:ro` frees' apply
 says '70:71 640' inside proxy 'stat -c "%u:%g %a" /certs/key'
 says completed replicas migrate state
 says 'No changes' jaco apply --dry-run
@@ -16,7 +16,11 @@ test "$(inside app 'cat /uploads/log')" = migrated
 says 'precious?typed' jaco run -i blog/app sh -c 'wget -qO- proxy:8080 && cat /uploads/photo -' <<<typed
 jaco run blog/migrate sh -c 'exit 7' || test $? = 7
 jaco cp themes blog/proxy:/tmp; jaco cp blog/proxy:/tmp/themes copied; diff -r themes copied
+jaco cp themes/. blog/app:/www; jaco cp blog/app:/www/. copied; test -e copied/index.html; inside app 'test -e /www/dark.css'
 jaco cp nginx.conf blog/app:/tmp/renamed; says 'edit 5' inside app 'cat /tmp/renamed'
 timeout 60 jaco port-forward blog/proxy 18080:8080 >/dev/null 2>&1 &
 soon says 'hello from jaco' curl -sS --noproxy '*' 127.0.0.1:18080
 kill $!
+
+sed -i 's|:/themes|&:ro|' compose.yml
+says 'no service will see what was written to ./themes' jaco apply --dry-run

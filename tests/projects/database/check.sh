@@ -8,9 +8,11 @@ says 'old?999 700' inside db 'cat /data/table; stat -c "%u %a" /data'
 refuses 'in use already' apply --copy-data data
 five_applies init.sql db /init.sql db /data/table
 
+mkfifo pipe; refuses 'no regular file' jaco volume backup database/data pipe
 says 'services stopped' jaco volume backup database/data saved.tar.gz
 says precious tar -xOf saved.tar.gz table
 soon inside db 'echo later >/data/later'
+refuses 'nothing was changed' jaco volume restore database/data init.sql
 head -c 2M saved.tar.gz >cut.tar.gz
 refuses copy_failed jaco volume restore database/data cut.tar.gz
 soon says later inside db 'test "$(ls -A /data | wc -l)" = 4 && cat /data/later'
@@ -30,7 +32,7 @@ done
 refuses 'choose one with --node' jaco volume remove database/wal
 jaco volume remove database/wal --node "$left"
 
-echo '{deployment: database, services: [{name: db, pre_backup: cp /data/table /data/dump}]}' >jaco.yaml
+echo '{deployment: database, services: [{name: db, pre_backup: busybox cp /data/table /data/dump}]}' >jaco.yaml
 apply
 jaco volume backup database/data - | says precious tar -xO dump
 test "$(replicas db restart_count)" = 0

@@ -8,7 +8,7 @@ services:
     deploy: { restart_policy: { condition: on-failure, max_attempts: 2, delay: 200ms } }
   load:
     <<: *busybox
-    command: cp /rules.txt /work/rules
+    command: busybox cp /rules.txt /work/rules
     restart: "no"
     volumes: [work:/work, ./rules.txt:/rules.txt:ro]
     depends_on: { extract: { condition: service_completed_successfully } }

@@ -4,7 +4,7 @@ services:
     <<: &busybox { image: "jaco.test/web:1", pull_policy: never }
     command: sleep 9999
     init: true
-    privileged: true
+    security_opt: [seccomp=unconfined] # `privileged` needs capabilities that a test machine may lack.
     labels: { jaco.io/allow-privileged: "true" }
     volumes: [./tunnel.conf:/tunnel.conf:ro]
   app:

@@ -49,7 +49,13 @@ fn one_off(view: &View, by: &Requester, target: &str) -> Result<(jaco_types::Nod
         .or(services.first_key_value().filter(|_| service.is_empty() && services.len() == 1))
         .ok_or_else(|| {
             let known: Vec<String> = services.keys().take(20).map(|service| format!("{name}/{service}")).collect();
-            UserError::new(ErrorCode::UnknownService, format!("name one of {}", known.join(", ")))
+            UserError::new(
+                ErrorCode::UnknownService,
+                format!(
+                    "name one of {}; a service in a profile needs an apply with that profile first",
+                    known.join(", ")
+                ),
+            )
         })?;
     judge_host_access(
         &stored.spec,

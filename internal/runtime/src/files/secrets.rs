@@ -18,6 +18,7 @@ use super::ledger::{Ledger, make_private};
 use super::{Files, copy_failed};
 
 const TMPFS: rustix::fs::FsWord = 0x0102_1994;
+const MAX_REPLICA_BYTES: u64 = 2 << 20;
 
 impl Layout {
     /// Whether a directory is in memory.
@@ -48,6 +49,21 @@ impl Layout {
         }
         Ok(())
     }
+}
+
+/// Secrets must not fill `/run`, which the whole host needs.
+fn check_room(needed: u64, free: u64, size: u64) -> Result<(), UserError> {
+    if needed > MAX_REPLICA_BYTES {
+        return Err(copy_failed("the secrets and configs of one replica may have 2 MiB together; mount fewer"));
+    }
+    // A tmpfs without a limit has the size 0.
+    if free.saturating_sub(needed) < size / 4 {
+        return Err(UserError::new(
+            ErrorCode::DiskFull,
+            "secrets are not written while less than a quarter of /run is free",
+        ));
+    }
+    Ok(())
 }
 
 /// The cluster's secret behind a mount; `None` when the value is in the revision.
@@ -89,7 +105,10 @@ impl Files {
             .collect::<Result<_, UserError>>()?;
         let mut ledger = Ledger::read(layout, &location).await?.unwrap_or_default();
         if ledger.versions != versions {
-            let archive = stream::iter([Ok(self.pack_secrets(&view, replica, mounts)?.into())]).boxed();
+            let archive = self.pack_secrets(&view, replica, mounts)?;
+            let memory = rustix::fs::statvfs(&directory).map_err(copy_failed)?;
+            check_room(archive.len() as u64, memory.f_bavail * memory.f_frsize, memory.f_blocks * memory.f_frsize)?;
+            let archive = stream::iter([Ok(archive.into())]).boxed();
             self.start_helper(vec![location.clone()]).await?.write(0, Operation::WriteSecrets, archive).await?;
             ledger = Ledger { signal_pending: !ledger.versions.is_empty(), versions, ..ledger };
             ledger.clone().write(layout, &location).await?;
@@ -130,5 +149,14 @@ impl Files {
             packer.add(&entry, &value[..]).map_err(copy_failed)?;
         }
         packer.finish().map_err(copy_failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn secrets_leave_room_in_run() {
+        let fits = |(needed, free): (u64, u64)| super::check_room(needed << 20, free << 20, 100 << 20).is_ok();
+        assert_eq!([(2, 27), (2, 26), (3, 100)].map(fits), [true, false, false]);
     }
 }

@@ -19,7 +19,11 @@ pub fn check_projects_level(view: &View) -> Result<(), UserError> {
 
 /// Errors: `secret_not_found`.
 pub fn find_secret<'a>(view: &'a View, name: &SecretName) -> Result<&'a Secret, UserError> {
-    let text = || format!("the cluster has no secret {name}; `jaco secret set {name}` makes it");
+    let text = || {
+        format!(
+            "the cluster has no secret {name}; `jaco secret set {name}` makes it; a secret from a file changes with `jaco apply`"
+        )
+    };
     view.get(name.as_str()).ok_or_else(|| UserError::new(ErrorCode::SecretNotFound, text()).with("secret", name))
 }
 

@@ -38,6 +38,18 @@ fn each_path_becomes_what_the_rule_says() {
             "",
             "not sent, as git ignores it",
         ),
+        (
+            "mkdir .git d; echo '*.ibd' >.gitignore; echo >d/my.cnf; seq 9 >d/t.ibd",
+            "./d:/d",
+            "",
+            "ignores most of it (d/t.ibd",
+        ),
+        (
+            "echo P=1 >.env; touch f; echo 'secrets: {p: {environment: P}}' >>compose.yml",
+            ".:/d:ro], secrets: [p",
+            "",
+            "2 files",
+        ),
         ("mkdir d; truncate -s 1T d/sparse", "./d:/d", "", "(d/sparse "),
         (ignored, "./d:/d", "--copy-data d/", "copied once"),
         (ignored, "./d:/d", "--empty-data ./d", "without this machine's data"),

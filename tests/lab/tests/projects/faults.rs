@@ -87,7 +87,7 @@ pub(crate) fn secrets_are_on_no_disk_and_come_back_without_a_leader(fixture: &mu
 pub(crate) fn a_restored_cluster_has_the_files(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.write_project("saved", "volumes: [./note.txt:/note:ro], deploy: {replicas: 0}", "")?;
     std::fs::write(fixture.folder("saved/key"), fixture.founded["recovery_key"].as_str().context("no recovery key")?)?;
-    fixture.script(1, "saved", "for old in $(jaco ls -q); do jaco delete $old; done; echo remembered >note.txt; apply; jaco backup --file all.gz; ! zgrep -a remembered all.gz")?;
+    fixture.script(1, "saved", "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; echo remembered >note.txt; apply; jaco backup --file all.gz; ! zgrep -a remembered all.gz")?;
     fixture.lab.each(erase)?;
     fixture.script(
         1,

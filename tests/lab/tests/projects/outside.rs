@@ -30,7 +30,7 @@ pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> a
     fixture.script(1, "private", &format!("
         soon docker --config . login -u ci -p classified {registry}
         docker tag jaco.test/web:1 {image}; docker --config . push {image}; docker rmi {image}
-        refuses 'no basic auth credentials' apply
+        jaco apply; soon says 'no basic auth credentials' jaco status private -o json
         echo wrong | jaco registry login {registry} -u ci --password-stdin
         echo classified | says 'for {registry}/team (user ci)' jaco registry login https://{registry}/team/ -u ci --password-stdin
         soon says 'running running running' replicas web state
@@ -49,6 +49,8 @@ pub(crate) fn a_real_repository_starts_with_one_apply(fixture: &mut Fixture) -> 
         announce(&format!("SKIPPED a_real_repository_starts_with_one_apply: {source} cannot be cloned"));
         return Ok(());
     }
+    // The project mounts `/`, which systemd would have made a shared mount.
+    (1..=3).try_for_each(|host| fixture.script(host, "real", "mount --make-shared /"))?;
     // An override file replaces the images. The repository's own files stay as they are.
     fixture.script(1, "real", "
         echo services: >docker-compose.override.yml

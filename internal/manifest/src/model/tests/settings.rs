@@ -246,7 +246,7 @@ fn deploy_has_modes_and_counts_and_refuses_other_keys() {
         ("deploy: {mode: some}", &["validation_failed"]),
         ("deploy: {labels: {a: b}}", &[]),
         ("deploy: {endpoint_mode: vip}", &["not_yet:deploy.endpoint_mode"]),
-        ("deploy: {placement: {constraints: [node.role == manager]}}", &[]),
+        ("deploy: {placement: {constraints: [node.role == manager]}}", &["note:deploy.placement.role"]),
         ("deploy: {restart_policy: {condition: any}}", &[]),
         ("deploy: {update_config: {order: start-first}}", &["not_yet:deploy.update_config"]),
         ("deploy: {rollback_config: {order: start-first}}", &["not_yet:deploy.rollback_config"]),

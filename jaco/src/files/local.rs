@@ -1,0 +1,31 @@
+//! Asks the `docker` and `git` of this machine about the folders of a project.
+
+use std::path::{Path, PathBuf};
+
+/// The folders of this machine that running containers mount, each with the container's name.
+pub type LocalMounts = Vec<(PathBuf, String)>;
+
+/// Asks the local engine; a machine without one has no containers.
+pub fn local_mounts() -> LocalMounts {
+    let listed =
+        std::process::Command::new("docker").args(["ps", "--no-trunc", "--format", "{{.Names}} {{.Mounts}}"]).output();
+    let text = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let mounts = text
+        .lines()
+        .filter_map(|line| line.split_once(' '))
+        .flat_map(|(name, mounts)| mounts.split(',').map(move |source| (Path::new(source), name)));
+    mounts
+        .filter(|(source, _)| source.is_absolute())
+        .filter_map(|(source, name)| Some((source.canonicalize().ok()?, name.to_owned())))
+        .collect()
+}
+
+/// Whether git tracks every file in a directory.
+pub(super) fn is_tracked(directory: &Path) -> bool {
+    // The repository's configuration must not make git run a program.
+    let untracked = std::process::Command::new("git")
+        .args(["-c", "core.fsmonitor=", "ls-files", "--others"])
+        .current_dir(directory)
+        .output();
+    untracked.is_ok_and(|untracked| untracked.status.success() && untracked.stdout.is_empty())
+}
