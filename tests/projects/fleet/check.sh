@@ -24,3 +24,14 @@ refuses 'fleet uses the secret' jaco secret remove token
 head -c 400K /dev/zero | refuses request_too_large jaco secret set large
 jaco cluster rotate-key
 five_applies site.conf api /etc/site.conf store /data/file
+
+as() { XDG_CONFIG_HOME=$PWD/$1 jaco "${@:2}"; }
+for role in viewer deployer; do
+    jaco token issue --name $role --role $role --context-file $role.context >/dev/null
+    as $role context import $role.context --name lab
+    refuses permission_denied as $role --context lab volume backup fleet/store stolen.tar
+done
+refuses permission_denied as viewer --context lab run fleet/api true
+refuses permission_denied as viewer --context lab cp fleet/api:/run/secrets/token stolen
+echo other | refuses permission_denied as viewer --context lab secret rotate token
+says welcome as deployer --context lab run fleet/api cat /motd
