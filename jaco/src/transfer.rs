@@ -9,8 +9,9 @@ use jaco_proto::v1::exec_response::Event;
 use jaco_proto::v1::exec_start::Action;
 use jaco_proto::v1::{ExecRequest, ExecResponse, ExecStart, InputEnd};
 use jaco_types::{ErrorCode, UserError};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 
+use crate::blocking::in_thread;
 use crate::failure::write_stderr;
 use crate::invocation::Invocation;
 use crate::terminal::stderr_screen;
@@ -18,15 +19,6 @@ use crate::text::{bytes, one_line};
 
 pub const PIECE: usize = 64 * 1024;
 const START: Duration = Duration::from_secs(30);
-
-/// Runs blocking work in a thread that does not keep the program from ending.
-pub fn in_thread<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> impl Future<Output = Result<T, UserError>> {
-    let (sender, result) = oneshot::channel();
-    std::thread::spawn(move || drop(sender.send(work())));
-    async { result.await.map_err(|error| UserError::internal("a thread has failed", error)) }
-}
 
 /// The error for a file of this machine.
 pub fn local(error: impl std::fmt::Display) -> UserError {

@@ -8,7 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::entry::invalid;
-use crate::helper::MAX_FRAME_BYTES;
+
+/// The largest frame. It has room for the list of a project's files.
+pub const MAX_FRAME_BYTES: usize = 32 << 20;
 
 pub(crate) fn write_frame(output: &mut impl Write, content: &[u8]) -> io::Result<()> {
     output.write_all(&u32::try_from(content.len()).map_err(io::Error::other)?.to_be_bytes())?;

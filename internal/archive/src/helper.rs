@@ -10,11 +10,9 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::directory::{BLOCK, Directory, clear};
+pub use crate::frames::MAX_FRAME_BYTES;
 use crate::frames::{BodyReader, BodyWriter, read_json, write_frame, write_json};
 use crate::{Seeded, mirror, restore, seed, tarball};
-
-/// The largest frame. It has room for the list of a project's files.
-pub const MAX_FRAME_BYTES: usize = 32 << 20;
 
 /// A request of the daemon.
 #[derive(Debug, Serialize, Deserialize)]

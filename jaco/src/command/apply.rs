@@ -5,6 +5,7 @@ use jaco_proto::v1::{ApplyRequest, ApplyResponse, ProjectPath, SecretValues};
 use jaco_types::UserError;
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
+use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::local::local_mounts;
 use crate::files::manifest::{Texts, read};
@@ -13,7 +14,6 @@ use crate::files::survey::{PathChoices, survey};
 use crate::files::tree::Blob;
 use crate::files::upload::upload;
 use crate::invocation::Invocation;
-use crate::transfer::in_thread;
 use crate::view::change::{Applied, DryRun};
 use crate::view::remark::{Remark, remarks};
 use crate::wait::Target;

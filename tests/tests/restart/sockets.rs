@@ -30,7 +30,7 @@ pub(crate) fn an_upgrade_refuses_no_connection(lab: &mut Lab) -> anyhow::Result<
         manager.wait_for("FDNAME=dns-tcp", Duration::from_secs(20))?;
         let kept = manager.kept();
         ensure!(
-            BTreeSet::from_iter(kept.clone()) == ["dns-tcp", "dns-udp", "ingress-http"].into(),
+            BTreeSet::from_iter(kept.clone()) == ["dns-tcp", "dns-udp", "ingress-http", "ingress-https"].into(),
             "handed over: {kept:?}"
         );
         let listeners = kept.len();
