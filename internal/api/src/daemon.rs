@@ -197,7 +197,7 @@ pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
 pub struct ExecSession {
     /// The node that serves it.
     pub node: NodeId,
-    /// What it works on.
+    /// The container, service or volume of the session.
     pub subject: Subject,
     /// The operator.
     pub identity: String,
@@ -205,7 +205,7 @@ pub struct ExecSession {
     pub start: v1::ExecStart,
 }
 
-/// What an [`ExecSession`] works on.
+/// The container, service or volume that an [`ExecSession`] works on.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]
 pub enum Subject {

@@ -19,7 +19,7 @@ use crate::{Seeded, mirror, restore, seed, tarball};
 pub struct Request {
     /// The directory, as the helper sees it.
     pub root: PathBuf,
-    /// What to do with it.
+    /// The operation on that directory.
     pub operation: Operation,
 }
 

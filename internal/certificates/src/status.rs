@@ -20,7 +20,7 @@ pub struct CertificateStatus<'a> {
     pub issued: Option<&'a IssuedCertificate>,
     /// `issued`, `pending`, `unused`, or the word for what went wrong.
     pub last_result: &'static str,
-    /// What went wrong, and what to do.
+    /// The reason of the failure, with advice.
     pub message: Option<String>,
     /// When the next order is due; `None` if that is now, or never.
     pub next_attempt_ms: Option<u64>,

@@ -2,19 +2,19 @@
 services:
   extract:
     <<: &busybox { image: "jaco.test/web:1", pull_policy: never }
-    command: sh -c 'echo try >>/work/tries; test $$(wc -l </work/tries) -ge $${NEEDED:-3}'
+    command: sh -c 'echo try >>/spool/tries; test $$(wc -l </spool/tries) -ge $${NEEDED:-3}'
     environment: [NEEDED]
-    volumes: [work:/work]
+    volumes: [spool:/spool]
     deploy: { restart_policy: { condition: on-failure, max_attempts: 2, delay: 200ms } }
   load:
     <<: *busybox
-    command: busybox cp /rules.txt /work/rules
+    command: busybox cp /rules.txt /spool/rules
     restart: "no"
-    volumes: [work:/work, ./rules.txt:/rules.txt:ro]
+    volumes: [spool:/spool, ./rules.txt:/rules.txt:ro]
     depends_on: { extract: { condition: service_completed_successfully } }
   report:
     <<: *busybox
     environment: [ROUND]
-    volumes: [work:/work]
+    volumes: [spool:/spool]
     depends_on: { load: { condition: service_completed_successfully } }
-volumes: { work: }
+volumes: { spool: }

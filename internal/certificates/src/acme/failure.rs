@@ -24,7 +24,7 @@ pub(crate) struct Failure {
     pub(super) remedy: Remedy,
 }
 
-/// What may help against a failure.
+/// The remedy for a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Remedy {
     TryAgain,
