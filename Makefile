@@ -98,6 +98,7 @@ soak: kernel
 	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PULLS=$(PULLS) JACO_SOAK_PULL_SECONDS=30 JACO_SOAK_SCOPES=200 \
 		$(CARGO) test --locked --workspace --test network -- --nocapture
 	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PROJECTS=1 $(CARGO) test --locked --workspace --test projects -- --nocapture
+	JACO_REQUIRE_ENGINE=1 JACO_SOAK_LOSS_MINUTES=10 $(CARGO) test --locked --workspace --test rollouts -- --nocapture packet_loss
 
 kernel:
 	@.ci/install kernel

@@ -13,8 +13,8 @@ use jaco_types::{ErrorCode, UserError};
 use crate::command::version::VERSION;
 use crate::command::{
     apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec, explain,
-    get, history, logs, network, node, port_forward, ps, registry, restore, rollback, secret, services, status, token,
-    top, validate, version, volume,
+    get, history, job, logs, network, node, port_forward, ps, registry, restore, rollback, rollout, secret, services,
+    status, token, top, validate, version, volume,
 };
 use crate::global::Global;
 use crate::names;
@@ -44,9 +44,14 @@ pub enum Command {
     /// Networks, their subnets and addresses.
     #[command(subcommand)]
     Network(network::Command),
-    /// Why one replica reaches another, or does not.
+    /// Why a replica is on its node, on none, or out of reach.
+    Explain(explain::Arguments),
+    /// Follow, pause, resume or abort a change of containers.
     #[command(subcommand)]
-    Explain(explain::Command),
+    Rollout(rollout::Command),
+    /// Migrations and scheduled jobs: their runs and logs.
+    #[command(subcommand, alias = "jobs")]
+    Job(job::Command),
     /// Operators: their tokens and client certificates.
     #[command(subcommand)]
     Token(token::Command),

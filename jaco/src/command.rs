@@ -16,6 +16,7 @@ pub mod exec;
 pub mod explain;
 pub mod get;
 pub mod history;
+pub mod job;
 pub mod logs;
 pub mod network;
 pub mod node;
@@ -26,6 +27,7 @@ pub mod recover;
 pub mod registry;
 pub mod restore;
 pub mod rollback;
+pub mod rollout;
 pub mod rotate_ca;
 pub mod rotate_key;
 pub mod secret;
@@ -72,6 +74,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Network(command) => network::run(command, invocation).await,
         Command::Certificate(command) => certificate::run(command, invocation).await,
         Command::Explain(command) => explain::run(command, invocation).await,
+        Command::Rollout(command) => rollout::run(command, invocation).await,
+        Command::Job(command) => job::run(command, invocation).await,
         Command::Token(command) => token::run(command, invocation).await,
         Command::Context(command) => context::run(command, invocation),
         Command::Apply(arguments) => apply::run(arguments, invocation).await,
@@ -139,7 +143,7 @@ async fn wait_and_show<V: Printable>(
 }
 
 /// A deployment or one of its services. An empty `service` means the whole deployment.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ServiceReference {
     pub deployment: String,
     pub service: String,

@@ -25,6 +25,7 @@ mod private_file;
 mod progress;
 mod raw_terminal;
 mod resumable_stream;
+mod run_log;
 mod secret;
 mod status_stream;
 mod systemd;

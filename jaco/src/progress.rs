@@ -100,6 +100,15 @@ impl Progress {
         }
     }
 
+    /// Writes a line above the steps. The next update draws them again.
+    pub fn print_above(&mut self, line: &str) {
+        match &mut self.output {
+            Output::Nowhere => {}
+            Output::Pipe(_) | Output::Terminal { lines: 0 } => write_stderr(line),
+            Output::Terminal { lines } => write_stderr(&format!("\x1b[{}A\x1b[J{line}", std::mem::take(lines))),
+        }
+    }
+
     /// Keeps the present lines: another text was written below them, so the next update must not replace them.
     pub fn keep_lines(&mut self) {
         if let Output::Terminal { lines } = &mut self.output {

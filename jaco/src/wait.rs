@@ -10,6 +10,7 @@ use jaco_types::{DeploymentStatus, ErrorCode, ReplicaState, UserError};
 use tokio::time::Instant;
 
 use crate::progress::{Progress, Standing, Step};
+use crate::run_log::RunLog;
 use crate::status_stream::StatusStream;
 use crate::terminal::stderr_screen;
 use crate::text::{duration, natural};
@@ -20,6 +21,7 @@ mod cause;
 pub mod daemon_ready;
 mod leaving;
 pub mod node;
+pub mod rollout;
 
 use cause::is_lasting;
 pub use leaving::until_gone;
@@ -67,7 +69,7 @@ pub enum WaitState {
 pub fn judge(status: &StatusResponse, target: &Target) -> Result<(WaitState, Vec<Step>), UserError> {
     let mut replicas: Vec<&Replica> = status.replicas.iter().filter(|r| r.deployment == target.deployment).collect();
     replicas.sort_by(|a, b| natural(&a.id, &b.id));
-    let steps = replicas.iter().map(|replica| step(replica, target)).collect::<Result<Vec<_>, _>>()?;
+    let mut steps = replicas.iter().map(|replica| step(replica, target)).collect::<Result<Vec<_>, _>>()?;
     if status.index < target.index {
         return Ok((WaitState::Waiting, steps));
     }
@@ -77,19 +79,22 @@ pub fn judge(status: &StatusResponse, target: &Target) -> Result<(WaitState, Vec
     if deployment.attempt < target.attempt {
         return Ok((WaitState::Waiting, steps));
     }
+    steps.extend(rollout::steps(status, target));
+    if let Some(error) = rollout::failure(status, target, deployment.applied_revision) {
+        return Ok((WaitState::Aborted(error), steps));
+    }
     if deployment.applied_revision != target.revision {
         let message = format!("revision {} took its place", deployment.applied_revision);
         return Ok((WaitState::Aborted(aborted(target, &message)), steps));
     }
     let (leaving, missing) = leaving_and_missing(&replicas, target)?;
-    if let Some(failure) = failure(&missing, target)? {
+    let is_undecided = |replica: &&Replica| {
+        has_failed(replica, target) == Ok(true) && rollout::is_undecided(status, Some(&replica.service))
+    };
+    if let Some(failure) = failure(&missing, target)?.filter(|_| !missing.iter().any(is_undecided)) {
         return Ok((failure, steps));
     }
-    if deployment.status_details.values().any(|value| value == ErrorCode::RolloutAborted.as_str()) {
-        let reason = deployment.status_details.get("reason").map_or("the rollout was aborted", String::as_str);
-        return Ok((WaitState::Aborted(aborted(target, reason)), steps));
-    }
-    if let Some(error) = taken_port(deployment, target) {
+    if let Some(error) = taken_port(deployment, target).filter(|_| !rollout::is_undecided(status, None)) {
         return Ok((WaitState::Aborted(error), steps));
     }
     // The nodes look again after an apply, so this verdict may be one from before it.
@@ -197,6 +202,7 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
     let failed = has_failed(wire, target)?;
     let doing = match state {
         _ if failed => with_reason("failed"),
+        ReplicaState::Running if wire.spec_current && wire.on_trial => "running, and being monitored".to_owned(),
         ReplicaState::Running | ReplicaState::Completed if wire.spec_current => state.to_string(),
         ReplicaState::Running | ReplicaState::Completed => "waiting to be replaced".to_owned(),
         ReplicaState::Pulling => format!("pulling {}", wire.image),
@@ -210,7 +216,7 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
         ReplicaState::Stopped => return Ok(leaving::step(wire)),
     };
     let standing = match state {
-        ReplicaState::Running | ReplicaState::Completed if is_new(wire, target) => Standing::Done,
+        ReplicaState::Running | ReplicaState::Completed if is_new(wire, target) && !wire.on_trial => Standing::Done,
         ReplicaState::Failed => Standing::Failed,
         _ if failed => Standing::Failed,
         ReplicaState::Running
@@ -249,7 +255,7 @@ pub async fn until_running(
     let mut steps: Vec<Step> = Vec::new();
     let mut last = StatusResponse::default();
     let mut tick = progress.is_live().then_some(LIVE_TICK);
-    let mut failing_since = None;
+    let (mut failing_since, mut logs) = (None, RunLog::default());
     let begun = Instant::now();
     loop {
         let Some(snapshot) = deadline.limit(statuses.next(tick)).await else {
@@ -261,6 +267,9 @@ pub async fn until_running(
         steps = new_steps;
         if statuses.take_interruption() {
             progress.keep_lines();
+        }
+        if show_job_logs(client, &last, target, &mut logs, progress).await {
+            tick = Some(LIVE_TICK);
         }
         progress.update(&steps);
         if !matches!(verdict, WaitState::Failing(_)) {
@@ -283,7 +292,10 @@ pub async fn until_running(
                 tick = tick.or(Some(LIVE_TICK));
             }
             WaitState::Aborted(error) => {
-                progress.say(&explanation(&last)?);
+                // The failed container of an aborted rollout is gone, but its last output was kept.
+                let kept = rollout::failed(&last, target)
+                    .map(|rollout| explain::outputs(&rollout.details, "  ", stderr_screen().as_ref()));
+                progress.say(&kept.map_or_else(|| explanation(&last), Ok)?);
                 return Err(error);
             }
             WaitState::Leaving(left) => {
@@ -295,6 +307,26 @@ pub async fn until_running(
             WaitState::Waiting => {}
         }
     }
+}
+
+/// Prints the new lines of the change's `pre_deploy` runs. Returns whether it has such runs.
+async fn show_job_logs(
+    client: &Client,
+    status: &StatusResponse,
+    target: &Target,
+    logs: &mut RunLog,
+    progress: &mut Progress,
+) -> bool {
+    for (job, run) in rollout::runs(status, target) {
+        let print = |line: jaco_proto::v1::LogLine| {
+            progress.print_above(&format!("{} | {}", job.name, crate::text::only_colours(&line.line)));
+            Ok::<(), std::convert::Infallible>(())
+        };
+        if let Ok(Some(warning)) = logs.read(client, job, run, print).await {
+            progress.print_above(&format!("Warning: {warning}"));
+        }
+    }
+    rollout::runs(status, target).next().is_some()
 }
 
 fn kept_files(status: &StatusResponse) -> String {

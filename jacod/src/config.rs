@@ -119,6 +119,10 @@ pub(crate) struct Config {
     pub(crate) docker_socket: PathBuf,
     /// Paths that every deployment may bind on this node.
     pub(crate) allowed_binds: BTreeSet<String>,
+    /// The generic resources that replicas can reserve on this node.
+    pub(crate) resources: jaco_types::Amounts,
+    /// How long a new container without a health check must live during a rollout, unless its service sets `monitor`.
+    pub(crate) default_monitor: Duration,
     /// Local address of `/metrics` and `/ready`.
     pub(crate) metrics_addr: SocketAddr,
     /// Newest feature level that this daemon supports. Not in the file: it is that of its version, unless an upgrade is rehearsed.

@@ -8,6 +8,7 @@ mod consensus;
 mod containers;
 mod daemon;
 mod data_dir;
+mod demand;
 mod diagnostics;
 mod fencing;
 mod files;

@@ -21,5 +21,7 @@ pub(crate) fn own_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
         labels: BTreeMap::new(),
         public_names: config.public_names.clone(),
         allowed_binds: config.allowed_binds.clone(),
+        cordoned: false,
+        resources: Default::default(),
     }
 }

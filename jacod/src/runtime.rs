@@ -31,6 +31,7 @@ pub(crate) fn build(
     options.traffic = Arc::new(traffic);
     options.exclusive = Some(crate::fencing::exclusive(config, lease));
     options.allowed_binds = config.allowed_binds.clone();
+    options.default_monitor = config.default_monitor;
     options.files = files;
     options.machine = machine_counters;
     Runtime::new(options)

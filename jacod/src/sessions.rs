@@ -7,17 +7,18 @@ use jaco_controlplane::{
     HostSampler, Lease, NodeSample, SessionEvents, SessionIdentity, SessionSource, SyncMeter, reported_authorities,
 };
 use jaco_identity::{LiveAuthorities, LiveCredential};
-use jaco_runtime::{LeaseHandle, Runtime};
+use jaco_runtime::LeaseHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::demand::DemandMeter;
 use crate::own_node::own_record;
 use crate::trust::Trust;
 
 /// Collects the facts that this node reports.
 pub(crate) struct NodeFacts {
     replicated_store: ReplicatedStore,
-    runtime: Arc<Runtime>,
+    meter: Arc<DemandMeter>,
     config: Config,
     host: HostSampler,
     syncs: SyncMeter,
@@ -26,10 +27,15 @@ pub(crate) struct NodeFacts {
 }
 
 impl NodeFacts {
-    pub(crate) fn new(replicated_store: ReplicatedStore, runtime: Arc<Runtime>, config: Config, trust: &Trust) -> Self {
+    pub(crate) fn new(
+        replicated_store: ReplicatedStore,
+        meter: Arc<DemandMeter>,
+        config: Config,
+        trust: &Trust,
+    ) -> Self {
         let host = HostSampler::new(config.node_status_interval);
         let (credential, authorities) = (Arc::clone(&trust.credential), Arc::clone(&trust.authorities));
-        NodeFacts { replicated_store, runtime, config, host, syncs: SyncMeter::default(), credential, authorities }
+        NodeFacts { replicated_store, meter, config, host, syncs: SyncMeter::default(), credential, authorities }
     }
 }
 
@@ -48,14 +54,21 @@ impl SessionSource for NodeFacts {
             nano_cpus,
             memory_bytes,
             allowed_binds: own.allowed_binds,
+            generic_resources: self.config.resources.clone(),
+            pressure_interval: self.config.node_status_interval,
         }
     }
 
     fn sample(&self) -> NodeSample {
-        let (cpu, memory) = self.host.sample().unzip();
+        let (cpu, memory) =
+            self.host.sample().inspect(|(cpu, memory)| self.meter.note_pressure(cpu.max(*memory))).unzip();
         let log = self.replicated_store.status().log;
         let (sync, disk_full) = (self.syncs.sample(&log), log.disk_full);
-        NodeSample { reconciled: self.runtime.is_reconciled(), cpu, memory, sync, disk_full }
+        NodeSample { reconciled: self.meter.runtime.is_reconciled(), cpu, memory, sync, disk_full }
+    }
+
+    fn demand(&self) -> Option<jaco_proto::v1::Demand> {
+        self.meter.demand()
     }
 
     fn authorities(&self) -> Vec<String> {

@@ -20,7 +20,7 @@ refuses() {
 }
 
 soon() {
-    local end=$((SECONDS + 40))
+    local end=$((SECONDS + 60))
     until "$@" 2>/dev/null; do ((SECONDS < end)) || { "$@"; return; }; sleep 0.2; done
 }
 

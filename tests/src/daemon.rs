@@ -31,7 +31,7 @@ impl Daemon {
         let address = |index: usize| SocketAddr::from(([127, 0, 0, 1], ports[index]));
         let config = format!(
             "ipam_pool: {pool}\ndata_dir: {data}\nunix_socket: {socket}\ndocker_socket: {engine}\nhostname: node-a\nlisten_addr: {listen}\n\
-             cluster_addr: {cluster}\nhttp_addr: {http}\nhttps_addr: {https}\nmetrics_addr: {metrics}\nlog_level: debug\n",
+             cluster_addr: {cluster}\nhttp_addr: {http}\nhttps_addr: {https}\nmetrics_addr: {metrics}\nlog_level: debug\ndefault_monitor: 1s\n",
             pool = pool(),
             data = folder.path().join("data").display(),
             socket = folder.path().join("jaco.sock").display(),

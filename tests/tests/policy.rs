@@ -91,7 +91,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("bollard", &["jaco-runtime"]),
     ("gotatun", &["jaco-discovery"]),
     ("instant-acme", &["jaco-certificates"]),
-    ("hyper", &["jaco-certificates", "jaco-ingress", "jacod"]),
+    ("hyper", &["jaco-certificates", "jaco-ingress", "jacod", "jaco-lab"]),
     ("mimalloc", &["jacod", "jaco-bench"]),
     ("saphyr-parser", &["jaco-manifest"]),
 ];

@@ -91,7 +91,7 @@ impl Cluster for Api {
         let actor = identity(&request)?;
         let request = request.into_inner();
         let id = request_id(request.request_id)?;
-        let answer = self.operate_node(&request.hostname, NodeOperationKind::Drain, false, &actor, id).await;
+        let answer = self.operate_node(&request.hostname, NodeOperationKind::Drain, request.force, &actor, id).await;
         answer.map(Response::new).map_err(|error| to_status(&error))
     }
 
@@ -196,6 +196,7 @@ fn authority_waits_for(view: &View) -> Vec<String> {
 
 fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeInfo {
     let status = view.get::<NodeStatus>(&node.id.to_string());
+    let cordon = node.cordoned.then(|| ("cordoned".to_owned(), "it gets no new replicas".to_owned()));
     v1::NodeInfo {
         hostname: node.hostname.to_string(),
         address: node.address.clone(),
@@ -204,7 +205,12 @@ fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeI
         suffrage: suffrage(consensus, node.id).into(),
         version: node.version.clone(),
         last_seen_at_ms: consensus.last_seen_ms.get(&node.id).copied(),
-        status_details: status.map(|status| status.details.clone()).unwrap_or_default(),
+        status_details: status
+            .map(|status| status.details.clone())
+            .unwrap_or_default()
+            .into_iter()
+            .chain(cordon)
+            .collect(),
     }
 }
 

@@ -32,6 +32,7 @@ mod render;
 mod renewal;
 mod replica_reports;
 mod resource_usage;
+mod scheduler;
 mod secrets;
 mod serve;
 mod status_watch;

@@ -106,9 +106,10 @@ pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
     let item = |object: &spec_diff::Object| v1::DiffItem { kind: object.kind.to_owned(), name: object.name.clone() };
     let restarts = view
         .list::<ReplicaDesired>()
-        .filter(|replica| replica.deployment == *after && diff.restarts.contains(&replica.service))
+        .filter(|replica| replica.deployment == *after && !replica.is_run() && diff.restarts.contains(&replica.service))
         .map(|replica| replica.id.to_string())
         .collect();
+    let preview = applied.preview.clone().unwrap_or_default();
     v1::Diff {
         adds: diff.adds.iter().map(item).collect(),
         updates: diff
@@ -123,7 +124,14 @@ pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
             })
             .collect(),
         removes: diff.removes.iter().map(item).collect(),
-        restarts,
+        restarts: if applied.preview.is_some() {
+            preview.restarted.into_iter().map(String::from).collect()
+        } else {
+            restarts
+        },
+        placements: preview.placed.into_iter().map(|(id, host)| (id.into(), host.into())).collect(),
+        unplaced: preview.unplaced.into_iter().map(|(service, reason)| (service.into(), reason)).collect(),
+        jobs: preview.jobs.into_iter().map(String::from).collect(),
     }
 }
 

@@ -55,6 +55,8 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
         labels: Default::default(),
         public_names,
         allowed_binds: Default::default(),
+        cordoned: false,
+        resources: Default::default(),
     };
     let token_hash = secret.hash().to_string();
     let host_routes = request.host_routes.iter().filter_map(|route| route.parse().ok()).collect();

@@ -48,6 +48,8 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
     let node = view.list::<Node>().find(|node| node.hostname == *host);
     let operation = node.and_then(|node| view.get::<NodeOperation>(&node.id.to_string()));
     let remaining = node.map(|node| remaining(view, node)).unwrap_or_default();
+    let drain = operation.filter(|operation| operation.kind == jaco_types::NodeOperationKind::Drain);
+    let staying = drain.map(|drain| jaco_controlplane::staying(view, drain.node)).unwrap_or_default();
     let migrated = operation.iter().flat_map(|operation| &operation.migrated).map(|moved| v1::MigratedReplica {
         replica_id: moved.replica.to_string(),
         from: moved.from.to_string(),
@@ -55,7 +57,9 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
     });
     // The leader lists a move a moment after it has ended, when the client may already have stopped waiting.
     let unlisted = operation.iter().flat_map(|operation| &operation.replicas).filter_map(|id| {
-        let replica = view.get::<ReplicaDesired>(id.as_str()).filter(|_| remaining.is_empty())?;
+        let replica = view
+            .get::<ReplicaDesired>(id.as_str())
+            .filter(|replica| replica.hostname != *host && remaining.len() == staying.len())?;
         Some(v1::MigratedReplica {
             replica_id: id.to_string(),
             from: host.to_string(),
@@ -66,6 +70,7 @@ pub(crate) fn progress(view: &View, host: &Hostname) -> v1::NodeProgressResponse
     v1::NodeProgressResponse {
         hostname: host.to_string(),
         member: node.is_some(),
+        staying: staying.into_iter().map(|(id, reason)| (id.into(), reason)).collect(),
         under_way: operation.is_some_and(|operation| !operation.timed_out),
         timed_out: operation.is_some_and(|operation| operation.timed_out),
         remaining: remaining.into_iter().collect(),

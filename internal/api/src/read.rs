@@ -90,12 +90,18 @@ impl Api {
         let shown: BTreeSet<&str> = routes.iter().map(|route| route.domain.as_str()).collect();
         let mut certificates = render::certificates(&view, self.parts().deployments.now_ms());
         certificates.retain(|certificate| shown.contains(certificate.domain.as_str()));
+        let deployments = || view.list::<Deployment>().filter(|deployment| wanted(deployment.name.as_str()));
+        let is_selected = |name: &str| filter.service.is_none_or(|service| service == name);
         Ok(v1::StatusResponse {
-            deployments: view
-                .list::<Deployment>()
-                .filter(|deployment| wanted(deployment.name.as_str()))
-                .map(|deployment| render::deployment(&view, deployment))
+            rollouts: deployments()
+                .flat_map(|deployment| render::rollouts(&view, deployment))
+                .filter(|rollout| is_selected(&rollout.service))
                 .collect(),
+            jobs: deployments()
+                .flat_map(|deployment| render::jobs(&view, deployment))
+                .filter(|job| is_selected(&job.name))
+                .collect(),
+            deployments: deployments().map(|deployment| render::deployment(&view, deployment)).collect(),
             replicas,
             index: view.index(),
             remarks: render::lost_nodes_remark(&view).into_iter().collect(),
@@ -136,12 +142,13 @@ impl Api {
             deployment: Some(render::deployment(&view, deployment)),
             revision: number,
             acme_email: revision.spec.acme_email.clone(),
-            services: render::services(revision),
+            services: render::services(deployment, revision),
             jaco_yaml: redact::jaco(
                 &clear.jaco_yaml,
                 reader,
                 clear.spec.routes.iter().any(|route| route.options.has_secrets())
-                    || clear.jaco_yaml.contains("pre_backup"),
+                    || clear.jaco_yaml.contains("pre_backup")
+                    || clear.spec.services.values().any(|service| service.job.is_some()),
             ),
             compose_yaml: redact::compose(&clear.compose_yaml, reader),
         })

@@ -69,8 +69,9 @@ fn hide_route_secrets(node: &mut Node, parent: &str, is_secret: bool) {
         Value::Map(entries) => {
             for entry in entries {
                 let key = entry.key.as_str();
-                let holds_secrets = matches!((parent, key), (_, "basic_auth" | "pre_backup") | ("request", "set"))
-                    || (key.starts_with("x-") && parent != "set");
+                let holds_secrets =
+                    matches!((parent, key), (_, "basic_auth" | "pre_backup" | "command") | ("request", "set"))
+                        || (key.starts_with("x-") && parent != "set");
                 hide_route_secrets(&mut entry.value, key, is_secret || holds_secrets);
             }
         }

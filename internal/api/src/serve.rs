@@ -17,6 +17,7 @@ use jaco_proto::v1::networks_server::NetworksServer;
 use jaco_proto::v1::node_labels_server::NodeLabelsServer;
 use jaco_proto::v1::node_server::NodeServer;
 use jaco_proto::v1::registry_server::RegistryServer;
+use jaco_proto::v1::scheduler_server::SchedulerServer;
 use jaco_proto::v1::secrets_server::SecretsServer;
 use jaco_proto::v1::settings_server::SettingsServer;
 use jaco_proto::v1::tokens_server::TokensServer;
@@ -137,6 +138,7 @@ where
         .add_service(BlobsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(NodeLabelsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(VolumesServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(InternalServer::new(Renewal(api.clone())).max_decoding_message_size(largest))

@@ -42,7 +42,7 @@ fn with_users(view: &View, node: &Node, mut volume: v1::Volume) -> v1::Volume {
             .any(|replica| replica.deployment == spec.name && replica.service == *service)
     };
     for (name, service) in &spec.services {
-        let mut keys = service.container.volumes().filter(|key| spec.engine_volume(key) == volume.engine_name);
+        let mut keys = service.container.volumes().filter(|key| spec.is_volume_of(key, &volume.engine_name));
         if keys.any(|key| runs_here(name) || data_nodes(view, spec, name, key).contains(&node.id)) {
             volume.services.push(name.to_string());
         }

@@ -10,6 +10,7 @@ use jaco_proto::v1::networks_client::NetworksClient;
 use jaco_proto::v1::node_client::NodeClient;
 use jaco_proto::v1::node_labels_client::NodeLabelsClient;
 use jaco_proto::v1::registry_client::RegistryClient;
+use jaco_proto::v1::scheduler_client::SchedulerClient;
 use jaco_proto::v1::secrets_client::SecretsClient;
 use jaco_proto::v1::settings_client::SettingsClient;
 use jaco_proto::v1::tokens_client::TokensClient;
@@ -112,6 +113,11 @@ calls! {
     pub node_labels = NodeLabelsClient.get(NodeLabelsRequest) -> NodeLabelsResponse, Read;
     /// The volumes of all nodes.
     pub volume_list = VolumesClient.list(ListRequest) -> ListVolumesResponse, Read;
+    /// Why a replica is on its node, or on none.
+    pub explain = SchedulerClient.explain(ExplainRequest) -> ExplainResponse, Read;
+    pub(crate) command_rollout_with_id = SchedulerClient.command_rollout(CommandRolloutRequest) -> SchedulerResponse, Deduplicated;
+    pub(crate) run_job_with_id = SchedulerClient.run_job(RunJobRequest) -> RunJobResponse, Deduplicated;
+    pub(crate) cordon_with_id = SchedulerClient.cordon(CordonRequest) -> SchedulerResponse, Deduplicated;
     pub(crate) secret_set_with_id = SecretsClient.set(SetSecretRequest) -> SetSecretResponse, Deduplicated;
     pub(crate) secret_remove_with_id = SecretsClient.remove(RemoveRequest) -> RemoveResponse, Deduplicated;
     pub(crate) registry_login_with_id = RegistryClient.login(LoginRequest) -> RegistryLogin, Deduplicated;
@@ -153,6 +159,12 @@ macro_rules! changes {
 changes! {
     /// Stores a secret.
     secret_set = secret_set_with_id(SetSecretRequest) -> SetSecretResponse;
+    /// Pauses, resumes or aborts rollouts.
+    command_rollout = command_rollout_with_id(CommandRolloutRequest) -> SchedulerResponse;
+    /// Starts a run of a job.
+    run_job = run_job_with_id(RunJobRequest) -> RunJobResponse;
+    /// Keeps new replicas off a node.
+    cordon = cordon_with_id(CordonRequest) -> SchedulerResponse;
     /// Removes a secret.
     secret_remove = secret_remove_with_id(RemoveRequest) -> RemoveResponse;
     /// Stores a registry login.

@@ -7,9 +7,10 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use jaco_scheduler::Preview;
 pub use jaco_scheduler::intent::ServiceChange;
 use jaco_scheduler::intent::{self, ApplyRequest};
-use jaco_state::{Clock, Commit, RequestId, Retry, Store, Transaction, UpdateError, View, Write, update};
+use jaco_state::{Clock, Commit, RequestId, Store, Transaction, View, Write};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Entity, ErrorCode, Requester, RevisionKind,
     UserError,
@@ -17,6 +18,7 @@ use jaco_types::{
 use serde::{Deserialize, Serialize};
 
 use crate::feature_level::SERVICE_CHANGES_LEVEL;
+use crate::scheduler_command::commit_once;
 use crate::sealing::{Sealing, cannot_open};
 use crate::secrets::{update_versions, users_of_secret};
 
@@ -78,6 +80,8 @@ pub struct Applied {
     pub attempt: u64,
     /// Log index of the commit; 0 for a preview.
     pub index: u64,
+    /// For a preview: the replicas that would be placed and replaced.
+    pub preview: Option<Preview>,
 }
 
 /// The result that is stored with the commit, so that a repeated request gets the same answer.
@@ -131,7 +135,7 @@ impl Deployments {
         let prepared = prepare_apply(view, &self.request(command))?;
         let before = self.stored(view, &command.spec.name, prepared.reply.previous_revision)?;
         let after = (Arc::new(command.spec.clone()), command.compose_yaml.clone());
-        Ok(applied(prepared.reply, before, after, 0))
+        with_preview(view, prepared.transaction, applied(prepared.reply, before, after, 0))
     }
 
     /// Makes the spec the next revision of its deployment.
@@ -156,7 +160,7 @@ impl Deployments {
     ) -> Result<Applied, UserError> {
         let name = deployment_name(deployment)?;
         let prepared = prepare_rollback(view, &name, to, by, self.clock.now_ms())?;
-        self.stored_change(view, &name, prepared.reply, 0)
+        with_preview(view, prepared.transaction, self.stored_change(view, &name, prepared.reply, 0)?)
     }
 
     /// Makes a stored revision the active one again: `to`, or the one active before.
@@ -295,15 +299,7 @@ impl Deployments {
             }
             Ok(Some(transaction))
         };
-        let commit = match update(&self.store, Retry::default(), plan).await {
-            Ok(Some(commit)) => commit,
-            Ok(None) => return Err(UserError::internal("nothing was proposed", "the decision was empty")),
-            // The request may have been committed already, which makes a repeat impossible. Then that commit is the answer.
-            Err(UpdateError::<UserError>::Plan(refusal)) => {
-                request_id.and_then(|id| self.store.view().commit_of(&id)).ok_or(refusal)?
-            }
-            Err(error) => return Err(error.into_user_error()),
-        };
+        let commit = commit_once(&*self.store, request_id, plan).await?;
         let reply = serde_json::from_slice(&commit.reply)
             .map_err(|error| UserError::internal("the change was made, but its answer cannot be read", error))?;
         Ok((commit, reply))
@@ -333,6 +329,17 @@ impl Deployments {
         let after = self.stored(view, name, Some(reply.revision))?.ok_or_else(|| missing(name, reply.revision))?;
         Ok(applied(reply, before, (after.spec, after.compose_yaml), index))
     }
+}
+
+fn with_preview(view: &View, mut transaction: Transaction, applied: Applied) -> Result<Applied, UserError> {
+    // A real apply compresses these texts. In clear they might exceed the size of a transaction.
+    for write in &mut transaction.writes {
+        if let Write::Put(Entity::DeploymentRevision(revision)) = write {
+            revision.take_texts();
+        }
+    }
+    let after = view.with(transaction).map_err(|error| error.user_error())?;
+    Ok(Applied { preview: jaco_scheduler::preview(&after, &applied.after.name), ..applied })
 }
 
 fn missing(name: &DeploymentName, revision: u64) -> UserError {
@@ -393,6 +400,7 @@ fn applied(
         revision: reply.revision,
         previous_revision: reply.previous_revision,
         attempt: reply.attempt,
+        preview: None,
         index,
     }
 }

@@ -208,6 +208,8 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         | Kind::Deployment
         | Kind::DeploymentRevision
         | Kind::RevisionCounter
+        | Kind::Rollout
+        | Kind::Job
         | Kind::Route
         | Kind::PortRoute
         | Kind::ReplicaDesired

@@ -15,6 +15,8 @@ mod networks;
 mod renewal;
 mod restore;
 mod rotation;
+mod scaling;
+mod scheduler_command;
 mod scheduling;
 mod sealed_records;
 mod sealed_revisions;
@@ -38,9 +40,10 @@ pub use follow::wake_on_changes;
 pub use forwarded_writes::ClusterWrites;
 pub use founding::JoiningMachine;
 pub use jaco_scheduler::intent::{
-    AllowedBinds, NewToken, VolumeMove, check_projects_level, data_nodes, find_node, judge_exec, judge_host_access,
-    one_off_node,
+    AllowedBinds, NewToken, RolloutCommand, VolumeMove, check_projects_level, data_nodes, find_node, judge_exec,
+    judge_host_access, one_off_node,
 };
+pub use jaco_scheduler::{Explanation, explain, staying};
 pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};
 pub use membership_loop::{
     LEADER_LOOPS, LeaderLoops, LivenessPass, MembershipPass, MembershipPassError, OperationsPass, RaftMembership,
@@ -50,6 +53,7 @@ pub use networks::NetworkChange;
 pub use renewal::{CERTIFICATE, Renewal, Signers};
 pub use restore::{Recovered, Recovery, Restore, Staging, open_with_recovery_key};
 pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};
+pub use scheduler_command::SchedulerCommand;
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};
 pub use sealing::{AUTHORITY_KEY, Sealing, first_data_key};
 pub use secrets::{RecordChange, fill_secrets, users_of_secret};

@@ -1,6 +1,6 @@
 //! Runs the leader's loops for nodes: finds silent ones, chooses voters, and carries out drains and removals.
 //!
-//! Three loops share one table of sessions. Each is a thin body around a pure decision: [`LivenessPass`] marks silent
+//! The loops share one table of sessions. Each is a thin body around a pure decision: [`LivenessPass`] marks silent
 //! nodes and publishes what nodes report, [`MembershipPass`] makes raft's membership follow the records, and
 //! [`OperationsPass`] carries out drains and removals. The loops run on every node, and do nothing on a node that does
 //! not lead with a majority. Each transaction checks the term.
@@ -29,6 +29,7 @@ pub use operations::OperationsPass;
 pub use raft::RaftMembership;
 
 use crate::follow::wake_on_changes;
+use crate::scaling::ScalingPass;
 use crate::sessions::SessionTable;
 
 /// Interval of the loop that looks for silent nodes.
@@ -37,8 +38,11 @@ const LIVENESS_TICK: Duration = Duration::from_millis(500);
 const MEMBERS_TICK: Duration = Duration::from_secs(1);
 /// Interval of the loop for drains and removals.
 const OPERATIONS_TICK: Duration = Duration::from_secs(5);
+/// Interval of the loop for autoscaling and rebalancing, while no service is autoscaled.
+const SCALING_TICK: Duration = Duration::from_secs(3);
+
 /// Names of the tasks, in the order in which they stop.
-pub const LEADER_LOOPS: &[&str] = &["session-confirm", "liveness", "membership", "node-operations"];
+pub const LEADER_LOOPS: &[&str] = &["session-confirm", "liveness", "membership", "node-operations", "scaling"];
 
 /// The leader's loops for nodes, and the parts that they share. Cheap to clone.
 #[derive(Clone)]
@@ -81,6 +85,11 @@ impl LeaderLoops {
         let spec =
             |name, tick| LoopSpec::new(name, tick).backoff(Backoff::new(Duration::from_millis(100), MEMBERS_TICK));
         supervisor.spawn_loop(spec("liveness", LIVENESS_TICK), Wake::new(), self.liveness());
+        supervisor.spawn_loop(
+            spec("scaling", SCALING_TICK),
+            Wake::new(),
+            ScalingPass::new(Arc::clone(&self.store), self.table.clone()),
+        );
         let store = Arc::clone(&self.store);
         let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Membership);
         supervisor.spawn_woken_loop(spec("membership", MEMBERS_TICK), self.members(), woken.clone());

@@ -12,6 +12,7 @@
 //! - A node gets no lease while an exclusive slot is being taken from it.
 //! - The leader's knowledge of nodes ends with its term.
 
+mod cgroup;
 mod clock;
 mod confirm;
 mod dial;

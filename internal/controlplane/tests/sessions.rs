@@ -233,7 +233,12 @@ async fn a_node_that_joined_and_never_reported_is_removed_after_ten_minutes() {
     let mut lab = Lab::start(1).await;
     let mut transaction = Transaction::new("system");
     transaction.put(lab::node(9));
-    transaction.put(NodeStatus { id: NodeId(9), state: NodeState::Joining, details: BTreeMap::new() });
+    transaction.put(NodeStatus {
+        id: NodeId(9),
+        state: NodeState::Joining,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     lab.store(1).propose(transaction).await.unwrap();
     tokio::time::sleep(590 * SECOND).await;
     let is_member = |lab: &Lab| lab.store(1).view().get::<Node>(&NodeId(9).to_string()).is_some();

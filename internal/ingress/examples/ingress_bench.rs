@@ -35,6 +35,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             protocol: UpstreamProtocol::Http1,
             endpoints: vec![Endpoint { remote: None, address: upstream, container: "upstream".to_owned() }],
             is_starting: false,
+            may_sleep: false,
         }],
         ..Table::default()
     });

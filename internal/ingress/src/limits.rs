@@ -49,7 +49,7 @@ pub struct Limits {
     pub response_timeout: Option<Duration>,
     /// Idle connections kept per upstream and worker; each takes a file descriptor here and in the container.
     pub upstream_idle: usize,
-    /// Time an idle upstream connection is kept.
+    /// Time an idle upstream connection is kept. Node.js, Apache and uvicorn close theirs after 5 s, and a request that meets the close fails.
     pub upstream_idle_timeout: Duration,
     /// Time for which a failed upstream gets no requests: a restart takes seconds.
     pub eject_for: Duration,
@@ -63,6 +63,8 @@ pub struct Limits {
     pub auth_timeout: Duration,
     /// Time for which a request waits for a replica that is starting.
     pub hold_for: Duration,
+    /// The same for a service that scales to zero, whose node may have to pull the image first.
+    pub wake_for: Duration,
     /// Requests that wait in this way; one client may have an eighth. Further ones are answered with 503.
     pub held_requests: u32,
     /// Answers that are being compressed, each with up to 1 MiB. Further ones are sent as they are.
@@ -109,13 +111,14 @@ impl Default for Limits {
             connect_timeout: Duration::from_secs(3),
             response_timeout: None,
             upstream_idle: 128,
-            upstream_idle_timeout: Duration::from_secs(30),
+            upstream_idle_timeout: Duration::from_secs(4),
             eject_for: Duration::from_secs(10),
             retries: 2,
             handshakes: RateLimit { per_second: 200, burst: 2000 },
             password_checks: RateLimit { per_second: 1, burst: 30 },
             auth_timeout: Duration::from_secs(10),
             hold_for: Duration::from_secs(10),
+            wake_for: Duration::from_secs(60),
             held_requests: 4096,
             encoders: 64,
             port_connections: 32_768,

@@ -38,7 +38,7 @@ const DEBOUNCE: Duration = Duration::from_millis(15);
 const DEBOUNCE_MAX: Duration = Duration::from_millis(150);
 
 /// Longest wait for the table that no longer names a stopping container of another node.
-const TABLE_WAIT: Duration = Duration::from_secs(1);
+const TABLE_WAIT: Duration = Duration::from_secs(3);
 
 /// Why the ingress did not start.
 #[derive(Debug, thiserror::Error)]
@@ -228,7 +228,7 @@ impl Ingress {
     }
 
     /// The same for a container of another node, which has reported to the store that it stops. The table decides: a container that it
-    /// still names after a second stays in routing, because this node may never learn when it is back.
+    /// still names after three seconds stays in routing, because this node may never learn when it is back.
     pub async fn withdraw_remote(&self, container: &str, limit: Duration) {
         let mut changed = self.shared.changed.subscribe();
         let left_table = async {
@@ -313,6 +313,9 @@ impl Ingress {
         for (name, route) in &self.shared.state().registry.routes {
             let sum = sum.routes.entry(name.clone()).or_default();
             route.counters.iter().for_each(|worker| worker.add_to(sum));
+        }
+        for (name, at_replicas) in self.shared.state().registry.in_flight_by_route() {
+            sum.routes.entry(name.clone()).or_default().at_replicas = at_replicas;
         }
         sum.dropped_log_lines = self.shared.access_log.as_ref().map_or(0, |log| log.dropped.load(Relaxed));
         sum

@@ -49,6 +49,8 @@ pub struct RouteStats {
     pub finished: Finished,
     /// Requests that have not.
     pub in_flight: u64,
+    /// Requests and WebSockets that the replicas of its service have now.
+    pub at_replicas: u64,
     /// Open connections whose first request was for this route.
     pub connections: u64,
     /// Bytes of bodies from clients.

@@ -236,11 +236,17 @@ pub(crate) struct UpstreamSet {
     upstreams: Box<[Arc<Upstream>]>,
     /// Until when the service counts as starting, in milliseconds of the ingress' clock.
     pub(crate) starting_until_ms: u64,
+    /// The service scales to zero.
+    pub(crate) may_sleep: bool,
 }
 
 impl UpstreamSet {
     pub(crate) fn new(upstreams: Vec<Arc<Upstream>>) -> Self {
-        UpstreamSet { upstreams: upstreams.into_boxed_slice(), starting_until_ms: 0 }
+        UpstreamSet { upstreams: upstreams.into_boxed_slice(), starting_until_ms: 0, may_sleep: false }
+    }
+
+    pub(crate) fn active(&self) -> usize {
+        self.upstreams.iter().map(|upstream| upstream.active()).sum()
     }
 
     /// Whether a request that finds no replica should wait. After a withdrawal, only the next table tells whether a successor comes.

@@ -26,7 +26,7 @@ pub struct SpecDiff {
 /// A part of a deployment that has a name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Object {
-    /// `service`, `network`, `volume`, `secret`, `config`, `route` or `deployment`.
+    /// `service`, `job`, `network`, `volume`, `secret`, `config`, `route` or `deployment`.
     pub kind: &'static str,
     /// Its name; for a route, its domain and path.
     pub name: String,
@@ -140,18 +140,29 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     for (name, service) in &spec.services {
         let secrets = Secrets {
             variables: service.hidden_environment.iter().map(String::as_str).collect(),
-            fields: marked.get(name.as_str()).cloned().unwrap_or_default(),
+            // The command of a job may hold a password.
+            fields: marked
+                .get(service.job.as_ref().and_then(|job| job.copy_of.as_ref()).unwrap_or(name).as_str())
+                .into_iter()
+                .flatten()
+                .copied()
+                .chain(service.job.as_ref().map(|_| "command"))
+                .collect(),
         };
         let (settings, files) = without_contents(spec, service);
         let mut fields = fields(&settings, &secrets);
         fields.extend(files);
         // A spec leaves out the default placement. It is listed here, so that a change from or to it shows both values.
         fields.insert("placement".to_owned(), visible(placement_text(&service.placement)));
+        if let Some(limits) = &service.autoscale {
+            fields.insert("replicas".to_owned(), visible(format!("{} to {}", limits.min, limits.max)));
+        }
         // `restarts` counts `jaco restart`, which no file has; the list of restarted services shows its effect.
         fields.retain(|field, _| {
-            !["hidden_environment", "restarts"].contains(&field.as_str()) && !field.starts_with("placement.")
+            !["hidden_environment", "restarts", "templates"].contains(&field.as_str())
+                && !field.starts_with("placement.")
         });
-        objects.insert(("service", name.to_string()), fields);
+        objects.insert((if service.job.is_some() { "job" } else { "service" }, name.to_string()), fields);
     }
     for (name, network) in &spec.networks {
         objects.insert(("network", name.to_string()), fields(network, &none));

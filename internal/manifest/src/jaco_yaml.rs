@@ -2,6 +2,8 @@
 //!
 //! An unknown key is an error at every level. Keys that begin with `x-` are ignored.
 
+mod autoscale;
+mod jobs;
 mod route_options;
 mod routes;
 mod services;
@@ -10,6 +12,7 @@ mod tests;
 
 use jaco_types::DeploymentName;
 
+pub(crate) use jobs::JobEntry;
 pub use routes::Route;
 pub use services::ServiceOverride;
 
@@ -32,6 +35,8 @@ pub struct JacoFile {
     pub routes: Vec<Route>,
     /// Overrides of compose services; names are unique.
     pub services: Vec<ServiceOverride>,
+    /// Jobs in the order written.
+    pub(crate) jobs: Vec<JobEntry>,
 }
 
 const fn key(name: &'static str) -> Key {
@@ -40,7 +45,15 @@ const fn key(name: &'static str) -> Key {
 
 static FILE: Table = Table {
     scope: "jaco",
-    keys: &[key("deployment"), key("environment"), key("acme"), key("acme_email"), key("routes"), key("services")],
+    keys: &[
+        key("deployment"),
+        key("environment"),
+        key("acme"),
+        key("acme_email"),
+        key("routes"),
+        key("services"),
+        key("jobs"),
+    ],
 };
 
 /// Reads the file, and reports problems to `diagnostics`. `None` when the document is no mapping.
@@ -66,6 +79,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             }
             "acme" => acme = switch(&mut report, &value).unwrap_or(true),
             "acme_email" => email = Some(value),
+            "jobs" => file.jobs = jobs::read(&mut report, &value),
             "routes" => routes = Some(value),
             _ => file.services = services::read(&mut report, &value),
         }

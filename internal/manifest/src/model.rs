@@ -16,6 +16,7 @@ mod limits;
 mod mounts;
 mod node_rules;
 mod ports;
+mod scheduling;
 mod secrets;
 mod service;
 mod settings;
@@ -75,11 +76,20 @@ pub fn build(
     let secrets = secrets::declared(&mut report, &parts.secrets, &used);
     parts.let_awaited_services_end(&mut report);
     check::all(&mut report, &root, jaco, &parts.drafts, options);
+    let mut services = parts
+        .drafts
+        .into_iter()
+        .map(|(name, placed)| {
+            let spot = placed.spot.clone();
+            (name, (placed.into_spec(), spot))
+        })
+        .collect();
+    scheduling::complete(&mut report, jaco, &volumes, &mut services);
     if report.has_errors() {
         return None;
     }
     let name = jaco.deployment.clone()?;
-    let services = parts.drafts.into_iter().map(|(name, placed)| (name, placed.into_spec())).collect();
+    let services = services.into_iter().map(|(name, (service, _))| (name, service)).collect();
     let routes = jaco.routes.iter().map(|route| route.spec.clone()).collect();
     Some(DeploymentSpec { name, services, networks, volumes, routes, acme_email: jaco.acme_email.clone(), secrets })
 }
@@ -90,6 +100,7 @@ pub(crate) struct ServiceWithOverrides {
     placement: Placement,
     replicas: u32,
     exclusive: bool,
+    autoscale: Option<jaco_types::Autoscale>,
     keep_client_address: bool,
     reschedule: jaco_types::Reschedule,
     on_secret_change: jaco_types::OnSecretChange,
@@ -106,6 +117,7 @@ impl ServiceWithOverrides {
             placement,
             replicas,
             exclusive: false,
+            autoscale: None,
             keep_client_address: false,
             reschedule: jaco_types::Reschedule::Auto,
             on_secret_change: Default::default(),
@@ -130,6 +142,12 @@ impl ServiceWithOverrides {
             restart,
             restart_limits,
             node_rules: self.draft.node_rules,
+            update_config: self.draft.update_config,
+            rollback_config: self.draft.rollback_config,
+            generic_resources: self.draft.generic_resources,
+            autoscale: self.autoscale,
+            job: None,
+            templates: None,
             deploy_labels: self.draft.deploy_labels.into_iter().map(|(name, value)| (name, value.into())).collect(),
             on_secret_change: self.on_secret_change,
             pull_policy: self.draft.pull_policy,
@@ -200,6 +218,8 @@ impl<'a> Parts<'a> {
             };
             report.set_service(Some(overrides.name.as_str()));
             placed.spot = overrides.spot.clone();
+            placed.autoscale = overrides.autoscale;
+            placed.replicas = overrides.autoscale.map_or(placed.replicas, |limits| limits.max);
             placed.exclusive = overrides.exclusive;
             placed.reschedule = overrides.reschedule;
             placed.on_secret_change = overrides.on_secret_change.clone();

@@ -72,8 +72,12 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// For `jaco run`, the spec with the command, and without what only one container can have.
+    /// The spec with its placeholders filled. For `jaco run` it has the command, and nothing that only one container can have.
     pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
+        if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {
+            let first = (self.one_off.is_some() || self.desired.is_run()).then(|| spec.first_replica(&self.desired));
+            Arc::make_mut(&mut spec).fill_templates(&self.desired.service, first.as_ref().unwrap_or(&self.desired));
+        }
         let Some(run) = &self.one_off else { return spec };
         if let Some(ServiceSpec { container, .. }) = Arc::make_mut(&mut spec).services.get_mut(&self.desired.service) {
             let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());

@@ -108,7 +108,13 @@ pub enum CreateError {
 
 /// The name of a replica's container.
 pub fn container_name(desired: &ReplicaDesired, service: &ServiceSpec) -> String {
-    service.container.container_name.clone().unwrap_or_else(|| desired.id.to_string())
+    // An old copy or a spare leaves the fixed name to the replica itself.
+    service
+        .container
+        .container_name
+        .clone()
+        .filter(|_| desired.role == jaco_types::ReplicaRole::Current)
+        .unwrap_or_else(|| desired.id.to_string())
 }
 
 /// The services whose containers must exist on this node before this one can be made.

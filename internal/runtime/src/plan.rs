@@ -9,6 +9,7 @@
 //! Invariants:
 //! - a replica never has two containers without the `.old` suffix;
 //! - a container that serves stays as it is until the image of its replacement is on this node;
+//! - a start-first container is stopped only after its replacement has passed its trial;
 //! - a container that may get requests is stopped only after an observation without it is committed, or after [`WITHDRAW_WAIT_MS`];
 //! - until the store has caught up, only containers that have run before are started, and none is removed or renamed;
 //! - containers without our cluster's id never enter a plan;
@@ -18,14 +19,16 @@ mod completion;
 mod memory;
 mod observe;
 mod records;
+mod start_order;
 #[cfg(test)]
 mod tests;
+mod trial;
 mod world;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use jaco_types::{ReplaceOrder, ReplicaId, ReplicaObserved};
+use jaco_types::{ReplaceOrder, ReplicaId, ReplicaObserved, ReplicaRole};
 
 use crate::container::{DEFAULT_GRACE, container_name};
 use crate::engine::{Container, ProcessState};
@@ -160,6 +163,9 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
         (None, _) => {
             split.outgoing.first().map_or(Next::Nothing, |container| take_down(world, id, memory, container, true))
         }
+        (Some(wanted), current) if wanted.desired.role == ReplicaRole::EndedRun => current
+            .filter(|current| current.is_up())
+            .map_or(Next::Nothing, |current| take_down(world, id, memory, current, false)),
         (Some(wanted), Some(current)) => maintain(world, wanted, memory, current, &split.outgoing),
         // A finished replica does not run again because `docker container prune` has removed its container.
         (Some(_), None) if memory.final_state.is_some() => Next::Nothing,
@@ -181,6 +187,10 @@ fn maintain(
         ProcessState::Running | ProcessState::Paused => {
             if must_restart(world, current) {
                 return take_down(world, id, memory, current, false);
+            }
+            let verdict = trial::judge(world, wanted, memory, Some(current));
+            if let Some(left_ms) = verdict.and_then(|verdict| verdict.changes_in_ms) {
+                return Next::At(world.facts.now.mono_ms.saturating_add(left_ms));
             }
             if !is_serving(current, world.facts.now) {
                 return wait_until_up(world, current);
@@ -207,12 +217,17 @@ fn maintain(
                 return Next::Nothing;
             }
             let again = current.started_at_ms.is_some();
-            let held = !again && (!world.facts.caught_up || !wanted.desired.waiting_on.is_empty());
+            // The leader may have ended a run while this node was off.
+            let held = (!again || wanted.desired.is_run())
+                && (!world.facts.caught_up || !wanted.desired.waiting_on.is_empty());
             if held || lacks_right(world, wanted) {
                 return Next::Nothing;
             }
             if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
                 return Next::At(at);
+            }
+            if !start_order::awaited(world, wanted, memory).is_empty() {
+                return Next::At(world.facts.now.mono_ms + start_order::CHECK_MS);
             }
             let stop_first = wanted.desired.order == ReplaceOrder::StopFirst;
             let in_the_way = outgoing.iter().find(|old| old.is_up() && (stop_first || share_volumes(current, old)));

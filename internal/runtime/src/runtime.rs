@@ -60,6 +60,8 @@ pub struct Options {
     pub traffic: Arc<dyn Traffic>,
     /// Longest wait for requests in flight before a stop.
     pub withdraw_limit: Duration,
+    /// The length of a trial without a health check and without a `monitor`.
+    pub default_monitor: Duration,
     /// Containers that are created or started at a time.
     pub starts_at_once: usize,
     /// Time between two full listings of the engine when nothing happens.
@@ -90,6 +92,7 @@ impl Options {
             traffic: Arc::new(NoTraffic),
             withdraw_limit: Duration::from_secs(10),
             starts_at_once: 8,
+            default_monitor: Duration::from_secs(10),
             safety_tick: Duration::from_secs(30),
             report_interval: Duration::from_millis(200),
             exclusive: None,
@@ -119,6 +122,7 @@ pub(crate) struct Shared {
     pub(crate) runner: StepRunner,
     pub(crate) pulls: Pulls,
     pub(crate) safety_tick: Duration,
+    default_monitor: Duration,
     pub(crate) report_interval: Duration,
     pub(crate) exclusive: Option<Exclusive>,
     pub(crate) reconciled: AtomicBool,
@@ -179,6 +183,7 @@ impl Runtime {
                 runner,
                 pulls,
                 safety_tick: options.safety_tick,
+                default_monitor: options.default_monitor,
                 report_interval: options.report_interval,
                 exclusive: options.exclusive,
                 reconciled: AtomicBool::new(false),

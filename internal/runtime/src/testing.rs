@@ -50,6 +50,12 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         restarts: 0,
         stopped: None,
         sealed_hash: None,
+        update_config: Default::default(),
+        rollback_config: Default::default(),
+        generic_resources: Default::default(),
+        autoscale: None,
+        job: None,
+        templates: None,
         container: ContainerSpec { image: image.to_owned(), ..Default::default() },
         deploy_labels: Default::default(),
         node_rules: Default::default(),
@@ -85,6 +91,8 @@ pub(crate) fn desired(deployment: &str, name: &str, service: &ServiceSpec) -> Re
         attempt: 1,
         order: ReplaceOrder::StartFirst,
         waiting_on: Vec::new(),
+        trial: None,
+        outgoing_revision: None,
     }
 }
 

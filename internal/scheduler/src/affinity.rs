@@ -13,7 +13,7 @@ use jaco_types::{
 use crate::admission::Excluded;
 use crate::cluster::{Availability, Cluster, may_move};
 use crate::dependencies::companions;
-use crate::facts::Need;
+use crate::resources::Need;
 
 /// Something that two services can share.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -249,13 +249,12 @@ fn roomiest_node(
     cluster: &Cluster<'_>,
     excluded: &BTreeMap<&ServiceName, Excluded<'_>>,
 ) -> Option<NodeId> {
-    let of_all = |service: &ServiceSpec| Need::of(service).times(service.replicas);
-    let need = services.iter().fold(Need::default(), |sum, (_, service)| sum.plus(of_all(service)));
+    let need = Need::of_all(services.iter().map(|(_, service)| *service));
     let is_excluded =
         |node| services.iter().any(|(name, _)| excluded.get(name).is_some_and(|nodes| nodes.contains_key(&node)));
     // Of equal nodes `min_by_key` keeps the first: nodes come in the order of their host names.
     cluster
         .eligible()
-        .min_by_key(|node| (is_excluded(node.id), !node.can_take(need), node.load.replicas))
+        .min_by_key(|node| (is_excluded(node.id), !node.can_take(&need), node.load.replicas))
         .map(|node| node.id)
 }

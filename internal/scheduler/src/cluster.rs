@@ -1,14 +1,16 @@
 //! Collects the nodes for one planning pass, and counts the replicas that the pass places on them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    Hostname, Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus, ReplicaDesired, ReplicaId,
-    ReplicaObserved, Reschedule, ServiceSpec,
+    Amounts, CPUS, Hostname, MEMORY, Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus,
+    ReplicaDesired, ReplicaObserved, Reschedule, ServiceSpec,
 };
 
-use crate::facts::{Capacity, Facts, Load, Need};
+use crate::facts::Facts;
+use crate::resources::{Lack, Load, Need};
 
 /// Whether a node keeps the replicas that it has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,20 +46,27 @@ pub(crate) struct ClusterNode<'a> {
     availability: Availability,
     /// An operator accepts that replicas move off it without their data.
     forced: bool,
-    capacity: Option<Capacity>,
+    pub(crate) state: NodeState,
+    pub(crate) is_cordoned: bool,
+    /// An operator has it drained or removed.
+    pub(crate) has_operation: bool,
+    /// It is heard and has caught up, so its observations describe the present.
+    pub(crate) is_reporting: bool,
+    /// See [`jaco_types::ShortSilences`].
+    pub(crate) unsteady_until_ms: Option<u64>,
+    pub(crate) capacity: Cow<'a, Amounts>,
     /// Desired replicas of all deployments, those of this pass included.
     pub(crate) load: Load,
 }
 
 impl ClusterNode<'_> {
     /// Whether the node may take one more replica with this need.
-    pub(crate) fn can_take(&self, need: Need) -> bool {
-        self.eligible && self.load.fits(need, self.capacity.as_ref())
+    pub(crate) fn can_take(&self, need: &Need) -> bool {
+        self.eligible && self.lack(need).is_none()
     }
 
-    /// The node's load and capacity; `None` when its capacity is not known.
-    pub(crate) fn room(&self) -> Option<(Load, Capacity)> {
-        Some((self.load, self.capacity?))
+    pub(crate) fn lack(&self, need: &Need) -> Option<Lack> {
+        self.load.lack(need, &self.capacity)
     }
 }
 
@@ -66,9 +75,10 @@ impl ClusterNode<'_> {
 pub(crate) struct Cluster<'a> {
     nodes: Vec<ClusterNode<'a>>,
     positions: BTreeMap<NodeId, usize>,
-    /// Replicas whose container has anonymous volumes, and their nodes. An image can declare such volumes, so the
-    /// settings of the service do not show them all.
-    anonymous_data: BTreeSet<(&'a ReplicaId, NodeId)>,
+    view: &'a View,
+    /// The unreachable node, if no other is silent. When several are, the fault may well be the leader's.
+    pub(crate) only_unreachable: Option<NodeId>,
+    pub(crate) has_rollouts: bool,
     /// Whether networks reach from node to node.
     pub(crate) has_mesh: bool,
 }
@@ -79,16 +89,37 @@ impl<'a> Cluster<'a> {
         let mut nodes: Vec<ClusterNode<'a>> = view
             .list::<Node>()
             .map(|node| ClusterNode {
-                load: load.get(&node.id).copied().unwrap_or_default(),
-                capacity: facts.capacity.get(&node.id).copied(),
-                ..read_node(view, node)
+                load: load.get(&node.id).cloned().unwrap_or_default(),
+                ..read_node(view, node, facts)
             })
             .collect();
         nodes.sort_by_key(|node| (node.hostname, node.id));
         let positions = nodes.iter().enumerate().map(|(position, node)| (node.id, position)).collect();
-        let with_data = view.list::<ReplicaObserved>().filter(|replica| replica.has_anonymous_volumes);
-        let anonymous_data = with_data.map(|replica| (&replica.id, replica.node)).collect();
-        Cluster { has_mesh: view.cluster().is_some_and(|cluster| cluster.has_mesh()), nodes, positions, anonymous_data }
+        let has_rollouts = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
+        // A drained node is switched off on purpose.
+        let mut silent = nodes.iter().filter(|node| {
+            node.state == NodeState::Unreachable || (node.state == NodeState::Down && !node.has_operation)
+        });
+        let only_unreachable = silent
+            .next()
+            .filter(|node| has_rollouts && node.state == NodeState::Unreachable && silent.next().is_none())
+            .map(|node| node.id);
+        Cluster {
+            has_mesh: view.cluster().is_some_and(|cluster| cluster.has_mesh()),
+            nodes,
+            positions,
+            view,
+            only_unreachable,
+            has_rollouts,
+        }
+    }
+
+    /// The same outside a planning pass. It reads every replica.
+    pub(crate) fn with_load(view: &'a View) -> Self {
+        let mut load: BTreeMap<NodeId, Load> = BTreeMap::new();
+        view.list::<ReplicaDesired>()
+            .for_each(|replica| load.entry(replica.node).or_default().add(&Need::of_replica(view, replica)));
+        Cluster::new(view, &load, &Facts { wall_ms: view.now_ms(), ..Facts::default() })
     }
 
     /// Whether a replica keeps data on its node: in volumes of its service's settings, or in anonymous volumes of its
@@ -99,7 +130,9 @@ impl<'a> Cluster<'a> {
 
     /// Whether the replica has volumes that a move would delete.
     pub(crate) fn has_anonymous_volumes(&self, record: &ReplicaDesired) -> bool {
-        self.anonymous_data.contains(&(&record.id, record.node))
+        self.view
+            .get::<ReplicaObserved>(record.id.as_str())
+            .is_some_and(|seen| seen.has_anonymous_volumes && seen.node == record.node)
     }
 
     pub(crate) fn get(&self, id: NodeId) -> Option<&ClusterNode<'a>> {
@@ -113,6 +146,10 @@ impl<'a> Cluster<'a> {
 
     pub(crate) fn at(&self, position: usize) -> Option<&ClusterNode<'a>> {
         self.nodes.get(position)
+    }
+
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &ClusterNode<'a>> {
+        self.nodes.iter()
     }
 
     pub(crate) fn eligible(&self) -> impl Iterator<Item = &ClusterNode<'a>> {
@@ -134,14 +171,14 @@ impl<'a> Cluster<'a> {
     }
 
     /// Counts one more replica on a node.
-    pub(crate) fn add_load(&mut self, id: NodeId, need: Need) {
+    pub(crate) fn add_load(&mut self, id: NodeId, need: &Need) {
         if let Some(node) = self.get_mut(id) {
             node.load.add(need);
         }
     }
 
     /// Counts one replica fewer on a node.
-    pub(crate) fn remove_load(&mut self, id: NodeId, need: Need) {
+    pub(crate) fn remove_load(&mut self, id: NodeId, need: &Need) {
         if let Some(node) = self.get_mut(id) {
             node.load.remove(need);
         }
@@ -152,9 +189,10 @@ impl<'a> Cluster<'a> {
     }
 }
 
-fn read_node<'a>(view: &'a View, node: &'a Node) -> ClusterNode<'a> {
+fn read_node<'a>(view: &'a View, node: &'a Node, facts: &Facts) -> ClusterNode<'a> {
     let key = node.id.to_string();
-    let state = view.get::<NodeStatus>(&key).map_or(NodeState::Joining, |status| status.state);
+    let status = view.get::<NodeStatus>(&key);
+    let state = status.map_or(NodeState::Joining, |status| status.state);
     let is_schedulable = view.get::<NodeSchedulability>(&key).is_some_and(|record| record.schedulable);
     let operation = view.get::<NodeOperation>(&key);
     // A drain that has timed out moves nothing more until an operator asks again.
@@ -178,10 +216,20 @@ fn read_node<'a>(view: &'a View, node: &'a Node) -> ClusterNode<'a> {
         id: node.id,
         hostname: &node.hostname,
         labels: &node.labels,
-        eligible: is_schedulable && state == NodeState::Ready && operation.is_none(),
+        eligible: is_schedulable && state == NodeState::Ready && operation.is_none() && !node.cordoned,
         availability,
         forced: is_drained && operation.is_some_and(|operation| operation.force),
-        capacity: None,
+        state,
+        is_cordoned: node.cordoned,
+        has_operation: operation.is_some(),
+        is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
+        unsteady_until_ms: status.and_then(|status| status.short_silences.unsteady_until_ms(facts.wall_ms)),
+        capacity: match facts.capacity.get(&node.id).filter(|_| node.resources.is_empty()) {
+            Some(reported) => {
+                Cow::Owned([(CPUS.to_owned(), reported.nano_cpus), (MEMORY.to_owned(), reported.memory)].into())
+            }
+            None => Cow::Borrowed(&node.resources),
+        },
         load: Load::default(),
     }
 }

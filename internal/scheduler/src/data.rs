@@ -63,7 +63,10 @@ impl ReplicaData {
 }
 
 /// The [`store_key`] of each volume and host path that a service mounts, and whether it writes there.
-fn data_mounts<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = (String, bool)> {
+pub(crate) fn data_mounts<'a>(
+    spec: &'a DeploymentSpec,
+    service: &'a ServiceSpec,
+) -> impl Iterator<Item = (String, bool)> {
     service.container.mounts.iter().filter_map(|mount| match mount {
         Mount::Volume { source, read_only, .. } => Some((store_key(engine_name(spec, source)), !read_only)),
         Mount::Bind { source, read_only, .. } => Some((store_key(source), !read_only)),
@@ -71,7 +74,7 @@ fn data_mounts<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl I
     })
 }
 
-fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = String> {
+pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = String> {
     data_mounts(spec, service).filter(|(_, is_written)| *is_written).map(|(key, _)| key)
 }
 
@@ -81,7 +84,7 @@ pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
 }
 
 /// The nodes where a service finds a volume or host path, by the number of the replica.
-fn remembered(nodes: &DataNodes, key: &str, service: &ServiceName) -> BTreeMap<u32, NodeId> {
+pub(crate) fn remembered(nodes: &DataNodes, key: &str, service: &ServiceName) -> BTreeMap<u32, NodeId> {
     let mut found = nodes.get(key).cloned().unwrap_or_default();
     found.extend(nodes.get(&own_key(key, service)).into_iter().flatten());
     found
@@ -223,12 +226,12 @@ fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32,
     })
 }
 
-/// The nodes to remember after a pass; `None` when the counter has exactly these already.
-pub(crate) fn changed_nodes(
+/// The nodes to remember after a pass.
+pub(crate) fn nodes_after(
     counter: &RevisionCounter,
     spec: &DeploymentSpec,
     plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
-) -> Option<DataNodes> {
+) -> DataNodes {
     let entries_of = |key: &String| counter.data_nodes.get(key).into_iter().flatten();
     let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
     let mut abandoned = BTreeSet::new();
@@ -263,7 +266,7 @@ pub(crate) fn changed_nodes(
     for ((key, number), node) in entries {
         nodes.entry(key).or_default().insert(number, node);
     }
-    (nodes != counter.data_nodes).then_some(nodes)
+    nodes
 }
 
 /// The services that are stopped or scaled to 0 and have data on a node, as `deployment/service`. Without the node they could only start with

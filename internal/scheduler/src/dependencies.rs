@@ -65,7 +65,8 @@ pub(crate) fn unmet(
         let Some(target) = spec.services.get(name) else { continue };
         let has_none = target.replicas == 0 && target.placement != jaco_types::Placement::Global;
         let met = planned.get(name).is_some_and(|plan| {
-            let counts = |replica: &&PlannedReplica<'_>| replica.is_current && !replica.node_lost;
+            let counts =
+                |replica: &&PlannedReplica<'_>| replica.is_current && !replica.node_lost && !replica.is_on_trial;
             let reached = plan
                 .replicas
                 .iter()

@@ -1,33 +1,28 @@
-//! Plans one deployment: its services, its status and its old revisions, and writes the transactions for that.
+//! Plans one deployment: its services, its jobs, its status, and the fate of its revisions.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode, ExclusiveSlot, NodeId,
-    NodeSchedulability, NodeState, NodeStatus, ReplicaDesired, ReplicaId, ReplicaObserved, RevisionCounter,
-    ServiceName,
+    Deployment, DeploymentRevision, DeploymentSpec, DeploymentStatus, ErrorCode, FailureAction, ReplicaDesired,
+    ReplicaRole, RevisionCounter, Rollout, RolloutState, ServiceName, Stored,
 };
 
-use crate::affinity::SharedNodes;
 use crate::cluster::Cluster;
-use crate::data::{self, DataNodes, ReplicaData};
-use crate::dependencies;
-use crate::facts::{Facts, Need};
-use crate::service::{ServiceInput, plan_service};
-use crate::service_plan::{Change, ServicePlan};
-use crate::status::{self, Judgement};
+use crate::facts::Facts;
+use crate::jobs::pre_deploy::PreDeploy;
+use crate::jobs::{JobsInput, plan_jobs};
+use crate::release::{Release, new_rollout};
+use crate::resources::Need;
+use crate::service::{ServiceInput, observed, plan_service};
+use crate::service_plan::{Change, Obstacle, PlannedReplica, ServicePlan};
+use crate::ties::{Ties, by_service};
+use crate::{data, dependencies, draft, failure, intent, status};
 
 /// The newest revisions of a deployment, which are kept whether or not anything refers to them.
 const REVISIONS_KEPT: usize = 10;
-
-/// Maximum number of changes in one transaction, by weight. A replica's record and checks stay below 2 KiB even with the longest
-/// names, so this many stay well within the store's limit of 1 MiB.
-const CHANGES_PER_TRANSACTION: usize = 400;
-
-/// Weight of a change that also writes the replica's old copy and its observation.
-const WEIGHT_OF_A_MOVE: usize = 5;
 
 /// The input that all deployments of a pass share.
 pub(crate) struct Pass<'a> {
@@ -37,308 +32,310 @@ pub(crate) struct Pass<'a> {
 }
 
 /// The result for one deployment.
+#[derive(Default)]
 pub(crate) struct Planned {
     pub(crate) transactions: Vec<Transaction>,
     /// Something is left to do that a change of another deployment or node may make possible.
     pub(crate) open: bool,
+    /// When a lease will have ended, on the clock of [`Facts::now`].
     pub(crate) again_at: Option<Duration>,
+    /// The earliest timer, on the clock of [`Facts::wall_ms`].
+    pub(crate) wake_at_ms: Option<u64>,
+    /// For a preview: why the nodes refuse replicas, by service.
+    pub(crate) unplaced: BTreeMap<ServiceName, String>,
+    /// For a preview: the `pre_deploy` jobs that must still succeed.
+    pub(crate) awaited_jobs: Vec<ServiceName>,
 }
+
+type ServicePlans<'a> = BTreeMap<&'a ServiceName, ServicePlan<'a>>;
 
 /// Plans one deployment. `existing` are its desired replicas in the view.
-pub(crate) fn plan_deployment<'a>(
-    pass: &Pass<'a>,
-    cluster: &mut Cluster<'a>,
-    deployment: &'a Deployment,
-    existing: &[&'a ReplicaDesired],
+pub(crate) fn plan_deployment(
+    pass: &Pass<'_>,
+    cluster: &mut Cluster<'_>,
+    deployment: &Deployment,
+    existing: &[&ReplicaDesired],
 ) -> Planned {
-    let Pass { view, term, .. } = *pass;
-    let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
-    let mut draft =
-        Draft { view, term, deployment, changes: Vec::new(), dropped_revisions: Vec::new(), data_nodes: None };
-    let (mut open, mut again_at) = (false, None);
-    let judgement = match view.get::<DeploymentRevision>(&key) {
+    let Some(revision) =
+        pass.view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision))
+    else {
         // The revision is lost, or this version cannot read it: leave the running replicas alone.
-        None => status::pending(ErrorCode::RevisionNotFound.as_str()),
-        Some(revision) => {
-            let services = plan_services(pass, cluster, deployment, &revision.spec, existing, &mut draft.changes);
-            let in_use = services.values().flat_map(|plan| &plan.replicas).map(|replica| replica.record.revision);
-            let in_use: BTreeSet<u64> = in_use.chain(existing.iter().map(|record| record.revision)).collect();
-            draft.dropped_revisions = expired_revisions(view, deployment, &in_use);
-            draft.data_nodes = view
-                .get::<RevisionCounter>(deployment.name.as_str())
-                .and_then(|counter| data::changed_nodes(counter, &revision.spec, &services));
-            let judgement = status::judge(&services);
-            for plan in services.into_values() {
-                open |= plan.uneven;
-                again_at = [again_at, plan.again_at].into_iter().flatten().min();
-                draft.changes.extend(plan.changes);
-            }
-            judgement
-        }
+        let (status, status_details) = status::pending(ErrorCode::RevisionNotFound.as_str());
+        let record =
+            Some(Deployment { status, status_details, ..deployment.clone() }).filter(|record| record != deployment);
+        let transactions = Vec::from_iter(
+            record.map(|record| draft::transaction(pass.view, pass.term, &deployment.name, &[Change::put(record)])),
+        );
+        return Planned { transactions, ..Planned::default() };
     };
-    Planned { transactions: draft.transactions(judgement), open, again_at }
+    let spec = &with_autoscaled_counts(deployment, &revision.spec);
+    let release = Release::of(pass.view, deployment, revision);
+    let pre_deploy = PreDeploy::of(pass.view, deployment, spec, &release);
+    DeploymentPlanner { pass, deployment, spec, existing, release, pre_deploy }.plan(cluster)
 }
 
-fn plan_services<'a>(
-    pass: &Pass<'a>,
-    cluster: &mut Cluster<'a>,
+fn with_autoscaled_counts<'a>(deployment: &Deployment, stored: &'a DeploymentSpec) -> Cow<'a, DeploymentSpec> {
+    let mut spec = Cow::Borrowed(stored);
+    if stored.services.values().any(|service| service.autoscale.is_some()) {
+        spec.to_mut()
+            .services
+            .iter_mut()
+            .for_each(|(name, service)| service.replicas = deployment.replicas_of(name, service));
+    }
+    spec
+}
+
+struct DeploymentPlanner<'a> {
+    pass: &'a Pass<'a>,
     deployment: &'a Deployment,
     spec: &'a DeploymentSpec,
-    existing: &[&'a ReplicaDesired],
-    removed: &mut Vec<Change>,
-) -> BTreeMap<&'a ServiceName, ServicePlan<'a>> {
-    let mut by_service: BTreeMap<&ServiceName, Vec<&'a ReplicaDesired>> = BTreeMap::new();
-    for record in existing {
-        if spec.services.contains_key(&record.service) {
-            by_service.entry(&record.service).or_default().push(record);
-        } else {
-            removed.push(Change::Delete { id: record.id.clone() });
-            cluster.remove_load(record.node, Need::of_replica(pass.view, record));
+    existing: &'a [&'a ReplicaDesired],
+    release: Release<'a>,
+    pre_deploy: PreDeploy<'a>,
+}
+
+impl<'a> DeploymentPlanner<'a> {
+    fn plan(&self, cluster: &mut Cluster<'_>) -> Planned {
+        let DeploymentPlanner { pass, deployment, spec, .. } = *self;
+        let (runs, replicas): (Vec<_>, Vec<_>) = self.existing.iter().copied().partition(|record| record.is_run());
+        let mut changes = self.remove_dropped_services(cluster, &replicas);
+        let mut services = self.plan_services(cluster, &replicas);
+        self.fail_blocked_rollouts(&mut services);
+        if let Some(abort) = self.abort(&mut services) {
+            return Planned { transactions: vec![abort], ..Planned::default() };
         }
-    }
-    let all_companions: BTreeSet<ServiceName> = spec.services.values().flat_map(dependencies::companions).collect();
-    let counter = pass.view.get::<RevisionCounter>(deployment.name.as_str());
-    let mut data: BTreeMap<&ServiceName, BTreeMap<u32, ReplicaData>> = BTreeMap::new();
-    for (name, service) in &spec.services {
-        let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
-        data.insert(name, data::nodes_of(pass.view, counter, (spec, name, service), cluster, existing));
-    }
-    data::bind_companions(spec, &mut data);
-    let mut excluded = spec
-        .services
-        .iter()
-        .map(|(name, service)| (name, crate::admission::excluded(pass.view, cluster, spec, service)))
-        .collect();
-    SharedNodes::share_exclusions(spec, cluster, &mut excluded);
-    let shared_nodes =
-        SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing), &excluded);
-    let mut planned = BTreeMap::new();
-    for name in dependencies::planning_order(spec) {
-        let Some(service) = spec.services.get(name) else { continue };
-        let companions = dependencies::companions(service);
-        let input = ServiceInput {
-            view: pass.view,
-            facts: pass.facts,
-            deployment,
-            name,
-            spec: service,
-            unmet: dependencies::unmet(spec, service, &planned),
-            companions: companions.iter().filter_map(|companion| planned.get(companion)).collect(),
-            is_companion: all_companions.contains(name),
-            shared_node: shared_nodes.of(name),
-            excluded: excluded.remove(name).unwrap_or_default(),
-            data: data.remove(name).unwrap_or_default(),
-            services: &spec.services,
-        };
-        let plan = plan_service(&input, cluster, by_service.get(name).map_or(&[], Vec::as_slice));
-        drop(input);
-        planned.insert(name, plan);
-    }
-    planned
-}
-
-/// The revisions that can go: all but the newest, those that a replica runs, and the one that a rollback without a
-/// number goes to.
-fn expired_revisions(view: &View, deployment: &Deployment, in_use: &BTreeSet<u64>) -> Vec<u64> {
-    let prefix = format!("{}/", deployment.name);
-    let numbers: Vec<u64> = view.list_prefix::<DeploymentRevision>(&prefix).map(|revision| revision.revision).collect();
-    let old = numbers.len().saturating_sub(REVISIONS_KEPT);
-    let is_needed = |number: &u64| {
-        *number == deployment.active_revision
-            || Some(*number) == deployment.previous_revision
-            || in_use.contains(number)
-    };
-    numbers.into_iter().take(old).filter(|number| !is_needed(number)).collect()
-}
-
-/// Everything to be written for a deployment, before it is split into transactions.
-struct Draft<'a> {
-    view: &'a View,
-    term: u64,
-    deployment: &'a Deployment,
-    changes: Vec<Change>,
-    dropped_revisions: Vec<u64>,
-    /// The nodes of the deployment's data, when these have changed.
-    data_nodes: Option<DataNodes>,
-}
-
-impl Draft<'_> {
-    fn transactions(mut self, judgement: Judgement) -> Vec<Transaction> {
-        let data_nodes = self.data_nodes.take();
-        let mut transactions: Vec<Transaction> =
-            chunks(&self.changes).into_iter().map(|changes| self.change_replicas(changes)).collect();
-        if let Some(data_nodes) = data_nodes {
-            if transactions.is_empty() {
-                transactions.push(self.begin());
-            }
+        let counter = pass.view.get::<RevisionCounter>(deployment.name.as_str());
+        let mut data_nodes = counter.map(|counter| data::nodes_after(counter, spec, &services)).unwrap_or_default();
+        let jobs = plan_jobs(
+            &JobsInput { pass, deployment, spec, services: &services, pre_deploy: &self.pre_deploy },
+            cluster,
+            &runs,
+            &mut data_nodes,
+        );
+        if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
             // In the first transaction: a replica that gives up its data must not be deleted before that is stored.
             // Otherwise the next pass could create it beside its old data again.
-            self.remember(transactions.first_mut(), data_nodes);
+            changes.insert(0, Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
         }
-        let fits = transactions.len() <= 1;
-        let (status, status_details) = judgement;
-        let status_changed = (self.deployment.status, &self.deployment.status_details) != (status, &status_details);
-        // After several transactions the next pass writes the status, because one of them may be refused.
-        let write_status = status_changed && fits;
-        if write_status || !self.dropped_revisions.is_empty() {
-            if transactions.is_empty() {
-                transactions.push(self.begin());
+        let record = self.updated_record(cluster, &services);
+        let awaited_jobs = self.pre_deploy.awaited.iter().copied().cloned().collect();
+        let mut planned =
+            Planned { open: jobs.is_waiting, wake_at_ms: jobs.wake_at_ms, awaited_jobs, ..Planned::default() };
+        for (name, plan) in services {
+            planned.open |= plan.needs_another_pass;
+            planned.again_at = planned.again_at.into_iter().chain(plan.again_at).min();
+            planned.wake_at_ms = planned.wake_at_ms.into_iter().chain(plan.wake_at_ms).min();
+            if let Some(Obstacle::Shortage(shortage)) = plan.obstacle {
+                planned.unplaced.insert(name.clone(), shortage.nodes);
             }
-            let Some(last) = transactions.last_mut() else { return transactions };
-            for revision in &self.dropped_revisions {
-                last.delete::<DeploymentRevision>(DeploymentRevision::key_of(&self.deployment.name, *revision));
-            }
-            if write_status {
-                last.put(Deployment { status, status_details, ..self.deployment.clone() });
-            }
+            changes
+                .extend(plan.rollout.filter(|rollout| pass.view.get(&rollout.key()) != Some(rollout)).map(Change::put));
+            changes.extend(plan.changes);
         }
-        transactions
+        Planned { transactions: self.transactions(&changes, &jobs.changes, record), ..planned }
     }
 
-    fn remember(&self, transaction: Option<&mut Transaction>, data_nodes: DataNodes) {
-        let name = self.deployment.name.as_str();
-        if let (Some(transaction), Some(counter)) = (transaction, self.view.get::<RevisionCounter>(name)) {
-            transaction.check_unchanged::<RevisionCounter>(name, self.view.version::<RevisionCounter>(name));
-            transaction.put(RevisionCounter { data_nodes, ..counter.clone() });
-        }
-    }
-
-    /// A transaction without writes, which is refused when another leader leads or the deployment has changed.
-    fn begin(&self) -> Transaction {
-        let mut transaction = Transaction::new(Actor::System);
-        let name = self.deployment.name.as_str();
-        transaction.check_term(self.term);
-        transaction.check_unchanged::<Deployment>(name, self.view.version::<Deployment>(name));
-        transaction
-    }
-
-    /// Stores the old copy of a moving replica under its own id. The observation goes with it, so that routing never
-    /// loses its address.
-    fn store_old_copy(&self, transaction: &mut Transaction, id: &ReplicaId, old_copy: &ReplicaDesired) {
-        check_replica(transaction, self.view, &old_copy.id);
-        transaction.put(old_copy.clone());
-        if let Some(observed) =
-            crate::service::observed(self.view, &ReplicaDesired { id: id.clone(), ..old_copy.clone() })
-        {
-            let version = self.view.version::<ReplicaObserved>(id.as_str());
-            transaction.check_unchanged::<ReplicaObserved>(id.as_str(), version);
-            transaction.put(ReplicaObserved { id: old_copy.id.clone(), ..observed.clone() });
-            transaction.delete::<ReplicaObserved>(id.as_str());
-        }
-    }
-
-    /// Writes an audit event when a replica moves because its node is down or was removed.
-    fn audit_rescheduling(&self, transaction: &mut Transaction, record: &ReplicaDesired) {
-        let Some(before) = self.view.get::<ReplicaDesired>(record.id.as_str()) else { return };
-        let status = self.view.get::<NodeStatus>(&before.node.to_string());
-        let reason = match status.map(|status| status.state) {
-            Some(NodeState::Down) => "node_down",
-            None => "node_removed",
-            Some(
-                NodeState::Joining
-                | NodeState::Ready
-                | NodeState::IsolationUnavailable
-                | NodeState::DrainTimeout
-                | NodeState::Draining
-                | NodeState::Unreachable,
-            ) => return,
+    /// Removes the replicas and rollouts of services that the active revision does not have.
+    fn remove_dropped_services(&self, cluster: &mut Cluster<'_>, replicas: &[&ReplicaDesired]) -> Vec<Change> {
+        let view = self.pass.view;
+        let is_dropped = |service: &ServiceName| !self.spec.services.contains_key(service);
+        // A failed migration must have changed nothing. But if it needs a new service, that may be a renamed database, whose
+        // predecessor must make way.
+        let keeps_until_migrated =
+            !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.release);
+        let stays = |record: &ReplicaDesired| {
+            self.release.before(&record.service).is_some_and(|service| {
+                keeps_until_migrated || (!service.has_named_data() && self.release.keeps(cluster, record))
+            })
         };
-        if before.node == record.node {
-            return;
+        let removed: Vec<_> = replicas.iter().filter(|record| is_dropped(&record.service) && !stays(record)).collect();
+        let mut changes: Vec<Change> = view
+            .of_deployment::<Rollout>(&self.spec.name)
+            .filter(|rollout| is_dropped(&rollout.service))
+            .map(Change::delete)
+            .collect();
+        for record in removed {
+            changes.push(Change::Delete { id: record.id.clone() });
+            cluster.remove_load(record.node, &Need::of_replica(view, record));
         }
-        transaction.audit(
-            "replica_rescheduled",
-            [
-                ("replica_id", record.id.to_string()),
-                ("deployment", record.deployment.to_string()),
-                ("service", record.service.to_string()),
-                ("src", before.hostname.to_string()),
-                ("dst", record.hostname.to_string()),
-                ("reason", reason.to_owned()),
-            ],
-        );
+        changes
     }
 
-    fn change_replicas(&self, changes: &[Change]) -> Transaction {
-        let mut transaction = self.begin();
-        let mut nodes: BTreeSet<NodeId> = BTreeSet::new();
-        for change in changes {
-            let id = match change {
-                Change::Put(put) => {
-                    nodes.extend(put.placed);
-                    if let Some(old_copy) = &put.old_copy {
-                        self.store_old_copy(&mut transaction, &put.record.id, old_copy);
-                    }
-                    if let Some(slot) = &put.slot {
-                        let key = slot.replica.as_str();
-                        transaction.check_unchanged::<ExclusiveSlot>(key, self.view.version::<ExclusiveSlot>(key));
-                        transaction.put(slot.clone());
-                    }
-                    self.audit_rescheduling(&mut transaction, &put.record);
-                    transaction.put(put.record.clone());
-                    &put.record.id
-                }
-                Change::Delete { id } => {
-                    transaction.delete::<ReplicaDesired>(id.as_str());
-                    id
-                }
+    fn plan_services(&self, cluster: &mut Cluster<'_>, replicas: &[&'a ReplicaDesired]) -> ServicePlans<'a> {
+        let DeploymentPlanner { pass: &Pass { view, facts, .. }, deployment, spec, .. } = *self;
+        let without_spares: Vec<_> =
+            replicas.iter().copied().filter(|record| record.role != ReplicaRole::Spare).collect();
+        let mut ties = Ties::of_services(view, cluster, spec, &without_spares);
+        let (by_service, mut planned) = (by_service(replicas), BTreeMap::new());
+        for name in dependencies::planning_order(spec) {
+            let Some(service) = spec.services.get(name) else { continue };
+            let job = self.pre_deploy.awaited_by(name).filter(|_| self.release.changes(name, service));
+            let input = ServiceInput {
+                view,
+                facts,
+                deployment,
+                name,
+                spec: service,
+                unmet: job.cloned().into_iter().chain(dependencies::unmet(spec, service, &planned)).collect(),
+                companions: dependencies::companions(service)
+                    .iter()
+                    .filter_map(|companion| planned.get(companion))
+                    .collect(),
+                ties: ties.remove(name).unwrap_or_default(),
+                release: &self.release,
+                awaits_job: job.is_some(),
+                takes_over: self.release.takes_over(spec, name, service),
+                gets_requests: !service.ports.is_empty() || spec.routes.iter().any(|route| route.service == *name),
+                services: &spec.services,
             };
-            check_replica(&mut transaction, self.view, id);
+            let plan = plan_service(&input, cluster, by_service.get(name).map_or(&[], Vec::as_slice));
+            drop(input);
+            planned.insert(name, plan);
         }
-        for node in nodes {
-            let key = node.to_string();
-            let version = self.view.version::<NodeSchedulability>(&key);
-            transaction.check_unchanged::<NodeSchedulability>(key, version);
-        }
-        transaction
+        planned
     }
-}
 
-/// Splits the changes into pieces that each fit into one transaction.
-fn chunks(changes: &[Change]) -> Vec<&[Change]> {
-    let weight_of = |change: &Change| match change {
-        Change::Put(put) if put.old_copy.is_some() => WEIGHT_OF_A_MOVE,
-        Change::Put(_) | Change::Delete { .. } => 1,
-    };
-    let (mut chunks, mut rest, mut weight) = (Vec::new(), changes, 0);
-    let mut end = 0;
-    for change in changes {
-        if weight + weight_of(change) > CHANGES_PER_TRANSACTION {
-            let (chunk, after) = rest.split_at(end);
-            chunks.push(chunk);
-            (rest, end, weight) = (after, 0, 0);
-        }
-        end += 1;
-        weight += weight_of(change);
-    }
-    if !rest.is_empty() {
-        chunks.push(rest);
-    }
-    chunks
-}
-
-fn check_replica(transaction: &mut Transaction, view: &View, id: &ReplicaId) {
-    transaction.check_unchanged::<ReplicaDesired>(id.as_str(), view.version::<ReplicaDesired>(id.as_str()));
-}
-
-/// Removes the desired replicas of a deployment that does not exist any more.
-pub(crate) fn remove_orphans(
-    view: &View,
-    term: u64,
-    deployment: &DeploymentName,
-    replicas: &[&ReplicaDesired],
-) -> Planned {
-    let chunks = replicas.chunks(CHANGES_PER_TRANSACTION);
-    let transactions = chunks
-        .map(|replicas| {
-            let mut transaction = Transaction::new(Actor::System);
-            transaction.check_term(term).check_absent::<Deployment>(deployment.as_str());
-            for replica in replicas {
-                check_replica(&mut transaction, view, &replica.id);
-                transaction.delete::<ReplicaDesired>(replica.id.as_str());
+    /// Fails the rollouts that wait while a dependency from this release cannot start. That dependency may have no rollout of its own.
+    fn fail_blocked_rollouts(&self, services: &mut ServicePlans<'_>) {
+        let is_dependency = |name: &ServiceName| {
+            self.spec
+                .services
+                .values()
+                .any(|service| service.depends_on.get(name).is_some_and(|dependency| dependency.required))
+        };
+        let is_changed = |name: &ServiceName| {
+            self.spec.services.get(name).is_some_and(|service| self.release.changes(name, service))
+        };
+        let cannot_start = |replica: &&PlannedReplica<'_>| {
+            replica.record.trial.is_none()
+                && matches!(replica.code, Some(ErrorCode::RestartExhausted | ErrorCode::ImagePullFailed))
+        };
+        let mut failing =
+            services.values().flat_map(|plan| &plan.replicas).filter(cannot_start).map(|replica| &replica.record);
+        let blocker = failing.find(|record| {
+            self.release.has_way_back() && is_changed(&record.service) && is_dependency(&record.service)
+        });
+        let Some(failure) = blocker.and_then(|record| observed(self.pass.view, record)).map(failure::of_replica) else {
+            return;
+        };
+        for rollout in
+            services.values_mut().filter(|plan| !plan.held_for.is_empty()).filter_map(|plan| plan.rollout.as_mut())
+        {
+            let goes_back = self
+                .spec
+                .services
+                .get(&rollout.service)
+                .is_some_and(|service| self.release.policy(service).failure_action == FailureAction::Rollback);
+            if goes_back && rollout.worked_before && rollout.state == RolloutState::InProgress {
+                (rollout.state, rollout.reason, rollout.details) =
+                    (RolloutState::Aborted, failure.reason.clone(), failure.details.clone());
             }
-            transaction
-        })
-        .collect();
-    Planned { transactions, open: false, again_at: None }
+        }
+    }
+
+    /// The return to the baseline, if a rollout or a `pre_deploy` job has failed.
+    ///
+    /// The way back is closed when another deployment has taken a route, port or name of the baseline. The failed rollouts are paused then,
+    /// and also when only an operator may go back.
+    fn abort(&self, services: &mut ServicePlans<'_>) -> Option<Transaction> {
+        let Pass { view, term, facts } = *self.pass;
+        let failed: Vec<&mut Rollout> = services
+            .values_mut()
+            .filter_map(|plan| plan.rollout.as_mut())
+            .filter(|rollout| rollout.state == RolloutState::Aborted)
+            .collect();
+        let cause = failed.first().map(|rollout| Rollout::clone(rollout)).or_else(|| {
+            let (job, reason) = self.pre_deploy.failure()?;
+            let details = [("cause".to_owned(), ErrorCode::JobFailed.to_string())].into();
+            Some(Rollout {
+                reason,
+                details,
+                total: 1,
+                ..new_rollout(self.deployment, job, self.spec.services.get(job)?, facts.wall_ms)
+            })
+        })?;
+        let aborted = match self.release.forbids_abort(view, self.spec) {
+            Some(reason) => Err(reason),
+            None => intent::abort(draft::begin(view, term, &self.spec.name), view, self.deployment, cause)
+                .map_err(|error| error.message),
+        };
+        if let Err(obstacle) = &aborted {
+            for rollout in failed {
+                rollout.state = RolloutState::Paused;
+                rollout.reason += &format!("; there is no way back: {obstacle}");
+            }
+        }
+        aborted.ok()
+    }
+
+    /// The deployment's record with its status and outcomes after the pass.
+    fn updated_record(&self, cluster: &Cluster<'_>, services: &ServicePlans<'_>) -> Deployment {
+        let (status, status_details) = status::judge(services, &self.pre_deploy);
+        let (mut outcomes, active) = (self.deployment.outcomes.clone(), self.deployment.active_revision);
+        // The failing repair of a broken service must not make a later abort undo the releases of the others.
+        let is_failed_repair = |rollout: &Rollout| {
+            !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
+        };
+        let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
+        if cluster.has_rollouts
+            && self.pre_deploy.awaited.is_empty()
+            && !services
+                .values()
+                .any(|plan| plan.rollout.as_ref().is_some_and(is_undecided) || plan.has_no_eligible_node)
+        {
+            (outcomes.baseline, outcomes.is_returning) = (Some(active), false);
+        }
+        if cluster.has_rollouts && status == DeploymentStatus::Active {
+            outcomes.ran.retain(|revision| *revision != active);
+            outcomes.ran.push(active);
+            outcomes.aborted.remove(&active);
+        }
+        Deployment { status, status_details, outcomes, ..self.deployment.clone() }
+    }
+
+    /// The revisions that can go: all but the newest, those that a replica runs, and those that an abort or a rollback would return to.
+    fn expired_revisions(&self) -> Vec<u64> {
+        let deployment = self.deployment;
+        let targets = [
+            Some(deployment.active_revision),
+            deployment.previous_revision,
+            deployment.outcomes.baseline,
+            deployment.last_other_that_ran(),
+        ];
+        let needed: BTreeSet<u64> =
+            self.existing.iter().map(|record| record.revision).chain(targets.into_iter().flatten()).collect();
+        let numbers: Vec<u64> = self
+            .pass
+            .view
+            .of_deployment::<DeploymentRevision>(&deployment.name)
+            .map(|revision| revision.revision)
+            .collect();
+        numbers
+            .iter()
+            .copied()
+            .take(numbers.len().saturating_sub(REVISIONS_KEPT))
+            .filter(|number| !needed.contains(number))
+            .collect()
+    }
+
+    fn transactions(&self, changes: &[Change], of_jobs: &[Vec<Change>], mut record: Deployment) -> Vec<Transaction> {
+        let (Pass { view, term, .. }, name) = (self.pass, &self.deployment.name);
+        let groups = draft::chunks(changes).into_iter().chain(of_jobs.iter().map(Vec::as_slice));
+        let mut transactions: Vec<Transaction> =
+            groups.map(|changes| draft::transaction(view, *term, name, changes)).collect();
+        // After several transactions the next pass writes the status, because one of them may be refused.
+        if transactions.len() > 1 {
+            return transactions;
+        }
+        let mut only = transactions.pop().unwrap_or_else(|| draft::begin(view, *term, name));
+        for expired in self.expired_revisions() {
+            only.delete::<DeploymentRevision>(DeploymentRevision::key_of(name, expired));
+            record.outcomes.ran.retain(|revision| *revision != expired);
+            record.outcomes.aborted.remove(&expired);
+        }
+        if record != *self.deployment {
+            only.put(record);
+        }
+        Vec::from_iter((!only.is_empty()).then_some(only))
+    }
 }

@@ -119,7 +119,12 @@ fn change(view: &View, term: u64, node: &Node, status: &NodeStatus, to: NodeStat
     let key = id.to_string();
     let mut transaction = Transaction::new(Actor::System);
     transaction.check_term(term).check_unchanged::<NodeStatus>(key.clone(), view.version::<NodeStatus>(&key));
-    transaction.put(NodeStatus { id, state: to, details: status.details.clone() });
+    // A node that was down may just have rebooted. After a short silence, it is more likely the same bad link.
+    let counts = to == NodeState::Joining
+        && (status.state == NodeState::Unreachable || status.short_silences.has_recent(view.now_ms()))
+        && view.cluster().is_some_and(|cluster| cluster.has_rollouts());
+    let short_silences = if counts { status.short_silences.one_more(view.now_ms()) } else { status.short_silences };
+    transaction.put(NodeStatus { state: to, short_silences, ..status.clone() });
     let is_schedulable = view.get::<NodeSchedulability>(&key).is_some_and(|record| record.schedulable);
     if is_schedulable {
         transaction.put(NodeSchedulability { id, schedulable: false });

@@ -14,7 +14,7 @@ use jaco_state::{Transaction, View};
 use jaco_types::{
     Actor, Claim, ClaimKind, Deployment, DeploymentRevision, ErrorCode, MigratedReplica, Node, NodeId, NodeOperation,
     NodeOperationKind, NodeSchedulability, NodeState, NodeStatus, Placement, ReplicaDesired, ReplicaId,
-    ReplicaObserved, ServiceSpec, Subnet, UserError,
+    ReplicaObserved, ReplicaRole, ServiceSpec, Subnet, UserError,
 };
 
 use crate::cluster::{Cluster, may_move};
@@ -33,7 +33,7 @@ const AT_ONCE: usize = 400;
 /// Maximum number of replicas that a message names.
 const NAMED: usize = 20;
 
-/// Refuses to drain a node that has replicas which cannot move, unless `force` accepts that.
+/// Refuses to remove a node that has replicas which cannot move, unless `force` accepts that.
 ///
 /// Errors: `drain_no_placement`, naming the replicas.
 pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserError> {
@@ -52,7 +52,7 @@ pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserErro
     }
     if !with_data.is_empty() {
         reasons.push(format!(
-            "data or `reschedule: never` keeps {with_data} there, and JACO copies no data. For a reboot no drain is needed; \
+            "data or `reschedule: never` keeps {with_data} there. `jaco volume move` brings data along; \
              `reschedule: always`, or for all `jaco node remove --force`, lets a replica start elsewhere without its data"
         ));
     }
@@ -94,7 +94,7 @@ fn join<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
 /// The replicas that are assigned to a node, without the old copies of replicas that are moving off it.
 pub(crate) fn assigned_replicas(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
     let on_node = view.on_node::<ReplicaDesired>(node);
-    on_node.filter(|replica| !replica.is_old_copy()).map(|replica| replica.id.clone()).collect()
+    on_node.filter(|replica| replica.role == ReplicaRole::Current).map(|replica| replica.id.clone()).collect()
 }
 
 /// The replicas of a node that cannot move: their data keeps them there (not with `force`), or no other node may take
@@ -103,7 +103,7 @@ pub(crate) fn assigned_replicas(view: &View, node: NodeId) -> BTreeSet<ReplicaId
 fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
     let targets = open_nodes(view, node);
     let cluster = Cluster::new(view, &BTreeMap::new(), &Facts::default());
-    let is_stranded = |replica: &&ReplicaDesired| {
+    let has_no_eligible_node = |replica: &&ReplicaDesired| {
         let service = active_service(view, replica);
         service.is_some_and(|service| {
             let is_movable = force || may_move(&cluster, service, replica);
@@ -117,8 +117,8 @@ fn stranded(view: &View, node: NodeId, force: bool) -> BTreeSet<ReplicaId> {
             }
         })
     };
-    let on_node = view.on_node::<ReplicaDesired>(node).filter(|replica| !replica.is_old_copy());
-    on_node.filter(is_stranded).map(|replica| replica.id.clone()).collect()
+    let on_node = view.on_node::<ReplicaDesired>(node).filter(|replica| replica.role == ReplicaRole::Current);
+    on_node.filter(has_no_eligible_node).map(|replica| replica.id.clone()).collect()
 }
 
 /// Whether a node has no replica of this replica's service.
@@ -141,6 +141,7 @@ fn open_nodes(view: &View, except: NodeId) -> Vec<&Node> {
     let is_open = |node: &&Node| {
         let key = node.id.to_string();
         node.id != except
+            && !node.cordoned
             && view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Ready)
             && view.get::<NodeSchedulability>(&key).is_some_and(|record| record.schedulable)
             && view.get::<NodeOperation>(&key).is_none()
@@ -236,7 +237,7 @@ impl NodeOperations {
                 continue;
             }
             let updated = with_moves(view, operation);
-            let remaining = view.on_node::<ReplicaDesired>(operation.node).count() + updated.replicas.len();
+            let remaining = remaining(view, &updated);
             let progress = self.progress.entry(operation.node).or_insert(Progress { remaining, since: now });
             if remaining < progress.remaining {
                 *progress = Progress { remaining, since: now };
@@ -256,6 +257,19 @@ impl NodeOperations {
         }
         plan
     }
+}
+
+/// A measure of the work that is left. A drain does not wait for the replicas that cannot move.
+fn remaining(view: &View, operation: &NodeOperation) -> usize {
+    let staying = match operation.kind {
+        NodeOperationKind::Drain => crate::staying(view, operation.node),
+        NodeOperationKind::Remove => BTreeMap::new(),
+    };
+    view.on_node::<ReplicaDesired>(operation.node)
+        .map(|replica| &replica.id)
+        .chain(&operation.replicas)
+        .filter(|id| !staying.contains_key(*id))
+        .count()
 }
 
 fn begin(view: &View, term: u64, operation: &NodeOperation) -> Transaction {
@@ -304,7 +318,7 @@ fn expected_replicas(view: &View) -> BTreeSet<ReplicaId> {
         for (name, service) in &revision.spec.services {
             let count = match service.placement {
                 Placement::Global => 0,
-                Placement::Spread | Placement::Pack | Placement::Hosts(_) => service.replicas,
+                Placement::Spread | Placement::Pack | Placement::Hosts(_) => deployment.replicas_of(name, service),
             };
             expected.extend((0..count).filter_map(|index| ReplicaId::indexed(&deployment.name, name, index).ok()));
         }

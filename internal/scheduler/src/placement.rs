@@ -6,7 +6,8 @@ use jaco_types::{ErrorCode, Hostname, NodeId, NodeRules, Placement, ServiceSpec}
 
 use crate::admission::{Excluded, Exclusion};
 use crate::cluster::{Cluster, ClusterNode};
-use crate::facts::{Capacity, Lack, Load, Need, Resource};
+use crate::refusal::PlacementRequest;
+use crate::resources::{Lack, Need};
 
 /// Why replicas may go to one node only.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,7 +19,7 @@ pub(crate) enum BoundBy {
 }
 
 impl BoundBy {
-    fn described(self) -> &'static str {
+    pub(crate) fn described(self) -> &'static str {
         match self {
             BoundBy::Data => "where its data is",
             BoundBy::Services => "where the services run that it shares a network or a volume with",
@@ -40,11 +41,13 @@ pub(crate) struct Shortage {
     pub(crate) lack: Option<Lack>,
     /// The cause in words; `None` when the nodes are simply not ready.
     pub(crate) message: Option<String>,
+    /// The refusal of each node.
+    pub(crate) nodes: String,
 }
 
 /// The next step to level out a service, so that its nodes have about equally many replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Rebalancing {
+pub(crate) enum Levelling {
     /// None is needed: the nodes differ by at most one replica.
     Even,
     /// None is possible: no node with fewer replicas can take one.
@@ -59,7 +62,7 @@ pub(crate) struct Placer<'a> {
     rules: &'a NodeRules,
     need: Need,
     /// Replicas of this service by node.
-    counts: BTreeMap<NodeId, usize>,
+    pub(crate) counts: BTreeMap<NodeId, usize>,
     /// For `spread` alone: the eligible nodes as (replicas of this service, load, position), so that the first is the
     /// best.
     spread: BTreeSet<(usize, usize, usize)>,
@@ -92,7 +95,7 @@ impl<'a> Placer<'a> {
         number: u32,
         is_allowed: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        let need = self.need;
+        let need = &self.need.clone();
         let full: BTreeSet<NodeId> = self
             .rules
             .max_replicas_per_node
@@ -119,11 +122,11 @@ impl<'a> Placer<'a> {
     /// The move that levels out the eligible nodes when two of them differ by two replicas or more. It goes from the
     /// node with the most replicas of the service (then the most loaded, then the last by host name) to the one with
     /// the fewest that can take a replica.
-    pub(crate) fn rebalancing(&self, cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> Rebalancing {
+    pub(crate) fn levelling(&self, cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> Levelling {
         let count = |node: NodeId| self.counts.get(&node).copied().unwrap_or(0);
         let fullest =
             cluster.eligible().max_by_key(|node| (count(node.id), node.load.replicas, cluster.position(node.id)));
-        let Some(from) = fullest.map(|node| node.id) else { return Rebalancing::Even };
+        let Some(from) = fullest.map(|node| node.id) else { return Levelling::Even };
         let emptier = || {
             cluster.eligible().filter(|node| {
                 count(node.id) + 2 <= count(from)
@@ -131,12 +134,13 @@ impl<'a> Placer<'a> {
                     && self.rules.max_replicas_per_node.is_none_or(|most| count(node.id) < most as usize)
             })
         };
-        let to =
-            emptier().filter(|node| node.can_take(self.need)).min_by_key(|node| (count(node.id), node.load.replicas));
+        let to = emptier()
+            .filter(|node| node.can_take(&self.need) && node.unsteady_until_ms.is_none())
+            .min_by_key(|node| (count(node.id), node.load.replicas));
         match to {
-            Some(to) => Rebalancing::Move { from, to: to.id },
-            None if emptier().next().is_some() => Rebalancing::Full,
-            None => Rebalancing::Even,
+            Some(to) => Levelling::Move { from, to: to.id },
+            None if emptier().next().is_some() => Levelling::Full,
+            None => Levelling::Even,
         }
     }
 
@@ -203,16 +207,10 @@ impl<'a> Placer<'a> {
     }
 }
 
-/// Explains why `unplaced` replicas of a service have no node. `bound` is the only node that they may go to, if there
-/// is one, and why.
-pub(crate) fn shortage(
-    service: &ServiceSpec,
-    cluster: &Cluster<'_>,
-    unplaced: usize,
-    bound: Option<(NodeId, BoundBy)>,
-    excluded: &Excluded<'_>,
-) -> Shortage {
-    let need = Need::of(service);
+/// Explains why `unplaced` replicas of a service have no node.
+pub(crate) fn shortage(request: &PlacementRequest<'_>, cluster: &Cluster<'_>, unplaced: usize) -> Shortage {
+    let PlacementRequest { service, excluded, bound, .. } = *request;
+    let need = &Need::of(service);
     let may_go_to = |node: &ClusterNode<'_>| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(node.hostname),
         Placement::Spread | Placement::Pack | Placement::Global => bound.is_none_or(|(bound, _)| bound == node.id),
@@ -227,12 +225,12 @@ pub(crate) fn shortage(
         ErrorCode::CannotSatisfyHostPlacement
     };
     let with_room = || ready.iter().filter(|node| node.can_take(need)).map(|node| node.hostname);
-    let lack = if !ready.is_empty() && with_room().next().is_none() {
-        let rooms: Vec<(Load, Capacity)> = ready.iter().filter_map(|node| node.room()).collect();
-        Lack::find(need, &rooms)
-    } else {
-        None
-    };
+    let lacks: Vec<Lack> = ready.iter().map(|node| node.lack(need)).collect::<Option<_>>().unwrap_or_default();
+    let lack = lacks
+        .iter()
+        .max_by_key(|lack| lack.total)
+        .filter(|largest| lacks.iter().all(|lack| lack.resource == largest.resource))
+        .cloned();
     let bound = bound.and_then(|(node, by)| Some(format!("{}, {}", cluster.get(node)?.hostname, by.described())));
     let message = match (&lack, &bound) {
         (Some(lack), _) => Some(not_enough(lack, bound.as_deref())),
@@ -253,7 +251,7 @@ pub(crate) fn shortage(
         Placement::Spread | Placement::Pack => (service.replicas.to_string(), join(with_room()), unplaced.to_string()),
         Placement::Global => ("every ready node".to_owned(), join(with_room()), unplaced.to_string()),
     };
-    Shortage { code, requested, eligible, missing, lack, message }
+    Shortage { code, requested, eligible, missing, lack, message, nodes: request.summary(cluster) }
 }
 
 /// Each reason with the nodes that it excludes.
@@ -266,13 +264,9 @@ fn exclusions(cluster: &Cluster<'_>, excluded: &Excluded<'_>) -> String {
 }
 
 fn not_enough(lack: &Lack, bound: Option<&str>) -> String {
-    let Lack { resource, wanted, largest, never_fits } = lack;
     let node = bound.map_or("the largest node".to_owned(), |node| format!("{node},"));
-    let rest = if *never_fits { "" } else { ", and not enough of it is free" };
-    match resource {
-        Resource::Cpus => format!("a replica reserves {wanted} cores; {node} has {largest}{rest}"),
-        Resource::Memory => format!("a replica reserves {wanted} of memory; {node} has {largest}{rest}"),
-    }
+    let rest = if lack.never_fits() { "" } else { ", and not enough of it is free" };
+    format!("a replica reserves {}; {node} has {}{rest}", lack.wanted_text(), lack.amount(lack.total))
 }
 
 /// Host names with commas between them, at most twenty.

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Kind, NodeId, NodeStatus,
-    ReplicaDesired, ReplicaId, ReplicaObserved,
+    Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId, NodeStatus,
+    ReplicaDesired, ReplicaId, ReplicaObserved, Rollout,
 };
 
 use crate::cluster::Cluster;
 use crate::counters::OrphanedCounters;
-use crate::deployment::{Pass, plan_deployment, remove_orphans};
-use crate::facts::{Facts, Load, Need};
+use crate::deployment::{Pass, Planned, plan_deployment};
+use crate::draft::remove_orphans;
+use crate::facts::Facts;
+use crate::resources::{Load, Need};
 use crate::unused_slots::UnusedSlots;
 
 /// The changes that the leader proposes.
@@ -22,8 +24,8 @@ pub struct Plan {
     /// refused, the others still hold. The next pass does the rest; its view must have reached the refusal's index. Empty when
     /// there is nothing to do.
     pub transactions: Vec<Transaction>,
-    /// When to plan again if nothing changes before, on the clock of [`Facts::now`]: a lease will
-    /// have ended by then.
+    /// When to plan again if nothing changes before, on the clock of [`Facts::now`]: a lease or
+    /// a timer ends then.
     pub again_at: Option<Duration>,
 }
 
@@ -48,6 +50,9 @@ pub struct Planner {
     load: BTreeMap<NodeId, Load>,
     /// Deployments to plan: changed since the last pass, not converged, or with something left to do then.
     open: BTreeSet<DeploymentName>,
+    /// The earliest timer of each deployment, on the wall clock.
+    timers: BTreeMap<DeploymentName, u64>,
+    last_wall_ms: u64,
     orphaned_counters: OrphanedCounters,
     unused_slots: UnusedSlots,
 }
@@ -67,6 +72,13 @@ impl Planner {
     /// different stores.
     pub fn plan_with(&mut self, view: &View, term: u64, facts: &Facts) -> Plan {
         self.follow(view);
+        let clock_went_back = std::mem::replace(&mut self.last_wall_ms, facts.wall_ms) > facts.wall_ms;
+        self.open.extend(
+            self.timers
+                .iter()
+                .filter(|(_, at_ms)| clock_went_back || **at_ms <= facts.wall_ms)
+                .map(|(name, _)| name.clone()),
+        );
         let mut cluster = Cluster::new(view, &self.load, facts);
         let mut plan = Plan::default();
         let mut open = BTreeSet::new();
@@ -77,8 +89,10 @@ impl Planner {
             let pass = Pass { view, term, facts };
             let planned = match deployment {
                 Some(deployment) => plan_deployment(&pass, &mut cluster, deployment, &existing),
-                None => remove_orphans(view, term, &name, &existing),
+                None => Planned { transactions: remove_orphans(view, term, &name, &existing), ..Planned::default() },
             };
+            self.timers.remove(&name);
+            self.timers.extend(planned.wake_at_ms.map(|at_ms| (name.clone(), at_ms)));
             let converged = deployment.is_none_or(|deployment| deployment.status == DeploymentStatus::Active);
             if planned.open || !planned.transactions.is_empty() || !converged {
                 open.insert(name);
@@ -87,6 +101,12 @@ impl Planner {
             plan.again_at = [plan.again_at, planned.again_at].into_iter().flatten().min();
         }
         self.open = open;
+        let timer = self
+            .timers
+            .values()
+            .min()
+            .map(|at_ms| facts.now + Duration::from_millis(at_ms.saturating_sub(facts.wall_ms)));
+        plan.again_at = plan.again_at.into_iter().chain(timer).min();
         plan.transactions.extend(self.orphaned_counters.plan(view, term));
         // A replica that waits for its slot has no record yet, and would take the slot in this same pass.
         if plan.transactions.is_empty() {
@@ -97,11 +117,17 @@ impl Planner {
 
     /// Updates the planner's memory with the changes between the last view and this one.
     fn follow(&mut self, view: &View) {
-        let mut nodes_changed = false;
+        let (mut nodes_changed, mut fell_silent) = (false, false);
         for change in view.changes_since(&self.last_view) {
             let Some(kind) = change.known_kind() else { continue };
             match kind {
-                Kind::HostPaths | Kind::Node | Kind::NodeSchedulability | Kind::NodeOperation => nodes_changed = true,
+                Kind::ClusterMeta | Kind::HostPaths | Kind::Node | Kind::NodeOperation => nodes_changed = true,
+                Kind::NodeStatus | Kind::NodeSchedulability
+                    if view.get::<NodeStatus>(&change.key).is_some_and(NodeStatus::is_silent) =>
+                {
+                    fell_silent = true
+                }
+                Kind::NodeSchedulability => nodes_changed = true,
                 // The details of a status change often, and no decision depends on them.
                 Kind::NodeStatus => {
                     let state = |status: Option<&NodeStatus>| status.map(|status| status.state);
@@ -123,8 +149,9 @@ impl Planner {
                     self.count(&change, view);
                     self.unused_slots.follow_replica(&change, view);
                 }
-                Kind::ClusterMeta
-                | Kind::Route
+                Kind::Rollout => self.reopen::<Rollout>(&change, |rollout| &rollout.deployment),
+                Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
+                Kind::Route
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock
@@ -149,6 +176,10 @@ impl Planner {
         }
         if nodes_changed {
             self.open.extend(view.list::<Deployment>().map(|deployment| deployment.name.clone()));
+        }
+        // A silent node offers nothing new, so only the deployments with replicas on such nodes have work to do.
+        for status in view.list::<NodeStatus>().take_while(|_| fell_silent).filter(|status| status.is_silent()) {
+            self.open.extend(view.on_node::<ReplicaDesired>(status.id).map(|replica| replica.deployment.clone()));
         }
         self.last_view = view.clone();
     }
@@ -176,7 +207,7 @@ impl Planner {
             }
             let need = Need::of_replica(&self.last_view, before);
             if let Some(load) = self.load.get_mut(&before.node) {
-                load.remove(need);
+                load.remove(&need);
                 if load.replicas == 0 {
                     self.load.remove(&before.node);
                 }
@@ -184,7 +215,7 @@ impl Planner {
         }
         if let Some(after) = change.after::<ReplicaDesired>() {
             self.replicas.entry(after.deployment.clone()).or_default().insert(after.id.clone());
-            self.load.entry(after.node).or_default().add(Need::of_replica(view, after));
+            self.load.entry(after.node).or_default().add(&Need::of_replica(view, after));
         }
     }
 }

@@ -4,12 +4,15 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jaco_types::{ErrorCode, ExclusiveSlot, NodeId, ReplicaDesired, ReplicaId, ReplicaState, ServiceName};
+use jaco_state::Write;
+use jaco_types::{
+    ErrorCode, ExclusiveSlot, NodeId, ReplicaDesired, ReplicaId, ReplicaState, Rollout, ServiceName, Stored,
+};
 
 use crate::placement::Shortage;
 
 /// The plan of a service for this pass.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ServicePlan<'a> {
     /// Its replicas after the pass, in the order of their indexes.
     pub(crate) replicas: Vec<PlannedReplica<'a>>,
@@ -24,10 +27,26 @@ pub(crate) struct ServicePlan<'a> {
     pub(crate) wanted: Option<u32>,
     /// Nodes whose data is given up in this pass, by the number of the replica that moves away.
     pub(crate) abandoned_data: BTreeMap<u32, NodeId>,
-    /// Its replicas could be spread more evenly, but no move is possible now.
-    pub(crate) uneven: bool,
+    /// A spare or a move that levels it out is not possible now, and a change elsewhere may make it possible.
+    pub(crate) needs_another_pass: bool,
     /// When the lease that one of its replicas waits for will have ended.
     pub(crate) again_at: Option<Duration>,
+    /// When to plan again, on the wall clock.
+    pub(crate) wake_at_ms: Option<u64>,
+    /// It is global and the release leaves it no node, so its replicas stay and the release does not complete.
+    pub(crate) has_no_eligible_node: bool,
+    /// Its rollout after the pass, if one was open.
+    pub(crate) rollout: Option<Rollout>,
+}
+
+impl ServicePlan<'_> {
+    pub(crate) fn wake_at(&mut self, time_ms: u64) {
+        self.wake_at_ms = Some(self.wake_at_ms.map_or(time_ms, |earlier| earlier.min(time_ms)));
+    }
+
+    pub(crate) fn has_open_rollout(&self) -> bool {
+        self.rollout.as_ref().is_some_and(Rollout::is_open)
+    }
 }
 
 /// A replica after the pass, with what its node has reported of it.
@@ -40,6 +59,8 @@ pub(crate) struct PlannedReplica<'a> {
     pub(crate) is_settled: bool,
     /// Its node is down or removed, so nothing is known of the replica.
     pub(crate) node_lost: bool,
+    /// Its container has not passed its trial yet.
+    pub(crate) is_on_trial: bool,
     /// Its state, if the observation is of the record's generation.
     pub(crate) state: Option<ReplicaState>,
     /// The code of that state, if the observation is of the record's attempt.
@@ -48,13 +69,27 @@ pub(crate) struct PlannedReplica<'a> {
     pub(crate) is_fresh: bool,
 }
 
-/// A change of a desired replica.
+/// One part of a transaction.
 #[derive(Debug)]
 pub(crate) enum Change {
-    /// Stores a record.
+    /// Stores a desired replica.
     Put(Box<Put>),
-    /// Removes a record.
+    /// Removes a desired replica.
     Delete { id: ReplicaId },
+    /// Stores or removes a record of another kind, unless it has changed since the view.
+    Record(Box<Write>),
+    /// Adds an event to the audit log.
+    Audit { event: &'static str, payload: Vec<(&'static str, String)> },
+}
+
+impl Change {
+    pub(crate) fn put(record: impl Stored) -> Self {
+        Change::Record(Box::new(Write::Put(record.into_entity())))
+    }
+
+    pub(crate) fn delete<T: Stored>(record: &T) -> Self {
+        Change::Record(Box::new(Write::Delete { kind: T::KIND, key: record.key() }))
+    }
 }
 
 /// A replica's record to be stored, with the records that must be stored together with it.

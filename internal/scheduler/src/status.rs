@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use jaco_types::{DeploymentStatus, ErrorCode, ReplicaState, ServiceName};
 
+use crate::jobs::pre_deploy::PreDeploy;
 use crate::service_plan::{Obstacle, PlannedReplica, ServicePlan};
 
 /// The status of a deployment, with its details.
@@ -15,13 +16,19 @@ pub(crate) const WAITING: &str = "waiting";
 /// Active when every replica runs the active revision. Otherwise pending, with the most serious reason: a replica that
 /// cannot be created, then a failure, then the code of a replica that does not run yet, then plain waiting. Of equally
 /// serious ones it is the first by service and index.
-pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>) -> Judgement {
+pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_deploy: &PreDeploy<'_>) -> Judgement {
     let reason = services
         .iter()
         .find_map(|(name, plan)| plan.obstacle.as_ref().map(|obstacle| obstacle_details(name, obstacle)))
+        .or_else(|| {
+            pre_deploy.failure().map(|(job, why)| {
+                details([("reason", ErrorCode::JobFailed.as_str()), ("service", job.as_str()), ("message", &why)])
+            })
+        })
         .or_else(|| first_replica(services, failure))
         .or_else(|| first_replica(services, |replica| replica.code.filter(|_| !runs(replica)).map(ErrorCode::as_str)))
-        .or_else(|| services.iter().find_map(|(name, plan)| waiting(name, plan)));
+        .or_else(|| services.iter().find_map(|(name, plan)| waiting(name, plan)))
+        .or_else(|| Some(details([("reason", WAITING), ("waiting_on", pre_deploy.awaited.first()?.as_str())])));
     match reason {
         None => (DeploymentStatus::Active, BTreeMap::new()),
         Some(details) => (DeploymentStatus::Pending, details),
@@ -53,11 +60,15 @@ fn obstacle_details(service: &ServiceName, obstacle: &Obstacle) -> BTreeMap<Stri
                 ("requested", &shortage.requested),
                 ("eligible", &shortage.eligible),
                 ("missing", &shortage.missing),
+                ("nodes", &shortage.nodes),
             ]);
             facts.extend(shortage.message.as_ref().map(|message| ("message".to_owned(), message.clone())));
             if let Some(lack) = &shortage.lack {
-                let facts_of_lack =
-                    [("resource", lack.resource.as_str()), ("wanted", &lack.wanted), ("largest", &lack.largest)];
+                let facts_of_lack = [
+                    ("resource", lack.resource.as_str()),
+                    ("wanted", &lack.amount(lack.wanted)),
+                    ("largest", &lack.amount(lack.total)),
+                ];
                 facts.extend(details(facts_of_lack));
             }
             facts
@@ -103,7 +114,7 @@ fn failure(replica: &PlannedReplica<'_>) -> Option<&'static str> {
 
 fn waiting(service: &ServiceName, plan: &ServicePlan<'_>) -> Option<BTreeMap<String, String>> {
     let late = plan.replicas.iter().find(|replica| !runs(replica));
-    if late.is_none() && plan.held_for.is_empty() && !plan.has_leftovers {
+    if late.is_none() && plan.held_for.is_empty() && !plan.has_leftovers && !plan.has_open_rollout() {
         return None;
     }
     let mut facts = details([("reason", WAITING), ("service", service.as_str())]);

@@ -8,14 +8,19 @@ mod dependencies;
 mod exclusive;
 mod host_access;
 mod intents;
+mod jobs;
 mod moves;
 mod nodes;
 mod placement;
 mod projects;
 mod property;
+mod reasons;
 mod replicas;
 mod rolling;
+mod rollouts;
 mod scale;
+mod scaling;
+mod spares;
 mod status;
 
 use std::cell::RefCell;
@@ -86,6 +91,10 @@ fn with_dependency(mut service: ServiceSpec, on: &str, condition: DependencyCond
     service
 }
 
+fn with_port(service: ServiceSpec) -> ServiceSpec {
+    ServiceSpec { ports: vec![PublishedPort { protocol: Protocol::Tcp, host_port: 8080, target: 80 }], ..service }
+}
+
 pub(crate) fn hosts(names: &[&str]) -> Placement {
     Placement::Hosts(names.iter().map(|name| host(name)).collect())
 }
@@ -100,7 +109,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// A cluster with these nodes, all ready.
+    /// A cluster of the first feature level with these nodes, all ready.
     pub(crate) fn new(nodes: &[&str]) -> Self {
         let clock = Arc::new(CountingClock::default());
         let world = World {
@@ -119,6 +128,80 @@ impl World {
         world
     }
 
+    /// The same with the newest feature level.
+    fn current(nodes: &[&str]) -> Self {
+        let world = World::new(nodes);
+        world.put(ClusterMeta { feature_level: ClusterMeta::ROLLOUTS_LEVEL, ..cluster_meta() });
+        world.facts.borrow_mut().wall_ms = world.view().now_ms();
+        world
+    }
+
+    fn put(&self, record: impl Stored) {
+        let mut transaction = Transaction::new("test");
+        transaction.put(record);
+        self.commit(transaction).unwrap();
+    }
+
+    fn set_resources(&self, name: &str, amounts: &[(&str, u64)]) {
+        self.put(Node {
+            resources: amounts.iter().map(|(name, amount)| ((*name).to_owned(), *amount)).collect(),
+            ..node(name)
+        });
+    }
+
+    fn report_ready(&self, name: &str) {
+        let id = node_id(name);
+        self.put(NodeStatus {
+            state: NodeState::Ready,
+            ..self.view().get::<NodeStatus>(&id.to_string()).unwrap().clone()
+        });
+        self.put(NodeSchedulability { id, schedulable: true });
+    }
+
+    /// Changes the deployment `shop` as `jaco scale` or `jaco restart` does.
+    fn change(&self, change: &intent::ServiceChange) {
+        let spec = change.apply_to(self.view().active_spec(&deployment("shop")).unwrap(), 100).unwrap();
+        self.commit(
+            intent::apply(&self.view(), &ApplyRequest { kind: change.kind(), ..World::request(spec) })
+                .unwrap()
+                .transaction,
+        )
+        .unwrap();
+    }
+
+    /// Lets time pass on all clocks, and plans.
+    fn wait(&self, seconds: u64) {
+        self.clock.0.fetch_add(seconds * 1000, Ordering::Relaxed);
+        self.facts.borrow_mut().now += Duration::from_secs(seconds);
+        self.facts.borrow_mut().wall_ms += seconds * 1000;
+        self.plan_all();
+    }
+
+    /// Plans until nothing is left that the leader can do alone.
+    fn plan_all(&self) {
+        assert!((0..20).any(|_| !self.plan_once()), "the planner does not come to an end");
+    }
+
+    fn observe_trial(&self, id: &str, state: ReplicaState, trial: TrialState) {
+        self.put(ReplicaObserved { trial: Some(trial), ..observation(&self.replica(id), state, None) });
+    }
+
+    /// Lets the trial of a replica fail, and plans.
+    fn fail(&self, id: &str) {
+        self.plan_all();
+        self.observe_trial(id, ReplicaState::Failed, TrialState::Failed);
+        self.plan_all();
+    }
+
+    /// The reason of each audit event of this type.
+    fn audited(&self, event: &str) -> Vec<String> {
+        self.view()
+            .audit()
+            .filter(|record| record.event == event)
+            .map(|record| record.payload.get("reason").cloned().unwrap_or_default())
+            .collect()
+    }
+
     pub(crate) fn view(&self) -> View {
         self.store.view()
     }
@@ -135,7 +218,12 @@ impl World {
 
     pub(crate) fn set_node(&self, name: &str, state: NodeState) {
         let mut transaction = Transaction::new("test");
-        transaction.put(NodeStatus { id: node_id(name), state, details: BTreeMap::new() });
+        transaction.put(NodeStatus {
+            id: node_id(name),
+            state,
+            details: BTreeMap::new(),
+            short_silences: Default::default(),
+        });
         self.commit(transaction).unwrap();
     }
 
@@ -244,7 +332,7 @@ impl World {
             let current =
                 observed.filter(|observed| observed.generation == desired.generation && observed.node == desired.node);
             let runs = current.is_some_and(|observed| observed.state == ReplicaState::Running);
-            if !runs && desired.waiting_on.is_empty() {
+            if !runs && desired.waiting_on.is_empty() && desired.role != ReplicaRole::EndedRun {
                 started.push(observation(desired, ReplicaState::Running, None));
             }
         }

@@ -65,6 +65,15 @@ pub struct StateMachine {
     view: View,
 }
 
+impl View {
+    /// The view that a transaction would lead to. Nothing is committed.
+    pub fn with(&self, transaction: crate::Transaction) -> Result<View, ProposeError> {
+        let (command, mut machine) = (Command::new(transaction)?, StateMachine { view: self.clone() });
+        let meta = EntryMeta { index: self.index() + 1, term: self.term(), time_ms: self.now_ms() };
+        machine.apply(meta, &command).into_result(&command, meta.index).map(|_| machine.view)
+    }
+}
+
 impl StateMachine {
     /// A state machine that has applied nothing.
     pub fn new() -> Self {

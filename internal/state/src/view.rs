@@ -1,13 +1,14 @@
 //! Reads the store: a view shows everything in it at one log index, and never changes.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use jaco_types::{
-    ClusterMeta, CustomCertificate, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Domain, NodeId,
-    Stored,
+    ClusterMeta, CustomCertificate, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Domain, Job,
+    JobSpec, NodeId, ReplicaDesired, ServiceName, Stored,
 };
 
 use crate::audit::{AuditLog, AuditRecord};
@@ -190,8 +191,50 @@ impl View {
 
     /// The spec of a deployment's active revision.
     pub fn active_spec(&self, deployment: &DeploymentName) -> Option<&DeploymentSpec> {
-        let active = self.get::<Deployment>(deployment.as_str())?.active_revision;
-        Some(&self.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, active))?.spec)
+        self.spec(deployment, self.get::<Deployment>(deployment.as_str())?.active_revision)
+    }
+
+    /// The spec of a stored revision.
+    pub fn spec(&self, deployment: &DeploymentName, revision: u64) -> Option<&DeploymentSpec> {
+        Some(&self.get::<DeploymentRevision>(&DeploymentRevision::key_of(deployment, revision))?.spec)
+    }
+
+    /// The records of a type whose keys begin with `<deployment>/`: revisions, rollouts or jobs.
+    pub fn of_deployment<'a, T: Stored + 'a>(
+        &'a self,
+        deployment: &DeploymentName,
+    ) -> impl Iterator<Item = &'a T> + use<'a, T> {
+        // `0` is the character after `/`.
+        let keys = Arc::<str>::from(format!("{deployment}/"))..Arc::from(format!("{deployment}0"));
+        self.0
+            .kinds
+            .get(&(T::KIND as u32))
+            .map(|records| records.range(keys))
+            .into_iter()
+            .flatten()
+            .filter_map(|(_, record)| record.entity())
+    }
+
+    /// The jobs of a deployment. Those of an aborted revision stay until the next change, so that their logs can be read.
+    /// A job of any revision stays while its migration runs.
+    pub fn jobs_of(&self, deployment: &Deployment) -> BTreeMap<&ServiceName, &JobSpec> {
+        let aborted = deployment.outcomes.last_abort.as_ref().map(|rollout| rollout.target_revision);
+        let specs = aborted
+            .into_iter()
+            .chain([deployment.active_revision])
+            .filter_map(|revision| self.spec(&deployment.name, revision));
+        let migrating = self.of_deployment::<Job>(&deployment.name).filter_map(|job| {
+            self.spec(&job.deployment, job.running_migration()?.revision)?.services.get_key_value(&job.name)
+        });
+        migrating
+            .chain(specs.flat_map(|spec| &spec.services))
+            .filter_map(|(name, service)| Some((name, service.job.as_ref()?)))
+            .collect()
+    }
+
+    /// The desired replicas of a deployment, of all roles.
+    pub fn replicas_of<'a>(&'a self, deployment: &'a DeploymentName) -> impl Iterator<Item = &'a ReplicaDesired> {
+        self.list_prefix::<ReplicaDesired>(deployment.as_str()).filter(move |replica| replica.deployment == *deployment)
     }
 
     /// The custom certificate that serves a domain: of those that cover it, the one that was added last. `None` also when a

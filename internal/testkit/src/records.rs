@@ -86,8 +86,15 @@ pub fn ready_node(id: u64, name: &str) -> ReadyNode {
             labels: BTreeMap::new(),
             public_names: Vec::new(),
             allowed_binds: Default::default(),
+            cordoned: false,
+            resources: Default::default(),
         },
-        status: NodeStatus { id, state: NodeState::Ready, details: BTreeMap::new() },
+        status: NodeStatus {
+            id,
+            state: NodeState::Ready,
+            details: BTreeMap::new(),
+            short_silences: Default::default(),
+        },
         schedulability: NodeSchedulability { id, schedulable: true },
     }
 }
@@ -109,6 +116,12 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         restarts: 0,
         stopped: None,
         sealed_hash: None,
+        update_config: Default::default(),
+        rollback_config: Default::default(),
+        generic_resources: Default::default(),
+        autoscale: None,
+        job: None,
+        templates: None,
         container: ContainerSpec { image: image.to_owned(), networks, ..ContainerSpec::default() },
         deploy_labels: Default::default(),
         node_rules: Default::default(),
@@ -175,6 +188,8 @@ pub fn deployed(spec: DeploymentSpec) -> Deployed {
             attempt: 1,
             status: DeploymentStatus::Pending,
             status_details: BTreeMap::new(),
+            autoscaled: Default::default(),
+            outcomes: Default::default(),
         },
         revision: revision_of(spec, 1),
         counter: RevisionCounter { deployment: name, highest: 1, deleted_at_ms: None, data_nodes: Default::default() },
@@ -199,6 +214,8 @@ pub fn replica_desired(revision: &DeploymentRevision, service: &str, index: u32,
         attempt: 1,
         order: if spec.is_stateful() { ReplaceOrder::StopFirst } else { ReplaceOrder::StartFirst },
         waiting_on: Vec::new(),
+        trial: None,
+        outgoing_revision: None,
     }
 }
 
@@ -224,6 +241,8 @@ pub fn replica_observed(desired: &ReplicaDesired, state: ReplicaState) -> Replic
         failures: 0,
         has_anonymous_volumes: false,
         history: Vec::new(),
+        starting_endpoints: Default::default(),
+        trial: None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 53] = [
+pub const AUDIT_TYPES: [&str; 61] = [
     "apply",
     "delete",
     "rollback",
@@ -55,6 +55,14 @@ pub const AUDIT_TYPES: [&str; 53] = [
     "volume_restore",
     "volume_move",
     "volume_remove",
+    "rollout_paused",
+    "rollout_resumed",
+    "job_run",
+    "job_failed",
+    "job_skipped",
+    "autoscale",
+    "node_cordon",
+    "spare_started",
 ];
 
 /// The type of that name, letter case ignored.

@@ -11,10 +11,12 @@ mod certificate;
 mod cluster;
 mod credentials;
 mod deployment;
+mod job;
 mod key;
 mod membership;
 mod network;
 mod replica;
+mod rollout;
 mod rules;
 mod sealed;
 
@@ -23,14 +25,19 @@ pub use certificate::{
     AcmeAccount, AcmeOrder, AcmeSettings, CertificateFailure, CertificateSource, CustomCertificate, FailureClass,
     InternalAuthority, IssuedCertificate, ManagedCertificate, TicketSecrets,
 };
-pub use cluster::{Claim, ClaimKind, ClusterMeta, HostPaths, Node, NodeSchedulability, NodeStatus};
+pub use cluster::{
+    Amounts, CPUS, Claim, ClaimKind, ClusterMeta, HostPaths, MEMORY, Node, NodeSchedulability, NodeStatus,
+    ShortSilences,
+};
 pub use credentials::{RegistryCredential, Secret};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
+pub use job::{Job, JobRun, JobTimer};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use replica::{
     Endpoint, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole, StateChange,
 };
+pub use rollout::{RevisionOutcomes, Rollout, Trial, TrialState, service_key};
 pub use rules::{KindRules, Part, Visibility};
 pub use sealed::{RevisionTexts, SealedValues};

@@ -146,6 +146,8 @@ codes! {
     WaitTimeout = "wait_timeout", 8, true;
     /// The new revision did not become healthy.
     RolloutAborted = "rollout_aborted", 9, false;
+    /// The run of a job has failed.
+    JobFailed = "job_failed", 9, false;
     /// The image could not be pulled.
     ImagePullFailed = "image_pull_failed", 1, true;
     /// The engine refused or failed.

@@ -37,6 +37,6 @@ pub use node_text::{InvalidNodeText, NodeText};
 pub use role::{Requester, Rights, Role};
 pub use scope::Scope;
 pub use spec::*;
-pub use status::{DeploymentStatus, NodeState, ReplicaState};
+pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState, RunState, RunTrigger};
 pub use store_usage::StoreUsage;
 pub use unavailable_ports::{PORTS_DETAIL, UnavailablePorts, read_unavailable_ports, write_unavailable_ports};

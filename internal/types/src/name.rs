@@ -345,6 +345,11 @@ impl ReplicaId {
     pub fn old_copy(&self) -> Result<Self, InvalidName> {
         ReplicaId::new(format!("{self}{OLD_COPY}"))
     }
+
+    /// The id of the replica's spare.
+    pub fn spare(&self) -> Result<Self, InvalidName> {
+        ReplicaId::new(format!("{self}.spare"))
+    }
 }
 
 /// Ending of the ids of old copies.

@@ -3,18 +3,23 @@
 //! The daemon stores this form with each revision, and later steps never read YAML again. Serialising leaves out every
 //! field that has its default, so a new field changes neither stored bytes nor any [`SpecHash`].
 
+mod autoscale;
 mod container;
 mod deployment;
 mod files;
 mod hash;
+mod job;
 mod lifecycle;
 mod mount;
 mod network;
 mod node_rules;
+mod rollout;
 mod route;
 pub(crate) mod serde_help;
+mod template;
 mod texts;
 
+pub use autoscale::Autoscale;
 pub use container::{
     ContainerSpec, DeviceMapping, DeviceRequest, HealthTest, Healthcheck, Logging, MAX_EXPOSED_PORTS,
     NetworkAttachment, NetworkMode, Resources, Ulimit,
@@ -28,9 +33,12 @@ pub use files::{
     SecretSource, SecretSpec,
 };
 pub use hash::SpecHash;
+pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};
 pub use network::{FixedSubnet, NetworkSpec, VolumeSpec};
 pub use node_rules::{Constraint, NodeRules};
+pub use rollout::{FailureAction, RolloutPolicy};
 pub use route::{Encoding, ForwardAuth, HeaderChanges, RateLimit, Redirect, RouteOptions, RouteSpec, RouteTls};
+pub use template::{Placeholder, Templates};
 pub use texts::ContainerTexts;

@@ -82,3 +82,43 @@ states! {
         Down = "down",
     }
 }
+
+states! {
+    /// The state of a rollout.
+    RolloutState {
+        /// Replicas are being replaced.
+        InProgress = "in_progress",
+        /// It waits for `jaco rollout resume` or `abort`, or for a new apply.
+        Paused = "paused",
+        /// Every replica has the new spec.
+        Completed = "completed",
+        /// The deployment has returned to its baseline.
+        Aborted = "aborted",
+    }
+}
+
+states! {
+    /// The state of a job's run.
+    RunState {
+        /// It has no node yet.
+        Pending = "pending",
+        /// Its container starts or runs.
+        Running = "running",
+        /// Its process has ended with 0.
+        Succeeded = "succeeded",
+        /// It has ended in any other way.
+        Failed = "failed",
+    }
+}
+
+states! {
+    /// The cause of a job's run.
+    RunTrigger {
+        /// A new release.
+        PreDeploy = "pre_deploy",
+        /// The job's schedule.
+        Schedule = "schedule",
+        /// `jaco job run`.
+        Manual = "manual",
+    }
+}

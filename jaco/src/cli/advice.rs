@@ -33,7 +33,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["attach", "log"], "`jaco logs <deployment>/<service> -f` follows what the containers print"),
     (&["wait", "watch"], "`jaco apply --wait` waits until everything runs, `jaco status --watch` shows every change"),
     (
-        &["rollout", "undo", "revert"],
+        &["undo", "revert"],
         "`jaco rollback <deployment>` goes back, `jaco history <deployment>` lists where to, `jaco status --watch` follows",
     ),
     (&["info", "cluster-info", "swarm"], "`jaco cluster status` shows the cluster"),
@@ -45,7 +45,8 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["login", "logout"], "`jaco registry login` stores a login for all nodes"),
     (&["nodes"], "`jaco node list` lists them"),
     (&["stats"], "`jaco top` shows what nodes and replicas use"),
-    (&["drain", "cordon"], "`jaco node drain <hostname>` empties a node"),
+    (&["cordon"], "`jaco node cordon <hostname>` keeps new replicas off a node"),
+    (&["drain"], "`jaco node drain <hostname>` empties a node"),
     (&["uncordon"], "`jaco node uncordon <hostname>` lets a node take replicas again"),
     (&["use", "use-context", "contexts"], "`jaco context use <name>` chooses a cluster"),
     (&["completion"], "`jaco completions <shell>` prints the script"),

@@ -4,7 +4,10 @@ use clap::Command;
 
 /// The groups: a heading, and the commands in the order in which they are listed. A name without a command is left out.
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Run something", &["apply", "scale", "restart", "stop", "start", "rollback", "history", "delete", "validate"]),
+    (
+        "Run something",
+        &["apply", "scale", "restart", "stop", "start", "rollout", "rollback", "history", "job", "delete", "validate"],
+    ),
     ("See what runs, and why not", &["status", "logs", "top", "events", "get", "network", "explain", "audit"]),
     ("Work with containers and data", &["exec", "run", "cp", "port-forward", "volume", "secret"]),
     (

@@ -203,8 +203,11 @@ fn the_overview_has_every_command_once_and_no_hidden_one() {
 fn destructive_commands_are_never_suggested() {
     let words = ["restor", "restart", "restores", "delet", "deletee", "recove", "rollbak", "remov", "drian", "revok"];
     let harmful = ["restore", "delete", "recover", "rollback", "remove", "drain", "revoke"];
-    let mut groups: Vec<String> =
-        commands().into_iter().filter(|(_, command)| command.has_subcommands()).map(|(path, _)| path).collect();
+    let mut groups: Vec<String> = commands()
+        .into_iter()
+        .filter(|(_, command)| command.has_subcommands() && command.get_positionals().next().is_none())
+        .map(|(path, _)| path)
+        .collect();
     groups.push("jaco".to_owned());
     for (path, word) in groups.iter().flat_map(|path| words.map(|word| (path, word))) {
         if path == "jaco" && definition().find_subcommand(word).is_some() {

@@ -28,6 +28,18 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dy
     let command = command_of(&usage);
     let first = |kind| error.get(kind).map(values).and_then(|values| values.into_iter().next());
     let explained = match error.kind() {
+        ErrorKind::InvalidSubcommand
+            if first(ContextKind::InvalidSubcommand)
+                .is_some_and(|word| command == "jaco rollout" && word == "undo") =>
+        {
+            Some("`jaco rollback <deployment>` goes back, and `jaco rollout abort` ends a rollout under way".to_owned())
+        }
+        ErrorKind::InvalidSubcommand
+            if first(ContextKind::InvalidSubcommand)
+                .is_some_and(|word| command == "jaco rollout" && word == "history") =>
+        {
+            Some("`jaco history <deployment>` lists the revisions".to_owned())
+        }
         ErrorKind::InvalidSubcommand => first(ContextKind::InvalidSubcommand)
             .map(|word| unknown_command(&command, &word, suggestion(error, ContextKind::SuggestedSubcommand, &word))),
         ErrorKind::UnknownArgument => first(ContextKind::InvalidArg).map(|word| {
@@ -95,6 +107,8 @@ fn one_word_too_many(command: &str, word: &str, arguments: &[OsString], usage: &
     let before = place.checked_sub(1).and_then(|before| arguments[before].to_str()).unwrap_or_default();
     let way_out = if usage.contains("/SERVICE") && !before.is_empty() && !before.contains(['/', '-']) {
         format!("a service is written behind its deployment: `{command} {before}/{word}`")
+    } else if command == "jaco rollback" && word.parse::<u64>().is_ok() {
+        format!("a revision is written as `--to {word}`")
     } else if command.ends_with("apply") || command.ends_with("validate") {
         "one file or folder is enough, and further compose files follow `-f`".to_owned()
     } else {

@@ -1,12 +1,23 @@
 //! `explain`: says why the cluster does something.
 
-use clap::Subcommand;
-use jaco_proto::v1::{ConnectionResult, ExplainConnectionRequest};
+use clap::{Args, Subcommand};
+use jaco_proto::v1::{ConnectionResult, ExplainConnectionRequest, ExplainRequest};
 
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::connection::Connection;
+
+/// Arguments of `explain`.
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true)]
+pub struct Arguments {
+    /// A replica, or deployment/service: why it is on its node, and what each other node lacks.
+    #[arg(required = true)]
+    replica: Option<String>,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
 
 /// The commands below `explain`.
 #[derive(Debug, Subcommand)]
@@ -23,8 +34,14 @@ pub enum Command {
     },
 }
 
-pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let Command::Connection { from, to, port } = command;
+pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let Some(Command::Connection { from, to, port }) = &arguments.command else {
+        let request = ExplainRequest { target: arguments.replica.clone().unwrap_or_default() };
+        let answer = invocation.connect().await?.explain(request, invocation.deadline(NORMAL)).await?;
+        return invocation
+            .printer()
+            .show(&crate::view::placement::explanation(answer, crate::terminal::stdout_screen().as_ref()));
+    };
     let request = ExplainConnectionRequest { from: from.clone(), to: to.clone(), port: port.map(u32::from) };
     let answer = invocation.connect().await?.explain_connection(request, invocation.deadline(NORMAL)).await?;
     let is_answered = answer.result() == ConnectionResult::Answered;

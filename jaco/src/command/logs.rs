@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use jaco_client::{Client, Deadline, Events};
-use jaco_proto::v1::{GetReplicasRequest, LogLine, LogsRequest, LogsResponse, Replica, logs_response};
+use jaco_proto::v1::{GetReplicasRequest, LogsRequest, LogsResponse, Replica, logs_response};
 use jaco_types::{ErrorCode, UserError};
 use tokio::time::Instant;
 
@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::StdoutPrinter;
 use crate::resumable_stream::{Resumable, follow_on, is_lost};
+use crate::run_log::{OVERLAP, Printed};
 use crate::text::{duration, one_line, only_colours, parse_duration};
 use crate::view::log::Line;
 
@@ -126,22 +127,13 @@ fn millis(length: Duration) -> u64 {
     u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The newest time stamp among the printed lines of a replica, and how many of them have it.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Newest {
-    ts_ms: u64,
-    count: usize,
-}
-
 /// Requests log lines, and remembers which ones were printed.
 struct Lines {
     request: LogsRequest,
     /// All lines up to this time were printed. A resumed stream begins a little earlier.
     complete: Option<Instant>,
     opened: Option<Instant>,
-    printed: BTreeMap<String, Newest>,
-    /// The printed lines of each replica that a resumed stream sends again.
-    repeated: BTreeMap<String, Newest>,
+    printed: Printed,
     /// Whether the log of a replica could not be read.
     warned: bool,
     on_terminal: bool,
@@ -152,9 +144,6 @@ struct Lines {
 /// How far back the daemon looks for a request without `since_ms`.
 const DEFAULT_SINCE: Duration = Duration::from_secs(300);
 
-/// A resumed stream begins this long before the last line: engines cut times to whole seconds, and lines may arrive late.
-const OVERLAP: Duration = Duration::from_secs(5);
-
 /// Cyan, yellow, green, magenta, blue, and the bright ones; red is for errors.
 const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
 
@@ -164,8 +153,7 @@ impl Lines {
             request,
             complete: None,
             opened: None,
-            printed: BTreeMap::new(),
-            repeated: BTreeMap::new(),
+            printed: Printed::default(),
             warned: false,
             on_terminal: std::io::stdout().is_terminal(),
             colours: coloured.then(BTreeMap::new),
@@ -213,26 +201,6 @@ impl Lines {
         let next = COLOURS[colours.len() % COLOURS.len()];
         Some(*colours.entry(replica.to_owned()).or_insert(next))
     }
-
-    /// Whether a line was not printed before.
-    fn is_new(&mut self, line: &LogLine) -> bool {
-        if let Some(old) = self.repeated.get_mut(&line.replica_id) {
-            if line.ts_ms < old.ts_ms {
-                return false;
-            }
-            if line.ts_ms == old.ts_ms && old.count > 0 {
-                old.count -= 1;
-                return false;
-            }
-            self.repeated.remove(&line.replica_id);
-        }
-        let newest = self.printed.entry(line.replica_id.clone()).or_default();
-        if line.ts_ms > newest.ts_ms {
-            *newest = Newest { ts_ms: line.ts_ms, count: 0 };
-        }
-        newest.count += usize::from(line.ts_ms == newest.ts_ms);
-        true
-    }
 }
 
 impl Resumable for Lines {
@@ -243,7 +211,7 @@ impl Resumable for Lines {
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
         let stream = client.logs(self.resumed(Instant::now()), deadline).await?;
         self.opened.get_or_insert_with(Instant::now);
-        self.repeated.clone_from(&self.printed);
+        self.printed.expect_repeats();
         Ok(stream)
     }
 
@@ -260,7 +228,7 @@ impl Resumable for Lines {
                 }
                 // An older daemon ignores `replica_id`, and sends the lines of all replicas of the service.
                 let wanted = self.request.replica_id.is_empty() || self.request.replica_id == line.replica_id;
-                if wanted && self.is_new(&line) {
+                if wanted && self.printed.is_new(&line) {
                     let colour = self.colour(&line.replica_id);
                     let mut line = Line { colour, ..Line::from(line) };
                     if self.on_terminal {
@@ -282,6 +250,8 @@ impl Resumable for Lines {
 
 #[cfg(test)]
 mod tests {
+    use jaco_proto::v1::LogLine;
+
     use super::*;
 
     fn line(replica: &str, ts_ms: u64) -> LogLine {
@@ -292,20 +262,20 @@ mod tests {
     fn lines_that_a_resumed_stream_repeats_are_printed_once() {
         let mut lines = Lines::new(LogsRequest::default(), false);
         for line in [line("a", 1), line("a", 2), line("a", 2), line("b", 9)] {
-            assert!(lines.is_new(&line));
+            assert!(lines.printed.is_new(&line));
         }
-        lines.repeated.clone_from(&lines.printed);
+        lines.printed.expect_repeats();
         // New are the third line of the same millisecond, and the line of a replica without printed lines.
         let repeated = [(line("a", 1), false), (line("a", 2), false), (line("a", 2), false), (line("a", 2), true)];
         for (line, new) in
             repeated.into_iter().chain([(line("c", 1), true), (line("b", 9), false), (line("b", 9), true)])
         {
-            assert_eq!(lines.is_new(&line), new, "{line:?}");
+            assert_eq!(lines.printed.is_new(&line), new, "{line:?}");
         }
-        lines.repeated.clone_from(&lines.printed);
+        lines.printed.expect_repeats();
         let third = [false, false, false, true].map(|new| (line("a", 2), new));
         for (line, new) in third {
-            assert_eq!(lines.is_new(&line), new, "after a second break");
+            assert_eq!(lines.printed.is_new(&line), new, "after a second break");
         }
     }
 

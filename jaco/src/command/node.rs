@@ -5,10 +5,10 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use jaco_client::secrets;
 use jaco_proto::v1::{
-    IssueJoinTokenRequest, NodeDrainRequest, NodeJoinRequest, NodeListRequest, NodeRemoveRequest, NodeStatusRequest,
-    NodeUncordonRequest, SetLogLevelRequest,
+    CordonRequest, IssueJoinTokenRequest, ListRequest, NodeDrainRequest, NodeJoinRequest, NodeListRequest,
+    NodeRemoveRequest, NodeStatusRequest, NodeUncordonRequest, SetLogLevelRequest,
 };
-use jaco_types::UserError;
+use jaco_types::{ErrorCode, UserError};
 
 use super::{BEGIN, SHORT, WAIT};
 use crate::failure::Failure;
@@ -18,6 +18,7 @@ use crate::text::parse_duration;
 use crate::view::node::{LogLevel, Node};
 use crate::view::node_list::{Drained, JoinToken, Joined, NodeList, Removed, Uncordoned};
 use crate::view::node_state;
+use crate::view::simple::Sentence;
 use crate::wait::daemon_ready;
 use crate::wait::node::{Goal, until_done};
 
@@ -46,10 +47,18 @@ pub enum Command {
         #[arg(value_name = "NAME=VALUE|NAME-")]
         changes: Vec<String>,
     },
-    /// Move everything off a node, and keep it empty.
+    /// Give a node no new replicas; those it has stay.
+    Cordon {
+        /// The node.
+        hostname: String,
+    },
+    /// Move off a node what can move, and give it nothing new.
     Drain {
         /// The node.
         hostname: String,
+        /// Start replicas with data elsewhere, on empty volumes; the old volumes stay.
+        #[arg(long)]
+        force: bool,
         /// Do not wait until it is empty.
         #[arg(long)]
         no_wait: bool,
@@ -150,7 +159,22 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let answer = invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?;
             invocation.printer().show(&NodeList::try_from(answer)?)
         }
-        Command::Drain { hostname, no_wait } => drain(hostname, *no_wait, invocation).await,
+        Command::Cordon { hostname } => {
+            invocation
+                .connect()
+                .await?
+                .cordon(CordonRequest { hostname: hostname.clone(), request_id: None }, invocation.deadline(SHORT))
+                .await?;
+            invocation.printer().show(
+                &Sentence::new(
+                    format!("Node {hostname} gets no new replicas until `jaco node uncordon {hostname}`"),
+                    "hostname",
+                    hostname,
+                )
+                .with("schedulable", false),
+            )
+        }
+        Command::Drain { hostname, force, no_wait } => drain(hostname, *force, *no_wait, invocation).await,
         Command::Uncordon { hostname, no_wait: _ } => {
             let request = NodeUncordonRequest { hostname: hostname.clone(), request_id: None };
             let answer = invocation.connect().await?.node_uncordon(request, invocation.deadline(SHORT)).await?;
@@ -204,16 +228,38 @@ async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<
     invocation.printer().show(&view)
 }
 
-async fn drain(hostname: &str, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
     let client = invocation.connect().await?;
-    let request = NodeDrainRequest { hostname: hostname.to_owned(), request_id: None };
+    let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
     let progress = match no_wait {
         true => None,
         false => Some(until_done(&client, &hostname, Goal::Drained, deadline).await?),
     };
-    invocation.printer().show(&Drained::new(hostname, progress))
+    let mut view = Drained::new(hostname.clone(), progress);
+    if force {
+        let volumes = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await?.volumes;
+        view.kept_volumes =
+            volumes.iter().filter(|volume| volume.host == hostname).map(crate::view::volume::name).collect();
+    }
+    invocation.printer().show(&view)?;
+    if view.staying.is_empty() {
+        return Ok(());
+    }
+    let names = view.staying.into_keys().collect::<Vec<_>>().join(",");
+    let way_out = if force {
+        ""
+    } else {
+        "; `jaco volume move` brings data to another node, and --force starts on empty volumes"
+    };
+    Err(UserError::new(
+        ErrorCode::DrainNoPlacement,
+        format!("{hostname} gets no new replicas, but still runs {names}{way_out}"),
+    )
+    .with("hostname", hostname)
+    .with("replicas", names)
+    .into())
 }
 
 async fn remove(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {

@@ -18,7 +18,7 @@ Examples:
 pub struct Arguments {
     /// The deployment.
     deployment: String,
-    /// A stored revision, see history [default: the previous active one].
+    /// A stored revision, see history [default: the last one that ran].
     #[arg(long, value_name = "REVISION")]
     to: Option<u64>,
     /// Wait until every replica runs.
@@ -40,6 +40,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let wait_deadline = invocation.deadline(WAIT);
     let answer = client.rollback(request, invocation.deadline(NORMAL)).await?;
     if arguments.dry_run {
+        invocation.note(&format!("A rollback would go to revision {}:", answer.revision));
         let view = DryRun::of_rollback(answer)?;
         invocation.printer().show(&view)?;
         print_remarks(invocation, &view.remarks);

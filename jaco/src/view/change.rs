@@ -1,5 +1,7 @@
 //! Formats the output of `apply`, `rollback`, `delete`, and of dry runs.
 
+use std::collections::BTreeMap;
+
 use jaco_proto::v1;
 use jaco_types::UserError;
 use serde::Serialize;
@@ -37,6 +39,15 @@ pub struct Diff {
     pub removes: Vec<Item>,
     /// Replicas whose container is replaced.
     pub restarts: Vec<String>,
+    /// New and moving replicas, with their hosts.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub placements: BTreeMap<String, String>,
+    /// Why the nodes refuse replicas, by service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unplaced: BTreeMap<String, String>,
+    /// The `pre_deploy` jobs that run first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<String>,
 }
 
 impl From<Option<v1::Diff>> for Diff {
@@ -55,6 +66,9 @@ impl From<Option<v1::Diff>> for Diff {
             updates: wire.updates.into_iter().map(update).collect(),
             removes: wire.removes.into_iter().map(item).collect(),
             restarts: wire.restarts,
+            placements: wire.placements,
+            unplaced: wire.unplaced,
+            jobs: wire.jobs,
         }
     }
 }
@@ -70,7 +84,20 @@ impl Diff {
         });
         let removes = self.removes.iter().map(|item| format!("- {}/{}", item.kind, item.name));
         let restarts = self.restarts.iter().map(|id| format!("restarts replica/{id}"));
-        adds.chain(updates).chain(removes).chain(restarts).map(|line| one_line(&line) + "\n").collect()
+        let jobs = self.jobs.iter().map(|job| format!("runs job/{job} first"));
+        let placed = self.placements.iter().map(|(id, host)| format!("places replica/{id} on {host}"));
+        let unplaced = self.unplaced.iter().flat_map(|(service, nodes)| {
+            std::iter::once(format!("finds no node for a replica of service/{service}:"))
+                .chain(nodes.split("; ").map(|node| format!("  {node}")))
+        });
+        adds.chain(updates)
+            .chain(removes)
+            .chain(jobs)
+            .chain(restarts)
+            .chain(placed)
+            .chain(unplaced)
+            .map(|line| one_line(&line) + "\n")
+            .collect()
     }
 
     fn is_empty(&self) -> bool {

@@ -51,6 +51,9 @@ impl Summary {
     /// The reason, and then all other details.
     pub fn all_details(&self) -> String {
         let mut others = self.status_details.clone();
+        if let [Some(reason), Some(service), Some(nodes)] = ["reason", "service", "nodes"].map(|key| others.get(key)) {
+            return format!("{reason}: no node takes a replica of {service}. {nodes}");
+        }
         match (others.remove("reason"), others.is_empty()) {
             (None, _) => pairs(&others),
             (Some(reason), true) => reason,

@@ -78,7 +78,7 @@ pub fn without_outputs(details: &BTreeMap<String, String>) -> BTreeMap<String, S
 }
 
 /// The indented text, wrapped to the width of the terminal. In a pipe it is one line.
-fn lines(text: &str, indent: &str, screen: Option<&Screen>) -> String {
+pub(super) fn lines(text: &str, indent: &str, screen: Option<&Screen>) -> String {
     let Some(screen) = screen else { return format!("{indent}{text}\n") };
     let width = screen.columns.saturating_sub(indent.len());
     wrap(text, width).iter().map(|line| format!("{indent}{line}\n")).collect()

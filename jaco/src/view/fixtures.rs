@@ -101,5 +101,8 @@ pub fn diff() -> v1::Diff {
         }],
         removes: vec![v1::DiffItem { kind: "route".into(), name: "shop.example/api".into() }],
         restarts: vec!["shop-web-0".into()],
+        jobs: Default::default(),
+        placements: Default::default(),
+        unplaced: Default::default(),
     }
 }

@@ -1,5 +1,7 @@
 //! Formats the output of `node list`, `join`, `issue-join-token`, `drain`, `uncordon` and `remove`.
 
+use std::collections::BTreeMap;
+
 use jaco_proto::v1;
 use jaco_types::{NodeState, UserError};
 use serde::Serialize;
@@ -183,6 +185,12 @@ pub struct Drained {
     pub hostname: String,
     /// Whether no replica is left on the node.
     pub drained: bool,
+    /// The replicas that cannot move, with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub staying: BTreeMap<String, String>,
+    /// After `--force`: the volumes that the node keeps.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept_volumes: Vec<String>,
     pub migrated: Vec<Migrated>,
     pub dropped: Vec<String>,
 }
@@ -190,17 +198,34 @@ pub struct Drained {
 impl Drained {
     /// The view of the last progress, which is `None` when the command did not wait.
     pub fn new(hostname: String, progress: Option<v1::NodeProgressResponse>) -> Self {
-        let drained = progress.is_some();
+        let drained = progress.as_ref().is_some_and(|progress| progress.staying.is_empty());
         let progress = progress.unwrap_or_default();
         let migrated = progress.migrated.into_iter().map(Migrated::from).collect();
-        Drained { hostname, drained, migrated, dropped: progress.dropped }
+        Drained {
+            hostname,
+            drained,
+            staying: progress.staying,
+            kept_volumes: Vec::new(),
+            migrated,
+            dropped: progress.dropped,
+        }
     }
 }
 
 impl Printable for Drained {
     fn table(&self) -> String {
-        let doing = if self.drained { "Drained" } else { "Draining" };
-        format!("{doing} node {}\n{}", self.hostname, moved(&self.migrated, &self.dropped))
+        let doing = if self.drained {
+            "Drained"
+        } else if self.staying.is_empty() {
+            "Draining"
+        } else {
+            "Partly drained"
+        };
+        let staying = self.staying.iter().map(|(id, reason)| format!("  {id} stays: {reason}\n"));
+        let left: String = staying
+            .chain(self.kept_volumes.iter().map(|volume| format!("  volume {volume} stays, with its data\n")))
+            .collect();
+        format!("{doing} node {}\n{}{left}", self.hostname, moved(&self.migrated, &self.dropped))
     }
 
     fn quiet(&self) -> String {

@@ -47,6 +47,8 @@ pub struct Listing {
     table: Table,
     #[serde(skip)]
     names: String,
+    #[serde(skip)]
+    notes: Vec<(bool, String)>,
     #[serde(flatten)]
     objects: Map<String, Value>,
 }
@@ -64,17 +66,22 @@ impl Listing {
             table.row(cells);
             objects.push(object);
         }
-        Listing { table, names, objects: Map::from_iter([(key.to_owned(), objects.into())]) }
+        Listing { table, names, notes: Vec::new(), objects: Map::from_iter([(key.to_owned(), objects.into())]) }
+    }
+
+    /// Adds paragraphs below the table, each with whether it tells of a failure.
+    pub fn with_notes(self, notes: impl Iterator<Item = (bool, String)>) -> Self {
+        Listing { notes: notes.collect(), ..self }
     }
 }
 
 impl Printable for Listing {
     fn table(&self) -> String {
-        self.table.render()
+        self.table.render() + &notes(&self.notes, None)
     }
 
     fn on_screen(&self, screen: &Screen) -> String {
-        self.table.fit(screen)
+        self.table.fit(screen) + &notes(&self.notes, Some(screen))
     }
 
     fn quiet(&self) -> String {
@@ -86,4 +93,8 @@ impl Printable for Listing {
 pub(super) fn listed<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     let names: Vec<&str> = names.into_iter().map(String::as_str).collect();
     if names.is_empty() { "-".to_owned() } else { names.join(",") }
+}
+
+pub(super) fn notes(notes: &[(bool, String)], screen: Option<&Screen>) -> String {
+    notes.iter().map(|(failed, text)| super::explain::marked(*failed, text, screen)).collect()
 }

@@ -6,15 +6,12 @@ use serde::Serialize;
 
 use super::remark::{Remark, remarks};
 use super::replica::{SCREEN_HEADINGS, Urgency, screen_row};
+use super::rollout::Rollouts;
 use super::{certificate, deployment, explain, replica, route, upper};
 use crate::printer::Printable;
 use crate::table::{Table, or_dash};
 use crate::terminal::{Screen, Tone};
 use crate::text::natural;
-
-/// A rolling change under way.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub enum Rollout {}
 
 /// The whole status, in the order of names. Tables show first what needs attention.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -24,8 +21,11 @@ pub struct Status {
     pub routes: Vec<route::Route>,
     #[serde(skip_serializing_if = "certificate::List::is_empty")]
     pub certs: certificate::List,
-    /// Always empty: the daemon of this version does not report rollouts.
-    pub rollouts: Vec<Rollout>,
+    #[serde(flatten)]
+    pub rollouts: Rollouts,
+    /// The jobs whose last run has failed or waits.
+    #[serde(skip)]
+    job_notes: Vec<(bool, String)>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<Remark>,
 }
@@ -45,7 +45,8 @@ impl TryFrom<v1::StatusResponse> for Status {
             replicas,
             routes: wire.routes.into_iter().map(From::from).collect(),
             certs: wire.certificates.into(),
-            rollouts: Vec::new(),
+            rollouts: wire.rollouts.into(),
+            job_notes: wire.jobs.iter().filter_map(|job| super::job::reason(job, job.runs.last()?)).collect(),
             remarks: remarks(wire.remarks)?,
         })
     }
@@ -129,9 +130,10 @@ impl Printable for Status {
         for row in self.replicas_by_urgency() {
             replicas.row(replica::status_row(row));
         }
+        let rollouts = self.rollouts.unfinished(None).map(|text| format!("\nRollouts:\n{text}")).unwrap_or_default();
         let certs = if self.certs.is_empty() { String::new() } else { format!("\nCerts:\n{}", self.certs.table()) };
         format!(
-            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}",
+            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}{rollouts}",
             deployments.render(),
             replicas.render(),
             self.routes().render()
@@ -158,6 +160,11 @@ impl Printable for Status {
         let sections = [
             section(self.deployments.is_empty(), "Deployments:", &deployments),
             self.explained_deployments(screen),
+            self.rollouts
+                .unfinished(Some(screen))
+                .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Rollouts:")))
+                .unwrap_or_default(),
+            super::simple::notes(&self.job_notes, Some(screen)),
             section(self.replicas.is_empty(), "Replicas:", &replicas),
             explain::explain(&self.replicas, Some(screen)),
             section(self.routes.is_empty(), "Routes:", &self.routes()),

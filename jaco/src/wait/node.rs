@@ -18,7 +18,7 @@ const CALL: Duration = Duration::from_secs(10);
 /// The state of the node that is waited for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Goal {
-    /// No replica is left on the node.
+    /// No replica that can move is left on the node.
     Drained,
     /// The node does not belong to the cluster any more.
     Removed,
@@ -32,7 +32,11 @@ fn judge(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError>
     let hostname = &progress.hostname;
     let reached = match goal {
         Goal::Removed => !progress.member,
-        Goal::Drained => progress.member && progress.remaining.is_empty() && !progress.timed_out,
+        Goal::Drained => {
+            progress.member
+                && progress.remaining.iter().all(|id| progress.staying.contains_key(id))
+                && !progress.timed_out
+        }
     };
     if reached {
         return Ok(true);

@@ -130,7 +130,13 @@ fn another_revision_or_a_delete_aborts() {
 #[test]
 fn a_rollout_that_the_cluster_aborted_aborts() {
     let mut aborted = pending(status(Vec::new()));
-    aborted.deployments[0].status_details = map(&[("code", "rollout_aborted"), ("reason", "step 1 of 3 timed out")]);
+    let target_revision = std::mem::take(&mut aborted.deployments[0].applied_revision);
+    aborted.rollouts.push(v1::Rollout {
+        state: "aborted".into(),
+        target_revision,
+        reason: "step 1 of 3 timed out".into(),
+        ..Default::default()
+    });
     assert!(abort_message(&aborted).contains("step 1 of 3 timed out"));
 }
 

@@ -50,6 +50,8 @@ pub(super) struct File {
     metrics_addr: String,
     public_names: Vec<String>,
     allowed_binds: Vec<String>,
+    resources: jaco_types::Amounts,
+    default_monitor: String,
 }
 
 /// The `dns` section.
@@ -94,6 +96,8 @@ impl Default for File {
             metrics_addr: "127.0.0.1:7002".into(),
             public_names: Vec::new(),
             allowed_binds: Vec::new(),
+            resources: Default::default(),
+            default_monitor: "10s".into(),
         }
     }
 }
@@ -153,6 +157,8 @@ pub(super) fn write(config: &Config) -> String {
         metrics_addr: config.metrics_addr.to_string(),
         public_names: config.public_names.iter().map(ToString::to_string).collect(),
         allowed_binds: config.allowed_binds.iter().cloned().collect(),
+        resources: config.resources.clone(),
+        default_monitor: humantime::format_duration(config.default_monitor).to_string(),
     };
     // A struct of plain values always serialises; an empty text would only mean "all defaults".
     serde_saphyr::to_string(&file).unwrap_or_default()
@@ -235,6 +241,10 @@ impl File {
         let kept = [&self.data_dir, &self.docker_socket, &self.unix_socket];
         let allowed_binds = binds::check(&self.allowed_binds, &kept);
         let allowed_binds = problems.keep("allowed_binds", allowed_binds).unwrap_or_default();
+        problems.keep("resources", super::values::check_resources(&self.resources));
+        let default_monitor =
+            humantime::parse_duration(&self.default_monitor).map_err(|_| "it is a duration such as 10s".to_owned());
+        let default_monitor = problems.keep("default_monitor", default_monitor).unwrap_or_default();
         let acme = self.check_acme(&mut problems);
         let trusted_proxies = self
             .trusted_proxies
@@ -314,6 +324,8 @@ impl File {
             https_addr,
             docker_socket: self.docker_socket,
             allowed_binds,
+            resources: self.resources,
+            default_monitor,
             metrics_addr,
             feature_level: jaco_consensus::FEATURE_LEVEL,
             certificate_validity: jaco_controlplane::NODE_CERTIFICATE_VALIDITY,

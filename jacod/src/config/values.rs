@@ -46,6 +46,16 @@ pub(super) fn pool(text: &str) -> Result<Ipv4Net, String> {
     if (8..=20).contains(&pool.prefix_len()) { Ok(pool) } else { Err(format!("{text} must be between /8 and /20")) }
 }
 
+/// Checks the generic resources of this node.
+pub(super) fn check_resources(resources: &jaco_types::Amounts) -> Result<(), String> {
+    use jaco_types::Node;
+    let is_valid =
+        resources.len() <= Node::MAX_GENERIC_RESOURCES && resources.keys().all(|name| Node::is_resource_name(name));
+    is_valid.then_some(()).ok_or_else(|| {
+        format!("it has up to {} names such as `gpu`; `cpus` and `memory` are measured", Node::MAX_GENERIC_RESOURCES)
+    })
+}
+
 /// A size in whole MiB, as nothing finer is of use: `256MiB`, `2GiB`.
 pub(super) fn quota(text: &str, most_gibibytes: u64) -> Result<u64, String> {
     let number = |digits: &str| digits.trim_end().parse::<u64>().ok();

@@ -12,10 +12,11 @@ use tokio::net::{TcpListener, UnixListener};
 
 use super::{Built, ClusterParts, PORTS_TICK, SCHEDULER_TICK};
 use crate::certificates::ClusterSurroundings;
+use crate::demand::{DEMAND_TICK, DemandMeter};
 use crate::listeners::refuse;
 use crate::sessions::{NodeFacts, SessionReceiver};
 use crate::stop_order::{
-    API, API_TLS, AUTHORITY, METRICS, NODE_PORT, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
+    API, API_TLS, AUTHORITY, DEMAND, METRICS, NODE_PORT, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
 };
 
 /// Longest time between a node's report that it is ready and the next step of the authority's replacement.
@@ -205,6 +206,29 @@ impl Built {
         });
     }
 
+    fn spawn_demand_meter(&self) -> Arc<DemandMeter> {
+        let meter = Arc::new(DemandMeter {
+            store: Arc::new(self.replicated_store.clone()),
+            node: self.replicated_store.node_id(),
+            ingress: Arc::clone(&self.ingress),
+            runtime: Arc::clone(&self.runtime),
+            measured: Default::default(),
+        });
+        let measuring = Arc::clone(&meter);
+        self.supervisor.spawn_loop(
+            LoopSpec::new(DEMAND, DEMAND_TICK),
+            Wake::new(),
+            move |context: jaco_task::TaskContext| {
+                let meter = Arc::clone(&measuring);
+                async move {
+                    context.shutdown.run_until_cancelled(meter.measure()).await;
+                    Ok::<(), std::convert::Infallible>(())
+                }
+            },
+        );
+        meter
+    }
+
     /// Keeps this node's session with the leader.
     fn spawn_session(&self, cluster: &ClusterParts) {
         let client = Arc::new(SessionClient::new(
@@ -214,7 +238,7 @@ impl Built {
             Arc::new(cluster.dialer.clone()),
             Arc::new(NodeFacts::new(
                 self.replicated_store.clone(),
-                Arc::clone(&self.runtime),
+                self.spawn_demand_meter(),
                 self.config.clone(),
                 &cluster.trust,
             )),

@@ -1,6 +1,6 @@
 //! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
 //!
-//! Usage: `jaco-bench [a b c d e f g h i j k l m n]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
+//! Usage: `jaco-bench [a b c d e f g h i j k l m n o p q]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
 //! whether a part runs, but gives no useful figures. The programs under test come from `JACO_BIN_DIR`. The table goes to standard output,
 //! and the same as JSON to the file that `BENCH_JSON` names.
 //!
@@ -23,11 +23,14 @@ mod install;
 mod network;
 mod node;
 mod peers;
+mod planner;
 mod process;
 mod projects;
 mod quiet;
 mod report;
+mod rollouts;
 mod stats;
+mod swarm;
 mod watchers;
 mod writes;
 
@@ -75,6 +78,9 @@ const PARTS: &[(char, &str, Part)] = &[
     ('l', "the network", network::run),
     ('m', "HTTPS", https::run),
     ('n', "projects", projects::run),
+    ('o', "the planner", planner::run),
+    ('p', "beside Docker Swarm", swarm::run),
+    ('q', "changes under load", rollouts::run),
 ];
 
 fn main() -> ExitCode {
@@ -85,7 +91,7 @@ fn main() -> ExitCode {
         return run_member(Path::new(folder));
     }
     if let Some(unknown) = wanted.iter().find(|name| !PARTS.iter().any(|(part, ..)| part.to_string() == **name)) {
-        say(&format!("there is no part {unknown}: the parts are a to n"));
+        say(&format!("there is no part {unknown}: the parts are a to q"));
         return ExitCode::from(2);
     }
     let settings = Settings { quick: std::env::var_os("BENCH_QUICK").is_some_and(|value| value != "0") };

@@ -282,6 +282,8 @@ impl SessionSource for Source {
             nano_cpus: 0,
             memory_bytes: 0,
             allowed_binds: Default::default(),
+            generic_resources: Default::default(),
+            pressure_interval: Default::default(),
         }
     }
 

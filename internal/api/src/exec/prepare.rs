@@ -80,7 +80,7 @@ fn judge_volume(view: &View, by: &Requester, volume: &str) -> Result<(), UserErr
     jaco_types::ReplicaId::new(volume)?;
     let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
     specs
-        .filter(|spec| spec.volumes.keys().any(|key| spec.engine_volume(key) == volume))
+        .filter(|spec| spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
         .try_for_each(|spec| judge_host_access(spec, by, &AllowedBinds::default()).map(drop))
 }
 

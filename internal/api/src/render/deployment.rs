@@ -29,8 +29,16 @@ pub(crate) fn deployment(view: &View, record: &Deployment) -> v1::Deployment {
 }
 
 /// The services of one revision, in name order.
-pub(crate) fn services(revision: &DeploymentRevision) -> Vec<v1::Service> {
-    revision.spec.services.iter().map(|(name, spec)| service(name.as_str(), spec)).collect()
+pub(crate) fn services(deployment: &Deployment, revision: &DeploymentRevision) -> Vec<v1::Service> {
+    revision
+        .spec
+        .services
+        .iter()
+        .map(|(name, spec)| v1::Service {
+            replicas: deployment.replicas_of(name, spec),
+            ..service(name.as_str(), spec)
+        })
+        .collect()
 }
 
 fn service(name: &str, spec: &ServiceSpec) -> v1::Service {
@@ -69,7 +77,10 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         let error = UserError::new(ErrorCode::ValidationFailed, text).with("replica_id", id);
         Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
     };
-    view.list::<ReplicaDesired>().filter(|replica| replica.deployment == spec.name).filter_map(remark).collect()
+    view.list::<ReplicaDesired>()
+        .filter(|replica| replica.deployment == spec.name && !replica.is_run())
+        .filter_map(remark)
+        .collect()
 }
 
 /// Warnings about volumes of project directories that the active revision has and this spec does not.
@@ -96,10 +107,22 @@ pub(crate) fn history(view: &View, record: &Deployment) -> Vec<v1::Revision> {
                 identity: revision.identity.clone(),
                 kind: revision.kind.as_str().to_owned(),
                 active,
-                result: if active { record.status.as_str() } else { "superseded" }.to_owned(),
+                result: result(record, revision.revision).to_owned(),
             }
         })
         .collect();
     revisions.sort_by_key(|revision| std::cmp::Reverse(revision.revision));
     revisions
+}
+
+fn result(deployment: &Deployment, revision: u64) -> &'static str {
+    if revision == deployment.active_revision {
+        deployment.status.as_str()
+    } else if deployment.outcomes.aborted.contains(&revision) {
+        "aborted"
+    } else if deployment.outcomes.ran.contains(&revision) {
+        "ran"
+    } else {
+        "superseded"
+    }
 }

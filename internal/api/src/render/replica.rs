@@ -43,7 +43,10 @@ pub(crate) fn replicas(view: &View, filter: ReplicaFilter<'_>, reports: &Reports
     let mut list = Vec::new();
     let mut desired_ids = BTreeSet::new();
     for desired in view.list::<ReplicaDesired>() {
-        if filter.accepts(&desired.id, &desired.deployment, &desired.service) {
+        // The runs of jobs are listed with their jobs.
+        if filter.accepts(&desired.id, &desired.deployment, &desired.service)
+            && (!desired.is_run() || filter.id.is_some())
+        {
             desired_ids.insert(&desired.id);
             list.push(desired_replica(view, desired, &reports.of(desired.node, desired.id.as_str())));
         }
@@ -95,6 +98,7 @@ fn desired_replica(view: &View, desired: &ReplicaDesired, report: &v1::ReplicaRe
         host: desired.hostname.to_string(),
         image: spec.map(|spec| spec.container.image.clone()).unwrap_or_default(),
         revision: desired.revision,
+        on_trial: current.is_some_and(|observed| observed.trial.is_some()),
         spec_current: current.is_some() && active_hash.as_ref() == Some(&desired.spec_hash),
         depends_on: spec.map(|spec| depends_on(view, desired, spec)).unwrap_or_default(),
         // Until the node reports again, the reported state belongs to an earlier attempt.

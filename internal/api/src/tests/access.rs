@@ -89,6 +89,10 @@ NodeLabels/Get          yes    yes    yes      yes   -    -        yes
 Registry/List           yes    yes    yes      yes   -    -        yes
 Registry/Login          yes    -      -        yes   -    -        -
 Registry/Logout         yes    -      -        yes   -    -        -
+Scheduler/CommandRollout yes   -      yes      yes   -    -        -
+Scheduler/Cordon        yes    -      -        yes   -    -        -
+Scheduler/Explain       yes    yes    yes      yes   -    -        yes
+Scheduler/RunJob        yes    -      yes      yes   -    -        -
 Secrets/List            yes    yes    yes      yes   -    -        yes
 Secrets/Remove          yes    -      yes      yes   -    -        -
 Secrets/Set             yes    -      yes      yes   -    -        -
@@ -314,6 +318,9 @@ fn every_call_that_writes_needs_a_majority() {
         "NodeLabels/Change",
         "Registry/Login",
         "Registry/Logout",
+        "Scheduler/CommandRollout",
+        "Scheduler/Cordon",
+        "Scheduler/RunJob",
         "Secrets/Remove",
         "Secrets/Set",
         "Settings/Set",

@@ -42,7 +42,7 @@ async fn client(server: &Secured, name: &str, role: Role, allows_privileged: boo
 }
 
 async fn roll_back(client: &Client, dry_run: bool) -> Result<v1::RollbackResponse, UserError> {
-    let request = v1::RollbackRequest { deployment: "shop".into(), dry_run, ..Default::default() };
+    let request = v1::RollbackRequest { deployment: "shop".into(), to: Some(1), dry_run, ..Default::default() };
     client.rollback(request, soon()).await
 }
 

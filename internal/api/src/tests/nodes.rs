@@ -111,7 +111,12 @@ async fn a_node_is_drained_when_its_last_container_is_removed() {
         transaction.put(observed);
     });
     assert_eq!(remaining().await, ["shop-web-0"], "nobody wants it any more, and it is still there");
-    let down = NodeStatus { id: node.id, state: NodeState::Down, details: Default::default() };
+    let down = NodeStatus {
+        id: node.id,
+        state: NodeState::Down,
+        details: Default::default(),
+        short_silences: Default::default(),
+    };
     server.write(|transaction| {
         transaction.put(down);
     });

@@ -57,7 +57,12 @@ async fn a_replica_of_a_node_that_is_down_waits_for_it_and_serves_no_route() {
     let server = Server::cluster().await;
     server.apply(JACO, COMPOSE).await.unwrap();
     let desired = replica(&server, 0, Some(ReplicaState::Running));
-    let status = jaco_types::NodeStatus { id: desired.node, state: NodeState::Down, details: Default::default() };
+    let status = jaco_types::NodeStatus {
+        id: desired.node,
+        state: NodeState::Down,
+        details: Default::default(),
+        short_silences: Default::default(),
+    };
     server.write(|transaction| {
         transaction.put(status);
     });
@@ -181,7 +186,12 @@ async fn a_deployment_names_its_ports_that_other_programs_use() {
     let details = async |taken: &str| {
         let details = [("ports".to_owned(), taken.to_owned())].into();
         server.write(|transaction| {
-            transaction.put(jaco_types::NodeStatus { id: node, state: jaco_types::NodeState::Ready, details });
+            transaction.put(jaco_types::NodeStatus {
+                id: node,
+                state: jaco_types::NodeState::Ready,
+                details,
+                short_silences: Default::default(),
+            });
         });
         let status = server.deploy().status(v1::StatusRequest::default()).await.unwrap().into_inner();
         status.deployments[0].status_details.clone()

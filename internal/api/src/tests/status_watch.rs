@@ -64,7 +64,12 @@ async fn a_change_that_the_status_does_not_show_sends_nothing() {
     });
     assert!(is_silent(&mut shop).await && is_silent(&mut all).await, "a status shows no versions");
     server.write(|transaction| {
-        transaction.put(jaco_types::NodeStatus { id: node.id, state: NodeState::Down, details: Default::default() });
+        transaction.put(jaco_types::NodeStatus {
+            id: node.id,
+            state: NodeState::Down,
+            details: Default::default(),
+            short_silences: Default::default(),
+        });
     });
     assert!(!next(&mut shop).await.unwrap().remarks.is_empty(), "a lost node concerns every deployment");
     server.end().await;

@@ -77,7 +77,7 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
     // The observations of nodes are still written.
     let mut observed = Transaction::new("system");
     let details = [("port".to_owned(), "x".repeat(30_000))].into();
-    observed.put(NodeStatus { id: node(1), state: NodeState::Ready, details });
+    observed.put(NodeStatus { id: node(1), state: NodeState::Ready, details, short_silences: Default::default() });
     store.propose(observed).await.unwrap();
     assert!(store.status().store.percent() >= 100);
 

@@ -33,6 +33,7 @@ fn reports(authorities: &[(u64, &[&str])]) -> BTreeMap<NodeId, NodeReport> {
         syncs: Default::default(),
         disk_full: false,
         authorities: known.iter().map(|known| (*known).to_owned()).collect(),
+        demand: None,
     };
     authorities.iter().map(|(id, known)| (NodeId(*id), report(known))).collect()
 }

@@ -51,7 +51,7 @@ fn slot(replica: &ReplicaDesired, owner: NodeId, released: bool) -> ExclusiveSlo
 }
 
 fn status(node: NodeId) -> NodeStatus {
-    NodeStatus { id: node, state: NodeState::Ready, details: Default::default() }
+    NodeStatus { id: node, state: NodeState::Ready, details: Default::default(), short_silences: Default::default() }
 }
 
 struct Scene {

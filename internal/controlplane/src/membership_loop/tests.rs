@@ -55,6 +55,7 @@ fn report(syncs_ms: &[u64]) -> NodeReport {
         syncs: syncs_ms.iter().map(|ms| Duration::from_millis(*ms)).collect::<VecDeque<_>>(),
         disk_full: false,
         authorities: Vec::new(),
+        demand: None,
     }
 }
 
@@ -94,7 +95,12 @@ fn a_new_leader_counts_nodes_that_were_heard_before_as_live_and_no_others() {
     let second = store.view().get::<Node>(&NodeId(2).to_string()).cloned().unwrap();
     transaction.put(Node { cluster_address: "moved:7001".to_owned(), ..second });
     // The fourth node has joined and never reported.
-    transaction.put(NodeStatus { id: NodeId(4), state: NodeState::Joining, details: BTreeMap::new() });
+    transaction.put(NodeStatus {
+        id: NodeId(4),
+        state: NodeState::Joining,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     transaction.delete::<NodeSchedulability>(NodeId(4).to_string());
     store.commit(transaction).unwrap();
     let view = store.view();

@@ -181,7 +181,12 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     slots(&mut all, view, new);
     all.put(new.node.clone());
     // The node reports `ready` itself.
-    all.put(NodeStatus { id: own, state: NodeState::Joining, details: BTreeMap::new() });
+    all.put(NodeStatus {
+        id: own,
+        state: NodeState::Joining,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     all.put(NodeSchedulability { id: own, schedulable: true });
     Ok(all.writes)
 }

@@ -51,6 +51,8 @@ fn requests() -> Vec<v1::SessionRequest> {
         memory_bytes: 8 << 30,
         public_names: Vec::new(),
         allowed_binds: Vec::new(),
+        generic_resources: Default::default(),
+        pressure_interval_ms: 0,
     };
     let heartbeat = v1::Heartbeat {
         sequence: 300,
@@ -64,6 +66,7 @@ fn requests() -> Vec<v1::SessionRequest> {
         acked: 299,
         disk_full: true,
         authorities: Vec::new(),
+        demand: None,
     };
     let quiet = v1::Heartbeat { sequence: 1, ..Default::default() };
     vec![request(Request::Hello(hello)), request(Request::Heartbeat(heartbeat)), request(Request::Heartbeat(quiet))]

@@ -7,8 +7,12 @@ use std::time::{Duration, Instant};
 
 use jaco_consensus::LogUsage;
 
+use super::cgroup;
+
 #[cfg(test)]
 mod tests;
+
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 
 /// Reports each sync of the log at most once. Otherwise one slow sync, followed by none, would look like a slow disk.
 #[derive(Debug, Default)]
@@ -26,6 +30,7 @@ impl SyncMeter {
 #[derive(Debug)]
 pub struct HostSampler {
     interval: Duration,
+    created: Instant,
     last: Mutex<Option<(Instant, Busy)>>,
 }
 
@@ -54,7 +59,7 @@ pub struct HostCounters {
 impl HostSampler {
     /// A sampler whose interval is `node_status_interval`.
     pub fn new(interval: Duration) -> Self {
-        HostSampler { interval, last: Mutex::new(None) }
+        HostSampler { created: Instant::now(), interval, last: Mutex::new(None) }
     }
 
     /// Shares of the processors and of the memory in use, 0 to 1, if an interval has passed since the last sample. The
@@ -65,9 +70,14 @@ impl HostSampler {
         if last.is_some_and(|(at, _)| now.duration_since(at) < self.interval) {
             return None;
         }
-        let busy = busy(&fs::read_to_string("/proc/stat").ok()?)?;
+        let busy = match cgroup::cpu(CGROUP_ROOT.as_ref()) {
+            Some((cores, micros)) => {
+                Busy { busy: micros, all: ((now - self.created).as_secs_f64() * 1e6 * cores) as u64 }
+            }
+            None => busy(&fs::read_to_string("/proc/stat").ok()?)?,
+        };
         let before = last.replace((now, busy))?.1;
-        let (_, memory) = memory(&fs::read_to_string("/proc/meminfo").ok()?)?;
+        let (_, memory) = own_memory()?;
         Some((share(before, busy), memory))
     }
 
@@ -89,7 +99,7 @@ impl HostSampler {
     /// The machine's processors, in billionths of a core, and its memory, in bytes; 0 where that is not known.
     pub fn capacity() -> (u64, u64) {
         let cores = std::thread::available_parallelism().map(std::num::NonZero::get).unwrap_or_default();
-        let total = fs::read_to_string("/proc/meminfo").ok().and_then(|text| memory(&text)).map(|(total, _)| total);
+        let total = own_memory().map(|(total, _)| total);
         (u64::try_from(cores).unwrap_or_default().saturating_mul(1_000_000_000), total.unwrap_or_default())
     }
 }
@@ -114,6 +124,10 @@ fn share(before: Busy, after: Busy) -> f64 {
     let (busy, all) = (after.busy.saturating_sub(before.busy), after.all.saturating_sub(before.all));
     // The differences are small enough for a float to hold them exactly.
     if all == 0 { 0.0 } else { (busy as f64 / all as f64).clamp(0.0, 1.0) }
+}
+
+fn own_memory() -> Option<(u64, f64)> {
+    cgroup::memory(CGROUP_ROOT.as_ref()).or_else(|| memory(&fs::read_to_string("/proc/meminfo").ok()?))
 }
 
 /// All of the memory in bytes, and the share of it that is not available.

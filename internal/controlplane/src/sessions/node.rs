@@ -60,6 +60,10 @@ pub struct SessionIdentity {
     pub nano_cpus: u64,
     /// Its memory, in bytes; 0 where that is not known.
     pub memory_bytes: u64,
+    /// Its further resources.
+    pub generic_resources: jaco_types::Amounts,
+    /// Time between two samples of its pressure.
+    pub pressure_interval: Duration,
     /// Paths that every deployment may bind on it.
     pub allowed_binds: BTreeSet<String>,
 }
@@ -85,6 +89,10 @@ pub trait SessionSource: Send + Sync + 'static {
     fn identity(&self) -> SessionIdentity;
     /// The node's measurements, read for each heartbeat. Must not block.
     fn sample(&self) -> NodeSample;
+    /// The node's measurements of requests and containers, if it has any. Must not block.
+    fn demand(&self) -> Option<v1::Demand> {
+        None
+    }
     /// Fingerprints of the certificate authorities that the node trusts. The first one has signed its certificate.
     fn authorities(&self) -> Vec<String> {
         Vec::new()
@@ -326,6 +334,7 @@ impl SessionClient {
             fsync_us: u64::try_from(sample.sync.as_micros()).unwrap_or(u64::MAX),
             acked: open.acked,
             disk_full: sample.disk_full,
+            demand: self.source.demand(),
             authorities: self.source.authorities(),
         };
         let queued = open.heartbeats.try_send(request(Request::Heartbeat(heartbeat)));
@@ -398,6 +407,8 @@ impl SessionClient {
             now_ms: self.clock.now_ms(),
             nano_cpus: identity.nano_cpus,
             memory_bytes: identity.memory_bytes,
+            generic_resources: identity.generic_resources,
+            pressure_interval_ms: super::millis(identity.pressure_interval),
             public_names: identity.public_names.into_iter().map(String::from).collect(),
             allowed_binds: identity.allowed_binds.into_iter().collect(),
         }

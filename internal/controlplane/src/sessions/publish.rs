@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use jaco_proto::v1;
 use jaco_scheduler::Sessions;
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, MAX_ALLOWED_BINDS, Node, NodeStatus, PublicName};
+use jaco_types::{Actor, Amounts, CPUS, MAX_ALLOWED_BINDS, MEMORY, Node, NodeStatus, PublicName};
 
 use super::CLOCK_SKEW;
 use super::table::NodeReport;
@@ -34,6 +34,7 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
         version: newest(&hello.version, &node.version),
         public_names: public_names(view, node, hello),
         allowed_binds: allowed_binds(view, node, hello),
+        resources: resources(view, hello),
         ..node.clone()
     };
     if now != *node {
@@ -74,6 +75,18 @@ fn allowed_binds(view: &View, node: &Node, hello: &v1::SessionHello) -> BTreeSet
         return node.allowed_binds.clone();
     }
     hello.allowed_binds.iter().take(MAX_ALLOWED_BINDS).cloned().collect()
+}
+
+/// The resources that replicas can reserve on the node. They are stored, so that a new leader and `jaco explain` know them.
+fn resources(view: &View, hello: &v1::SessionHello) -> Amounts {
+    let generic = hello
+        .generic_resources
+        .clone()
+        .into_iter()
+        .filter(|(name, _)| Node::is_resource_name(name))
+        .take(Node::MAX_GENERIC_RESOURCES);
+    let all = generic.chain([(CPUS.to_owned(), hello.nano_cpus), (MEMORY.to_owned(), hello.memory_bytes)]);
+    all.filter(|(_, amount)| *amount > 0 && view.cluster().is_some_and(|cluster| cluster.has_rollouts())).collect()
 }
 
 /// The change of the condition for a full disk: a new text, or `Some(None)` to remove it. `None` when it stays as it is.

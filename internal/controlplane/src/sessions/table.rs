@@ -113,6 +113,8 @@ pub struct NodeReport {
     pub syncs: VecDeque<Duration>,
     /// The disk of its log had no room for more.
     pub disk_full: bool,
+    /// Its measurements of requests and containers.
+    pub demand: Option<v1::Demand>,
     /// Fingerprints of the certificate authorities that it trusts; the first one has signed its certificate.
     pub authorities: Vec<String>,
 }
@@ -196,7 +198,7 @@ impl SessionTable {
                 let first = tokio::time::timeout(IDLE, messages.next()).await.ok()??;
                 let Some(Request::Hello(hello)) = first.message else { return None };
                 return Some(match self.greet(node, &hello) {
-                    Ok(welcome) => (welcome, Stage::Open(Session { node, hello, answers })),
+                    Ok(welcome) => (welcome, Stage::Open(Box::new(Session { node, hello, answers }))),
                     Err(refusal) => (refusal, Stage::Ended),
                 });
             }
@@ -268,6 +270,7 @@ impl SessionTable {
             pressure: sample.or(pressure),
             syncs,
             disk_full: heartbeat.disk_full,
+            demand: heartbeat.demand.clone(),
             authorities: heartbeat.authorities.iter().take(MAX_AUTHORITIES).cloned().collect(),
         };
         state.reports.insert(session.node, report);
@@ -343,9 +346,9 @@ impl SessionTable {
 
     /// The facts that the scheduler needs besides the view.
     pub fn facts(&self) -> Facts {
-        let now = self.now();
+        let (now, wall_ms) = (self.now(), self.inner.clock.now_ms());
         if self.leading_term().is_none() {
-            return Facts { now, ..Facts::default() };
+            return Facts { now, wall_ms, ..Facts::default() };
         }
         let state = self.state();
         let capacity = |report: &NodeReport| {
@@ -355,6 +358,7 @@ impl SessionTable {
         };
         Facts {
             now,
+            wall_ms,
             capacity: state.reports.iter().map(|(node, report)| (*node, capacity(report))).collect(),
             leases: Some(Leases {
                 elected: state.elected,
@@ -380,7 +384,7 @@ fn share(value: f64) -> f64 {
 
 enum Stage {
     Begin { node: NodeId, answers: mpsc::Sender<v1::SessionResponse> },
-    Open(Session),
+    Open(Box<Session>),
     Ended,
 }
 

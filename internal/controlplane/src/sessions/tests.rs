@@ -249,6 +249,7 @@ fn report(clock_offset_ms: i64) -> NodeReport {
         syncs: VecDeque::new(),
         disk_full: false,
         authorities: Vec::new(),
+        demand: None,
     }
 }
 

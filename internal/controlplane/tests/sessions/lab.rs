@@ -204,6 +204,8 @@ impl Lab {
             nano_cpus: 0,
             memory_bytes: 0,
             allowed_binds: Default::default(),
+            generic_resources: Default::default(),
+            pressure_interval: Default::default(),
         };
         let daemon = Arc::new(FakeDaemon {
             identity: Mutex::new(identity),

@@ -19,6 +19,8 @@ pub fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
         id: format!("shop-web-{index}"),
         index: index.to_string(),
         serving: Some((Distance::Local, [10, 244, 0, index].into())),
+        hostname: None,
+        starting: None,
     };
     let (ports, replicas) = ([(Protocol::Tcp, 80)].into(), (0..100).map(replica).collect());
     let mut zone = Zone::new(subnet, false);

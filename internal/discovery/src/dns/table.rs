@@ -63,6 +63,10 @@ pub(crate) struct Replica {
     pub(crate) index: String,
     /// Its address in the zone's scope; `None` while it must get no traffic.
     pub(crate) serving: Option<(Distance, Ipv4Addr)>,
+    /// Its address before it serves, which only the names of this one replica lead to.
+    pub(crate) starting: Option<(Distance, Ipv4Addr)>,
+    /// Its `hostname`, if that has placeholders.
+    pub(crate) hostname: Option<String>,
 }
 
 /// Where a replica runs, nearest first.
@@ -112,7 +116,9 @@ impl Zone {
             aliases.into_iter().map(|alias| alias.to_ascii_lowercase()).chain([service.name.clone()]).collect();
         let of_one = service.replicas.iter().enumerate().flat_map(|(position, replica)| {
             [format!("{}.{}", replica.index, service.name), replica.id.to_ascii_lowercase()]
-                .map(|name| (name, Some(position)))
+                .into_iter()
+                .chain(replica.hostname.clone())
+                .map(move |name| (name, Some(position)))
         });
         for (name, replica) in of_all.into_iter().map(|name| (name, None)).chain(of_one) {
             for name in [format!("{name}.{}", service.deployment), name] {
@@ -122,11 +128,15 @@ impl Zone {
         self.services.push(service);
     }
 
-    /// The services with this name, each with the replicas that the name stands for.
-    fn named(&self, name: &str) -> impl Iterator<Item = (&Service, &[Replica])> + use<'_> {
+    /// The services with this name, each with the replicas that the name stands for, and whether it is the name of one replica.
+    fn named(&self, name: &str) -> impl Iterator<Item = (&Service, &[Replica], bool)> + use<'_> {
         self.names.get(name).into_iter().flatten().filter_map(|(service, replica)| {
             let service = self.services.get(*service)?;
-            Some((service, replica.map_or(Some(&service.replicas[..]), |one| service.replicas.get(one..=one))?))
+            Some((
+                service,
+                replica.map_or(Some(&service.replicas[..]), |one| service.replicas.get(one..=one))?,
+                replica.is_some(),
+            ))
         })
     }
 }
@@ -167,10 +177,10 @@ impl Client {
         let mut found = None;
         for zone in &self.zones {
             let mut itself = None;
-            for (service, replicas) in zone.named(name).filter(|(service, _)| counts(service)) {
-                found
-                    .get_or_insert_with(Vec::new)
-                    .extend(replicas.iter().filter_map(|replica| target(service, replica, replica.serving)));
+            for (service, replicas, is_of_one) in zone.named(name).filter(|(service, ..)| counts(service)) {
+                found.get_or_insert_with(Vec::new).extend(replicas.iter().filter_map(|replica| {
+                    target(service, replica, replica.serving.or(replica.starting.filter(|_| is_of_one)))
+                }));
                 itself = itself
                     .or(replicas.iter().find(|replica| replica.id == self.replica).map(|replica| (service, replica)));
             }

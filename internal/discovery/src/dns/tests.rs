@@ -79,7 +79,12 @@ fn names_of_the_own_networks_are_answered_and_those_of_others_are_not() {
 fn a_replica_on_an_unreachable_node_is_a_last_resort_and_one_on_a_dead_node_none() {
     let cluster = shop();
     for (node, state) in [(2, NodeState::Unreachable), (3, NodeState::Down)] {
-        cluster.put(NodeStatus { id: NodeId(node), state, details: Default::default() });
+        cluster.put(NodeStatus {
+            id: NodeId(node),
+            state,
+            details: Default::default(),
+            short_silences: Default::default(),
+        });
     }
     assert_eq!(
         ["web", "1.web", "2.web"].map(|name| ask(&cluster, name, RecordType::A, 0)),

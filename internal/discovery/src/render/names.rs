@@ -104,9 +104,8 @@ fn networks_in_use(
 }
 
 fn replica(input: &Input<'_>, subnets: &ScopeSubnets<'_>, desired: &ReplicaDesired) -> Replica {
-    let serving = || {
-        let observed = input.view.get::<ReplicaObserved>(desired.id.as_str())?;
-        let (_, endpoints) = observed.serving(desired)?;
+    let observed = input.view.get::<ReplicaObserved>(desired.id.as_str());
+    let locate = |observed: &ReplicaObserved, endpoints: &[jaco_types::Endpoint]| {
         let address = endpoints
             .iter()
             .filter_map(|endpoint| ipv4(endpoint.address))
@@ -119,7 +118,17 @@ fn replica(input: &Input<'_>, subnets: &ScopeSubnets<'_>, desired: &ReplicaDesir
         };
         Some((distance, address))
     };
-    Replica { id: desired.id.to_string(), index: desired.index.to_string().to_ascii_lowercase(), serving: serving() }
+    let hostname = spec_of(input.view, desired)
+        .and_then(|(_, service)| service.templates.and(service.container.hostname.as_ref()));
+    Replica {
+        id: desired.id.to_string(),
+        index: desired.index.to_string().to_ascii_lowercase(),
+        serving: observed.and_then(|observed| locate(observed, observed.serving(desired)?.1)),
+        starting: observed.and_then(|observed| locate(observed, &observed.starting_endpoints)),
+        hostname: hostname.map(|text| {
+            jaco_types::Placeholder::fill(text, |placeholder| placeholder.value(desired, 0)).to_ascii_lowercase()
+        }),
+    }
 }
 
 /// The container ports that the manifests name.

@@ -165,10 +165,12 @@ impl<'a> Outbound<'a> {
                 return Err(refusal);
             }
             if self.held.is_none() {
-                self.held = shared
-                    .held
-                    .enter(self.routed.origin.address)
-                    .map(|place| (Instant::now() + shared.limits.hold_for, place));
+                let limit = if self.upstreams().is_some_and(|set| set.may_sleep) {
+                    shared.limits.wake_for
+                } else {
+                    shared.limits.hold_for
+                };
+                self.held = shared.held.enter(self.routed.origin.address).map(|place| (Instant::now() + limit, place));
             }
             if self.held.as_ref().is_none_or(|(end, _)| Instant::now() >= *end) {
                 return Err(refusal);

@@ -64,6 +64,8 @@ pub(crate) struct Registry {
     withdrawn: HashSet<String>,
     /// The routes in force, by name.
     pub(crate) routes: BTreeMap<String, Arc<RouteState>>,
+    /// The upstreams of these routes.
+    sets: BTreeMap<String, Arc<UpstreamSet>>,
     /// The certificates in force, by their chains.
     acceptors: HashMap<String, WebAcceptor>,
     /// [`UpstreamSet::starting_until_ms`] of the services in force.
@@ -75,11 +77,13 @@ impl Registry {
     pub(crate) fn compile(&mut self, table: &Table, setup: &Setup<'_>) -> LiveTable {
         let sets = self.compile_backends(table, setup);
         self.load_certificates(table, setup.tickets);
+        self.sets.clear();
         let before = std::mem::take(&mut self.routes);
         let mut compile_route = |rule: &RouteRule| {
             let name = format!("{}{}", rule.domain, rule.path);
             let state =
                 before.get(&name).cloned().unwrap_or_else(|| Arc::new(RouteState::new(name.clone(), setup.workers)));
+            self.sets.extend(sets.get(rule.backend).map(|set| (name.clone(), Arc::clone(set))));
             self.routes.insert(name, Arc::clone(&state));
             LiveRoute::new(rule, table, &sets, state).map(Arc::new)
         };
@@ -132,6 +136,7 @@ impl Registry {
             });
             let mut set = UpstreamSet::new(upstreams.collect());
             let service = (backend.deployment.clone(), backend.service.clone());
+            set.may_sleep = backend.may_sleep;
             set.starting_until_ms = match (backend.endpoints.is_empty(), backend.is_starting) {
                 (true, true) => u64::MAX,
                 (true, false) => 0,
@@ -187,6 +192,10 @@ impl Registry {
     /// Whether the table in force names this container.
     pub(crate) fn names(&self, container: &str) -> bool {
         self.named.contains(container)
+    }
+
+    pub(crate) fn in_flight_by_route(&self) -> impl Iterator<Item = (&String, u64)> {
+        self.sets.iter().map(|(name, set)| (name, set.active() as u64))
     }
 
     /// Undoes a withdrawal.

@@ -5,8 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 
 use jaco_state::View;
 use jaco_types::{
-    AcmeSettings, CLUSTER_KEY, DeploymentName, ManagedCertificate, MeshPeer, NodeId, NodeState, NodeStatus, PortRoute,
-    ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName,
+    AcmeSettings, CLUSTER_KEY, Deployment, DeploymentName, DeploymentSpec, ManagedCertificate, MeshPeer, NodeId,
+    NodeState, NodeStatus, PortRoute, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteTls, ServiceName,
+    TrialState,
 };
 
 use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, Table, UpstreamProtocol};
@@ -31,6 +32,17 @@ struct Candidate {
     remote: Option<NodeId>,
     /// Whether the leader does not hear its node.
     is_doubtful: bool,
+    /// The revision that it runs.
+    revision: u64,
+}
+
+/// The service behind a route or a published port.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Destination<'a> {
+    key: ServiceKey<'a>,
+    port: u16,
+    /// The revisions whose containers listen on another port, each with that port.
+    other_ports: BTreeMap<u64, u16>,
 }
 
 /// Builds the table of the node `own`. The upstreams of a service are its [serving](ReplicaObserved::serving) containers, on this node
@@ -45,26 +57,32 @@ pub fn render(view: &View, own: NodeId) -> Table {
         .filter_map(|managed| managed.order.as_ref()?.key_authorization.clone())
         .collect();
     let mut positions = BTreeMap::new();
-    let mut backend = |table: &mut Table, key: ServiceKey<'_>, port: u16| -> usize {
-        *positions.entry((key.0.clone(), key.1.clone(), port)).or_insert_with(|| {
+    let mut backend = |table: &mut Table, destination| -> usize {
+        *positions.entry(destination).or_insert_with_key(|destination: &Destination<'_>| {
+            let Destination { key, port, .. } = *destination;
+            let may_sleep = may_sleep(view, key);
             table.backends.push(Backend {
                 deployment: key.0.clone(),
                 service: key.1.clone(),
                 port,
                 protocol: protocol(view, key, port),
-                is_starting: starting.contains(&key) && !candidates.contains_key(&key),
-                endpoints: candidates.get(&key).map(|found| endpoints(found, port)).unwrap_or_default(),
+                may_sleep,
+                is_starting: (may_sleep || starting.contains(&key)) && !candidates.contains_key(&key),
+                endpoints: candidates.get(&key).map(|found| endpoints(found, destination)).unwrap_or_default(),
             });
             table.backends.len() - 1
         })
     };
     for route in view.list::<Route>() {
-        let auth_backend = route
-            .options
-            .forward_auth
-            .as_ref()
-            .map(|auth| backend(&mut table, (&route.deployment, &auth.service), auth.port));
-        let backend = backend(&mut table, (&route.deployment, &route.service), route.port);
+        let auth_backend = route.options.forward_auth.as_ref().map(|auth| {
+            let key = (&route.deployment, &auth.service);
+            backend(&mut table, Destination { key, port: auth.port, other_ports: BTreeMap::new() })
+        });
+        let destination = destination(view, &candidates, (&route.deployment, &route.service), route.port, |spec| {
+            let same = spec.routes.iter().find(|old| (&old.domain, &old.path) == (&route.domain, &route.path))?;
+            Some((&same.service, same.port))
+        });
+        let backend = backend(&mut table, destination);
         table.routes.push(RouteRule {
             domain: route.domain.as_str().to_owned(),
             path: route.path.clone(),
@@ -77,7 +95,14 @@ pub fn render(view: &View, own: NodeId) -> Table {
         });
     }
     for port in view.list::<PortRoute>() {
-        let backend = backend(&mut table, (&port.deployment, &port.service), port.target);
+        let destination = destination(view, &candidates, (&port.deployment, &port.service), port.target, |spec| {
+            let mut published =
+                spec.services.iter().flat_map(|(name, service)| service.ports.iter().map(move |old| (name, old)));
+            let (name, same) =
+                published.find(|(_, old)| (old.protocol, old.host_port) == (port.protocol, port.host_port))?;
+            Some((name, same.target))
+        });
+        let backend = backend(&mut table, destination);
         table.ports.push(PortRule { protocol: port.protocol, host_port: port.host_port, backend });
     }
     table
@@ -88,9 +113,9 @@ fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidat
     let states: BTreeMap<NodeId, NodeState> =
         view.list::<NodeStatus>().map(|status| (status.id, status.state)).collect();
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for desired in view.list::<ReplicaDesired>() {
+    for desired in view.list::<ReplicaDesired>().filter(|desired| !desired.is_run()) {
         let Some(observed) = view.get::<ReplicaObserved>(desired.id.as_str()) else { continue };
-        let Some((container, [first, ..])) = observed.serving(desired) else { continue };
+
         let remote = Some(observed.node).filter(|node| *node != own);
         let state = remote.and_then(|node| states.get(&node).copied());
         if state == Some(NodeState::Down)
@@ -98,19 +123,71 @@ fn candidates(view: &View, own: NodeId) -> BTreeMap<ServiceKey<'_>, Vec<Candidat
         {
             continue;
         }
-        let container = container.map_or_else(|| format!("{}@{}", observed.id, observed.generation), str::to_owned);
-        let candidate =
-            Candidate { container, address: first.address, remote, is_doubtful: state == Some(NodeState::Unreachable) };
-        found.entry((&desired.deployment, &desired.service)).or_default().push(candidate);
+        // A container on trial shares the requests with its predecessor, which takes over those that it refuses.
+        let is_second = observed.trial == Some(TrialState::Open)
+            && observed.outgoing.is_some()
+            && observed.generation == desired.generation;
+        let on_trial = is_second.then_some((observed.container_id.as_deref(), observed.endpoints.as_slice()));
+        for (container, endpoints) in observed.serving(desired).into_iter().chain(on_trial) {
+            let Some(first) = endpoints.first() else { continue };
+            let is_current = observed.generation == desired.generation && container == observed.container_id.as_deref();
+            found.entry((&desired.deployment, &desired.service)).or_default().push(Candidate {
+                container: container.map_or_else(|| format!("{}@{}", observed.id, observed.generation), str::to_owned),
+                address: first.address,
+                remote,
+                is_doubtful: state == Some(NodeState::Unreachable),
+                revision: desired.outgoing_revision.filter(|_| !is_current).unwrap_or(desired.revision),
+            });
+        }
     }
     found
 }
 
+/// The destination of a route or a published port that leads to `key` and `port` in the active revision. `target_in` finds its service
+/// and port in another revision.
+///
+/// A service that hands a route or a published port to another keeps it until that one runs.
+fn destination<'a>(
+    view: &'a View,
+    candidates: &BTreeMap<ServiceKey<'a>, Vec<Candidate>>,
+    key: ServiceKey<'a>,
+    port: u16,
+    target_in: impl Fn(&'a DeploymentSpec) -> Option<(&'a ServiceName, u16)>,
+) -> Destination<'a> {
+    let target_of = |revision: u64| target_in(view.spec(key.0, revision)?);
+    let baseline = view.get::<Deployment>(key.0.as_str()).and_then(|deployment| deployment.outcomes.baseline);
+    let (key, port) = match baseline.and_then(target_of) {
+        Some((before, port)) if !candidates.contains_key(&key) && candidates.contains_key(&(key.0, before)) => {
+            ((key.0, before), port)
+        }
+        Some(_) | None => (key, port),
+    };
+    let revisions = candidates.get(&key).into_iter().flatten().map(|candidate| candidate.revision);
+    let other_ports = revisions.filter_map(|revision| {
+        let (service, other) = target_of(revision)?;
+        (service == key.1 && other != port).then_some((revision, other))
+    });
+    Destination { key, port, other_ports: other_ports.collect() }
+}
+
+/// Whether the service scales to zero, and its first replica does not fail.
+fn may_sleep(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
+    view.active_spec(deployment)
+        .and_then(|spec| spec.services.get(service)?.autoscaling())
+        .is_some_and(|limits| limits.min == 0)
+        && view
+            .get::<ReplicaObserved>(&format!("{deployment}-{service}-0"))
+            .is_none_or(|first| first.state != ReplicaState::Failed)
+}
+
 /// Containers on unreachable nodes are used only when there are no others. They may still answer: perhaps only their daemon is away.
-fn endpoints(candidates: &[Candidate], port: u16) -> Vec<Endpoint> {
+fn endpoints(candidates: &[Candidate], destination: &Destination<'_>) -> Vec<Endpoint> {
     let only_doubtful = candidates.iter().all(|candidate| candidate.is_doubtful);
     let endpoint = |candidate: &Candidate| Endpoint {
-        address: SocketAddr::new(candidate.address, port),
+        address: SocketAddr::new(
+            candidate.address,
+            *destination.other_ports.get(&candidate.revision).unwrap_or(&destination.port),
+        ),
         container: candidate.container.clone(),
         remote: candidate.remote,
     };

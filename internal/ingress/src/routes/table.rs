@@ -78,6 +78,9 @@ pub struct Backend {
     /// Whether there is no usable replica, but one is starting right now.
     #[serde(default)]
     pub is_starting: bool,
+    /// Whether the service scales to zero, and a request wakes it.
+    #[serde(default)]
+    pub may_sleep: bool,
 }
 
 /// How the ingress speaks to an upstream.

@@ -37,6 +37,38 @@ async fn a_stop_finishes_what_is_in_flight_and_closes_what_is_idle() {
     assert!(TcpStream::connect(address).await.is_err(), "the socket is still open");
 }
 
+/// The first GOAWAY still allows every stream, so that a request that is on its way is not lost. The second follows a ping.
+#[tokio::test]
+async fn a_stop_sends_an_http2_client_a_goaway_in_two_phases() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+    const GOAWAY: u8 = 7;
+    async fn next_of(stream: &mut TcpStream, kind: u8) -> Vec<u8> {
+        loop {
+            let mut head = [0; 9];
+            stream.read_exact(&mut head).await.unwrap();
+            let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+            stream.read_exact(&mut payload).await.unwrap();
+            if head[3] == kind {
+                return payload;
+            }
+        }
+    }
+    let (ingress, address) = start(&table(&[]));
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await.unwrap();
+    // The second frame of this kind acknowledges the client's settings.
+    while !next_of(&mut stream, SETTINGS).await.is_empty() {}
+    let client = async {
+        assert_eq!(next_of(&mut stream, GOAWAY).await[..4], i32::MAX.to_be_bytes());
+        let ping = next_of(&mut stream, PING).await;
+        stream.write_all(&[&[0, 0, 8, PING, 1, 0, 0, 0, 0], &ping[..]].concat()).await.unwrap();
+        assert_eq!(next_of(&mut stream, GOAWAY).await[..4], [0; 4]);
+    };
+    tokio::join!(ingress.stop(PATIENCE), client);
+}
+
 #[tokio::test]
 async fn a_stop_ends_at_its_deadline() {
     let replica = Replica::start(|_: Request<Incoming>| std::future::pending::<Response<TestBody>>()).await;

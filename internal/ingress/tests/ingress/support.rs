@@ -134,6 +134,7 @@ pub(crate) fn backend(endpoints: &[SocketAddr]) -> Backend {
             .map(|address| Endpoint { remote: None, address: *address, container: container(*address) })
             .collect(),
         is_starting: false,
+        may_sleep: false,
     }
 }
 

@@ -8,6 +8,9 @@ use serde_json::{Map, Value};
 pub(super) fn field(path: &str) -> &str {
     match path {
         "mounts" => "volumes",
+        "autoscale.scale_up_after_ms" | "autoscale.scale_down_after_ms" => path.trim_end_matches("_ms"),
+        "update_config.max_failure_permille" => "update_config.max_failure_ratio",
+        "rollback_config.max_failure_permille" => "rollback_config.max_failure_ratio",
         "resources.nano_cpus" => "cpus",
         "resources.reserved_nano_cpus" => "reservations.cpus",
         "resources.memory_reservation" => "reservations.memory",
@@ -23,10 +26,21 @@ pub(super) fn value(path: &str, value: &Value) -> String {
             value.as_u64().map(bytes)
         }
         "stop_grace_period"
+        | "job.deadline"
+        | "update_config.delay"
+        | "update_config.monitor"
+        | "rollback_config.delay"
+        | "rollback_config.monitor"
         | "healthcheck.interval"
         | "healthcheck.timeout"
         | "healthcheck.start_period"
         | "healthcheck.start_interval" => value.as_u64().map(duration),
+        "autoscale.scale_up_after_ms" | "autoscale.scale_down_after_ms" => {
+            value.as_u64().map(|ms| duration(ms.saturating_mul(1_000_000)))
+        }
+        "update_config.max_failure_permille" | "rollback_config.max_failure_permille" => {
+            value.as_u64().map(|permille| decimal(permille, 3))
+        }
         "ports" => list(value, port),
         "mounts" => list(value, mount),
         _ => None,

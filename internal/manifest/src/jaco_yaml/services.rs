@@ -16,6 +16,8 @@ pub struct ServiceOverride {
     pub name: ServiceName,
     /// Replicas in place of the compose file's count.
     pub replicas: Option<u32>,
+    /// Limits and targets in place of a fixed count.
+    pub autoscale: Option<jaco_types::Autoscale>,
     /// Where replicas go, if given.
     pub placement: Option<Placement>,
     /// The networks in place of the compose file's list.
@@ -39,6 +41,7 @@ static SERVICE: Table = Table {
     keys: &[
         key("name"),
         key("replicas"),
+        key("autoscale"),
         key("placement"),
         key("hosts"),
         key("networks"),
@@ -68,15 +71,15 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<ServiceOve
 fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride> {
     let (mut name, mut replicas, mut mode, mut hosts) = (None, None, None, None);
     let (mut networks, mut exclusive, mut reschedule) = (None, false, Reschedule::Auto);
-    let (mut has_name, mut keep_client_address) = (false, false);
+    let (mut has_name, mut keep_client_address, mut autoscale) = (false, false, None);
     let (mut on_secret_change, mut pre_backup) = (OnSecretChange::default(), None);
     for (key, value) in report.keyed(field, &SERVICE) {
         match key {
             "name" => {
                 has_name = !value.is_off();
-                name = read::text(report, &value)
-                    .and_then(|text| ServiceName::new(text).map_err(|p| report.invalid(&value, p.to_string())).ok());
+                name = read::service_name(report, &value);
             }
+            "autoscale" => autoscale = (!value.is_off()).then(|| super::autoscale::read(report, &value)),
             "replicas" => {
                 replicas = read::integer(report, &value, 0, i64::from(u32::MAX)).and_then(|n| u32::try_from(n).ok());
             }
@@ -98,6 +101,9 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
             },
         }
     }
+    if autoscale.is_some() && replicas.is_some() {
+        report.invalid(field, "`autoscale` chooses the number of replicas; remove `replicas`");
+    }
     if !has_name {
         report.invalid(field, "the entry has no `name`");
     }
@@ -107,6 +113,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
     }
     Some(ServiceOverride {
         name: name?,
+        autoscale,
         replicas,
         placement,
         networks,

@@ -22,6 +22,12 @@ pub(crate) struct Draft {
     pub(crate) restart: Option<super::lifecycle::Restart>,
     /// `deploy.placement`.
     pub(crate) node_rules: jaco_types::NodeRules,
+    /// `deploy.update_config`.
+    pub(crate) update_config: jaco_types::RolloutPolicy,
+    /// `deploy.rollback_config`.
+    pub(crate) rollback_config: jaco_types::RolloutPolicy,
+    /// The reserved `generic_resources`.
+    pub(crate) generic_resources: jaco_types::Amounts,
     /// `deploy.labels`.
     pub(crate) deploy_labels: BTreeMap<String, String>,
     /// The keys of the secrets and configs it names.
@@ -64,6 +70,9 @@ impl Draft {
             global: false,
             restart: None,
             node_rules: Default::default(),
+            update_config: Default::default(),
+            rollback_config: Default::default(),
+            generic_resources: BTreeMap::new(),
             deploy_labels: BTreeMap::new(),
             secrets: Vec::new(),
             pull_policy: PullPolicy::default(),

@@ -149,6 +149,10 @@ pub(super) fn clean(path: &str) -> String {
 }
 
 fn volume_name(report: &mut Report<'_>, place: &impl Located, name: &str) -> Option<VolumeName> {
+    if jaco_types::Placeholder::is_in(name) {
+        report.invalid(place, "mount a plain key, and put the placeholder into its name: `volumes: {data: {name: \"data-{{ .Replica.Index }}\"}}`");
+        return None;
+    }
     VolumeName::new(name).map_err(|problem| report.invalid(place, problem.to_string())).ok()
 }
 

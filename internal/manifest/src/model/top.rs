@@ -216,7 +216,7 @@ fn external(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeSpec) {
 }
 
 fn check_volume_name(report: &mut Report<'_>, field: &Field<'_>, name: &str) {
-    if jaco_types::ReplicaId::new(name).is_err() {
+    if jaco_types::ReplicaId::new(jaco_types::Placeholder::fill(name, |_| "0".to_owned())).is_err() {
         report.invalid(
             field,
             "a volume's name starts with a letter or digit and has letters, digits, `_`, `.` and `-` only",

@@ -226,3 +226,20 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
 pub(crate) fn count(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     integer(report, field, 0, u32::MAX.into()).and_then(|number| u32::try_from(number).ok())
 }
+
+/// The name of a service or a job.
+pub(crate) fn service_name(report: &mut Report<'_>, field: &Field<'_>) -> Option<jaco_types::ServiceName> {
+    jaco_types::ServiceName::new(text(report, field)?)
+        .map_err(|problem| report.invalid(field, problem.to_string()))
+        .ok()
+}
+
+/// A duration of at least a second.
+pub(crate) fn long_duration(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
+    parsed(
+        report,
+        field,
+        |text| parse_duration(text).filter(|time| time.as_secs() >= 1),
+        "a duration of at least 1s, such as 30s or 5m",
+    )
+}

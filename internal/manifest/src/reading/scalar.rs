@@ -104,8 +104,17 @@ pub(crate) fn split_words(text: &str) -> Result<Vec<String>, &'static str> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut chars = text.chars();
+    let placeholders: Vec<_> = jaco_types::Placeholder::find(text).map(|(range, _)| range).collect();
     while let Some(c) = chars.next() {
+        let at = text.len() - chars.as_str().len() - c.len_utf8();
         match c {
+            // The spaces in `{{ .Replica.Index }}` do not end a word.
+            _ if placeholders
+                .get(placeholders.partition_point(|range| range.end <= at))
+                .is_some_and(|range| range.contains(&at)) =>
+            {
+                word.get_or_insert_default().push(c)
+            }
             '\'' => {
                 let word = word.get_or_insert_default();
                 loop {

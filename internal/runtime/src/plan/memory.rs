@@ -165,6 +165,8 @@ pub struct Memory {
     pub halted: BTreeSet<String>,
     /// Monotonic times of recent failures.
     pub recent: Vec<u64>,
+    /// Present from a reboot or a restart of the engine until the container is up again.
+    pub(super) interruption: Option<super::start_order::Interruption>,
     /// The last ten states.
     pub history: Vec<StateChange>,
     /// Monotonic time of the last failure, and the failure counter before it: restored when the engine's shutdown caused the failure.

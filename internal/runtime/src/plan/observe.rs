@@ -5,9 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use jaco_types::{Endpoint, ErrorCode, JoinedNetwork, Outgoing, ReplicaId, ReplicaObserved, ReplicaState};
+use jaco_types::{
+    Endpoint, ErrorCode, JoinedNetwork, Outgoing, ReplicaId, ReplicaObserved, ReplicaRole, ReplicaState, ServiceName,
+};
 
-use super::{Ending, FinalState, ImageState, Memory, SUSTAINED_MS, UP_AFTER_MS, Wanted, World, split};
+use super::{
+    Ending, FinalState, ImageState, Memory, SUSTAINED_MS, UP_AFTER_MS, Wanted, World, split, start_order, trial,
+};
 use crate::engine::{Container, Health, ProcessState};
 use crate::lease::ExclusivePermits;
 use crate::now::Now;
@@ -61,6 +65,12 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         image: wanted.service.container.image.clone(),
         endpoints: split.current.filter(|_| serves).map(|current| endpoints(wanted, current)).unwrap_or_default(),
         outgoing,
+        trial: trial::judge(world, wanted, memory, split.current).map(|verdict| verdict.state),
+        starting_endpoints: split
+            .current
+            .filter(|current| wanted.service.templates.is_some() && current.is_up() && !serves)
+            .map(|current| endpoints(wanted, current))
+            .unwrap_or_default(),
         started_at_ms: split.current.and_then(|container| container.started_at_ms),
         restart_count: memory.restart_count,
         failures: memory.failures,
@@ -86,6 +96,8 @@ fn unwanted(world: &World<'_>, id: &ReplicaId, committed: Option<&ReplicaObserve
         details: BTreeMap::new(),
         endpoints: Vec::new(),
         outgoing: None,
+        trial: None,
+        starting_endpoints: Vec::new(),
         ..committed.clone()
     })
 }
@@ -147,6 +159,12 @@ fn status(
         Some(FinalState::Completed) => return Status::plain(ReplicaState::Completed),
         Some(FinalState::Failed) => return given_up(memory),
         None => {}
+    }
+    if wanted.desired.role == ReplicaRole::EndedRun && !current.is_some_and(Container::is_up) {
+        return Status::plain(ReplicaState::Stopped);
+    }
+    if let Some(status) = waiting_for(&start_order::awaited(world, wanted, memory)) {
+        return status;
     }
     if current.is_some_and(|current| !serves && world.facts.is_on_held_volume(current)) {
         return Status::because(ReplicaState::Pending, "it is stopped while its volume is copied");
@@ -259,15 +277,8 @@ fn ended(memory: &Memory) -> Status {
 }
 
 fn waiting(wanted: &Wanted<'_>, memory: &Memory, on_its_way: ReplicaState) -> Status {
-    let waiting_on = &wanted.desired.waiting_on;
-    if !waiting_on.is_empty() {
-        let names = waiting_on.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        return Status {
-            state: ReplicaState::Pending,
-            code: Some(ErrorCode::DependsOnUnmet),
-            message: Some(format!("it waits for {names}")),
-            details: BTreeMap::from([("waiting_on".to_owned(), names)]),
-        };
+    if let Some(status) = waiting_for(&wanted.desired.waiting_on) {
+        return status;
     }
     if let Some(problem) = &memory.problem {
         return Status {
@@ -281,4 +292,14 @@ fn waiting(wanted: &Wanted<'_>, memory: &Memory, on_its_way: ReplicaState) -> St
         ImageState::Pulling if memory.failed_pulls == 0 => Status::plain(ReplicaState::Pulling),
         ImageState::Unknown | ImageState::Pulling | ImageState::Ready | ImageState::Failed => Status::plain(on_its_way),
     }
+}
+
+fn waiting_for(dependencies: &[ServiceName]) -> Option<Status> {
+    let names = dependencies.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+    (!names.is_empty()).then(|| Status {
+        state: ReplicaState::Pending,
+        code: Some(ErrorCode::DependsOnUnmet),
+        message: Some(format!("it waits for {names}")),
+        details: BTreeMap::from([("waiting_on".to_owned(), names)]),
+    })
 }

@@ -23,6 +23,18 @@ pub struct Wanted<'a> {
     pub limited_binds: bool,
 }
 
+impl Wanted<'_> {
+    /// Whether its container mounts the volume with this name in the engine.
+    pub fn mounts_volume(&self, volume: &str) -> bool {
+        let name = |key| {
+            jaco_types::Placeholder::fill(&self.deployment.engine_volume(key), |placeholder| {
+                placeholder.value(self.desired, 0)
+            })
+        };
+        self.service.container.volumes().any(|key| name(key) == volume)
+    }
+}
+
 /// The records of a view that concern this node.
 #[derive(Debug)]
 pub struct Records<'a> {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{ReplicaId, SpecHash, label};
 
+use super::start_order::Interruption;
 use super::{Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::labels::{epoch_of, replica_of};
@@ -33,6 +34,8 @@ pub struct Facts<'a> {
     pub held_volumes: &'a BTreeSet<String>,
     /// Wall time of the boot, or of the engine's return. A container that ended before may have been stopped by a shutdown.
     pub engine_since_ms: u64,
+    /// The length of a trial without a health check and without a `monitor`.
+    pub default_monitor: std::time::Duration,
 }
 
 impl Facts<'_> {
@@ -89,7 +92,8 @@ impl<'a> World<'a> {
         let (Facts { now, permits, .. }, records) = (self.facts, self.records);
         for (id, wanted) in &records.wanted {
             let current = split(self, id).current;
-            let needs_restart = current.is_some_and(|current| must_restart(self, current));
+            let needs_stop = wanted.desired.role == jaco_types::ReplicaRole::EndedRun
+                || current.is_some_and(|current| must_restart(self, current));
             let seed = || Memory::seed(records.committed.get(id).copied());
             let memory = self.memory.entry(id.clone()).or_insert_with(seed);
             memory.policy = RestartPolicy::of(wanted.service);
@@ -101,10 +105,11 @@ impl<'a> World<'a> {
                 }
                 memory.note(current, now, memory.policy.exited_by_itself(current, &self.facts));
                 // A container that need not be restarted any more returns to routing.
-                if !needs_restart {
+                if !needs_stop {
                     memory.withdrawing.remove(&current.id);
                 }
             }
+            memory.interruption = Interruption::follow(memory.interruption, current, &self.facts);
             let fails = memory.failures > 0;
             memory.note_dependencies(if fails { records.missing_dependencies(wanted) } else { BTreeSet::new() });
         }

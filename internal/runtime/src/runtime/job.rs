@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use jaco_types::{
-    ClusterMeta, DeploymentSpec, Mount, Placement, ReplicaId, ReplicaIndex, ServiceName, label, volume_name,
+    ClusterMeta, DeploymentSpec, Mount, NodeOperation, NodeOperationKind, Placement, ReplicaId, ReplicaIndex,
+    ServiceName, label, volume_name,
 };
 
 use crate::act::{Job, Target};
@@ -32,6 +33,7 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
             })
             .collect(),
     });
+    let target = target.map(|target| Target { spec: target.adjusted(Arc::clone(&target.spec)), ..target });
     let (addresses, kept_volumes) = match &step {
         Step::Halt { container, .. } => (addresses(world, container), BTreeSet::new()),
         Step::Retire { container, .. } => (addresses(world, container), kept_volumes(world, &id, container)),
@@ -69,7 +71,11 @@ fn volumes_to_take_over(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, S
 
 /// The anonymous volumes that other containers of the replica mount or remember: they stay when the container `removed` is removed.
 fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<String> {
-    let remaining = world.by_replica.get(id).into_iter().flatten().filter(|container| container.id != removed);
+    // A forced drain moves replicas without their data, and promises that the data stays.
+    let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
+    let keeps_all = operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
+    let remaining =
+        world.by_replica.get(id).into_iter().flatten().filter(|container| keeps_all || container.id != removed);
     remaining.flat_map(|container| container.kept_volumes().into_values().cloned()).collect()
 }
 
@@ -134,7 +140,17 @@ fn is_as_given(world: &World<'_>, revision: &DeploymentSpec, container: &Contain
     let allowed = sources(revision, services);
     let mut mounted =
         seen.into_iter().filter_map(|id| world.facts.containers.get(id)).flat_map(|container| &container.sources);
-    mounted.all(|source| allowed.contains(source))
+    // The placeholders of a source have the values of the container's own replica.
+    let replica = replica_of(container).and_then(|id| world.records.wanted.get(&id));
+    let filled: BTreeSet<String> = replica
+        .iter()
+        .flat_map(|own| {
+            allowed
+                .iter()
+                .map(|text| jaco_types::Placeholder::fill(text, |placeholder| placeholder.value(own.desired, 0)))
+        })
+        .collect();
+    mounted.all(|source| allowed.contains(source) || filled.contains(source))
 }
 
 /// The paths of the node and the named volumes that these services mount, also through `volumes_from`.

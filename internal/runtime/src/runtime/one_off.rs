@@ -49,13 +49,15 @@ impl Runtime {
             index: ReplicaIndex::Host(name.clone()),
             role: ReplicaRole::Current,
             node: shared.node,
-            hostname: name,
+            hostname: view.get::<jaco_types::Node>(&shared.node.to_string()).map_or(name, |node| node.hostname.clone()),
             revision,
             spec_hash: spec.hash(),
             generation: 0,
             attempt: view.get::<Deployment>(deployment.as_str()).ok_or_else(changed)?.attempt,
             order: ReplaceOrder::StartFirst,
             waiting_on: Vec::new(),
+            trial: None,
+            outgoing_revision: None,
         };
         let mut target = Target {
             desired,

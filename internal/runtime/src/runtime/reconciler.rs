@@ -252,6 +252,7 @@ impl Reconciler {
             retiring: &self.retiring,
             held_volumes: &held_volumes,
             engine_since_ms: self.engine_since_ms,
+            default_monitor: self.shared.default_monitor,
         };
         self.shared.interventions.send_if_modified(|all| all.confirm_holds(&facts));
         let mut world = World::new(records, facts, &mut self.memory);

@@ -36,6 +36,8 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         Kind::Node
         | Kind::Deployment
         | Kind::RevisionCounter
+        | Kind::Rollout
+        | Kind::Job
         | Kind::Route
         | Kind::PortRoute
         | Kind::Claim

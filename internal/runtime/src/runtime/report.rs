@@ -104,8 +104,12 @@ pub(super) fn node_status(
         return None;
     }
     let before = view.get::<NodeStatus>(&key);
-    let mut status =
-        before.cloned().unwrap_or_else(|| NodeStatus { id: node, state: NodeState::Joining, details: BTreeMap::new() });
+    let mut status = before.cloned().unwrap_or_else(|| NodeStatus {
+        id: node,
+        state: NodeState::Joining,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     let is_ours_to_set = match status.state {
         NodeState::Joining | NodeState::Ready | NodeState::IsolationUnavailable => true,
         NodeState::DrainTimeout | NodeState::Draining | NodeState::Unreachable | NodeState::Down => false,

@@ -445,7 +445,7 @@ async fn the_slot_of_an_exclusive_replica_is_released_when_its_container_is_gone
 fn status_after(state: NodeState, engine: Result<(), &str>, clean: bool) -> Option<NodeState> {
     let store = MemoryStore::new(TokioClock::start());
     let mut transaction = jaco_state::Transaction::new("test");
-    transaction.put(NodeStatus { id: NODE, state, details: Default::default() });
+    transaction.put(NodeStatus { id: NODE, state, details: Default::default(), short_silences: Default::default() });
     store.commit(transaction).unwrap();
     let change = report::node_status(&store.view(), NODE, engine, &Default::default(), clean)?;
     store.commit(change).unwrap();
@@ -486,6 +486,8 @@ fn observation(desired: &jaco_types::ReplicaDesired, node: NodeId, state: Replic
         failures: 0,
         has_anonymous_volumes: false,
         history: Vec::new(),
+        starting_endpoints: Default::default(),
+        trial: None,
     }
 }
 

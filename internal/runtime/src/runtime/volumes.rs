@@ -109,11 +109,7 @@ impl Runtime {
 
     fn refuse_mounted(&self, volume: &str) -> Result<(), UserError> {
         let view = self.shared.store.view();
-        match Records::read(&view, self.shared.node)
-            .wanted
-            .iter()
-            .find(|(_, wanted)| wanted.deployment.mounts_volume(wanted.service, volume))
-        {
+        match Records::read(&view, self.shared.node).wanted.iter().find(|(_, wanted)| wanted.mounts_volume(volume)) {
             Some((replica, _)) => Err(conflict(format!("{replica} mounts {volume}; stop or delete its service first"))),
             None => Ok(()),
         }
@@ -155,9 +151,7 @@ impl Runtime {
     pub async fn run_pre_backup(&self, volume: &str) -> Result<bool, UserError> {
         let view = self.shared.store.view();
         let (records, mut has_run) = (Records::read(&view, self.shared.node), false);
-        for (id, wanted) in
-            records.wanted.iter().filter(|(_, wanted)| wanted.deployment.mounts_volume(wanted.service, volume))
-        {
+        for (id, wanted) in records.wanted.iter().filter(|(_, wanted)| wanted.mounts_volume(volume)) {
             let running =
                 records.committed.get(id).filter(|observed| observed.state == jaco_types::ReplicaState::Running);
             let Some(container) = running.and_then(|observed| observed.container_id.as_ref()) else { continue };

@@ -50,6 +50,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     let admitted = judge_host_access(spec, &request.by, &AllowedBinds::of(view))?;
     check_hosts(view, spec)?;
     routes::check_feature_level(view, spec)?;
+    super::rollouts::check_spec(view, spec)?;
     claims::check_within(spec)?;
     claims::check_container_names(view, spec)?;
 
@@ -58,9 +59,6 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     let data_nodes = counter.map(|counter| counter.data_nodes.clone()).unwrap_or_default();
     let revision = highest + 1;
     let previous_revision = before.map(|deployment| deployment.active_revision);
-    // Attempts may start anew with a new deployment: observations of an earlier one are of another generation.
-    let attempt = before.map_or(revision, |deployment| deployment.attempt + 1);
-
     let mut transaction = Transaction::new(request.by.identity.as_str());
     transaction.within_quota(growth::of_apply(view, spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
@@ -82,7 +80,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
         limited_binds: !request.by.rights.may_reach_host(),
         sealed: None,
     });
-    transaction.put(pending_deployment(name.clone(), revision, previous_revision, attempt));
+    transaction.put(keep_counts(view, pending_deployment(before, spec, revision, request.kind), spec));
     transaction.audit(request.kind.as_str(), [("deployment", name.to_string()), ("revision", revision.to_string())]);
     host_access::audit(&mut transaction, name, &request.by, admitted);
     Ok(Applied { transaction, revision, previous_revision })
@@ -103,6 +101,19 @@ fn with_restarts(view: &View, before: Option<&Deployment>, request: &ApplyReques
         }
     }
     spec
+}
+
+/// A service that gets `autoscale` begins with the replicas that it has, and not with its minimum.
+pub(super) fn keep_counts(view: &View, mut deployment: Deployment, spec: &DeploymentSpec) -> Deployment {
+    let fixed = view
+        .active_spec(&spec.name)
+        .into_iter()
+        .flat_map(|active| &active.services)
+        .filter(|(_, service)| service.autoscale.is_none() && service.replicas > 0);
+    let newly_scaled =
+        fixed.filter(|(name, _)| spec.services.get(*name).is_some_and(|service| service.autoscale.is_some()));
+    deployment.autoscaled.extend(newly_scaled.map(|(name, service)| (name.clone(), service.replicas)));
+    deployment
 }
 
 /// Refuses a pinned host that is not in the cluster. It need not be ready.

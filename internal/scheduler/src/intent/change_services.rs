@@ -47,6 +47,7 @@ impl ServiceChange {
             .list::<ReplicaObserved>()
             .filter(|replica| replica.has_anonymous_volumes)
             .filter_map(|replica| view.get::<ReplicaDesired>(replica.id.as_str()))
+            .filter(|record| !record.is_run())
             .find(|record| record.deployment == *deployment && (names.is_empty() || names.contains(&record.service)));
         let Some(ReplicaDesired { service, .. }) = with_data else { return Ok(()) };
         Err(invalid(
@@ -122,6 +123,15 @@ fn start(service: &mut ServiceSpec) {
 }
 
 fn scale(name: &ServiceName, service: &mut ServiceSpec, replicas: u32) -> Result<(), UserError> {
+    if service.job.is_some() {
+        return Err(invalid(name, format!("{name:?} is a job and has no replicas; `jaco job run` starts it")));
+    }
+    if service.autoscale.is_some() {
+        return Err(invalid(
+            name,
+            format!("service {name:?} has `autoscale`; change its `min` and `max` in jaco.yaml"),
+        ));
+    }
     start(service);
     match &service.placement {
         Placement::Global => {

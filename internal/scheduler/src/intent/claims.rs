@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::{Transaction, View};
 use jaco_types::{
     Claim, ClaimKind, DeploymentName, DeploymentSpec, ErrorCode, Placement, Protocol, ReplicaDesired, Route, Scope,
-    UserError, volume_name,
+    UserError,
 };
 
 /// Claims by kind and key, with their detail.
@@ -34,8 +34,8 @@ pub(super) fn wanted(spec: &DeploymentSpec) -> Wanted {
             claim(ClaimKind::FixedSubnet, fixed.subnet.to_string());
         }
     }
-    for (key, volume) in spec.volumes.iter().filter(|(_, volume)| !volume.external) {
-        claim(ClaimKind::VolumeName, volume_name(&spec.name, key, volume));
+    for (key, _) in spec.volumes.iter().filter(|(_, volume)| !volume.external) {
+        claim(ClaimKind::VolumeName, spec.volume_pattern(key));
     }
     for route in &spec.routes {
         claim(ClaimKind::Route, Route::key_of(&route.domain, &route.path));

@@ -1,7 +1,7 @@
 //! Deletes a deployment with everything that belongs to it, except its volumes.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Deployment, DeploymentName, DeploymentRevision, ReplicaDesired, UserError};
+use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Job, ReplicaDesired, Rollout, Stored, UserError};
 
 use super::{claims, find_deployment, routes};
 
@@ -30,6 +30,12 @@ pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Dele
     let prefix = format!("{name}/");
     for revision in view.list_prefix::<DeploymentRevision>(&prefix) {
         transaction.delete::<DeploymentRevision>(DeploymentRevision::key_of(name, revision.revision));
+    }
+    for rollout in view.of_deployment::<Rollout>(name) {
+        transaction.delete::<Rollout>(rollout.key());
+    }
+    for job in view.of_deployment::<Job>(name) {
+        transaction.delete::<Job>(job.key());
     }
     let replicas = view.list::<ReplicaDesired>().filter(|replica| replica.deployment == *name);
     for replica in replicas.take(REPLICAS_AT_ONCE) {

@@ -33,5 +33,10 @@ fn replicas(view: &View, spec: &DeploymentSpec) -> u64 {
         Placement::Global => view.count::<Node>() as u64,
         Placement::Spread | Placement::Pack | Placement::Hosts(_) => u64::from(replicas),
     };
-    spec.services.values().map(|service| of_service(&service.placement, service.replicas)).sum()
+    spec.services
+        .values()
+        .map(|service| {
+            of_service(&service.placement, service.replicas + service.job.as_ref().map_or(0, |job| job.history + 1))
+        })
+        .sum()
 }

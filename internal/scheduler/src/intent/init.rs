@@ -33,7 +33,12 @@ pub fn init(view: &View, cluster: ClusterMeta, node: Node, identity: &str) -> Re
     transaction.check_absent::<ClusterMeta>("cluster");
     transaction.put(cluster);
     transaction.put(node);
-    transaction.put(NodeStatus { id, state: NodeState::Joining, details: std::collections::BTreeMap::new() });
+    transaction.put(NodeStatus {
+        id,
+        state: NodeState::Joining,
+        details: std::collections::BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     transaction.put(NodeSchedulability { id, schedulable: true });
     Ok(transaction)
 }

@@ -148,7 +148,12 @@ pub fn join(view: &View, joining: &Joining, certificate: String, copies: Vec<Dat
     }
     transaction.audit("node_join", [("hostname", node.hostname.to_string())]);
     transaction.put(node);
-    transaction.put(NodeStatus { id, state: NodeState::Joining, details: BTreeMap::new() });
+    transaction.put(NodeStatus {
+        id,
+        state: NodeState::Joining,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     transaction
 }
 
@@ -175,9 +180,9 @@ pub fn operate(
     }
     let known = view.get::<NodeOperation>(&key);
     // The same operation was judged when it was first requested. A drain that becomes a removal is judged again.
-    if known.is_none_or(|known| known.timed_out || known.kind < kind) {
-        check_drain(view, node, force || known.is_some_and(|known| known.force))?;
-        if kind == NodeOperationKind::Remove && !force {
+    if kind == NodeOperationKind::Remove && known.is_none_or(|known| known.timed_out || known.kind < kind) {
+        check_drain(view, node, force)?;
+        if !force {
             check_stopped_data(view, node)?;
         }
     }
@@ -191,7 +196,8 @@ pub fn operate(
     let operation = match known {
         Some(known) => NodeOperation {
             kind: known.kind.max(kind),
-            force: known.force || force,
+            // A forced drain leaves the data on the node. It is no consent to a forced removal.
+            force: force || (known.force && known.kind >= kind),
             timed_out: false,
             requested_by: if is_repeated { known.requested_by.clone() } else { actor.to_owned() },
             requested_at_ms: if known.timed_out { now_ms } else { known.requested_at_ms },
@@ -249,14 +255,43 @@ fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -
     Ok(())
 }
 
-/// Lets a node take replicas again after a drain. Any other node stays as it is.
+/// Keeps new replicas off a node, and leaves those that it has.
+///
+/// Errors: `node_not_found`, `version_incompatible`.
+pub fn cordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transaction, UserError> {
+    super::rollouts::check_level(view)?;
+    let node = find_node(view, hostname)?;
+    let (mut transaction, key) = (Transaction::new(actor), node.id.to_string());
+    transaction
+        .check_unchanged::<Node>(key.as_str(), view.version::<Node>(&key))
+        .put(Node { cordoned: true, ..node.clone() });
+    // Placements check this record, so none that was planned before can follow.
+    if let Some(record) = view.get::<NodeSchedulability>(&key) {
+        transaction
+            .check_unchanged::<NodeSchedulability>(key.as_str(), view.version::<NodeSchedulability>(&key))
+            .put(record.clone());
+    }
+    transaction.audit("node_cordon", [("hostname", hostname.to_string())]);
+    Ok(transaction)
+}
+
+/// Lets a node take replicas again after a cordon or a drain. Any other node stays as it is.
 ///
 /// Errors: `node_not_found`; `conflict` for a node that is being removed.
 pub fn uncordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transaction, UserError> {
     let node = find_node(view, hostname)?;
     let key = node.id.to_string();
     let mut transaction = Transaction::new(actor);
-    let Some(operation) = view.get::<NodeOperation>(&key) else { return Ok(transaction) };
+    let operation = view.get::<NodeOperation>(&key);
+    if node.cordoned || operation.is_some() {
+        transaction.audit("node_uncordon", [("hostname", hostname.to_string())]);
+    }
+    if node.cordoned {
+        transaction
+            .check_unchanged::<Node>(key.as_str(), view.version::<Node>(&key))
+            .put(Node { cordoned: false, ..node.clone() });
+    }
+    let Some(operation) = operation else { return Ok(transaction) };
     if operation.kind == NodeOperationKind::Remove && !operation.timed_out {
         return Err(UserError::new(
             ErrorCode::Conflict,
@@ -266,7 +301,7 @@ pub fn uncordon(view: &View, hostname: &Hostname, actor: &str) -> Result<Transac
     }
     transaction.check_unchanged::<NodeOperation>(key.clone(), view.version::<NodeOperation>(&key));
     transaction.delete::<NodeOperation>(key.clone());
-    transaction.audit("node_uncordon", [("hostname", hostname.to_string())]);
+
     if let Some(status) = view.get::<NodeStatus>(&key)
         && matches!(status.state, NodeState::Draining | NodeState::DrainTimeout)
     {

@@ -1,7 +1,9 @@
 //! Rolls a deployment back: makes a stored revision the active one again.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Deployment, DeploymentName, DeploymentRevision, ErrorCode, Requester, RevisionKind, UserError};
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode, Requester, RevisionKind, UserError,
+};
 
 use super::{
     AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, networks, pending_deployment, routes,
@@ -19,7 +21,7 @@ pub struct RolledBack {
 }
 
 /// Makes a stored revision the active one again, with its routes, ports and names: revision `to`, or without it the
-/// previous one. The record of the revision gets the requester's name and `now_ms`. The identity that first applied it
+/// last one that ran. The record of the revision gets the requester's name and `now_ms`. The identity that first applied it
 /// is in the audit log.
 ///
 /// Errors: `deployment_not_found`, `no_previous_revision`, `revision_not_found`; `privilege_denied` for settings that
@@ -33,10 +35,11 @@ pub fn rollback(
     now_ms: u64,
 ) -> Result<RolledBack, UserError> {
     let deployment = find_deployment(view, name)?;
-    let target = to.or(deployment.previous_revision).ok_or_else(|| {
+    let knows_outcomes = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
+    let target = to.or(if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision }).ok_or_else(|| {
         UserError::new(
             ErrorCode::NoPreviousRevision,
-            format!("deployment {name:?} has no revision before {}; nothing was changed", deployment.active_revision),
+            format!("deployment {name:?} has no revision before {} that is known to have run; nothing was changed. `--to` takes any of `jaco history {name}`", deployment.active_revision),
         )
         .with("deployment", name)
     })?;
@@ -52,17 +55,11 @@ pub fn rollback(
     let admitted = judge_host_access(&revision.spec, by, &AllowedBinds::of(view))?;
 
     let active = deployment.active_revision;
-    // A rollback to the active revision is only a new attempt, so the previous revision stays.
-    let previous = if target == active { deployment.previous_revision } else { Some(active) };
     let mut transaction = Transaction::new(by.identity.as_str());
     transaction.within_quota(growth::of_rollback(view, deployment, &revision.spec));
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     transaction.check_unchanged::<DeploymentRevision>(key.as_str(), view.version::<DeploymentRevision>(&key));
-    claims::check_container_names(view, &revision.spec)?;
-    super::projects::check(&mut transaction, view, &revision.spec)?;
-    networks::check(&mut transaction, view, &revision.spec)?;
-    claims::exchange(&mut transaction, view, name, &claims::wanted(&revision.spec))?;
-    routes::replace(&mut transaction, view, name, Some(&revision.spec));
+    put_in_force(&mut transaction, view, &revision.spec)?;
     let limited_binds = !by.rights.may_reach_host();
     transaction.put(DeploymentRevision {
         identity: by.identity.clone(),
@@ -71,8 +68,19 @@ pub fn rollback(
         limited_binds,
         ..revision.clone()
     });
-    transaction.put(pending_deployment(name.clone(), target, previous, deployment.attempt + 1));
+    let returned = pending_deployment(Some(deployment), &revision.spec, target, RevisionKind::Rollback);
+    transaction.put(super::apply::keep_counts(view, returned, &revision.spec));
     transaction.audit("rollback", [("deployment", name.to_string()), ("revision", target.to_string())]);
     host_access::audit(&mut transaction, name, by, admitted);
     Ok(RolledBack { transaction, revision: target, previous_revision: active })
+}
+
+/// Puts the routes, ports and names of a stored spec in force again.
+pub(super) fn put_in_force(transaction: &mut Transaction, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    claims::check_container_names(view, spec)?;
+    super::projects::check(transaction, view, spec)?;
+    networks::check(transaction, view, spec)?;
+    claims::exchange(transaction, view, &spec.name, &claims::wanted(spec))?;
+    routes::replace(transaction, view, &spec.name, Some(spec));
+    Ok(())
 }

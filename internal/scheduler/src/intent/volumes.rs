@@ -63,6 +63,10 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
     let mut volumes = service.container.volumes().filter_map(|key| spec.volumes.get(key));
     let reasons = [
         (
+            service.container.volumes().any(|key| jaco_types::Placeholder::is_in(&spec.engine_volume(key))),
+            "each of its replicas has a volume of its own; use backup and restore",
+        ),
+        (
             is_pinned || service.node_rules.unmet_by(to).is_some(),
             "its placement does not allow that node; apply one that allows both nodes first",
         ),
@@ -83,8 +87,12 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
 impl VolumeMove {
     /// The active spec that a volume belongs to.
     pub fn owner<'a>(view: &'a View, volume: &str) -> Option<&'a DeploymentSpec> {
-        let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
-        specs.find(|spec| spec.volumes.iter().any(|(key, own)| !own.external && spec.engine_volume(key) == volume))
+        let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+        let keys = specs
+            .flat_map(|spec| spec.volumes.iter().filter(|(_, own)| !own.external).map(move |(key, _)| (spec, key)));
+        // A name with placeholders may match the volumes of other deployments too.
+        let matching = keys.filter(|(spec, key)| spec.is_volume_of(key, volume));
+        matching.min_by_key(|(spec, key)| spec.engine_volume(key) != volume).map(|(spec, _)| spec)
     }
 
     /// Errors: `conflict` when the move would lose data or leave a replica without a node.
@@ -130,7 +138,9 @@ impl VolumeMove {
     }
 
     fn check_replicas(&self, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-        for replica in self.replicas_on(view, self.from) {
+        for replica in
+            self.replicas_on(view, self.from).filter(|replica| replica.role != jaco_types::ReplicaRole::EndedRun)
+        {
             if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| observed.has_anonymous_volumes) {
                 return Err(conflict(format!(
                     "{} also has data in a volume without a name, or in a project file, which a move would lose; put it into a named volume",

@@ -107,7 +107,12 @@ fn a_new_leader_whose_record_says_down_comes_back() {
     let world = crate::tests::World::new(&["a", "b"]);
     let own = crate::tests::node("a").id;
     let mut down = Transaction::new("test");
-    down.put(NodeStatus { id: own, state: NodeState::Down, details: BTreeMap::new() });
+    down.put(NodeStatus {
+        id: own,
+        state: NodeState::Down,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     world.commit(down).unwrap();
     let sessions = Sessions { leading_for: SECOND, ..Sessions::default() };
     let transactions = judge(&world.view(), 7, own, &sessions);

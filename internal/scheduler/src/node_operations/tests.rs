@@ -254,7 +254,12 @@ fn only_a_node_that_has_never_reported_is_removed_as_unheard() {
     let world = World::new(&["a", "b"]);
     let mut joined = Transaction::new("test");
     joined.put(node("c"));
-    joined.put(NodeStatus { id: node_id("c"), state: NodeState::Joining, details: BTreeMap::new() });
+    joined.put(NodeStatus {
+        id: node_id("c"),
+        state: NodeState::Joining,
+        details: BTreeMap::new(),
+        short_silences: Default::default(),
+    });
     world.commit(joined).unwrap();
     world.set_node("b", NodeState::Joining);
     assert_eq!(remove_unheard(&world.view(), TERM, &node("b")), None);

@@ -6,7 +6,7 @@ use jaco_types::Reschedule;
 
 use super::*;
 use crate::exclusive::{Assignment, MayStart};
-use crate::placement::Rebalancing;
+use crate::placement::Levelling;
 
 /// Whether the replica's node reports that the container of this record runs, and no earlier one beside it.
 fn runs_alone(view: &View, record: &ReplicaDesired) -> bool {
@@ -30,13 +30,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// ended.
     pub(super) fn may_stay(
         &mut self,
-        cluster: &Cluster<'a>,
+        cluster: &Cluster<'_>,
         availability: Availability,
         number: u32,
         record: &ReplicaDesired,
     ) -> bool {
         let spec = self.input.spec;
-        let data = self.input.data.get(&number);
+        let data = self.input.ties.data.get(&number);
         let is_held = data.is_some_and(|data| data.is_held_by_follower(record.node));
         // A replica also stays if its service must share this node with other services.
         let must_stay = is_held || self.shared_node() == Some(record.node) || !may_move(cluster, spec, record);
@@ -72,7 +72,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             *count += 1;
             *count <= most
         });
-        has_room && matches!(self.input.excluded.get(&record.node), None | Some(crate::admission::Exclusion::Undecided))
+        has_room
+            && matches!(self.input.ties.excluded.get(&record.node), None | Some(crate::admission::Exclusion::Undecided))
     }
 
     /// Whether this is an exclusive replica that may still run on its lost node.
@@ -107,23 +108,23 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// The node for all new replicas of the service, if it has one. `None` for a service with companions, as its
     /// replicas follow those.
     pub(super) fn shared_node(&self) -> Option<NodeId> {
-        self.input.shared_node.filter(|_| self.bonds.is_empty())
+        self.input.ties.shared_node.filter(|_| self.bonds.is_empty())
     }
 
     /// The node that has the slot of an exclusive replica, if it can take the replica. Any other node would have to
     /// wait for the slot.
-    pub(super) fn preferred_owner(&self, cluster: &Cluster<'a>, place: &Place<'a>) -> Option<NodeId> {
+    pub(super) fn preferred_owner(&self, cluster: &Cluster<'_>, place: &Place<'a>) -> Option<NodeId> {
         let slot = self.input.view.get::<ExclusiveSlot>(place.id.as_str()).filter(|slot| !slot.released)?;
         let may_run = self.only_node(place).is_none_or(|node| node == slot.owner)
-            && !self.input.excluded.contains_key(&slot.owner)
-            && cluster.get(slot.owner)?.can_take(self.need);
+            && !self.input.ties.excluded.contains_key(&slot.owner)
+            && cluster.get(slot.owner)?.can_take(&self.need);
         (self.input.spec.exclusive && may_run).then_some(slot.owner)
     }
 
     /// The node with the data of a place's replica. A replica with companions follows those, but it waits rather than start
     /// without the data that it writes.
     pub(super) fn data_node(&self, place: &Place<'a>) -> Option<NodeId> {
-        let data = self.input.data.get(&place.number)?;
+        let data = self.input.ties.data.get(&place.number)?;
         if self.bonds.is_empty() {
             return data.node();
         }
@@ -138,7 +139,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Whether a place's replica may go to a node. `owner` is its [`ServicePlanner::preferred_owner`].
     pub(super) fn may_go_to(&self, owner: Option<NodeId>, place: &Place<'a>, node: NodeId) -> bool {
-        !self.input.excluded.contains_key(&node)
+        !self.input.ties.excluded.contains_key(&node)
             && self.bonds.allow(place.number, node)
             && self.only_node(place).is_none_or(|only| only == node)
             && owner.is_none_or(|owner| owner == node)
@@ -146,7 +147,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Whether something must end before a replica may be created on this node: its stop-first container on another
     /// node, a container that may write to the same volume, or another node's right to run the replica.
-    pub(super) fn must_wait(&mut self, cluster: &Cluster<'a>, id: &ReplicaId, node: NodeId) -> bool {
+    pub(super) fn must_wait(&mut self, cluster: &Cluster<'_>, id: &ReplicaId, node: NodeId) -> bool {
         let view = self.input.view;
         let elsewhere = view.get::<ReplicaObserved>(id.as_str()).filter(|observed| observed.node != node);
         let still_there = self.order == ReplaceOrder::StopFirst
@@ -164,7 +165,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let prefix = format!("{}-", deployment.name);
         let is_to_end = |observed: &ReplicaObserved| {
             let desired = view.get::<ReplicaDesired>(observed.id.as_str());
-            desired.is_none() || !services.contains_key(&observed.service)
+            let had_data = self.input.release.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
+            desired.is_none_or(|desired| !services.contains_key(&observed.service) && had_data && !desired.is_run())
         };
         spec.is_stateful()
             && view.list_prefix::<ReplicaObserved>(&prefix).any(|observed| {
@@ -194,7 +196,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Moves a replica to `node`, which has its load already. When the old container must stop first, this pass only
     /// begins that, and a later one creates the replica again.
-    pub(super) fn move_to(&mut self, cluster: &mut Cluster<'a>, replica: &ExistingReplica<'a>, node: NodeId) {
+    pub(super) fn move_to(&mut self, cluster: &mut Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) {
         let mut old_copy = None;
         match self.move_kind(cluster, replica) {
             MoveKind::StopFirst => {
@@ -202,7 +204,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 if let ReplicaIndex::Index(number) = replica.record.index {
                     self.plan.abandoned_data.insert(number, replica.record.node);
                 }
-                cluster.remove_load(node, self.need);
+                cluster.remove_load(node, &self.need);
                 self.plan.has_leftovers = true;
                 return;
             }
@@ -215,13 +217,33 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             MoveKind::AtOnce => {}
         }
         if old_copy.is_none() {
-            cluster.remove_load(replica.record.node, Need::of_replica(self.input.view, replica.record));
+            cluster.remove_load(replica.record.node, &Need::of_replica(self.input.view, replica.record));
         }
         let record = self.renewed(cluster, replica, node);
         self.put(cluster, Put { record, placed: Some(node), old_copy, slot: None }, true);
     }
 
-    fn move_kind(&self, cluster: &Cluster<'a>, replica: &ExistingReplica<'a>) -> MoveKind {
+    pub(super) fn audit_move(
+        &mut self,
+        event: &'static str,
+        cluster: &Cluster<'_>,
+        record: &ReplicaDesired,
+        to: NodeId,
+        reason: &str,
+    ) {
+        let dst = cluster.get(to).map(|node| node.hostname.to_string()).unwrap_or_default();
+        self.audit(
+            event,
+            [
+                ("replica_id", record.id.to_string()),
+                ("src", record.hostname.to_string()),
+                ("dst", dst),
+                ("reason", reason.to_owned()),
+            ],
+        );
+    }
+
+    fn move_kind(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>) -> MoveKind {
         if !cluster.availability(replica.record.node).is_alive() {
             return MoveKind::AtOnce;
         }
@@ -236,7 +258,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// or is not wanted any more, or the old node is lost.
     pub(super) fn end_moves(
         &mut self,
-        cluster: &mut Cluster<'a>,
+        cluster: &mut Cluster<'_>,
         places: &[Place<'a>],
         old_copies: Vec<&'a ReplicaDesired>,
     ) {
@@ -248,9 +270,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             };
             let place = usize::try_from(number).ok().and_then(|number| places.get(number));
             let replica = place.filter(|place| place.index == record.index).and_then(|place| place.replica.as_ref());
-            let is_needed = replica.is_some_and(|replica| {
-                !is_completed(replica.observed) && !replica.serves && replica.record.node != record.node
-            }) && cluster.availability(record.node).is_alive();
+            let is_needed = replica.is_some_and(|replica| !replica.is_good() && replica.record.node != record.node)
+                && cluster.availability(record.node).is_alive();
             // Also when the old copy is deleted: its id is free for another move only after this pass.
             self.moving.insert(number);
             if is_needed {
@@ -263,38 +284,37 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// The next move to level out the service, as the position of a place and the new node. There is one at a time,
     /// only for start-first replicas, and only while everything else about the service is settled.
-    pub(super) fn rebalance(
+    pub(super) fn next_levelling_move(
         &mut self,
-        cluster: &Cluster<'a>,
+        cluster: &Cluster<'_>,
         placer: &Placer<'_>,
         places: &[Place<'a>],
         settled: bool,
     ) -> Option<(usize, NodeId)> {
         let spec = self.input.spec;
         let may_be_levelled = spec.placement == Placement::Spread
-            && self.order == ReplaceOrder::StartFirst
-            && spec.reschedule != Reschedule::Never
-            && self.bonds.is_empty()
-            && !self.input.is_companion
-            && self.input.data.is_empty()
             && spec.node_rules.spread_over.is_empty()
-            && self.input.shared_node.is_none();
-        let at_rest = settled && self.waiting == 0 && self.moving.is_empty() && self.input.unmet.is_empty();
+            && self.input.ties.is_free(spec);
+        let at_rest = settled
+            && !self.plan.has_open_rollout()
+            && self.waiting == 0
+            && self.moving.is_empty()
+            && self.input.unmet.is_empty();
         if !may_be_levelled {
             return None;
         }
-        let (from, to) = match placer.rebalancing(cluster, &self.input.excluded) {
-            Rebalancing::Even => return None,
-            Rebalancing::Full => {
-                self.plan.uneven = true;
+        let (from, to) = match placer.levelling(cluster, &self.input.ties.excluded) {
+            Levelling::Even => return None,
+            Levelling::Full => {
+                self.plan.needs_another_pass = true;
                 return None;
             }
-            Rebalancing::Move { from, to } => (from, to),
+            Levelling::Move { from, to } => (from, to),
         };
         let is_settled =
             |place: &Place<'a>| place.replica.as_ref().is_some_and(|replica| replica.serves && !replica.outdated());
         if !at_rest || !places.iter().all(is_settled) {
-            self.plan.uneven = true;
+            self.plan.needs_another_pass = true;
             return None;
         }
         let can_go = |place: &Place<'a>| {

@@ -297,11 +297,11 @@ fn a_node_with_the_data_of_a_service_that_is_scaled_to_0_is_not_removed_without_
 }
 
 #[test]
-fn a_refused_drain_names_the_cause_for_each_replica() {
+fn a_refused_removal_names_the_cause_for_each_replica() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("db", with_volume(service(1))), ("web", on_host(service(1), "a"))]));
     world.settle();
-    let refused = intent::operate(&world.view(), &host("a"), NodeOperationKind::Drain, false, 1, "local").unwrap_err();
+    let refused = intent::operate(&world.view(), &host("a"), NodeOperationKind::Remove, false, 1, "local").unwrap_err();
     assert!(
         refused.message.contains("take shop-web-0:") && refused.message.contains("keeps shop-db-0 there"),
         "{refused}"

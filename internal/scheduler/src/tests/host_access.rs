@@ -118,3 +118,18 @@ fn every_requester_may_bind_a_path_that_all_nodes_allow_and_each_node_checks_it_
     assert_eq!(apply(Placement::Spread, deployer), Ok(true));
     assert_eq!(apply(Placement::Spread, Rights::ALL), Ok(false));
 }
+
+#[test]
+fn a_failing_release_of_a_deployer_does_not_bring_back_containers_that_reach_the_host() {
+    let world = World::current(&["a"]);
+    world.apply(spec("shop", [("web", labelled(|web| web.pid = Some("host".to_owned())))]));
+    world.settle();
+    let request = ApplyRequest {
+        by: requester("ci", Role::Deployer, false),
+        ..World::request(spec("shop", [("web", service(1))]))
+    };
+    world.commit(intent::apply(&world.view(), &request).unwrap().transaction).unwrap();
+    world.fail("shop-web-0");
+    let state = world.view().get::<Rollout>("shop/web").unwrap().state;
+    assert_eq!((world.deployment("shop").active_revision, state), (2, RolloutState::Paused));
+}

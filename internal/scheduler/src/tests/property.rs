@@ -102,6 +102,12 @@ fn serves(view: &View, replica: &ReplicaDesired) -> bool {
         && node.is_some_and(|node| node.state != NodeState::Down)
 }
 
+/// Whether the replica only stays until the release that removes it has completed.
+fn is_surplus(view: &View, replica: &ReplicaDesired) -> bool {
+    let service = view.active_spec(&replica.deployment).and_then(|spec| spec.services.get(&replica.service));
+    service.zip(replica.index.number()).is_some_and(|(service, number)| number >= service.replicas)
+}
+
 /// Plans, commits, and checks the rules that one pass must keep.
 fn checked_plan(world: &World) {
     let before = world.view();
@@ -130,7 +136,7 @@ fn checked_plan(world: &World) {
                     sibling.deployment == old.deployment && sibling.service == old.service && sibling.id != old.id
                 })
                 .filter(|sibling| after.get::<ReplicaDesired>(sibling.id.as_str()).is_some())
-                .filter(|sibling| !sibling.is_old_copy())
+                .filter(|sibling| !sibling.is_old_copy() && !is_surplus(&before, sibling))
                 .filter(|sibling| std::mem::discriminant(&sibling.index) == std::mem::discriminant(&old.index));
             for sibling in siblings {
                 assert!(serves(&before, sibling), "{} was taken while {} was down", old.id, sibling.id);
@@ -138,12 +144,16 @@ fn checked_plan(world: &World) {
         }
     }
     assert!(disturbed.values().all(|count| *count <= 1), "{disturbed:?}");
-    check_indexes(&after);
+    check_indexes(&before, &after);
 }
 
 /// Checks that no service has a replica index beyond its number of replicas.
-fn check_indexes(view: &View) {
-    for deployment in view.list::<Deployment>() {
+fn check_indexes(before: &View, view: &View) {
+    // A release removes replicas only when it has completed.
+    let is_complete = |deployment: &&Deployment| {
+        deployment.outcomes.baseline.is_none_or(|baseline| baseline == deployment.active_revision)
+    };
+    for deployment in before.list::<Deployment>().filter(is_complete) {
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
         let revision = view.get::<DeploymentRevision>(&key).unwrap();
         for replica in view.list::<ReplicaDesired>().filter(|replica| replica.deployment == deployment.name) {
@@ -172,7 +182,12 @@ fn happen(world: &World, event: Event) {
         Event::Observe { pick, state } => {
             let ids: Vec<ReplicaId> = world.view().list::<ReplicaDesired>().map(|replica| replica.id.clone()).collect();
             if !ids.is_empty() {
-                world.observe(ids[pick % ids.len()].as_str(), REPLICA_STATES[state], None);
+                let (id, state) = (ids[pick % ids.len()].as_str(), REPLICA_STATES[state]);
+                if state == ReplicaState::Failed && world.replica(id).trial.is_some() {
+                    world.observe_trial(id, state, TrialState::Failed);
+                } else {
+                    world.observe(id, state, None);
+                }
             }
         }
         Event::StartAll => {
@@ -218,8 +233,8 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_sequence_of_events_keeps_the_rules_and_converges(events in prop::collection::vec(event(), 1..60)) {
-        let world = World::new(&NODES);
+    fn any_sequence_of_events_keeps_the_rules_and_converges(events in prop::collection::vec(event(), 1..60), is_current: bool) {
+        let world = if is_current { World::current(&NODES) } else { World::new(&NODES) };
         for event in events {
             happen(&world, event);
         }

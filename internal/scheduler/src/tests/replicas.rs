@@ -74,11 +74,10 @@ fn containers_that_cannot_run_side_by_side_are_replaced_stop_first() {
         change(&mut changed);
         changed
     };
-    let order_of = |service: &ServiceSpec| crate::replace_order::replace_order(service);
+    let order_of = |service: &ServiceSpec| service.replace_order(None);
     let stop_first = [
         with_volume(service(1)),
         with(|service| service.exclusive = true),
-        with(|service| service.container.container_name = Some("db".to_owned())),
         with(|service| service.container.network_mode = NetworkMode::Host),
         with(|service| {
             let attachment =
@@ -91,6 +90,7 @@ fn containers_that_cannot_run_side_by_side_are_replaced_stop_first() {
         assert_eq!(order_of(service), ReplaceOrder::StopFirst, "{service:?}");
     }
     let start_first = [
+        with(|service| service.container.container_name = Some("db".to_owned())),
         service(1),
         with(|service| service.container.hostname = Some("db".to_owned())),
         with(|service| {

@@ -40,6 +40,8 @@ impl ClusterMeta {
 
     /// First feature level with project files, secrets, services that end, and node rules.
     pub const PROJECTS_LEVEL: u32 = 5;
+    /// First feature level with rollout records, jobs, spares, autoscaling, placeholders, cordons, and the resources of nodes.
+    pub const ROLLOUTS_LEVEL: u32 = 6;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -47,6 +49,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::PROJECTS_LEVEL`].
     pub fn has_projects(&self) -> bool {
         self.feature_level >= Self::PROJECTS_LEVEL
+    }
+
+    /// Whether every node supports [`Self::ROLLOUTS_LEVEL`].
+    pub fn has_rollouts(&self) -> bool {
+        self.feature_level >= Self::ROLLOUTS_LEVEL
     }
 
     /// Whether every node serves HTTPS.
@@ -99,11 +106,32 @@ pub struct Node {
     /// Paths that every deployment may bind on this node, as [`crate::node_path`] writes them. Since feature level 2.
     #[serde(default, skip_serializing_if = "is_default")]
     pub allowed_binds: BTreeSet<String>,
+    /// The resources that replicas can reserve on it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub resources: Amounts,
+    /// It keeps its replicas and gets no new ones.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cordoned: bool,
 }
 
+/// Amounts of resources by name: [`CPUS`], [`MEMORY`], and the generic ones of `jacod.yaml`.
+pub type Amounts = BTreeMap<String, u64>;
+/// Processors, counted in billionths of a core.
+pub const CPUS: &str = "cpus";
+/// Memory, counted in bytes.
+pub const MEMORY: &str = "memory";
+
 impl Node {
+    /// Maximum number of generic resources of a node or a service.
+    pub const MAX_GENERIC_RESOURCES: usize = 16;
+
     /// Maximum number of public names of a node.
     pub const MAX_PUBLIC_NAMES: usize = 16;
+
+    /// Whether a generic resource may have this name.
+    pub fn is_resource_name(name: &str) -> bool {
+        ![CPUS, MEMORY].contains(&name) && DeploymentName::new(name).is_ok()
+    }
 }
 
 /// The state of a node. It is written by the node itself, by the leader while the node is silent, and by joins and drains.
@@ -116,6 +144,41 @@ pub struct NodeStatus {
     /// Problems in words: engine not reachable, port taken, …
     #[serde(default, skip_serializing_if = "is_default")]
     pub details: BTreeMap<String, String>,
+    /// How often it was unreachable lately.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub short_silences: ShortSilences,
+}
+
+/// Counts how often a node became unreachable and came back before it was down, as happens on a link that loses packets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub struct ShortSilences {
+    count: u32,
+    last_ms: u64,
+}
+
+impl ShortSilences {
+    /// A node is unsteady from this many silences on. Fewer may be restarts of its daemon.
+    const UNSTEADY: u32 = 3;
+    /// The count begins anew after this time without a silence.
+    const FORGOTTEN_MS: u64 = 1_800_000;
+
+    /// Whether the last silence is not forgotten yet.
+    pub fn has_recent(self, now_ms: u64) -> bool {
+        self.count > 0 && now_ms.abs_diff(self.last_ms) < Self::FORGOTTEN_MS
+    }
+
+    /// The count after one more silence.
+    #[must_use]
+    pub fn one_more(self, now_ms: u64) -> Self {
+        let recent = if self.has_recent(now_ms) { self.count } else { 0 };
+        ShortSilences { count: recent.saturating_add(1), last_ms: now_ms }
+    }
+
+    /// When the node will count as steady again; `None` if it does now.
+    pub fn unsteady_until_ms(self, now_ms: u64) -> Option<u64> {
+        (self.count >= Self::UNSTEADY && self.has_recent(now_ms))
+            .then(|| self.last_ms + Self::FORGOTTEN_MS)
+    }
 }
 
 impl NodeStatus {

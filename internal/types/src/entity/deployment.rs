@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::SealedValue;
+use super::{RevisionOutcomes, SealedValue};
 use crate::name::{DeploymentName, Domain, NodeId, ServiceName};
 use crate::spec::serde_help::is_default;
-use crate::spec::{DeploymentSpec, Protocol, RouteOptions, RouteTls};
+use crate::spec::{DeploymentSpec, Protocol, RouteOptions, RouteTls, ServiceSpec};
 use crate::status::DeploymentStatus;
 
 /// The present state of a deployment.
@@ -28,6 +28,25 @@ pub struct Deployment {
     /// Why it is pending: `reason`, and further facts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub status_details: BTreeMap<String, String>,
+    /// How its revisions have fared.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub outcomes: RevisionOutcomes,
+    /// The numbers of replicas that the autoscaler has chosen.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub autoscaled: BTreeMap<ServiceName, u32>,
+}
+
+impl Deployment {
+    /// The number of replicas that a service of the active revision must have now.
+    pub fn replicas_of(&self, name: &ServiceName, service: &ServiceSpec) -> u32 {
+        let chosen = self.autoscaled.get(name).copied().unwrap_or(1);
+        service.autoscaling().map_or(service.replicas, |limits| chosen.max(limits.min).min(limits.max))
+    }
+
+    /// The last revision that ran, apart from the active one.
+    pub fn last_other_that_ran(&self) -> Option<u64> {
+        self.outcomes.ran.iter().copied().rfind(|revision| *revision != self.active_revision)
+    }
 }
 
 /// The command that made a revision active.

@@ -75,6 +75,10 @@ pub enum Kind {
     RegistryCredential = 32,
     /// [`HostPaths`].
     HostPaths = 33,
+    /// [`Rollout`].
+    Rollout = 34,
+    /// [`Job`].
+    Job = 35,
 }
 
 /// A record type of the store.
@@ -195,6 +199,8 @@ entities! {
     Secret, |record| record.name.to_string();
     RegistryCredential, |record| record.registry.clone();
     HostPaths, |record| record.node.to_string();
+    Rollout, |record| service_key(&record.deployment, &record.service);
+    Job, |record| service_key(&record.deployment, &record.name);
 }
 
 /// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`] and [`TicketSecrets`], of which a cluster has one each.

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::{Trial, TrialState};
 use crate::error::ErrorCode;
 use crate::name::{DeploymentName, Hostname, NetworkName, NodeId, OLD_COPY, ReplicaId, ServiceName};
 use crate::spec::SpecHash;
@@ -19,6 +20,16 @@ pub enum ReplicaIndex {
     Index(u32),
     /// The host, for a global service.
     Host(Hostname),
+}
+
+impl ReplicaIndex {
+    /// The number; `None` for a replica of a global service.
+    pub fn number(&self) -> Option<u32> {
+        match self {
+            ReplicaIndex::Index(number) => Some(*number),
+            ReplicaIndex::Host(_) => None,
+        }
+    }
 }
 
 impl std::fmt::Display for ReplicaIndex {
@@ -41,7 +52,7 @@ pub enum ReplaceOrder {
     StopFirst,
 }
 
-/// The purpose of a desired record. A replica that moves without a pause has one record of each role.
+/// The purpose of a desired record.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ReplicaRole {
@@ -50,6 +61,12 @@ pub enum ReplicaRole {
     Current,
     /// The container that serves on the old node until the replica runs on its new one. It is never created again.
     OldCopy,
+    /// A further container that serves while the replica's node is silent.
+    Spare,
+    /// The run of a job.
+    Run,
+    /// A run that is over. Its container is stopped, and kept for its log.
+    EndedRun,
 }
 
 /// A replica that must run. Only the scheduler writes this record.
@@ -64,7 +81,7 @@ pub struct ReplicaDesired {
     pub service: ServiceName,
     /// Index or host.
     pub index: ReplicaIndex,
-    /// Whether this is the replica itself or its old copy.
+    /// The purpose of the record.
     #[serde(default, skip_serializing_if = "is_default")]
     pub role: ReplicaRole,
     /// Node it runs on.
@@ -84,9 +101,20 @@ pub struct ReplicaDesired {
     /// Dependencies that are not ready yet. Until they are, the replica must not start; if it runs already, it goes on.
     #[serde(default, skip_serializing_if = "is_default")]
     pub waiting_on: Vec<ServiceName>,
+    /// Present during a rollout, and for the run of a job.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trial: Option<Trial>,
+    /// The revision of the container that serves until this generation does. That container may listen on other ports.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub outgoing_revision: Option<u64>,
 }
 
 impl ReplicaDesired {
+    /// Whether it belongs to a job.
+    pub fn is_run(&self) -> bool {
+        matches!(self.role, ReplicaRole::Run | ReplicaRole::EndedRun)
+    }
+
     /// Whether the role is [`ReplicaRole::OldCopy`].
     pub fn is_old_copy(&self) -> bool {
         self.role == ReplicaRole::OldCopy
@@ -186,6 +214,12 @@ pub struct ReplicaObserved {
     /// The container it replaces, while that one still serves.
     #[serde(default, skip_serializing_if = "is_default")]
     pub outgoing: Option<Outgoing>,
+    /// The state of its trial; `None` when it has passed or has none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trial: Option<TrialState>,
+    /// For a service with placeholders: its addresses while it is up and does not serve. Peers must find each other to become healthy.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub starting_endpoints: Vec<Endpoint>,
     /// Start time of the container by the engine's clock, milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "is_default")]
     pub started_at_ms: Option<u64>,
@@ -208,12 +242,12 @@ pub struct ReplicaObserved {
 impl ReplicaObserved {
     /// The engine id and the addresses of the container that may get the replica's traffic.
     ///
-    /// That is the running container of the current generation. Until a replacement runs, the old container stays in use. Otherwise the
+    /// That is the running container of the current generation. Until a replacement has passed its trial, the old container stays in use. Otherwise the
     /// service would have no container between the scheduler's write and the node's next report.
     pub fn serving(&self, desired: &ReplicaDesired) -> Option<(Option<&str>, &[Endpoint])> {
         let reported = (self.container_id.as_deref(), self.endpoints.as_slice());
         let runs = self.state == ReplicaState::Running && !self.endpoints.is_empty();
-        if self.generation == desired.generation && runs {
+        if self.generation == desired.generation && runs && (self.trial.is_none() || self.outgoing.is_none()) {
             return Some(reported);
         }
         if let Some(outgoing) = &self.outgoing {

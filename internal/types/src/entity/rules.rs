@@ -65,6 +65,7 @@ impl Kind {
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
             Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery]),
             Kind::DeploymentRevision => (Deployer, ControlSocket, &[Scheduler, Ingress, Rotation]),
+            Kind::Rollout | Kind::Job => (Deployer, Shown, &[Scheduler]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
             Kind::Route => (Deployer, Shown, &[Ingress, Issuer]),
             Kind::PortRoute => (Deployer, Shown, &[Ingress]),
@@ -119,6 +120,8 @@ impl Entity {
             | Entity::Deployment(_)
             | Entity::DeploymentRevision(_)
             | Entity::RevisionCounter(_)
+            | Entity::Rollout(_)
+            | Entity::Job(_)
             | Entity::Route(_)
             | Entity::PortRoute(_)
             | Entity::Claim(_)
@@ -146,6 +149,8 @@ impl Entity {
             Entity::Deployment(record) => Some(&record.name),
             Entity::DeploymentRevision(record) => Some(&record.deployment),
             Entity::RevisionCounter(record) => Some(&record.deployment),
+            Entity::Rollout(record) => Some(&record.deployment),
+            Entity::Job(record) => Some(&record.deployment),
             Entity::Route(record) => Some(&record.deployment),
             Entity::PortRoute(record) => Some(&record.deployment),
             Entity::ReplicaDesired(record) => Some(&record.deployment),

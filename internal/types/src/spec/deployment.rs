@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
 use super::{
-    ContainerSpec, NetworkAttachment, NetworkMode, NetworkSpec, NodeRules, OnSecretChange, RestartLimits, RestartMode,
-    RouteSpec, SecretSpec, SpecHash, VolumeSpec,
+    Autoscale, ContainerSpec, JobSpec, NetworkAttachment, NetworkMode, NetworkSpec, NodeRules, OnSecretChange,
+    RestartLimits, RestartMode, RolloutPolicy, RouteSpec, SecretSpec, SpecHash, Templates, VolumeSpec,
 };
 use crate::name::{DeploymentName, Hostname, NetworkName, ServiceName, VolumeName};
 use crate::scope::Scope;
@@ -89,6 +89,7 @@ pub struct JoinedNetwork {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceSpec {
     /// Number of replicas. With 0 the service keeps its routes and runs no container. Ignored with [`Placement::Global`].
+    /// With `autoscale` it is the maximum: see [`crate::Deployment::replicas_of`].
     pub replicas: u32,
     /// Where replicas go.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -108,6 +109,24 @@ pub struct ServiceSpec {
     /// `deploy.placement`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub node_rules: NodeRules,
+    /// `deploy.update_config`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub update_config: RolloutPolicy,
+    /// `deploy.rollback_config`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rollback_config: RolloutPolicy,
+    /// The generic resources that each replica reserves.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generic_resources: crate::Amounts,
+    /// Present when the leader chooses the number of replicas.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub autoscale: Option<Autoscale>,
+    /// Present for a job.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub job: Option<JobSpec>,
+    /// Present when its settings have placeholders.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub templates: Option<Templates>,
     /// `deploy.labels`: labels of the service, which its containers do not get.
     #[serde(default, skip_serializing_if = "is_default")]
     pub deploy_labels: BTreeMap<String, SecretText>,
@@ -148,10 +167,28 @@ impl ServiceSpec {
         self.container.mounts.iter().any(super::Mount::is_writable_state)
     }
 
+    /// Whether it writes to a named volume or a bind, which another service could mount as well.
+    pub fn has_named_data(&self) -> bool {
+        self.container
+            .mounts
+            .iter()
+            .any(|mount| mount.is_writable_state() && !matches!(mount, super::Mount::Anonymous { .. }))
+    }
+
     /// The hash of everything whose change needs a new container: the container's settings and the number of restarts.
     /// Sealing does not change it.
     pub fn hash(&self) -> SpecHash {
-        self.container_hash().restarted(self.restarts)
+        let hash = self.container_hash().restarted(self.restarts).reserving(&self.generic_resources);
+        match self.templates {
+            None => hash,
+            Some(Templates::Identity) => hash.with_templates(0),
+            Some(Templates::Peers) => hash.with_templates(self.replicas),
+        }
+    }
+
+    /// Its `autoscale`, unless it is stopped.
+    pub fn autoscaling(&self) -> Option<Autoscale> {
+        self.autoscale.filter(|_| self.stopped.is_none())
     }
 
     /// The hash of the container's settings alone.

@@ -158,13 +158,15 @@ impl DeploymentSpec {
 
     /// Whether a service mounts the volume with this name in the engine.
     pub fn mounts_volume(&self, service: &ServiceSpec, volume: &str) -> bool {
-        service.container.volumes().any(|key| self.engine_volume(key) == volume)
+        service.container.volumes().any(|key| self.is_volume_of(key, volume))
     }
 
     /// The paths that must exist on the node of a service.
     pub fn host_paths<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = &'a String> {
         service.container.mounts.iter().filter_map(|mount| match mount {
-            Mount::Bind { source, create_host_path, .. } => (!create_host_path).then_some(source),
+            Mount::Bind { source, create_host_path, .. } => {
+                (!create_host_path && !super::Placeholder::is_in(source)).then_some(source)
+            }
             Mount::Volume { source, .. } => self.volumes.get(source)?.bound_path.as_ref(),
             Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
         })

@@ -35,6 +35,18 @@ impl SpecHash {
         SpecHash::digest(format!("{} restarted {restarts}", self.0).as_bytes())
     }
 
+    /// The hash of the same settings with their placeholders filled, for this many peers.
+    #[must_use]
+    pub(super) fn with_templates(self, peers: u32) -> Self {
+        SpecHash::digest(format!("{} peers {peers}", self.0).as_bytes())
+    }
+
+    /// The hash of the same settings with generic resources. Other amounts may need another node, so they lead to a rollout.
+    #[must_use]
+    pub(super) fn reserving(self, amounts: &crate::Amounts) -> Self {
+        amounts.iter().fold(self, |hash, (name, amount)| SpecHash::digest(format!("{hash} {name} {amount}").as_bytes()))
+    }
+
     /// A hash that was read from a label or record. Any text is accepted: one that is no hash equals no computed hash.
     pub fn from_text(text: impl Into<String>) -> Self {
         SpecHash(text.into())

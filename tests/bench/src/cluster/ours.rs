@@ -184,7 +184,12 @@ impl Writer {
     pub(super) async fn write(&self, value: String) -> anyhow::Result<()> {
         let mut transaction = Transaction::new("local");
         let details = BTreeMap::from([("bench".to_owned(), value)]);
-        transaction.put(NodeStatus { id: self.from, state: NodeState::Ready, details });
+        transaction.put(NodeStatus {
+            id: self.from,
+            state: NodeState::Ready,
+            details,
+            short_silences: Default::default(),
+        });
         let command = StoreCommand::new(transaction)?;
         let request = PeerRequest::propose(INCARNATION, self.from, self.to, &command).encode();
         let answer = self.members.call(self.to, &self.address, request, WRITE_DEADLINE).await?;

@@ -18,7 +18,7 @@ const STARTED: Duration = Duration::from_secs(60);
 
 /// The options of the daemons in these tests.
 pub(crate) fn options() -> JacodOptions {
-    JacodOptions::default().set("node_down_after", "5s").set("log_level", "debug")
+    JacodOptions::default().set("node_down_after", "5s").set("log_level", "debug").set("default_monitor", "1s")
 }
 
 /// A cluster on some hosts of a lab.

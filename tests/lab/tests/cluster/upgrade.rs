@@ -23,7 +23,7 @@ fn previous() -> JacodOptions {
     match std::env::var("JACO_PREVIOUS_JACOD") {
         Ok(path) if !path.is_empty() => {
             announce(&format!("upgrade from {path}"));
-            options().program(&path)
+            JacodOptions::default().set("node_down_after", "5s").program(&path)
         }
         Ok(_) | Err(_) => {
             announce(

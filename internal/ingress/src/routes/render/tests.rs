@@ -168,7 +168,12 @@ fn containers_of_other_nodes_are_upstreams_while_the_mesh_reaches_them() {
         for (number, state) in [(1, states[0]), (2, states[1]), (9, NodeState::Ready)] {
             let (node, address) = (NodeId(number.into()), [10, 243, 0, number].into());
             transaction.put(MeshPeer { address, node, public_key: String::new(), port: 1, host_routes: Vec::new() });
-            transaction.put(NodeStatus { id: node, state, details: Default::default() });
+            transaction.put(NodeStatus {
+                id: node,
+                state,
+                details: Default::default(),
+                short_silences: Default::default(),
+            });
         }
         store.commit(transaction).unwrap();
         upstreams()

@@ -197,7 +197,7 @@ fn resources_in_both_spellings() {
         ("deploy: {resources: {reservations: {memory: 1g, cpus: 1}}}", &[]),
         (
             "deploy: {resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: a, value: 1}}]}}}",
-            &["not_yet:deploy.resources.reservations.generic_resources"],
+            &[],
         ),
     ]);
     let old_wins =
@@ -248,8 +248,8 @@ fn deploy_has_modes_and_counts_and_refuses_other_keys() {
         ("deploy: {endpoint_mode: vip}", &["not_yet:deploy.endpoint_mode"]),
         ("deploy: {placement: {constraints: [node.role == manager]}}", &["note:deploy.placement.role"]),
         ("deploy: {restart_policy: {condition: any}}", &[]),
-        ("deploy: {update_config: {order: start-first}}", &["not_yet:deploy.update_config"]),
-        ("deploy: {rollback_config: {order: start-first}}", &["not_yet:deploy.rollback_config"]),
+        ("deploy: {update_config: {order: start-first}}", &[]),
+        ("deploy: {rollback_config: {order: start-first}}", &[]),
         ("deploy: {replicas: }", &[]),
         ("deploy:", &[]),
     ]);

@@ -2,8 +2,6 @@
 
 use super::{Table, later, no, note, yes};
 
-const ROLL: &str = "how changes roll is not adjustable; remove it: replicas are replaced one at a time";
-
 /// `build`. Nothing is built: its keys are only checked for spelling.
 pub static BUILD: Table = Table {
     scope: "build",
@@ -46,10 +44,29 @@ pub static DEPLOY: Table = Table {
         yes("replicas"),
         yes("resources"),
         yes("restart_policy"),
-        later("rollback_config", ROLL),
-        later("update_config", ROLL),
+        yes("rollback_config"),
+        yes("update_config"),
     ],
 };
+
+/// `deploy.update_config` and `deploy.rollback_config`.
+pub static ROLLOUT: Table = Table {
+    scope: "deploy.update_config",
+    keys: &[
+        yes("delay"),
+        yes("failure_action"),
+        yes("max_failure_ratio"),
+        yes("monitor"),
+        yes("order"),
+        yes("parallelism"),
+    ],
+};
+
+/// One entry of `generic_resources`.
+pub static GENERIC_RESOURCE: Table = Table { scope: "generic_resources", keys: &[yes("discrete_resource_spec")] };
+
+/// Its `discrete_resource_spec`.
+pub static DISCRETE_RESOURCE: Table = Table { scope: "discrete_resource_spec", keys: &[yes("kind"), yes("value")] };
 
 /// `deploy.resources`.
 pub static RESOURCES: Table = Table { scope: "deploy.resources", keys: &[yes("limits"), yes("reservations")] };
@@ -60,12 +77,7 @@ pub static LIMITS: Table = Table { scope: "deploy.resources.limits", keys: &[yes
 /// `deploy.resources.reservations`.
 pub static RESERVATIONS: Table = Table {
     scope: "deploy.resources.reservations",
-    keys: &[
-        yes("cpus"),
-        yes("devices"),
-        later("generic_resources", "name the nodes that have them in jaco.yaml with `placement: hosts`"),
-        yes("memory"),
-    ],
+    keys: &[yes("cpus"), yes("devices"), yes("generic_resources"), yes("memory")],
 };
 
 /// One device request, of `gpus` or `deploy.resources.reservations.devices`.

@@ -335,7 +335,12 @@ async fn a_node_that_returns_during_its_drain_continues_the_drain() {
     for (timed_out, expected) in [(false, NodeState::Draining), (true, NodeState::DrainTimeout)] {
         let store = MemoryStore::new(TokioClock::start());
         let mut transaction = jaco_state::Transaction::new("test");
-        transaction.put(NodeStatus { id: NODE, state: NodeState::Joining, details: Default::default() });
+        transaction.put(NodeStatus {
+            id: NODE,
+            state: NodeState::Joining,
+            details: Default::default(),
+            short_silences: Default::default(),
+        });
         transaction.put(NodeOperation {
             node: NODE,
             kind: NodeOperationKind::Drain,

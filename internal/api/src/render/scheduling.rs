@@ -1,0 +1,70 @@
+//! Renders rollouts, jobs, and the explanation of a replica.
+
+use jaco_controlplane::Explanation;
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{Deployment, Job, JobRun, ReplicaDesired, Rollout, ServiceName, service_key};
+
+/// The latest rollout of each service. An aborted one comes before those of the way back.
+pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Rollout> {
+    let aborted = deployment.outcomes.last_abort.as_deref();
+    // Until the planner's next pass, the records still describe the aborted revision.
+    let is_current = move |rollout: &&Rollout| {
+        !rollout.is_open() || aborted.is_none_or(|aborted| aborted.target_revision != rollout.target_revision)
+    };
+    aborted.into_iter().chain(view.of_deployment::<Rollout>(&deployment.name).filter(is_current)).map(|rollout| {
+        v1::Rollout {
+            deployment: rollout.deployment.to_string(),
+            service: rollout.service.to_string(),
+            state: rollout.state.to_string(),
+            target_revision: rollout.target_revision,
+            step: rollout.step,
+            total: rollout.total,
+            reason: rollout.reason.clone(),
+            details: rollout.details.clone(),
+        }
+    })
+}
+
+pub(crate) fn jobs<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Job> {
+    view.jobs_of(deployment).into_iter().map(move |(name, spec): (&ServiceName, _)| {
+        let record = view.get::<Job>(&service_key(&deployment.name, name));
+        let (schedule, time_zone) = spec.schedule.clone().map(|schedule| (schedule.cron, schedule.time_zone)).unzip();
+        v1::Job {
+            deployment: deployment.name.to_string(),
+            name: name.to_string(),
+            pre_deploy: spec.pre_deploy,
+            schedule,
+            time_zone,
+            next_run_at_ms: record.and_then(|job| Some(job.timer.as_ref()?.due_at_ms)),
+            runs: record.into_iter().flat_map(|job| &job.runs).map(|record| run(view, record)).collect(),
+        }
+    })
+}
+
+fn run(view: &View, run: &JobRun) -> v1::JobRun {
+    v1::JobRun {
+        number: run.number,
+        replica_id: run.replica.to_string(),
+        trigger: run.trigger.to_string(),
+        revision: run.revision,
+        state: run.state.to_string(),
+        reason: run.reason.clone(),
+        created_at_ms: run.created_at_ms,
+        ended_at_ms: run.ended_at_ms,
+        host: view.get::<ReplicaDesired>(run.replica.as_str()).map(|replica| replica.hostname.to_string()),
+    }
+}
+
+pub(crate) fn explanation(explanation: Explanation) -> v1::ExplainResponse {
+    let others = explanation.others.into_iter().map(|(hostname, refusal)| {
+        let (reason, remedy) = refusal.map(|refusal| (refusal.reason, refusal.remedy)).unzip();
+        v1::NodeVerdict { hostname: hostname.into(), reason, remedy }
+    });
+    v1::ExplainResponse {
+        replica_id: explanation.replica.into(),
+        host: explanation.host.map(String::from),
+        reasons: explanation.reasons,
+        others: others.collect(),
+    }
+}

@@ -1,0 +1,86 @@
+//! Serves `Scheduler`.
+
+use jaco_controlplane::{RolloutCommand, SchedulerCommand, explain};
+use jaco_proto::v1::scheduler_server::Scheduler;
+use jaco_proto::{from_status, v1};
+use jaco_state::Commit;
+use jaco_types::{ErrorCode, UserError};
+use tonic::Request;
+
+use crate::Api;
+use crate::answer_stream::{Answer, answer};
+use crate::caller::{Identity, operator};
+use crate::deploy::request_id;
+
+impl Api {
+    async fn command(
+        &self,
+        command: SchedulerCommand,
+        caller: &Identity,
+        id: Option<v1::RequestId>,
+    ) -> Result<Commit, UserError> {
+        let id = self.current_view().await.and(request_id(id)).map_err(|status| from_status(&status))?;
+        command.commit(&*self.parts().store, &caller.requester(), id, self.parts().deployments.now_ms()).await
+    }
+}
+
+#[tonic::async_trait]
+impl Scheduler for Api {
+    async fn command_rollout(&self, request: Request<v1::CommandRolloutRequest>) -> Answer<v1::SchedulerResponse> {
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        answer(async {
+            let command = match request.command() {
+                v1::RolloutCommand::Pause => RolloutCommand::Pause,
+                v1::RolloutCommand::Resume => RolloutCommand::Resume,
+                v1::RolloutCommand::Abort => RolloutCommand::Abort,
+                v1::RolloutCommand::Unspecified => {
+                    return Err(UserError::new(
+                        ErrorCode::ValidationFailed,
+                        "the request names no command that this node knows",
+                    ));
+                }
+            };
+            let service = (!request.service.is_empty()).then(|| request.service.parse()).transpose()?;
+            self.command(
+                SchedulerCommand::Rollout(request.deployment.parse()?, service, command),
+                &caller,
+                request.request_id,
+            )
+            .await?;
+            Ok(v1::SchedulerResponse {})
+        })
+        .await
+    }
+
+    async fn run_job(&self, request: Request<v1::RunJobRequest>) -> Answer<v1::RunJobResponse> {
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        answer(async {
+            let commit = self
+                .command(
+                    SchedulerCommand::RunJob(request.deployment.parse()?, request.job.parse()?),
+                    &caller,
+                    request.request_id,
+                )
+                .await?;
+            let number = String::from_utf8_lossy(&commit.reply)
+                .parse()
+                .map_err(|error| UserError::internal("the number of the run cannot be read", error))?;
+            Ok(v1::RunJobResponse { number, index: commit.index })
+        })
+        .await
+    }
+
+    async fn cordon(&self, request: Request<v1::CordonRequest>) -> Answer<v1::SchedulerResponse> {
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        answer(async {
+            self.command(SchedulerCommand::Cordon(request.hostname.parse()?), &caller, request.request_id).await?;
+            Ok(v1::SchedulerResponse {})
+        })
+        .await
+    }
+
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
+        let view = self.view()?;
+        answer(async { explain(&view, &request.get_ref().target).map(crate::render::explanation) }).await
+    }
+}

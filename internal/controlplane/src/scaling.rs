@@ -1,0 +1,81 @@
+//! Runs the autoscaler and the rebalancer on the leader, with the measurements from the nodes' heartbeats.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_scheduler::{Autoscaler, Pressure, Rebalancer, ReplicaUsage, UNREACHABLE_AFTER, Usage};
+use jaco_state::{Leadership, ProposeError, Store, View, commit};
+use jaco_task::{LoopBody, TaskContext};
+use jaco_types::{NodeId, ReplicaDesired};
+use tokio::time::Instant;
+
+use crate::sessions::{NodeReport, SessionTable};
+
+/// Interval of the loop while a service is autoscaled. It is short, because requests for a sleeping service wait meanwhile.
+const BUSY_TICK: Duration = Duration::from_millis(500);
+/// A sample of pressure is stale after this many of its node's intervals.
+const STALE_INTERVALS: u64 = 3;
+
+/// The body of the loop.
+pub(crate) struct ScalingPass {
+    store: Arc<dyn Store>,
+    table: SessionTable,
+    /// The term in which the two below have gathered their memory.
+    term: u64,
+    autoscaler: Autoscaler,
+    rebalancer: Rebalancer,
+}
+
+impl ScalingPass {
+    pub(crate) fn new(store: Arc<dyn Store>, table: SessionTable) -> Self {
+        ScalingPass { store, table, term: 0, autoscaler: Autoscaler::default(), rebalancer: Rebalancer::default() }
+    }
+}
+
+impl LoopBody for ScalingPass {
+    type Error = ProposeError;
+
+    async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
+        let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
+        if std::mem::replace(&mut self.term, term) != term {
+            (self.autoscaler, self.rebalancer) = Default::default();
+        }
+        let (view, now) = (self.store.view(), self.table.now());
+        let usage = usage(&view, self.table.reports(), now);
+        let mut transactions = self.autoscaler.pass(&view, term, now, &usage);
+        transactions.extend(self.rebalancer.pass(&view, term, now, &usage));
+        if self.autoscaler.has_services() {
+            context.run_again_at(Instant::now() + BUSY_TICK);
+        }
+        for transaction in transactions {
+            commit(&self.store, transaction).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Adds up the reports of the nodes that are heard. A node is believed only about its own replicas.
+fn usage(view: &View, reports: BTreeMap<NodeId, NodeReport>, now: Duration) -> Usage {
+    let mut usage = Usage::default();
+    for (node, report) in reports {
+        let stale_after = Duration::from_millis(report.hello.pressure_interval_ms.saturating_mul(STALE_INTERVALS));
+        let fresh = report.pressure.filter(|(.., at)| now.saturating_sub(*at) <= stale_after);
+        usage.nodes.extend(fresh.map(|(cpu, memory, _)| (node, Pressure { cpu, memory })));
+        let Some(demand) = report.demand.filter(|_| now.saturating_sub(report.heard) < UNREACHABLE_AFTER) else {
+            continue;
+        };
+        for (id, used) in demand.replicas {
+            let own = view.get::<ReplicaDesired>(&id).filter(|replica| replica.node == node);
+            usage.replicas.extend(own.map(|replica| {
+                (replica.id.clone(), ReplicaUsage { nano_cpus: used.nano_cpus, memory: used.memory_bytes })
+            }));
+        }
+        for (service, requests) in demand.services {
+            let sum = usage.requests.entry(service).or_default();
+            sum.per_second += requests.per_second.max(0.0);
+            sum.in_flight = sum.in_flight.saturating_add(requests.in_flight);
+        }
+    }
+    usage
+}

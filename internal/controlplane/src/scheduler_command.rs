@@ -1,0 +1,54 @@
+//! Commits the commands by which operators steer rollouts, jobs and placement.
+
+use jaco_scheduler::intent::{self, RolloutCommand};
+use jaco_state::{Commit, RequestId, Retry, Store, UpdateError, View, update};
+use jaco_types::{DeploymentName, Hostname, Requester, ServiceName, UserError};
+
+/// A command for the scheduler.
+#[derive(Debug, Clone)]
+pub enum SchedulerCommand {
+    /// See [`intent::command_rollouts`].
+    Rollout(DeploymentName, Option<ServiceName>, RolloutCommand),
+    /// See [`intent::run_job`].
+    RunJob(DeploymentName, ServiceName),
+    /// See [`intent::cordon`].
+    Cordon(Hostname),
+}
+
+impl SchedulerCommand {
+    /// Commits the command. A repeated request gets the commit of its first try.
+    pub async fn commit(
+        &self,
+        store: &dyn Store,
+        by: &Requester,
+        request: Option<RequestId>,
+        now_ms: u64,
+    ) -> Result<Commit, UserError> {
+        let plan = |view: &View| {
+            let mut transaction = match self {
+                SchedulerCommand::Rollout(deployment, service, command) => {
+                    intent::command_rollouts(view, deployment, service.as_ref(), *command, by)
+                }
+                SchedulerCommand::RunJob(deployment, job) => intent::run_job(view, deployment, job, by, now_ms),
+                SchedulerCommand::Cordon(hostname) => intent::cordon(view, hostname, &by.identity),
+            }?;
+            transaction.request_id = request;
+            Ok(Some(transaction))
+        };
+        commit_once(store, request, plan).await
+    }
+}
+
+/// Proposes the transaction that `plan` computes, until it is committed or refused for good.
+pub(crate) async fn commit_once(
+    store: &dyn Store,
+    request: Option<RequestId>,
+    plan: impl Fn(&View) -> Result<Option<jaco_state::Transaction>, UserError>,
+) -> Result<Commit, UserError> {
+    match update(store, Retry::default(), plan).await {
+        Ok(commit) => commit.ok_or_else(|| UserError::internal("nothing was proposed", "the decision was empty")),
+        // The request may have been committed already, which makes a repeat impossible. Then that commit is the answer.
+        Err(UpdateError::Plan(refusal)) => request.and_then(|id| store.view().commit_of(&id)).ok_or(refusal),
+        Err(error) => Err(error.into_user_error()),
+    }
+}

@@ -1,0 +1,50 @@
+//! Reads the limits and the usage of a node that is itself a container, from the root of its cgroup v2 tree.
+//!
+//! `/proc` would show the whole machine there. The root of a real machine has no limits, so both functions return `None` on one.
+
+use std::path::Path;
+
+fn number(text: &str, key: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.parse().ok())
+}
+
+fn read(root: &Path, file: &str) -> Option<String> {
+    std::fs::read_to_string(root.join(file)).ok()
+}
+
+/// The limit in cores, and the processor time so far in microseconds.
+pub(super) fn cpu(root: &Path) -> Option<(f64, u64)> {
+    let limit = read(root, "cpu.max")?;
+    let (quota, period) = limit.trim().split_once(' ')?;
+    Some((quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?, number(&read(root, "cpu.stat")?, "usage_usec")?))
+}
+
+/// The limit in bytes, and the share of it that the kernel cannot simply take back.
+pub(super) fn memory(root: &Path) -> Option<(u64, f64)> {
+    let limit: u64 = read(root, "memory.max")?.trim().parse().ok()?;
+    let current: u64 = read(root, "memory.current")?.trim().parse().ok()?;
+    let used = current.saturating_sub(number(&read(root, "memory.stat")?, "inactive_file")?);
+    Some((limit, used as f64 / limit.max(1) as f64))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_cgroup_with_limits_counts() {
+        let root = tempfile::tempdir().unwrap();
+        let write = |files: &[(&str, &str)]| {
+            files.iter().for_each(|(name, text)| std::fs::write(root.path().join(name), text).unwrap())
+        };
+        write(&[
+            ("cpu.stat", "usage_usec 42\n"),
+            ("memory.current", "700\n"),
+            ("memory.stat", "file 300\ninactive_file 200\n"),
+        ]);
+        write(&[("cpu.max", "max 100000\n"), ("memory.max", "max\n")]);
+        assert_eq!((cpu(root.path()), memory(root.path())), (None, None));
+        write(&[("cpu.max", "150000 100000\n"), ("memory.max", "1000\n")]);
+        assert_eq!((cpu(root.path()), memory(root.path())), (Some((1.5, 42)), Some((1000, 0.5))));
+    }
+}

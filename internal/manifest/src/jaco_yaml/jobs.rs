@@ -1,0 +1,98 @@
+//! Reads the `jobs` of `jaco.yaml`.
+
+use std::time::Duration;
+
+use jaco_types::{Concurrency, JobSpec, Schedule, ScheduleError, ServiceName};
+
+use super::key;
+use crate::reading::keys::Table;
+use crate::reading::read;
+use crate::reading::report::{Field, FieldPosition, Report};
+
+/// Maximum number of jobs of a deployment.
+const MAX_JOBS: usize = 64;
+/// A hung migration must not hold a release for ever.
+const PRE_DEPLOY_DEADLINE: Duration = Duration::from_hours(1);
+/// Schedules are checked from the year 4970 on. The search for a next time ends in 5000, so one that never fires is found out quickly.
+const CHECKED_FROM_MS: u64 = 94_670_000_000_000;
+
+/// One entry of `jobs`.
+#[derive(Debug, Clone)]
+pub(crate) struct JobEntry {
+    pub(crate) name: ServiceName,
+    /// The command in place of the service's.
+    pub(crate) command: Option<Vec<String>>,
+    pub(crate) spec: JobSpec,
+    pub(crate) spot: FieldPosition,
+}
+
+static JOB: Table = Table {
+    scope: "jaco.jobs",
+    keys: &[
+        key("name"),
+        key("service"),
+        key("command"),
+        key("pre_deploy"),
+        key("schedule"),
+        key("time_zone"),
+        key("concurrency"),
+        key("deadline"),
+        key("history"),
+    ],
+};
+
+pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Vec<JobEntry> {
+    let items = report.items(field);
+    if items.len() > MAX_JOBS {
+        report.too_large(field, "jobs", MAX_JOBS);
+    }
+    items.iter().take(MAX_JOBS).filter_map(|item| job(report, item)).collect()
+}
+
+fn job(report: &mut Report<'_>, field: &Field<'_>) -> Option<JobEntry> {
+    let (mut name, mut command, mut cron, mut zone, mut spec) = (None, None, None, None, JobSpec::default());
+    for (key, value) in report.keyed(field, &JOB) {
+        match key {
+            "name" => name = read::service_name(report, &value),
+            "service" => spec.copy_of = read::service_name(report, &value),
+            "command" => command = read::command(report, &value),
+            "pre_deploy" => spec.pre_deploy = read::boolean(report, &value).unwrap_or_default(),
+            "schedule" => cron = Some(value),
+            "time_zone" => zone = Some(value),
+            "deadline" => spec.deadline = read::long_duration(report, &value),
+            "history" => {
+                spec.history = read::integer(report, &value, 1, JobSpec::MAX_HISTORY.into())
+                    .map_or(spec.history, |count| count as u32)
+            }
+            _ => {
+                spec.concurrency = match read::word(report, &value, &["forbid", "allow", "replace"]) {
+                    Some("allow") => Concurrency::Allow,
+                    Some("replace") => Concurrency::Replace,
+                    Some(_) | None => Concurrency::Forbid,
+                }
+            }
+        }
+    }
+    let problems = [
+        (name.is_none(), "the job has no valid `name`"),
+        (
+            spec.pre_deploy && (cron.is_some() || spec.concurrency != Concurrency::Forbid),
+            "a `pre_deploy` job has no `schedule` and no `concurrency`",
+        ),
+        (zone.is_some() && cron.is_none(), "`time_zone` needs a `schedule`"),
+        (spec.copy_of.is_some() && command.is_none(), "a job with `service` needs a `command`"),
+    ];
+    problems.into_iter().filter(|(applies, _)| *applies).for_each(|(_, text)| report.invalid(field, text));
+    spec.schedule = cron.and_then(|cron| schedule(report, &cron, zone.as_ref()));
+    spec.deadline = spec.deadline.or(spec.pre_deploy.then_some(PRE_DEPLOY_DEADLINE));
+    Some(JobEntry { name: name?, command, spec, spot: field.spot() })
+}
+
+fn schedule(report: &mut Report<'_>, cron: &Field<'_>, zone: Option<&Field<'_>>) -> Option<Schedule> {
+    let time_zone = zone.and_then(|zone| read::text(report, zone)).unwrap_or_else(|| "UTC".to_owned());
+    let schedule = Schedule { cron: read::text(report, cron)?, time_zone };
+    if let Err(error) = schedule.next_after(CHECKED_FROM_MS) {
+        report.invalid(zone.filter(|_| error == ScheduleError::TimeZone).unwrap_or(cron), error.to_string());
+    }
+    Some(schedule)
+}

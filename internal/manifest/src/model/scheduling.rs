@@ -1,0 +1,176 @@
+//! Adds jobs to the finished services, finds their placeholders, and checks that their autoscaling and rollout settings can work.
+
+use std::collections::BTreeMap;
+
+use jaco_types::{
+    ErrorCode, HealthTest, Healthcheck, Mount, NetworkMode, Placeholder, Placement, ReplaceOrder, RestartMode,
+    RouteTls, ServiceName, ServiceSpec, Templates, VolumeName, VolumeSpec,
+};
+
+use crate::jaco_yaml::{JacoFile, JobEntry};
+use crate::reading::report::{FieldPosition, Report};
+
+/// The services, each with the position for its remarks.
+pub(super) type Services = BTreeMap<ServiceName, (ServiceSpec, FieldPosition)>;
+
+pub(super) fn complete(
+    report: &mut Report<'_>,
+    jaco: &JacoFile,
+    volumes: &BTreeMap<VolumeName, VolumeSpec>,
+    services: &mut Services,
+) {
+    for entry in &jaco.jobs {
+        add_job(report, jaco, entry, services);
+    }
+    for (name, (service, spot)) in services {
+        report.set_service(Some(name.as_str()));
+        let problems = [
+            find_templates(name, service, volumes),
+            autoscale_problem(jaco, name, service),
+            follow_jobs(jaco, service),
+        ];
+        problems.into_iter().flatten().for_each(|problem| report.invalid(&*spot, problem));
+        let asks_for_overlap =
+            [service.update_config.order, service.rollback_config.order].contains(&Some(ReplaceOrder::StartFirst));
+        if let Some(reason) = service.overlap_obstacle().filter(|_| asks_for_overlap) {
+            report.warn("order.start_first", &*spot, format!("`order: start-first` has no effect, because {reason}"));
+        } else if asks_for_overlap && service.is_stateful() {
+            report.note(
+                "order.shared_data",
+                &*spot,
+                "with `order: start-first` the old and the new container write to the same volumes at once",
+            );
+        }
+    }
+    report.set_service(None);
+}
+
+fn first_problem<const N: usize>(rules: [(bool, &'static str); N]) -> Option<&'static str> {
+    rules.into_iter().find_map(|(is_broken, text)| is_broken.then_some(text))
+}
+
+fn add_job(report: &mut Report<'_>, jaco: &JacoFile, entry: &JobEntry, services: &mut Services) {
+    let source = entry.spec.copy_of.as_ref().unwrap_or(&entry.name);
+    let Some((service, _)) = services.get(source) else {
+        let text = format!(
+            "the compose file has no service `{source}`, or its profile is not active; `service` names the one whose settings the job takes"
+        );
+        return report.error(ErrorCode::UnknownService, &entry.spot, text);
+    };
+    let container = &service.container;
+    let has_companion = !container.volumes_from.is_empty()
+        || matches!(container.network_mode, NetworkMode::Service(_))
+        || [&container.ipc, &container.pid].into_iter().flatten().any(|mode| mode.starts_with("service:"));
+    let is_taken =
+        services.get(&entry.name).is_some_and(|(taken, _)| taken.job.is_some() || entry.spec.copy_of.is_some());
+    let is_served = jaco.routes.iter().any(|route| route.spec.service == entry.name)
+        || (entry.spec.copy_of.is_none() && !service.ports.is_empty());
+    match first_problem([
+        (is_taken, "another job or a service has this name; give the job one of its own"),
+        (
+            is_served,
+            "a job has no routes and no published ports; to run a command beside a service, name that under `service`",
+        ),
+        (
+            has_companion || service.exclusive,
+            "a job cannot be exclusive, or share the namespaces or mounts of another service",
+        ),
+    ]) {
+        Some(problem) => report.invalid(&entry.spot, problem),
+        None => {
+            services.insert(entry.name.clone(), (as_job(service.clone(), entry), entry.spot.clone()));
+        }
+    }
+}
+
+/// The settings of a service without those that only a lasting container can have.
+fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
+    let container = &mut service.container;
+    container.command = entry.command.clone().or(container.command.take());
+    container.healthcheck = Some(Healthcheck { test: HealthTest::None, ..Healthcheck::default() });
+    // A host name or an alias would make the run answer to the name of the service.
+    (container.container_name, container.hostname, container.hooks) = Default::default();
+    container.networks.values_mut().for_each(|network| (network.ipv4_address, network.aliases) = Default::default());
+    (service.replicas, service.ports, service.autoscale, service.update_config, service.rollback_config) =
+        Default::default();
+    service.depends_on.remove(&entry.name);
+    let placement = if service.placement == Placement::Global { Placement::Spread } else { service.placement };
+    ServiceSpec { placement, restart: RestartMode::No, job: Some(entry.spec.clone()), ..service }
+}
+
+/// Changed services wait for the `pre_deploy` jobs anyway, so `depends_on` only orders those jobs among each other.
+fn follow_jobs(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static str> {
+    let awaited: Vec<&JobEntry> = jaco.jobs.iter().filter(|job| service.depends_on.contains_key(&job.name)).collect();
+    service.depends_on.retain(|name, _| service.job.is_some() || !awaited.iter().any(|job| job.name == *name));
+    first_problem([(
+        awaited.iter().any(|job| !job.spec.pre_deploy),
+        "it depends on a job, and only a job with `pre_deploy` can be waited for",
+    )])
+}
+
+fn autoscale_problem(jaco: &JacoFile, name: &ServiceName, service: &ServiceSpec) -> Option<&'static str> {
+    let settings = service.autoscale?;
+    let routes = || jaco.routes.iter().map(|route| &route.spec);
+    let has_route = routes().any(|route| route.service == *name && route.tls != RouteTls::Passthrough);
+    let has_uncounted_traffic = !service.ports.is_empty()
+        || routes().any(|route| route.service == *name && route.tls == RouteTls::Passthrough)
+        || routes().any(|route| route.options.forward_auth.as_ref().is_some_and(|auth| auth.service == *name));
+    first_problem([
+        (service.placement == Placement::Global, "a global service cannot have `autoscale`"),
+        (
+            settings.memory.is_some() && service.container.resources.expected_memory().is_none(),
+            "`autoscale.memory` is a share of the memory reservation or limit; give the service one",
+        ),
+        (
+            !has_route && (settings.min == 0 || settings.requests_per_second.is_some()),
+            "`min: 0` and `requests_per_second` need an HTTP route to the service, where requests are counted",
+        ),
+        (
+            has_uncounted_traffic && settings.min == 0,
+            "`min: 0` is not possible: published ports, passthrough and forward_auth do not wake a service",
+        ),
+    ])
+}
+
+/// Sets [`ServiceSpec::templates`], and returns the problem of the placeholders if they have one.
+fn find_templates(
+    name: &ServiceName,
+    service: &mut ServiceSpec,
+    volumes: &BTreeMap<VolumeName, VolumeSpec>,
+) -> Option<&'static str> {
+    let kinds = |text: &str| Placeholder::find(text).map(|(_, placeholder)| placeholder).collect::<Vec<_>>();
+    let container = &mut service.container;
+    let in_names: Vec<Placeholder> =
+        container.volumes().filter_map(|key| volumes.get(key)?.literal_name.as_deref()).flat_map(kinds).collect();
+    let all: Vec<Placeholder> =
+        container.template_texts().flat_map(|text| kinds(text)).chain(in_names.clone()).collect();
+    let paths = container.mounts.iter().filter_map(|mount| match mount {
+        Mount::Bind { source, .. } => Some(source),
+        Mount::Volume { subpath, .. } => subpath.as_ref(),
+        Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
+    });
+    let in_paths: Vec<Placeholder> =
+        paths.chain(&container.hostname).flat_map(|text| kinds(text)).chain(in_names).collect();
+    let has_peers = all.contains(&Placeholder::Peers);
+    service.templates = (!all.is_empty()).then_some(if has_peers { Templates::Peers } else { Templates::Identity });
+    first_problem([
+        (all.len() > Templates::MAX_PLACEHOLDERS, "a service has 128 placeholders at most"),
+        // An empty list of peers, or a name of dots, could make `..` of a part of a path.
+        (
+            in_paths.contains(&Placeholder::Peers),
+            "`.Replica.Peers` cannot be in a path, a host name or the name of a volume",
+        ),
+        (
+            !all.is_empty() && name.as_str().trim_matches('.').is_empty(),
+            "a service with placeholders needs a name with more than dots",
+        ),
+        (
+            container.project_mounts().any(|mount| Placeholder::is_in(&mount.source)),
+            "a path of the project cannot have placeholders; use a volume whose `name` has them",
+        ),
+        (
+            has_peers && (service.autoscale.is_some() || service.placement == Placement::Global),
+            "`.Replica.Peers` needs a fixed number of replicas; the name of the service resolves to all of them",
+        ),
+    ])
+}

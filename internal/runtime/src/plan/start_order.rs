@@ -1,0 +1,75 @@
+//! Keeps the order of `depends_on` when containers start again after a reboot or a restart of the engine. Pure.
+//!
+//! The leader orders only the first start, and after a reboot there may be no leader. Every wait has a limit, because a service that ran
+//! before must come back even if its dependency does not.
+
+use jaco_types::{DependencyCondition, NodeStatus, ReplicaDesired, ReplicaObserved, ServiceName};
+
+use super::{Facts, FinalState, Memory, Wanted, World, is_serving, split};
+use crate::engine::Container;
+
+/// Longest wait for any dependency.
+const LIMIT_MS: u64 = 120_000;
+/// Longest wait for a leader, without which nothing is known about other nodes.
+const LEADER_LIMIT_MS: u64 = 20_000;
+/// After a power cut of all nodes the store still shows containers as running. Within this time their nodes report, or count as silent.
+const STALE_REPORTS_MS: u64 = 6_000;
+/// How often a waiting replica checks these limits.
+pub(super) const CHECK_MS: u64 = 500;
+
+/// A container that was found stopped when the daemon or the engine came back. Times are monotonic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Interruption {
+    found_at: u64,
+    /// When the store had caught up with a leader.
+    caught_up_at: Option<u64>,
+}
+
+impl Interruption {
+    /// The interruption of a replica with this container, given the one of the last plan.
+    pub(super) fn follow(before: Option<Self>, container: Option<&Container>, facts: &Facts<'_>) -> Option<Self> {
+        container.filter(|container| !container.is_up() && container.started_at_ms.is_some())?;
+        let now = facts.now.mono_ms;
+        let found = if facts.watched { before? } else { Interruption { found_at: now, caught_up_at: None } };
+        Some(Interruption { caught_up_at: found.caught_up_at.or(facts.caught_up.then_some(now)), ..found })
+    }
+}
+
+/// The dependencies that an interrupted replica still waits for.
+pub(super) fn awaited(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -> Vec<ServiceName> {
+    let now = world.facts.now.mono_ms;
+    let Some(interruption) = memory.interruption.filter(|found| now < found.found_at + LIMIT_MS) else {
+        return Vec::new();
+    };
+    let view = world.records.view;
+    let meets = |replica: &ReplicaDesired, condition: DependencyCondition| match interruption.caught_up_at {
+        _ if replica.node == world.records.node => is_ready_here(world, replica),
+        None => now >= interruption.found_at + LEADER_LIMIT_MS,
+        Some(caught_up_at) => {
+            now >= caught_up_at + STALE_REPORTS_MS
+                && view.get::<NodeStatus>(&replica.node.to_string()).is_some_and(|status| !status.is_silent())
+                && view
+                    .get::<ReplicaObserved>(replica.id.as_str())
+                    .is_some_and(|observed| condition.is_met_by(observed.state))
+        }
+    };
+    // Work that was completed before the first start is not done again.
+    let dependencies = wanted
+        .service
+        .depends_on
+        .iter()
+        .filter(|(_, dependency)| dependency.required && dependency.condition != DependencyCondition::Completed);
+    let unmet = dependencies.filter(|(name, dependency)| {
+        let mut replicas = view
+            .replicas_of(&wanted.desired.deployment)
+            .filter(|replica| replica.service == **name && !replica.is_run())
+            .peekable();
+        replicas.peek().is_some() && !replicas.any(|replica| meets(replica, dependency.condition))
+    });
+    unmet.map(|(name, _)| name.clone()).collect()
+}
+
+fn is_ready_here(world: &World<'_>, replica: &ReplicaDesired) -> bool {
+    split(world, &replica.id).current.is_some_and(|container| is_serving(container, world.facts.now))
+        || world.memory.get(&replica.id).is_some_and(|memory| memory.final_state == Some(FinalState::Completed))
+}

@@ -1,0 +1,76 @@
+//! Judges the trial of a replica's new container during a rollout. Pure.
+
+use std::time::Duration;
+
+use jaco_types::{ErrorCode, HealthTest, ReplicaState, ServiceSpec, TrialState};
+
+use super::completion::milliseconds;
+use super::{FinalState, Memory, SUSTAINED_MS, Wanted, World, is_serving};
+use crate::engine::Container;
+
+/// Failed pulls, creations or starts in a row that fail a trial. One may be a hiccup of the registry.
+const FAILED_STEPS: u32 = 3;
+/// Least time from a container's start until its health check must pass.
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
+/// Added to the time that a slower health check needs.
+const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
+/// The engine's defaults for a health check.
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
+const DEFAULT_RETRIES: u32 = 3;
+
+/// A trial that has not passed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Verdict {
+    pub(super) state: TrialState,
+    /// Milliseconds until time alone changes the verdict.
+    pub(super) changes_in_ms: Option<u64>,
+}
+
+/// `None` when the replica has no trial, or has passed it.
+pub(super) fn judge(
+    world: &World<'_>,
+    wanted: &Wanted<'_>,
+    memory: &Memory,
+    current: Option<&Container>,
+) -> Option<Verdict> {
+    let trial = wanted.desired.trial.filter(|_| memory.final_state != Some(FinalState::Completed))?;
+    let now = world.facts.now;
+    // A time in the future means that the clock was set back. The trial must not last until the clock has caught up.
+    let left = |since_ms: u64, length_ms: u64| length_ms.saturating_sub(now.wall_ms.abs_diff(since_ms));
+    let is_own_problem = memory
+        .problem
+        .as_ref()
+        .is_some_and(|problem| problem.state == ReplicaState::Failed || problem.code == ErrorCode::ImagePullFailed);
+    let has_failed = memory.failures > 0 || (is_own_problem && memory.failed_steps >= FAILED_STEPS);
+    let state = if has_failed { TrialState::Failed } else { TrialState::Open };
+    let Some(current) = current.filter(|current| current.is_up()) else {
+        return Some(Verdict { state, changes_in_ms: None });
+    };
+    if is_serving(current, now) {
+        let default = if current.health.is_some() { Duration::ZERO } else { world.facts.default_monitor };
+        let monitor_ms = milliseconds(trial.monitor.unwrap_or(default)).max(if has_failed { SUSTAINED_MS } else { 0 });
+        let left_ms = left(memory.running_since.as_ref().map_or(now.wall_ms, |(_, since)| *since), monitor_ms);
+        return (left_ms > 0).then_some(Verdict { state, changes_in_ms: Some(left_ms) });
+    }
+    Some(
+        match current
+            .started_at_ms
+            .zip(step_timeout(wanted.service))
+            .map(|(started, timeout)| left(started, milliseconds(timeout)))
+        {
+            Some(0) => Verdict { state: TrialState::Failed, changes_in_ms: None },
+            changes_in_ms => Verdict { state, changes_in_ms },
+        },
+    )
+}
+
+/// `None` for a health check of the image, whose times the spec does not have. The engine's own verdict ends that trial.
+fn step_timeout(service: &ServiceSpec) -> Option<Duration> {
+    let check = service
+        .container
+        .healthcheck
+        .as_ref()
+        .filter(|check| matches!(check.test, HealthTest::Command(_) | HealthTest::Shell(_)))?;
+    let tries = check.interval.unwrap_or(DEFAULT_INTERVAL).saturating_mul(check.retries.unwrap_or(DEFAULT_RETRIES));
+    Some(tries.saturating_add(check.start_period.unwrap_or_default()).saturating_add(TIMEOUT_MARGIN).max(STEP_TIMEOUT))
+}

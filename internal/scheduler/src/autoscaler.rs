@@ -1,0 +1,165 @@
+//! Chooses the number of replicas of autoscaled services from the usage that nodes report. Pure.
+//!
+//! A number changes only when every measurement of a whole window has asked for that, and only as far as all of them agree. The windows are
+//! in the leader's memory, so a new leader waits a full window. A request for a sleeping service does not wait for any window.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jaco_state::{Transaction, View};
+use jaco_types::{Autoscale, Deployment, ReplicaRole, ReplicaState, Rollout, ServiceName, ServiceSpec, service_key};
+
+use crate::service::observed;
+use crate::usage::Usage;
+
+/// Replicas are added above 110 % of a target, and removed when the rest would stay below 90 %.
+const TOLERANCE: f64 = 0.1;
+
+/// The autoscaler of one term.
+#[derive(Debug, Default)]
+pub struct Autoscaler {
+    trends: BTreeMap<String, Trend>,
+}
+
+/// An unbroken row of measurements that asked for more replicas, for fewer, or for no change.
+#[derive(Debug, Clone, Copy)]
+struct Trend {
+    from: u32,
+    /// Of the numbers asked for, the nearest to `from`.
+    to: u32,
+    since: Duration,
+}
+
+impl Trend {
+    fn continued(before: Option<&Trend>, from: u32, to: u32, now: Duration) -> Trend {
+        match before.filter(|before| before.from == from && before.to.cmp(&from) == to.cmp(&from)) {
+            Some(before) => Trend { to: std::cmp::min_by_key(before.to, to, |to| to.abs_diff(from)), ..*before },
+            None => Trend { from, to, since: now },
+        }
+    }
+
+    fn is_due(self, settings: Autoscale, now: Duration) -> bool {
+        let has_lasted = |window_ms| now.saturating_sub(self.since) >= Duration::from_millis(window_ms);
+        match self.to.cmp(&self.from) {
+            Ordering::Greater => self.from == 0 || has_lasted(settings.scale_up_after_ms),
+            Ordering::Less => has_lasted(settings.scale_down_after_ms),
+            Ordering::Equal => false,
+        }
+    }
+}
+
+impl Autoscaler {
+    /// Whether the last pass found an autoscaled service.
+    pub fn has_services(&self) -> bool {
+        !self.trends.is_empty()
+    }
+
+    /// Returns the changes that are due at `now`, on the leader's monotonic clock.
+    pub fn pass(&mut self, view: &View, term: u64, now: Duration, usage: &Usage) -> Vec<Transaction> {
+        let (before, mut transactions) = (std::mem::take(&mut self.trends), Vec::new());
+        for deployment in view.list::<Deployment>() {
+            let mut due = Vec::new();
+            for (name, service) in view.active_spec(&deployment.name).into_iter().flat_map(|spec| &spec.services) {
+                let Some(settings) = service.autoscaling() else { continue };
+                let (key, current) = (service_key(&deployment.name, name), deployment.replicas_of(name, service));
+                let (wanted, reason) =
+                    Demand::of(view, deployment, name, usage).recommendation(service, settings, current);
+                let trend = Trend::continued(before.get(&key), current, wanted, now);
+                due.extend(trend.is_due(settings, now).then_some((name, trend, reason)));
+                self.trends.insert(key, trend);
+            }
+            transactions.extend((!due.is_empty()).then(|| scale(view, term, deployment, due)));
+        }
+        transactions
+    }
+}
+
+fn scale(view: &View, term: u64, deployment: &Deployment, due: Vec<(&ServiceName, Trend, String)>) -> Transaction {
+    let (mut transaction, mut scaled) = (crate::draft::begin(view, term, &deployment.name), deployment.clone());
+    for (name, Trend { from, to, .. }, reason) in due {
+        scaled.autoscaled.insert(name.clone(), to);
+        let subject = [("deployment", deployment.name.to_string()), ("service", name.to_string())];
+        transaction.audit(
+            "autoscale",
+            subject.into_iter().chain([("from", from.to_string()), ("to", to.to_string()), ("reason", reason)]),
+        );
+    }
+    transaction.put(scaled);
+    transaction
+}
+
+/// The load of a whole service.
+#[derive(Debug, Default)]
+struct Demand {
+    nano_cpus: f64,
+    memory: f64,
+    requests_per_second: f64,
+    has_requests: bool,
+    /// The number below which the service must not shrink now, whatever its load.
+    floor: u32,
+}
+
+impl Demand {
+    fn of(view: &View, deployment: &Deployment, name: &ServiceName, usage: &Usage) -> Self {
+        let key = service_key(&deployment.name, name);
+        let requests = usage.requests.get(&key).copied().unwrap_or_default();
+        let mut demand = Demand {
+            requests_per_second: requests.per_second,
+            has_requests: requests.per_second > 0.0 || requests.in_flight > 0,
+            ..Demand::default()
+        };
+        let mut is_uncertain = view.get::<Rollout>(&key).is_some_and(Rollout::is_open);
+        for replica in view
+            .replicas_of(&deployment.name)
+            .filter(|replica| replica.service == *name && replica.role == ReplicaRole::Current)
+        {
+            let seen = observed(view, replica);
+            match usage.replicas.get(&replica.id) {
+                Some(used) => {
+                    (demand.nano_cpus, demand.memory) =
+                        (demand.nano_cpus + used.nano_cpus as f64, demand.memory + used.memory as f64)
+                }
+                // A missing measurement is no proof of idleness.
+                None => is_uncertain |= seen.is_none_or(|seen| seen.state != ReplicaState::Failed),
+            }
+            // Anonymous volumes would be deleted with their replica.
+            if seen.is_some_and(|seen| seen.has_anonymous_volumes) {
+                demand.floor = demand.floor.max(replica.index.number().unwrap_or(0) + 1);
+            }
+        }
+        Demand { floor: if is_uncertain { u32::MAX } else { demand.floor }, ..demand }
+    }
+
+    /// The number of replicas for this load, and the reason.
+    fn recommendation(&self, service: &ServiceSpec, settings: Autoscale, current: u32) -> (u32, String) {
+        let resources = &service.container.resources;
+        let share = |percent: u32, whole: u64| whole as f64 * f64::from(percent) / 100.0;
+        let targets = [
+            ("cpu", self.nano_cpus, settings.cpu.map(|percent| share(percent, resources.expected_nano_cpus()))),
+            (
+                "memory",
+                self.memory,
+                settings.memory.zip(resources.expected_memory()).map(|(percent, whole)| share(percent, whole)),
+            ),
+            ("requests_per_second", self.requests_per_second, settings.requests_per_second.map(f64::from)),
+        ];
+        // `exact` is the fractional number of replicas at which the tightest target is just met.
+        let needs = targets.into_iter().filter_map(|(name, used, target)| Some((name, used / target?)));
+        let (target, exact) = needs.max_by(|a, b| a.1.total_cmp(&b.1)).unwrap_or(("load", 0.0));
+        let by_load = if exact > f64::from(current) * (1.0 + TOLERANCE) {
+            exact.ceil() as u32
+        } else {
+            current.min((exact / (1.0 - TOLERANCE)).ceil() as u32)
+        };
+        let (wanted, reason) = match (current, self.has_requests) {
+            (0, true) => (1, "a request has arrived".to_owned()),
+            (_, false) if settings.min == 0 && by_load <= 1 => (0, "no requests".to_owned()),
+            _ => (
+                by_load.max(1),
+                format!("{target} at {:.0} % of its target", exact * 100.0 / f64::from(current.max(1))),
+            ),
+        };
+        (wanted.max(self.floor.min(current)).max(settings.min).min(settings.max), reason)
+    }
+}

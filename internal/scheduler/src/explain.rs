@@ -1,0 +1,239 @@
+//! Answers questions about placement from a view alone, so that any node can: why a replica is where it is, what an apply would place, and
+//! which replicas a drain leaves behind.
+
+use std::collections::BTreeMap;
+
+use jaco_state::{View, Write};
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentSpec, Entity, ErrorCode, Hostname, NodeId, Placement, ReplicaDesired,
+    ReplicaId, ReplicaIndex, ReplicaRole, Reschedule, ServiceName, UserError,
+};
+
+use crate::cluster::{Cluster, may_move};
+use crate::dependencies::{companions, planning_order};
+use crate::deployment::{Pass, plan_deployment};
+use crate::facts::Facts;
+use crate::placement::BoundBy;
+use crate::refusal::{PlacementRequest, Refusal};
+use crate::ties::Ties;
+
+/// The replicas of one deployment with their ties.
+pub(crate) struct Survey<'a> {
+    spec: &'a DeploymentSpec,
+    replicas: Vec<&'a ReplicaDesired>,
+    pub(crate) ties: BTreeMap<&'a ServiceName, Ties<'a>>,
+}
+
+impl<'a> Survey<'a> {
+    pub(crate) fn of(view: &'a View, cluster: &Cluster<'_>, deployment: &DeploymentName) -> Option<Self> {
+        let spec = view.active_spec(deployment)?;
+        let replicas: Vec<_> =
+            view.replicas_of(&spec.name).filter(|replica| replica.role == ReplicaRole::Current).collect();
+        Some(Survey { spec, ties: Ties::of_services(view, cluster, spec, &replicas), replicas })
+    }
+
+    pub(crate) fn request(&self, name: &ServiceName, index: &ReplicaIndex) -> Option<PlacementRequest<'_>> {
+        let (service, ties) = self.spec.services.get(name).zip(self.ties.get(name))?;
+        let mut counts = BTreeMap::new();
+        self.replicas
+            .iter()
+            .filter(|replica| replica.service == *name)
+            .for_each(|replica| *counts.entry(replica.node).or_default() += 1);
+        Some(PlacementRequest {
+            service,
+            excluded: &ties.excluded,
+            bound: ties.bound(index.number().unwrap_or(0)),
+            counts,
+        })
+    }
+
+    /// The replica whose namespaces or volumes this one shares.
+    fn companion(&self, name: &ServiceName, index: &ReplicaIndex) -> Option<&'a ReplicaDesired> {
+        companions(self.spec.services.get(name)?).iter().find_map(|companion| {
+            let number = index.number()?.checked_rem(self.spec.services.get(companion)?.replicas)?;
+            self.replicas
+                .iter()
+                .copied()
+                .find(|replica| replica.service == *companion && replica.index.number() == Some(number))
+        })
+    }
+}
+
+/// Why a replica is on its node, or on none.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Explanation {
+    /// The replica.
+    pub replica: ReplicaId,
+    /// Its node.
+    pub host: Option<Hostname>,
+    /// The reasons for that node, as sentences.
+    pub reasons: Vec<String>,
+    /// Every other node, with its refusal if it has one.
+    pub others: Vec<(Hostname, Option<Refusal>)>,
+}
+
+/// Finds a replica that the manifests ask for. `deployment/service` means its first replica without a node, or else its first.
+fn find_place(view: &View, target: &str) -> Option<(ReplicaId, DeploymentName, ServiceName, ReplicaIndex)> {
+    if let Some(found) = view.get::<ReplicaDesired>(target).cloned() {
+        return Some((found.id, found.deployment, found.service, found.index));
+    }
+    let mut places = Vec::new();
+    for deployment in view.list::<Deployment>().filter(|deployment| target.starts_with(deployment.name.as_str())) {
+        for (name, service) in view.active_spec(&deployment.name).into_iter().flat_map(|spec| &spec.services) {
+            let indexes: Vec<ReplicaIndex> = if service.placement == Placement::Global {
+                view.list::<jaco_types::Node>().map(|node| ReplicaIndex::Host(node.hostname.clone())).collect()
+            } else {
+                (0..deployment.replicas_of(name, service)).map(ReplicaIndex::Index).collect()
+            };
+            let is_named = target == jaco_types::service_key(&deployment.name, name);
+            places.extend(indexes.into_iter().filter_map(|index| {
+                let id = ReplicaId::new(format!("{}-{name}-{index}", deployment.name))
+                    .ok()
+                    .filter(|id| is_named || id.as_str() == target)?;
+                Some((id, deployment.name.clone(), name.clone(), index))
+            }));
+        }
+    }
+    places.into_iter().min_by_key(|(id, ..)| view.get::<ReplicaDesired>(id.as_str()).is_some())
+}
+
+/// Explains a replica, given by its id or as `deployment/service`.
+///
+/// Errors: `replica_not_found`.
+pub fn explain(view: &View, target: &str) -> Result<Explanation, UserError> {
+    let not_found = || {
+        let text = format!(
+            "{target:.300} names no replica; give an id of `jaco status`, or deployment/service for the first replica of a service"
+        );
+        UserError::new(ErrorCode::ReplicaNotFound, text)
+    };
+    let (id, deployment, service, index) = find_place(view, target).ok_or_else(not_found)?;
+    let cluster = Cluster::with_load(view);
+    let survey = Survey::of(view, &cluster, &deployment).ok_or_else(not_found)?;
+    let mut request = survey.request(&service, &index).ok_or_else(not_found)?;
+    request.bound =
+        request.bound.or(survey.companion(&service, &index).map(|companion| (companion.node, BoundBy::Services)));
+    let record = view.get::<ReplicaDesired>(id.as_str());
+    let others = cluster.nodes().filter(|node| record.is_none_or(|record| record.node != node.id));
+    Ok(Explanation {
+        host: record.map(|record| record.hostname.clone()),
+        reasons: record
+            .into_iter()
+            .flat_map(|record| [Some(why_there(record, &request)), last_move(view, record)])
+            .flatten()
+            .collect(),
+        others: others.map(|node| (node.hostname.clone(), request.refusal(&cluster, node))).collect(),
+        replica: id,
+    })
+}
+
+fn why_there(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String {
+    if let Some((_, by)) = request.bound.filter(|(node, _)| *node == record.node) {
+        return format!("That is {}.", by.described());
+    }
+    match (record.role, &request.service.placement) {
+        (ReplicaRole::OldCopy, _) => "It serves there until the replica runs on its new node.",
+        (ReplicaRole::Spare, _) => "It stands in for a replica whose node is silent, or has often been lately.",
+        (ReplicaRole::Run | ReplicaRole::EndedRun, _) => "A run goes to the node with its job's data, or else to the least loaded one.",
+        (ReplicaRole::Current, Placement::Spread) => "Of the nodes that could take it, that one had the fewest replicas of the service, and then the fewest of all.",
+        (ReplicaRole::Current, Placement::Pack) => "Of the nodes that could take it, that one had the most replicas of the service (`placement: pack`).",
+        (ReplicaRole::Current, Placement::Hosts(_)) => "The service's `hosts` name that node.",
+        (ReplicaRole::Current, Placement::Global) => "The service runs on every node.",
+    }
+    .to_owned()
+}
+
+/// The move that brought a replica to its node, as long as the audit log has it.
+fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
+    let has = |event: &jaco_state::AuditRecord, key: &str, value: &str| {
+        event.payload.get(key).is_some_and(|found| found == value)
+    };
+    let concerns = |event: &&jaco_state::AuditRecord| match event.event.as_str() {
+        "replica_rescheduled" | "rebalance_moved" => has(event, "replica_id", record.id.as_str()),
+        other => other == "delete" && has(event, "deployment", record.deployment.as_str()),
+    };
+    let event = view.audit().filter(concerns).last().filter(|event| has(event, "dst", record.hostname.as_str()))?;
+    Some(format!(
+        "It moved there from {} ({}).",
+        event.payload.get("src")?,
+        event.payload.get("reason")?.replace('_', " ")
+    ))
+}
+
+/// The first effects of a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Preview {
+    /// New and moving replicas, with their nodes.
+    pub placed: BTreeMap<ReplicaId, Hostname>,
+    /// Replicas that get a new container.
+    pub restarted: Vec<ReplicaId>,
+    /// Why the nodes refuse replicas, by service.
+    pub unplaced: BTreeMap<ServiceName, String>,
+    /// The `pre_deploy` jobs that run first.
+    pub jobs: Vec<ServiceName>,
+}
+
+/// Makes one planning pass over a view that has a change which is not committed.
+pub fn preview(view: &View, name: &DeploymentName) -> Option<Preview> {
+    let (deployment, spec) = view.get::<Deployment>(name.as_str()).zip(view.active_spec(name))?;
+    let existing: Vec<_> = view.replicas_of(name).collect();
+    let pass = Pass { view, term: 0, facts: &Facts { wall_ms: view.now_ms(), ..Facts::default() } };
+    let planned = plan_deployment(&pass, &mut Cluster::with_load(view), deployment, &existing);
+    let placed = planned.transactions.iter().flat_map(|transaction| &transaction.writes).filter_map(|write| {
+        let Write::Put(Entity::ReplicaDesired(replica)) = write else { return None };
+        let is_new_there =
+            view.get::<ReplicaDesired>(replica.id.as_str()).is_none_or(|before| before.node != replica.node);
+        (is_new_there && replica.role == ReplicaRole::Current).then(|| (replica.id.clone(), replica.hostname.clone()))
+    });
+    let restarts = |replica: &&&ReplicaDesired| {
+        spec.services.get(&replica.service).is_some_and(|service| {
+            let remains =
+                replica.index.number().is_none_or(|number| number < deployment.replicas_of(&replica.service, service));
+            replica.role == ReplicaRole::Current && remains && service.hash() != replica.spec_hash
+        })
+    };
+    let restarted = existing.iter().filter(restarts).map(|replica| replica.id.clone()).collect();
+    Some(Preview { placed: placed.collect(), restarted, unplaced: planned.unplaced, jobs: planned.awaited_jobs })
+}
+
+/// The replicas that cannot leave a node which is being drained, each with the reason.
+pub fn staying(view: &View, node: NodeId) -> BTreeMap<ReplicaId, String> {
+    let deployments: std::collections::BTreeSet<_> =
+        view.on_node::<ReplicaDesired>(node).map(|replica| &replica.deployment).collect();
+    let mut staying = BTreeMap::new();
+    if deployments.is_empty() {
+        return staying;
+    }
+    let cluster = Cluster::with_load(view);
+    for survey in deployments.into_iter().filter_map(|name| Survey::of(view, &cluster, name)) {
+        // Companions come first in this order.
+        for name in planning_order(survey.spec) {
+            for replica in survey.replicas.iter().filter(|replica| replica.node == node && replica.service == *name) {
+                let companion =
+                    survey.companion(name, &replica.index).filter(|companion| staying.contains_key(&companion.id));
+                let reason = companion
+                    .map(|companion| format!("it must run beside {}", companion.id))
+                    .or_else(|| why_it_stays(&cluster, &survey, replica));
+                staying.extend(reason.map(|reason| (replica.id.clone(), reason)));
+            }
+        }
+    }
+    staying
+}
+
+fn why_it_stays(cluster: &Cluster<'_>, survey: &Survey<'_>, replica: &ReplicaDesired) -> Option<String> {
+    let request = survey
+        .request(&replica.service, &replica.index)
+        .filter(|request| request.service.placement != Placement::Global)?;
+    let reason = match request.bound.filter(|(node, _)| *node == replica.node) {
+        _ if request.service.reschedule == Reschedule::Never && !cluster.is_forced(replica.node) => {
+            "it has `reschedule: never`"
+        }
+        _ if !may_move(cluster, request.service, replica) => "its data is there",
+        Some((_, BoundBy::Data)) => "its data is there",
+        Some((_, BoundBy::Services)) => "it shares a volume or a network with a replica that stays",
+        None if cluster.eligible().any(|node| request.refusal(cluster, node).is_none()) => return None,
+        None => return Some(format!("no other node takes it; see `jaco explain {}`", replica.id)),
+    };
+    Some(reason.to_owned())
+}

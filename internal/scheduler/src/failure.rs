@@ -1,0 +1,52 @@
+//! Describes why a rollout or the run of a job has failed.
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{ErrorCode, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, read_unavailable_ports};
+
+/// Maximum number of characters that are taken from a node's message.
+const MESSAGE_CHARACTERS: usize = 400;
+
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Failure {
+    pub(crate) reason: String,
+    pub(crate) details: BTreeMap<String, String>,
+}
+
+/// The cause in one line, without the replica's name.
+pub(crate) fn cause(observed: &ReplicaObserved) -> String {
+    match (observed.details.get("exit_code"), &observed.message) {
+        (Some(_), _) if observed.details.contains_key("oom_killed") => "it ran out of memory".to_owned(),
+        (Some(code), _) => format!("its process ended with exit code {code}"),
+        (None, Some(message)) => message.chars().take(MESSAGE_CHARACTERS).collect(),
+        (None, None) => "it did not become healthy in time".to_owned(),
+    }
+}
+
+pub(crate) fn of_replica(observed: &ReplicaObserved) -> Failure {
+    let mut details = observed.details.clone();
+    details.remove("next_attempt");
+    details.insert("replica".to_owned(), observed.id.to_string());
+    details.extend(observed.code.map(|code| ("cause".to_owned(), code.to_string())));
+    Failure { reason: format!("{} failed: {}", observed.id, cause(observed)), details }
+}
+
+/// The failure of a published port that no node can open.
+pub(crate) fn of_port(view: &View, port: &PublishedPort) -> Option<Failure> {
+    let is_taken = |status: &NodeStatus| {
+        status
+            .details
+            .get(PORTS_DETAIL)
+            .is_some_and(|text| read_unavailable_ports(text).contains_key(&(port.protocol, port.host_port)))
+    };
+    let mut heard = view.list::<NodeStatus>().filter(|status| !status.is_silent()).peekable();
+    (heard.peek().is_some() && heard.all(is_taken)).then(|| Failure {
+        reason: format!(
+            "no node can open the port {}/{}: another program uses it",
+            port.host_port,
+            port.protocol.as_str()
+        ),
+        details: [("cause".to_owned(), ErrorCode::PortConflict.to_string())].into(),
+    })
+}

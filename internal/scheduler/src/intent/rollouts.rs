@@ -1,0 +1,168 @@
+//! Pauses, resumes and aborts rollouts, and starts jobs by hand.
+
+use jaco_state::{Growth, Transaction, View};
+use jaco_types::{
+    ClusterMeta, Deployment, DeploymentName, DeploymentSpec, ErrorCode, Job, Requester, Rollout, RolloutState,
+    RunTrigger, ServiceName, Stored, Templates, UserError,
+};
+
+use super::{AllowedBinds, find_deployment, judge_host_access, pending_deployment, rollback};
+use crate::jobs;
+
+/// An operator's command for the open rollouts of a deployment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RolloutCommand {
+    /// No further replica is replaced.
+    Pause,
+    /// The rollouts go on, and failed replicas get a new trial.
+    Resume,
+    /// The whole deployment returns to its baseline.
+    Abort,
+}
+
+pub(super) fn check_level(view: &View) -> Result<(), UserError> {
+    let text = "a node runs a version without rollout settings, jobs, autoscaling, placeholders and cordons: upgrade every node first";
+    view.cluster()
+        .is_some_and(ClusterMeta::has_rollouts)
+        .then_some(())
+        .ok_or_else(|| UserError::new(ErrorCode::VersionIncompatible, text))
+}
+
+pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+    let mut with_peers = spec.services.iter().filter(|(_, service)| service.templates == Some(Templates::Peers));
+    if let Some((name, _)) = with_peers.find(|(_, service)| service.replicas > Templates::MAX_PEERS) {
+        let text = format!("service {name} lists its peers, and so has {} replicas at most", Templates::MAX_PEERS);
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("service", name));
+    }
+    if spec.needs_rollouts_level() { check_level(view) } else { Ok(()) }
+}
+
+fn conflict(text: String) -> UserError {
+    UserError::new(ErrorCode::Conflict, text)
+}
+
+/// Begins the transaction of a command. The requester needs the rights for the containers that the command leads to.
+fn begin(view: &View, name: &DeploymentName, revision: u64, by: &Requester) -> Result<Transaction, UserError> {
+    check_level(view)?;
+    view.spec(name, revision).map(|spec| judge_host_access(spec, by, &AllowedBinds::of(view))).transpose()?;
+    let mut transaction = Transaction::new(by.identity.as_str());
+    transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
+    Ok(transaction)
+}
+
+/// Carries out a command for the open rollouts of a deployment, or for that of one service.
+///
+/// Errors: `deployment_not_found`; `privilege_denied`; `conflict` without an open rollout; `no_previous_revision` without a way back.
+pub fn command_rollouts(
+    view: &View,
+    name: &DeploymentName,
+    service: Option<&ServiceName>,
+    command: RolloutCommand,
+    by: &Requester,
+) -> Result<Transaction, UserError> {
+    let deployment = find_deployment(view, name)?;
+    let is_meant = |rollout: &&Rollout| rollout.is_open() && service.is_none_or(|service| rollout.service == *service);
+    let open: Vec<&Rollout> = view.of_deployment::<Rollout>(name).filter(is_meant).collect();
+    let first = *open.first().ok_or_else(|| {
+        conflict(format!("no such rollout is under way; `jaco rollout status {name}` shows how the last one ended"))
+    })?;
+    let (event, state, reason, new_attempts) = match command {
+        RolloutCommand::Pause => (
+            "rollout_paused",
+            RolloutState::Paused,
+            format!("paused by {}; `jaco rollout resume {name}` or an apply goes on", by.identity),
+            0,
+        ),
+        RolloutCommand::Resume => ("rollout_resumed", RolloutState::InProgress, String::new(), 1),
+        RolloutCommand::Abort => {
+            let transaction = begin(view, name, deployment.outcomes.baseline.unwrap_or_default(), by)?;
+            return abort(
+                transaction,
+                view,
+                deployment,
+                Rollout { reason: format!("aborted by {}", by.identity), ..first.clone() },
+            );
+        }
+    };
+    let mut transaction = begin(view, name, deployment.active_revision, by)?;
+    for rollout in open.into_iter().filter(|rollout| rollout.state != state) {
+        transaction.check_unchanged::<Rollout>(rollout.key(), view.version::<Rollout>(&rollout.key()));
+        transaction.put(Rollout { state, reason: reason.clone(), details: Default::default(), ..rollout.clone() });
+    }
+    // Every transaction of the planner checks this record, so none that was planned before a pause can follow it.
+    transaction.put(Deployment { attempt: deployment.attempt + new_attempts, ..deployment.clone() });
+    transaction.audit(event, [("deployment", name.to_string()), ("revision", deployment.active_revision.to_string())]);
+    Ok(transaction)
+}
+
+/// Makes the baseline the active revision again, because of this rollout. The transaction must check the deployment's record.
+///
+/// The baseline's own record stays as it is, so its containers keep the rights of the identity that applied it.
+pub(crate) fn abort(
+    mut transaction: Transaction,
+    view: &View,
+    deployment: &Deployment,
+    cause: Rollout,
+) -> Result<Transaction, UserError> {
+    let (name, aborted) = (&deployment.name, deployment.active_revision);
+    let baseline = deployment.outcomes.baseline.filter(|baseline| *baseline != aborted);
+    let (revision, spec) =
+        baseline.and_then(|revision| Some((revision, view.spec(name, revision)?))).ok_or_else(|| {
+            UserError::new(
+                ErrorCode::NoPreviousRevision,
+                format!("{name} is on its way back already, or has no revision to return to; apply a new one"),
+            )
+        })?;
+    rollback::put_in_force(&mut transaction, view, spec)?;
+    let subject = |revision: u64| [("deployment", name.to_string()), ("revision", revision.to_string())];
+    transaction.audit(
+        "rollout_aborted",
+        subject(aborted).into_iter().chain([("service", cause.service.to_string()), ("reason", cause.reason.clone())]),
+    );
+    transaction.audit("rollback", subject(revision));
+    let mut returned = pending_deployment(Some(deployment), spec, revision, jaco_types::RevisionKind::Rollback);
+    returned.outcomes.aborted.insert(aborted);
+    returned.outcomes.ran.retain(|revision| *revision != aborted);
+    returned.outcomes.last_abort =
+        Some(Box::new(Rollout { state: RolloutState::Aborted, target_revision: aborted, ..cause }));
+    transaction.put(returned);
+    Ok(transaction)
+}
+
+/// Adds a run to a job. The transaction's reply is the run's number, in decimal.
+///
+/// Errors: `deployment_not_found`; `unknown_service`; `privilege_denied`; `conflict` when the job is stopped or allows no further run.
+pub fn run_job(
+    view: &View,
+    deployment: &DeploymentName,
+    name: &ServiceName,
+    by: &Requester,
+    now_ms: u64,
+) -> Result<Transaction, UserError> {
+    let record = find_deployment(view, deployment)?;
+    let service = view.active_spec(deployment).and_then(|spec| spec.services.get(name));
+    let (service, spec) = service.and_then(|service| Some((service, service.job.as_ref()?))).ok_or_else(|| {
+        UserError::new(
+            ErrorCode::UnknownService,
+            format!("{deployment} has no job {name}; `jaco job list {deployment}` shows its jobs"),
+        )
+    })?;
+    if service.stopped.is_some() {
+        return Err(conflict(format!("the job is stopped; run `jaco start {deployment}/{name}` first")));
+    }
+    let mut transaction = begin(view, deployment, record.active_revision, by)?;
+    let mut job = jobs::record(view, record, name);
+    let number = jobs::add_run(view, &mut job, spec, RunTrigger::Manual, now_ms).ok_or_else(|| {
+        conflict(format!(
+            "the job runs already, and its `concurrency` allows no further run; see `jaco job list {deployment}/{name}`"
+        ))
+    })?;
+    transaction
+        .within_quota(Growth::default())
+        .check_unchanged::<Job>(job.key(), view.version::<Job>(&job.key()))
+        .put(job);
+    transaction
+        .audit("job_run", [("deployment", deployment.as_str()), ("job", name.as_str())])
+        .reply(number.to_string());
+    Ok(transaction)
+}

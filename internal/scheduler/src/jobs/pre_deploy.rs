@@ -1,0 +1,79 @@
+//! Holds back the changed services of a release until its `pre_deploy` jobs have succeeded.
+
+use std::collections::BTreeSet;
+
+use jaco_state::View;
+use jaco_types::{Deployment, DeploymentSpec, Job, JobRun, RunState, RunTrigger, ServiceName, service_key};
+
+use crate::dependencies::planning_order;
+use crate::release::{Release, have_same_containers};
+
+/// The state of the `pre_deploy` jobs of the active revision.
+#[derive(Default)]
+pub(crate) struct PreDeploy<'a> {
+    /// The jobs that have not succeeded yet. They run one after another, in this order.
+    pub(crate) awaited: Vec<&'a ServiceName>,
+    /// The run of the first of them, once there is one.
+    pub(crate) run: Option<&'a JobRun>,
+    /// The services that the first of them depends on, directly or not. They cannot wait for it.
+    needed: BTreeSet<&'a ServiceName>,
+}
+
+pub(super) fn last_run(job: &Job) -> Option<&JobRun> {
+    job.runs.iter().rfind(|run| run.trigger == RunTrigger::PreDeploy)
+}
+
+impl<'a> PreDeploy<'a> {
+    pub(crate) fn of(view: &'a View, deployment: &Deployment, spec: &'a DeploymentSpec, release: &Release<'_>) -> Self {
+        let is_pre_deploy = |name: &&ServiceName| {
+            spec.services.get(*name).and_then(|service| service.job.as_ref()).is_some_and(|job| job.pre_deploy)
+        };
+        if !spec.services.keys().any(|name| is_pre_deploy(&name)) || !release.needs_pre_deploy(spec) {
+            return PreDeploy::default();
+        }
+        // A run also counts for a later revision with the same containers, but a failed one only until an apply or a rollback.
+        let counts = |run: &&JobRun| {
+            let is_alike =
+                || view.spec(&spec.name, run.revision).is_some_and(|earlier| have_same_containers(earlier, spec));
+            run.revision == deployment.active_revision
+                || run.state == RunState::Pending
+                || ((run.state != RunState::Failed || release.is_from_command) && is_alike())
+        };
+        let run_of =
+            |name: &ServiceName| view.get::<Job>(&service_key(&spec.name, name)).and_then(last_run).filter(counts);
+        let jobs = planning_order(spec).into_iter().filter(is_pre_deploy);
+        let awaited: Vec<_> =
+            jobs.filter(|name| run_of(name).is_none_or(|run| run.state != RunState::Succeeded)).collect();
+        let (mut needed, mut unvisited) = (BTreeSet::new(), Vec::from_iter(awaited.first().copied()));
+        while let Some(name) = unvisited.pop() {
+            unvisited.extend(
+                spec.services
+                    .get(name)
+                    .into_iter()
+                    .flat_map(|service| service.depends_on.keys())
+                    .filter(|name| needed.insert(*name)),
+            );
+        }
+        PreDeploy { run: awaited.first().and_then(|name| run_of(name)), awaited, needed }
+    }
+
+    /// The job that a changed service must wait for.
+    pub(crate) fn awaited_by(&self, service: &ServiceName) -> Option<&'a ServiceName> {
+        self.awaited.first().copied().filter(|_| !self.needed.contains(service))
+    }
+
+    /// Whether the next job depends on a service that the baseline does not have.
+    pub(crate) fn needs_new_service(&self, release: &Release<'_>) -> bool {
+        self.needed.iter().any(|name| release.before(name).is_none())
+    }
+
+    pub(super) fn needs_run(&self, job: &ServiceName) -> bool {
+        self.awaited.first() == Some(&job) && self.run.is_none()
+    }
+
+    /// The job that has failed, and the reason as a sentence.
+    pub(crate) fn failure(&self) -> Option<(&'a ServiceName, String)> {
+        let (name, run) = self.awaited.first().zip(self.run.filter(|run| run.state == RunState::Failed))?;
+        Some((name, format!("the pre_deploy job {name} failed: {}", run.reason)))
+    }
+}

@@ -1,0 +1,190 @@
+//! Takes one run of a job through its states: finds it a node, and notices its end.
+
+use jaco_types::{NodeId, ReplaceOrder, ReplicaIndex, ReplicaRole, ReplicaState, Trial, TrialState};
+
+use super::*;
+use crate::cluster::Availability;
+use crate::placement::BoundBy;
+use crate::refusal::PlacementRequest;
+use crate::service::observed;
+use crate::service_plan::Put;
+use crate::{admission, data, dependencies, failure};
+
+/// Maximum number of characters of a run's reason, so that a job with its whole history stays small.
+const REASON_CHARACTERS: usize = 1000;
+
+impl JobPlanner<'_> {
+    /// The run after this pass.
+    pub(super) fn advance(&mut self, run: JobRun, cluster: &mut Cluster<'_>, data: &mut DataNodes) -> JobRun {
+        let is_own = |replica: &&ReplicaDesired| {
+            replica.is_run() && replica.deployment == self.job.deployment && replica.service == self.job.name
+        };
+        let replica = self.input.pass.view.get::<ReplicaDesired>(run.replica.as_str()).filter(is_own);
+        if !run.is_active() {
+            // The container is kept for its log only, and must not hold up a drain.
+            let must_go = |replica: &&ReplicaDesired| cluster.get(replica.node).is_none_or(|node| node.has_operation);
+            self.changes.extend(replica.filter(must_go).map(|replica| Change::Delete { id: replica.id.clone() }));
+            return run;
+        }
+        if let Some(result) = self.result(&run, replica, cluster) {
+            if let Some(replica) = replica {
+                self.put(ReplicaDesired { role: ReplicaRole::EndedRun, ..replica.clone() }, None);
+            }
+            let (state, reason) = match result {
+                Ok(()) => (RunState::Succeeded, String::new()),
+                Err(reason) => {
+                    self.audit("job_failed", &reason);
+                    (RunState::Failed, reason)
+                }
+            };
+            return JobRun { state, reason, ended_at_ms: Some(self.now_ms), ..run };
+        }
+        let Some(service) = self.service.filter(|_| run.state == RunState::Pending) else { return run };
+        match self.start(&run, service, cluster, data) {
+            Ok(()) => JobRun {
+                state: RunState::Running,
+                reason: String::new(),
+                revision: self.input.deployment.active_revision,
+                ..run
+            },
+            Err(reason) => JobRun { reason: reason.chars().take(REASON_CHARACTERS).collect(), ..run },
+        }
+    }
+
+    /// The result of an active run, if it ends now. An error is the reason of its failure.
+    fn result(
+        &self,
+        run: &JobRun,
+        replica: Option<&ReplicaDesired>,
+        cluster: &Cluster<'_>,
+    ) -> Option<Result<(), String>> {
+        match replica.and_then(|replica| observed(self.input.pass.view, replica)) {
+            Some(seen) if seen.state == ReplicaState::Completed => return Some(Ok(())),
+            Some(seen) if seen.trial == Some(TrialState::Failed) => return Some(Err(failure::cause(seen))),
+            Some(_) | None => {}
+        }
+        let is_pending = run.state == RunState::Pending;
+        let is_called_off =
+            run.trigger == RunTrigger::PreDeploy && !self.input.pre_deploy.awaited.contains(&&self.job.name);
+        let is_newest = self.job.runs.last().is_some_and(|last| last.number == run.number);
+        let reasons = [
+            (!is_pending && replica.is_none(), "its container was removed"),
+            (
+                replica.is_some_and(|replica| !cluster.availability(replica.node).is_alive()),
+                "its node is down, and it may have done a part of its work",
+            ),
+            (replica.is_some_and(|replica| cluster.is_forced(replica.node)), "its node was drained with --force"),
+            (
+                self.deadline_of(run).is_some_and(|deadline| deadline <= self.now_ms),
+                "it did not end within its `deadline`",
+            ),
+            (self.spec.concurrency == Concurrency::Replace && !is_newest, "a newer run has replaced it"),
+            (is_pending && (is_called_off || self.service.is_none()), "its revision is not active any more"),
+            (self.service.is_some_and(|service| service.stopped.is_some()), "the job was stopped"),
+        ];
+        reasons.into_iter().find_map(|(applies, reason)| applies.then(|| Err(reason.to_owned())))
+    }
+
+    /// Creates the replica of a pending run. An error says what the run waits for.
+    fn start(
+        &mut self,
+        run: &JobRun,
+        service: &ServiceSpec,
+        cluster: &mut Cluster<'_>,
+        data: &mut DataNodes,
+    ) -> Result<(), String> {
+        let JobsInput { pass, deployment, spec, .. } = *self.input;
+        if let Some(awaited) = self.awaited(run, service, cluster) {
+            return Err(format!("it waits for {awaited}"));
+        }
+        let excluded = admission::excluded(pass.view, cluster, spec, service);
+        let request = PlacementRequest {
+            service,
+            excluded: &excluded,
+            bound: self.bound(service, cluster, data),
+            counts: BTreeMap::new(),
+        };
+        let willing = cluster.eligible().filter(|node| request.refusal(cluster, node).is_none());
+        let node = willing
+            .min_by_key(|node| node.load.replicas)
+            .ok_or_else(|| format!("no node takes it: {}", request.summary(cluster)))?;
+        let record = ReplicaDesired {
+            id: run.replica.clone(),
+            deployment: deployment.name.clone(),
+            service: self.job.name.clone(),
+            index: ReplicaIndex::Index(run.number),
+            role: ReplicaRole::Run,
+            node: node.id,
+            hostname: node.hostname.clone(),
+            revision: deployment.active_revision,
+            spec_hash: service.hash(),
+            generation: deployment.active_revision,
+            attempt: deployment.attempt,
+            order: ReplaceOrder::StopFirst,
+            waiting_on: Vec::new(),
+            trial: Some(Trial::default()),
+            outgoing_revision: None,
+        };
+        let node = record.node;
+        for key in data::written_keys(spec, service) {
+            let known = data.entry(key).or_default().entry(0).or_insert(node);
+            *known = if has_data(cluster, *known) { *known } else { node };
+        }
+        cluster.add_load(node, &Need::of(service));
+        self.put(record, Some(node));
+        Ok(())
+    }
+
+    /// The service, job or container that must be ready or gone before a run starts.
+    fn awaited(&self, run: &JobRun, service: &ServiceSpec, cluster: &Cluster<'_>) -> Option<String> {
+        let JobsInput { pass: Pass { view, .. }, spec, services, pre_deploy, .. } = *self.input;
+        let still_runs = |earlier: &&JobRun| {
+            view.get::<ReplicaObserved>(earlier.replica.as_str()).is_some_and(|seen| {
+                matches!(
+                    seen.state,
+                    ReplicaState::Running | ReplicaState::Degraded | ReplicaState::Pending | ReplicaState::Pulling
+                ) && cluster.availability(seen.node).is_alive()
+            })
+        };
+        let predecessor = self
+            .job
+            .runs
+            .iter()
+            .filter(|_| self.spec.concurrency != Concurrency::Allow)
+            .find(still_runs)
+            .or_else(|| view.of_deployment::<Job>(&spec.name).find_map(Job::running_migration));
+        let migration = pre_deploy.awaited.first().filter(|name| ***name != self.job.name);
+        if let Some(name) = dependencies::unmet(spec, service, services).first().or(migration.copied()) {
+            return Some(name.to_string());
+        }
+        if let Some(earlier) = predecessor {
+            return Some(format!("the end of {}", earlier.replica));
+        }
+        let is_name_taken = view.version::<ReplicaDesired>(run.replica.as_str()).is_some();
+        is_name_taken.then(|| format!("the name {}, which a replica has", run.replica))
+    }
+
+    /// The node of the job's data, or else that of a network with a fixed subnet.
+    fn bound(&self, service: &ServiceSpec, cluster: &Cluster<'_>, data: &DataNodes) -> Option<(NodeId, BoundBy)> {
+        let spec = self.input.spec;
+        let owner = self.spec.copy_of.as_ref().unwrap_or(&self.job.name);
+        let mut data_nodes = data::data_mounts(spec, service)
+            .filter_map(|(key, _)| data::remembered(data, &key, owner).into_values().next());
+        let shares_subnet = |other: &ServiceSpec| {
+            spec.fixed_subnets_of(other).any(|subnet| spec.fixed_subnets_of(service).any(|own| own == subnet))
+        };
+        let mut neighbours =
+            self.input.services.iter().filter(|(name, _)| spec.services.get(**name).is_some_and(shares_subnet));
+        (data_nodes.find(|node| has_data(cluster, *node)).map(|node| (node, BoundBy::Data)))
+            .or_else(|| neighbours.find_map(|(_, plan)| Some((plan.replicas.first()?.record.node, BoundBy::Services))))
+    }
+
+    fn put(&mut self, record: ReplicaDesired, placed: Option<NodeId>) {
+        self.changes.push(Change::Put(Box::new(Put { record, placed, old_copy: None, slot: None })));
+    }
+}
+
+/// Whether the data on a node still counts: no operator has given it up.
+fn has_data(cluster: &Cluster<'_>, node: NodeId) -> bool {
+    cluster.availability(node) != Availability::Removed && !cluster.is_forced(node)
+}

@@ -1,0 +1,155 @@
+//! Compares the active revision of a deployment with its baseline, the last revision whose rollouts completed.
+
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentRevision, DeploymentSpec, PublishedPort, ReplicaDesired, Requester, RevisionKind, Rights,
+    Role, Rollout, RolloutPolicy, RolloutState, ServiceName, ServiceSpec,
+};
+
+use crate::cluster::{Availability, Cluster};
+use crate::intent::{AllowedBinds, judge_host_access};
+use crate::resources::Need;
+
+/// The change from the baseline to the active revision.
+pub(crate) struct Release<'a> {
+    baseline: Option<&'a DeploymentSpec>,
+    /// The active revision is the baseline itself.
+    is_baseline: bool,
+    /// The active revision is an earlier one, after an abort or `jaco rollback`.
+    is_returning: bool,
+    /// The identity that made the active revision may not reach the host.
+    is_unprivileged: bool,
+    /// One of its rollouts repairs a broken service, and so may stay open for any time.
+    has_open_repair: bool,
+    /// The active revision comes from a command such as `jaco scale`, and not from an apply, a rollback or an abort.
+    pub(crate) is_from_command: bool,
+}
+
+impl<'a> Release<'a> {
+    pub(crate) fn of(view: &'a View, deployment: &Deployment, active: &DeploymentRevision) -> Self {
+        let outcomes = &deployment.outcomes;
+        let has_open_repair = view
+            .of_deployment::<Rollout>(&deployment.name)
+            .any(|rollout| rollout.is_open() && !rollout.worked_before && rollout.target_revision == active.revision);
+        Release {
+            baseline: outcomes.baseline.and_then(|revision| view.spec(&deployment.name, revision)),
+            is_baseline: outcomes.baseline == Some(active.revision),
+            is_returning: outcomes.is_returning,
+            is_unprivileged: active.limited_binds,
+            has_open_repair,
+            is_from_command: outcomes.last_abort.is_none()
+                && !matches!(active.kind, RevisionKind::Apply | RevisionKind::Rollback),
+        }
+    }
+
+    pub(crate) fn has_way_back(&self) -> bool {
+        self.baseline.is_some() && !self.is_baseline
+    }
+
+    /// Whether a replica that the release removes stays until the release has completed, so that an abort finds it still running.
+    ///
+    /// It goes at once if a new container may need its name, its ports or its room.
+    pub(crate) fn keeps(&self, cluster: &Cluster<'_>, replica: &ReplicaDesired) -> bool {
+        let is_harmless = |service: &ServiceSpec| {
+            service.overlap_obstacle().is_none()
+                && service.container.container_name.is_none()
+                && (Need::of(service) == Need::default() || cluster.has_anonymous_volumes(replica))
+        };
+        self.has_way_back()
+            && !self.has_open_repair
+            && cluster.availability(replica.node) == Availability::Active
+            && self.before(&replica.service).is_some_and(is_harmless)
+    }
+
+    /// Whether a new service gets a route or a published port that the baseline serves.
+    pub(crate) fn takes_over(&self, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
+        let Some(baseline) = self.baseline.filter(|_| self.before(name).is_none()) else { return false };
+        let mut routes = spec.routes.iter().filter(|route| route.service == *name);
+        let mut old_ports = baseline.services.values().flat_map(|old| &old.ports);
+        routes.any(|route| baseline.routes.iter().any(|old| (&old.domain, &old.path) == (&route.domain, &route.path)))
+            || old_ports.any(|old| {
+                service.ports.iter().any(|port| (port.protocol, port.host_port) == (old.protocol, old.host_port))
+            })
+    }
+
+    pub(crate) fn policy(&self, service: &ServiceSpec) -> RolloutPolicy {
+        let (update, rollback) = (service.update_config, service.rollback_config);
+        // A service that must not overlap on the way there must not overlap on the way back.
+        let inherited = RolloutPolicy {
+            order: rollback.order.or(update.order),
+            monitor: rollback.monitor.or(update.monitor),
+            ..rollback
+        };
+        if self.is_returning { inherited } else { update }
+    }
+
+    /// The reason why only an operator may go back from `spec` to the baseline, if there is one.
+    pub(crate) fn forbids_abort(&self, view: &View, spec: &DeploymentSpec) -> Option<String> {
+        let mut stopped = spec.services.iter().filter(|(_, service)| service.stopped.is_some()).map(|(name, _)| name);
+        if let Some(name) = stopped.find(|name| self.before(name).is_some_and(|before| before.stopped.is_none())) {
+            return Some(format!("it would start {name}, which was stopped"));
+        }
+        // The failed containers may have put code into a volume, which the baseline would run with its rights.
+        let deployer =
+            Requester { identity: String::new(), rights: Rights { role: Role::Deployer, allows_privileged: false } };
+        let judged =
+            judge_host_access(self.baseline.filter(|_| self.is_unprivileged)?, &deployer, &AllowedBinds::of(view));
+        judged
+            .err()
+            .map(|_| "the revision before reaches the host, and the identity that made this one may not".to_owned())
+    }
+
+    /// The service in the baseline.
+    pub(crate) fn before(&self, name: &ServiceName) -> Option<&'a ServiceSpec> {
+        self.baseline?.services.get(name)
+    }
+
+    /// Whether the service is new, or its container has other settings.
+    pub(crate) fn changes(&self, name: &ServiceName, service: &ServiceSpec) -> bool {
+        !self.is_baseline && self.before(name).is_none_or(|before| before.container_hash() != service.container_hash())
+    }
+
+    /// The ports that an existing service publishes only since this release.
+    pub(crate) fn new_ports<'s>(
+        &self,
+        name: &ServiceName,
+        service: &'s ServiceSpec,
+    ) -> impl Iterator<Item = &'s PublishedPort> {
+        let before = self.before(name).filter(|_| !self.is_baseline);
+        service.ports.iter().filter(move |port| before.is_some_and(|before| !before.ports.contains(port)))
+    }
+
+    /// Whether the `pre_deploy` jobs must run. They do not run on the way back, because old migrations do not know a newer schema.
+    pub(crate) fn needs_pre_deploy(&self, spec: &DeploymentSpec) -> bool {
+        !self.is_baseline
+            && !self.is_returning
+            && self.baseline.is_none_or(|baseline| !have_same_containers(baseline, spec))
+    }
+}
+
+/// Whether the services and the `pre_deploy` jobs of two specs have the same container settings.
+pub(crate) fn have_same_containers(a: &DeploymentSpec, b: &DeploymentSpec) -> bool {
+    let [a, b] = [a, b].map(|spec| {
+        let counted = spec.services.iter().filter(|(_, service)| service.job.as_ref().is_none_or(|job| job.pre_deploy));
+        counted.map(|(name, service)| (name, service.container_hash(), service.job.is_some()))
+    });
+    a.eq(b)
+}
+
+/// A rollout to the active revision that begins now.
+pub(crate) fn new_rollout(deployment: &Deployment, name: &ServiceName, service: &ServiceSpec, now_ms: u64) -> Rollout {
+    Rollout {
+        deployment: deployment.name.clone(),
+        service: name.clone(),
+        target_revision: deployment.active_revision,
+        target_hash: service.hash(),
+        state: RolloutState::InProgress,
+        step: 0,
+        total: 0,
+        reason: String::new(),
+        details: Default::default(),
+        worked_before: false,
+        started_at_ms: now_ms,
+        batch_ended_at_ms: None,
+    }
+}

@@ -1,0 +1,126 @@
+//! Adds up the reservations of replicas, and compares them with the resources of a node.
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{Amounts, CPUS, MEMORY, Placement, ReplicaDesired, ReplicaRole, ServiceSpec};
+
+/// The resources that a replica reserves.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Need(Amounts);
+
+impl Need {
+    /// The reservations in the service's settings. Where one is missing, the limit counts for a packed service, so that its replicas fill a
+    /// node up to their limits.
+    pub(crate) fn of(service: &ServiceSpec) -> Self {
+        let declared = &service.container.resources;
+        let if_packed = |limit: Option<u64>| limit.filter(|_| service.placement == Placement::Pack);
+        let built_in = [
+            (CPUS, declared.reserved_nano_cpus.or(if_packed(declared.nano_cpus))),
+            (MEMORY, declared.memory_reservation.or(if_packed(declared.memory))),
+        ];
+        let built_in = built_in.into_iter().filter_map(|(name, amount)| amount.map(|amount| (name.to_owned(), amount)));
+        Need(built_in.chain(service.generic_resources.clone()).collect())
+    }
+
+    /// The need of a desired replica, by the revision that it is to run.
+    pub(crate) fn of_replica(view: &View, replica: &ReplicaDesired) -> Self {
+        let spec = view.spec(&replica.deployment, replica.revision).filter(|_| replica.role != ReplicaRole::EndedRun);
+        spec.and_then(|spec| spec.services.get(&replica.service)).map(Need::of).unwrap_or_default()
+    }
+
+    /// The need of all replicas of these services.
+    pub(crate) fn of_all<'a>(services: impl Iterator<Item = &'a ServiceSpec>) -> Self {
+        let mut sum = Amounts::new();
+        for service in services {
+            for (name, amount) in Need::of(service).0 {
+                let total = sum.entry(name).or_default();
+                *total = total.saturating_add(amount.saturating_mul(service.replicas.into()));
+            }
+        }
+        Need(sum)
+    }
+
+    /// The amounts by which this need exceeds another.
+    pub(crate) fn beyond(&self, other: &Need) -> Need {
+        Need(
+            self.0
+                .iter()
+                .map(|(name, amount)| (name.clone(), amount.saturating_sub(other.0.get(name).copied().unwrap_or(0))))
+                .collect(),
+        )
+    }
+}
+
+/// The load of a node: all its desired replicas, of all deployments.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Load {
+    pub(crate) replicas: usize,
+    reserved: BTreeMap<String, u64>,
+}
+
+impl Load {
+    pub(crate) fn add(&mut self, need: &Need) {
+        self.replicas += 1;
+        self.change(need, u64::saturating_add);
+    }
+
+    pub(crate) fn remove(&mut self, need: &Need) {
+        self.replicas = self.replicas.saturating_sub(1);
+        self.change(need, u64::saturating_sub);
+    }
+
+    fn change(&mut self, need: &Need, operation: fn(u64, u64) -> u64) {
+        for (name, amount) in &need.0 {
+            let reserved = self.reserved.entry(name.clone()).or_default();
+            *reserved = operation(*reserved, *amount);
+        }
+    }
+
+    /// The resource that is too scarce for one more replica, preferably one of which even the empty node has too little.
+    pub(crate) fn lack(&self, need: &Need, capacity: &Amounts) -> Option<Lack> {
+        let lacks = need.0.iter().filter_map(|(name, &wanted)| {
+            // Every node has processors and memory, also before it has reported how much.
+            let total =
+                capacity.get(name).copied().unwrap_or(if name == CPUS || name == MEMORY { u64::MAX } else { 0 });
+            let free = total.saturating_sub(self.reserved.get(name).copied().unwrap_or(0));
+            (wanted > free).then(|| Lack { resource: name.clone(), wanted, free, total })
+        });
+        lacks.max_by_key(Lack::never_fits)
+    }
+}
+
+/// A resource of which a replica needs more than a node has left.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Lack {
+    pub(crate) resource: String,
+    pub(crate) wanted: u64,
+    pub(crate) free: u64,
+    pub(crate) total: u64,
+}
+
+impl Lack {
+    /// Whether the replica would not fit even if the node were empty.
+    pub(crate) fn never_fits(&self) -> bool {
+        self.wanted > self.total
+    }
+
+    /// An amount of the resource, always in the same unit, so that two can be compared at a glance.
+    pub(crate) fn amount(&self, amount: u64) -> String {
+        match self.resource.as_str() {
+            MEMORY => format!("{} MiB", amount >> 20),
+            CPUS => (amount as f64 / 1e9).to_string(),
+            _ => amount.to_string(),
+        }
+    }
+
+    /// The wanted amount with the name of the resource.
+    pub(crate) fn wanted_text(&self) -> String {
+        let name = match self.resource.as_str() {
+            MEMORY => "of memory",
+            CPUS => "cores",
+            generic => generic,
+        };
+        format!("{} {name}", self.amount(self.wanted))
+    }
+}

@@ -1,0 +1,255 @@
+//! Keeps the rollout record of a service, and chooses the replicas that are replaced in a pass.
+
+use jaco_types::{FailureAction, Rollout, RolloutState, Trial, TrialState, service_key};
+
+use super::*;
+use crate::failure::{self, Failure};
+use crate::rollout::{Decision, Health, next};
+
+/// A node has tried to open a newly published port by this time after the apply.
+const PORTS_TRIED_MS: u64 = 1_500;
+
+/// When a replica gets its new container.
+enum Turn {
+    /// Not in this pass.
+    Keep,
+    /// At once, since that takes nothing away.
+    Now,
+    /// As a part of a batch.
+    InBatch,
+}
+
+impl<'a> ServicePlanner<'a, '_, '_> {
+    fn stored_rollout(&self) -> Option<&'a Rollout> {
+        self.input.view.get(&service_key(&self.input.deployment.name, self.input.name))
+    }
+
+    /// The open rollout of the service: the stored one, one that takes it over, or a new one. `records` are its replicas of all roles.
+    pub(super) fn current_rollout(&self, cluster: &Cluster<'_>, records: &[&ReplicaDesired]) -> Option<Rollout> {
+        let ServiceInput { deployment, release, name, spec, facts, .. } = self.input;
+        let open = self.stored_rollout().filter(|stored| stored.is_open());
+        // A command such as `jaco scale` makes a revision too, but must neither begin a rollout anew nor resume a paused one.
+        let is_same_release = self.has_rollout_for_revision() || release.is_from_command;
+        if let Some(open) = open.filter(|open| open.target_hash == self.hash && is_same_release) {
+            return Some(Rollout { target_revision: deployment.active_revision, ..open.clone() });
+        }
+        if !cluster.has_rollouts || (open.is_none() && !self.needs_rollout(records)) {
+            return None;
+        }
+        let mut rollout = crate::release::new_rollout(deployment, name, spec, facts.wall_ms);
+        rollout.worked_before = self.worked_without_replicas(records)
+            || open.map_or_else(|| records.iter().any(|record| self.works(record)), |open| open.worked_before);
+        if let Some(paused) = open.filter(|open| open.state == RolloutState::Paused && release.is_from_command) {
+            rollout.state = RolloutState::Paused;
+            rollout.reason = paused.reason.clone();
+        }
+        Some(rollout)
+    }
+
+    fn has_rollout_for_revision(&self) -> bool {
+        self.stored_rollout().is_some_and(|stored| stored.target_revision == self.input.deployment.active_revision)
+    }
+
+    /// Whether the active revision has something to put on trial: changed replicas, the first ones of a service that worked, or a port.
+    fn needs_rollout(&self, records: &[&ReplicaDesired]) -> bool {
+        let ServiceInput { release, name, spec, .. } = self.input;
+        let has_outdated =
+            records.iter().any(|record| record.role == ReplicaRole::Current && record.spec_hash != self.hash);
+        let has_new_port = release.new_ports(name, spec).next().is_some();
+        has_outdated || (!self.has_rollout_for_revision() && (has_new_port || self.worked_without_replicas(records)))
+    }
+
+    /// Whether the service worked, though no replica can show it: it was renamed, sleeps, or is in the middle of a stop-first move.
+    fn worked_without_replicas(&self, records: &[&ReplicaDesired]) -> bool {
+        let ServiceInput { deployment, release, name, spec, takes_over, .. } = self.input;
+        let baseline_ran =
+            deployment.outcomes.baseline.is_some_and(|baseline| deployment.outcomes.ran.contains(&baseline));
+        let was_in_use = |before: &ServiceSpec| spec.autoscale.is_some() || (before.replicas > 0 && baseline_ran);
+        *takes_over
+            || (records.is_empty() && release.before(name).is_some_and(was_in_use) && release.changes(name, spec))
+    }
+
+    fn works(&self, record: &ReplicaDesired) -> bool {
+        observed(self.input.view, record).is_some_and(|seen| {
+            seen.outgoing.is_some() || matches!(seen.state, ReplicaState::Running | ReplicaState::Completed)
+        })
+    }
+
+    /// The revision and the hash for a replica that is created while the rollout is paused, or that the load asks for during a migration.
+    ///
+    /// `None` for a replica with data, which the new version may have converted already.
+    pub(super) fn baseline_while_frozen(&self, place: &Place<'a>) -> Option<(u64, SpecHash)> {
+        let is_frozen = self.is_paused() || (self.input.awaits_job && self.input.spec.autoscale.is_some());
+        let before = self.input.release.before(self.input.name).filter(|_| is_frozen)?;
+        let baseline = self.input.deployment.outcomes.baseline?;
+        Some((baseline, before.hash())).filter(|(_, hash)| *hash != self.hash && self.data_node(place).is_none())
+    }
+
+    fn is_paused(&self) -> bool {
+        self.plan.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused)
+    }
+
+    /// The trial of the containers that this pass asks for.
+    pub(super) fn trial(&self) -> Option<Trial> {
+        self.plan.rollout.as_ref().filter(|rollout| rollout.is_open()).map(|_| Trial { monitor: self.policy.monitor })
+    }
+
+    /// Whether replicas keep their old spec for now, also when they must move.
+    pub(super) fn is_frozen(&self) -> bool {
+        self.input.awaits_job || self.is_paused()
+    }
+
+    /// The positions of the places whose replica is replaced in this pass. `created` is the number of new replicas.
+    ///
+    /// Replicas whose replacement takes nothing away are chosen at once. The others follow at the pace of the rollout. Without one they
+    /// are stop-first moves, and go one at a time.
+    pub(super) fn choose_replacements(
+        &mut self,
+        cluster: &Cluster<'_>,
+        places: &[Place<'a>],
+        created: usize,
+    ) -> BTreeSet<usize> {
+        let replicas: Vec<&ExistingReplica<'a>> = places.iter().filter_map(|place| place.replica.as_ref()).collect();
+        let missing = created + self.waiting;
+        let all_serve = missing == 0 && replicas.iter().all(|replica| replica.is_good());
+        let moves_at_once = usize::from(all_serve);
+        let batch = self.advance_rollout(cluster, &replicas, missing).unwrap_or(moves_at_once);
+        let (mut chosen, mut in_turn) = (BTreeSet::new(), Vec::new());
+        for (position, place) in places.iter().enumerate() {
+            match self.turn_of(place) {
+                Turn::Keep => {}
+                Turn::Now => chosen.extend([position]),
+                Turn::InBatch => in_turn.push(position),
+            }
+        }
+        if self.input.unmet.is_empty() {
+            chosen.extend(in_turn.into_iter().take(batch));
+        } else if replicas.iter().any(|replica| replica.outdated()) {
+            self.plan.held_for = self.input.unmet.clone();
+        }
+        chosen
+    }
+
+    fn turn_of(&self, place: &Place<'a>) -> Turn {
+        let Some(replica) = &place.replica else { return Turn::Keep };
+        let keeps_spec = replica.same_spec || self.is_frozen();
+        if keeps_spec && replica.stays {
+            return Turn::Keep;
+        }
+        if self.moving.contains(&place.number) && replica.serves {
+            // Its old copy serves during a trial. Otherwise the last move must be over first.
+            return if replica.stays && replica.is_on_trial() { Turn::Now } else { Turn::Keep };
+        }
+        // The dependencies are those of the active revision, so they do not hold back a replica that moves with its old spec.
+        let can_start = self.input.unmet.is_empty() || !replica.same_spec;
+        let overlaps_while_it_moves = keeps_spec && can_start && self.order == ReplaceOrder::StartFirst;
+        if replica.can_stop_safely() || overlaps_while_it_moves { Turn::Now } else { Turn::InBatch }
+    }
+
+    fn has_failed(&self, replica: &ExistingReplica<'_>) -> bool {
+        let attempt = self.input.deployment.attempt;
+        replica.same_spec
+            && replica.observed.is_some_and(|seen| seen.attempt == attempt && seen.trial == Some(TrialState::Failed))
+    }
+
+    fn health(&self, cluster: &Cluster<'_>, replicas: &[&ExistingReplica<'a>], missing: usize) -> Health {
+        let mut health = Health { starting: missing as u32, ..Health::default() };
+        for replica in replicas {
+            let is_lost = !cluster.availability(replica.record.node).is_alive() && replica.stays;
+            let fails_untouched = replica.same_spec
+                && replica.record.trial.is_none()
+                && replica.observed.is_some_and(|seen| seen.failures > 0);
+            let group = if replica.same_spec && replica.is_good() {
+                &mut health.good
+            } else if is_lost || fails_untouched {
+                &mut health.down
+            } else if self.has_failed(replica) {
+                &mut health.failed
+            } else if replica.same_spec || replica.can_stop_safely() {
+                &mut health.starting
+            } else {
+                &mut health.outdated
+            };
+            *group += 1;
+        }
+        health
+    }
+
+    /// The policy's decision, and the failure behind it. Newly published ports are on trial as well.
+    fn decide(
+        &mut self,
+        rollout: &Rollout,
+        health: Health,
+        replicas: &[&ExistingReplica<'a>],
+    ) -> (Decision, Option<Failure>) {
+        let ServiceInput { view, facts, release, name, spec, .. } = self.input;
+        let taken = release.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
+        match self.policy.failure_action {
+            FailureAction::Rollback if taken.is_some() => return (Decision::Abort, taken),
+            FailureAction::Pause if taken.is_some() => return (Decision::Pause, taken),
+            FailureAction::Rollback | FailureAction::Pause | FailureAction::Continue => {}
+        }
+        let decision = next(rollout, &self.policy, health, facts.wall_ms);
+        let ports_tried_ms = rollout.started_at_ms + PORTS_TRIED_MS;
+        let awaits_ports = release.new_ports(name, spec).next().is_some()
+            && (rollout.started_at_ms..ports_tried_ms).contains(&facts.wall_ms);
+        if decision == Decision::Complete && awaits_ports {
+            self.plan.wake_at(ports_tried_ms);
+            return (Decision::Wait, None);
+        }
+        (
+            decision,
+            replicas
+                .iter()
+                .find(|replica| self.has_failed(replica))
+                .and_then(|replica| replica.observed)
+                .map(failure::of_replica),
+        )
+    }
+
+    /// Updates the record, and returns how many serving replicas may be replaced. `None` when no rollout is in progress.
+    fn advance_rollout(
+        &mut self,
+        cluster: &Cluster<'_>,
+        replicas: &[&ExistingReplica<'a>],
+        missing: usize,
+    ) -> Option<usize> {
+        let health = self.health(cluster, replicas, missing);
+        let record = self.plan.rollout.as_mut()?;
+        (record.step, record.total) = (health.good, health.total());
+        let before = Some(record.clone()).filter(|rollout| rollout.state == RolloutState::InProgress)?;
+        let (decision, failure) = self.decide(&before, health, replicas);
+        let Failure { reason, details } = failure.unwrap_or_default();
+        let mut rollout = Rollout { reason, details, batch_ended_at_ms: None, ..before.clone() };
+        let mut batch = 0;
+        match decision {
+            Decision::Replace(count) => {
+                batch = count as usize;
+                rollout.batch_ended_at_ms = before.batch_ended_at_ms;
+            }
+            Decision::Delay { since_ms, until_ms } => {
+                rollout.batch_ended_at_ms = Some(since_ms);
+                rollout.reason = "it waits for its `delay`".to_owned();
+                self.plan.wake_at(until_ms);
+            }
+            Decision::Hold => {
+                rollout.reason = "it waits for replicas that are down for other reasons".to_owned();
+                if rollout.reason != before.reason {
+                    self.audit("rollout_invariant_hold", [("down", health.down.to_string())]);
+                }
+            }
+            Decision::Pause => rollout.state = RolloutState::Paused,
+            Decision::Abort if rollout.worked_before && self.input.release.has_way_back() => {
+                rollout.state = RolloutState::Aborted
+            }
+            // Without a way back the failed replicas go on trying, and the others stay as they are.
+            Decision::Abort | Decision::Wait => {}
+            Decision::Complete => rollout.state = RolloutState::Completed,
+        }
+        if let (Some(awaited), true) = (self.input.unmet.first(), rollout.is_open() && rollout.reason.is_empty()) {
+            rollout.reason = format!("it waits for {awaited}");
+        }
+        self.plan.rollout = Some(rollout);
+        Some(batch)
+    }
+}

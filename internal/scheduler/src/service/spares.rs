@@ -1,0 +1,75 @@
+//! Starts spares for the replicas of a silent node, long before that node counts as down.
+//!
+//! The replica itself is not touched, because a short silence is often only a restart of the daemon. So it may run twice, and only services
+//! that do nothing but answer requests get spares.
+
+use super::*;
+
+impl<'a> ServicePlanner<'a, '_, '_> {
+    /// Ends the spares that are not needed any more, and starts the missing ones.
+    pub(super) fn plan_spares(
+        &mut self,
+        cluster: &mut Cluster<'_>,
+        placer: &mut Placer<'_>,
+        places: &[Place<'a>],
+        spares: Vec<&'a ReplicaDesired>,
+    ) {
+        let only_answers =
+            self.input.gets_requests && self.input.spec.templates.is_none() && self.input.ties.is_free(self.input.spec);
+        for spare in spares {
+            let replica =
+                places.iter().find(|place| place.index == spare.index).and_then(|place| place.replica.as_ref());
+            let is_needed = replica.is_some_and(|replica| self.needs_spare(cluster, replica, spare));
+            if !(only_answers && is_needed && cluster.availability(spare.node) == Availability::Active) {
+                self.delete(cluster, spare);
+            }
+        }
+        let Some(silent) = cluster.only_unreachable.filter(|_| only_answers) else { return };
+        for place in places {
+            let Some(replica) = place.replica.as_ref().filter(|replica| replica.record.node == silent) else {
+                continue;
+            };
+            let is_as_planned = replica.stays && replica.is_good() && replica.serves;
+            let id =
+                place.id.spare().ok().filter(|id| self.input.view.version::<ReplicaDesired>(id.as_str()).is_none());
+            let Some(id) = id.filter(|_| is_as_planned && !cluster.has_anonymous_volumes(replica.record)) else {
+                continue;
+            };
+            let Some(node) = placer.place(cluster, place.number, |node| self.may_go_to(None, place, node)) else {
+                self.plan.needs_another_pass = true;
+                return;
+            };
+            let generation = self.first_generation(&id);
+            let Some(hostname) = cluster.get(node).map(|node| node.hostname.clone()) else { continue };
+            let record = ReplicaDesired {
+                id,
+                role: ReplicaRole::Spare,
+                generation,
+                trial: None,
+                waiting_on: Vec::new(),
+                node,
+                hostname,
+                ..replica.record.clone()
+            };
+            self.audit_move("spare_started", cluster, replica.record, node, "node_unreachable");
+            self.plan.changes.push(Change::Put(Box::new(Put {
+                record,
+                placed: Some(node),
+                old_copy: None,
+                slot: None,
+            })));
+        }
+    }
+
+    fn needs_spare(&mut self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>, spare: &ReplicaDesired) -> bool {
+        let Some(node) = cluster.get(replica.record.node) else { return true };
+        if !replica.serves || !node.is_reporting {
+            return true;
+        }
+        // The spare of an unsteady node stays, or it would start and stop with each silence.
+        let until_ms = node.unsteady_until_ms.filter(|_| spare.spec_hash == replica.record.spec_hash);
+        let Some(until_ms) = until_ms else { return false };
+        self.plan.wake_at(until_ms);
+        true
+    }
+}

@@ -1,0 +1,114 @@
+//! Tests the autoscaler and the rebalancer over simulated hours.
+
+use super::*;
+use crate::{Autoscaler, Pressure, Rebalancer, ReplicaUsage, Requests, Usage};
+
+fn share_cores(world: &World, cores: f64) -> BTreeMap<ReplicaId, ReplicaUsage> {
+    let replicas = world.replicas("shop");
+    let used = ReplicaUsage {
+        nano_cpus: (cores * 1e9 / replicas.len() as f64) as u64,
+        memory: (cores * 1000.0 / replicas.len() as f64) as u64,
+    };
+    replicas.into_iter().map(|replica| (replica.id, used)).collect()
+}
+
+/// The changes of an hour as (second, replicas). `load` gives the cores in use, if they are measured, and the requests per second.
+fn autoscale(settings: Autoscale, load: impl Fn(u64) -> (Option<f64>, f64)) -> Vec<(u64, usize)> {
+    let (world, mut autoscaler, mut changes) = (World::current(&["a"]), Autoscaler::default(), Vec::new());
+    let mut web = ServiceSpec { autoscale: Some(settings), ..service(settings.max) };
+    web.container.resources.memory = Some(1000);
+    world.apply(spec("shop", [("web", web)]));
+    world.settle();
+    for second in 0..3600 {
+        let (cores, per_second) = load(second);
+        let replicas = cores.map(|cores| share_cores(&world, cores)).unwrap_or_default();
+        let usage = Usage {
+            replicas,
+            requests: [("shop/web".into(), Requests { per_second, in_flight: 0 })].into(),
+            ..Usage::default()
+        };
+        for transaction in autoscaler.pass(&world.view(), TERM, Duration::from_secs(second), &usage) {
+            world.commit(transaction).unwrap();
+            world.settle();
+            changes.push((second, world.replicas("shop").len()));
+        }
+    }
+    changes
+}
+
+#[test]
+fn one_to_three_replicas_at_50_percent_follow_the_load_and_do_not_flap() {
+    let limits = Autoscale { max: 3, ..Autoscale::default() };
+    for settings in [Autoscale { cpu: Some(50), ..limits }, Autoscale { memory: Some(50), ..limits }] {
+        let follow = |cores: fn(u64) -> Option<f64>| autoscale(settings, |second| (cores(second), 0.0));
+        assert_eq!(follow(|second| Some(if second < 600 { 9.0 } else { 0.1 })), [(15, 3), (900, 1)]);
+        assert_eq!(follow(|second| Some(if second % 60 < 10 { 2.0 } else { 0.1 })), [], "short peaks");
+        assert_eq!(follow(|second| Some(if second % 240 < 30 { 0.8 } else { 0.1 })), [(15, 2)], "waves");
+        assert_eq!(
+            follow(|second| Some(if second % 1200 < 600 { 0.56 } else { 0.47 })),
+            [(15, 2)],
+            "a load around the target"
+        );
+        assert_eq!(follow(|second| (second < 60).then_some(1.4)), [(15, 3)], "no measurements");
+    }
+}
+
+#[test]
+fn a_service_sleeps_after_its_window_and_wakes_at_once() {
+    let settings = Autoscale { min: 0, max: 5, requests_per_second: Some(10), ..Autoscale::default() };
+    let changes = autoscale(settings, |second| (Some(0.01), if (1000..1100).contains(&second) { 35.0 } else { 0.0 }));
+    assert_eq!(changes, [(300, 0), (1000, 1), (1016, 4), (1400, 0)]);
+}
+
+/// The reasons in the audit log after half an hour. Nodes have one core; the replicas use `cores`, and other programs `foreign`.
+fn rebalance(web: ServiceSpec, cores: f64, foreign: [f64; 2]) -> Vec<String> {
+    let (world, mut rebalancer) = (World::current(&["a", "b"]), Rebalancer::default());
+    ["a", "b"].into_iter().for_each(|name| world.set_resources(name, &[(CPUS, 1_000_000_000), (MEMORY, 1 << 30)]));
+    world.apply(spec("shop", [("web", web)]));
+    world.settle();
+    for second in (0..1800).step_by(3) {
+        let share = |name: &str| {
+            cores * world.spread("shop").get(name).copied().unwrap_or(0) as f64 / world.replicas("shop").len() as f64
+        };
+        let nodes = ["a", "b"]
+            .into_iter()
+            .zip(foreign)
+            .map(|(name, cpu)| (node_id(name), Pressure { cpu: cpu + share(name), memory: 0.1 }));
+        let usage = Usage { nodes: nodes.collect(), replicas: share_cores(&world, cores), ..Usage::default() };
+        if let Some(transaction) = rebalancer.pass(&world.view(), TERM, Duration::from_secs(second), &usage) {
+            assert!(second > 60, "pressure is smoothed");
+            world.commit(transaction).unwrap();
+            assert_eq!(
+                world.ids("shop").contains(&"shop-web-0.old".to_owned()),
+                !world.audited("rebalance_moved").is_empty()
+            );
+            world.settle();
+        }
+    }
+    [world.audited("rebalance_moved"), world.audited("rebalance_skipped")].concat()
+}
+
+#[test]
+fn a_hot_node_gives_up_one_replica_or_says_why_not() {
+    assert_eq!(rebalance(service(1), 0.4, [0.55, 0.1]), ["pressure"]);
+    assert_eq!(rebalance(service(1), 0.4, [0.4, 0.0]), [""; 0], "not hot");
+    assert_eq!(rebalance(service(1), 0.4, [0.55, 0.8]), [""; 0], "no cool node");
+    assert_eq!(rebalance(service(1), 0.4, [0.55, 0.5]), ["dst_cap"; 3]);
+    assert_eq!(rebalance(service(1), 0.05, [0.9, 0.1]), ["relief_floor"; 3]);
+    assert_eq!(rebalance(service(2), 0.4, [0.75, 0.1]), ["anti_affinity"; 3]);
+    assert_eq!(rebalance(with_volume(service(1)), 0.4, [0.55, 0.1]), ["no_candidate"; 3]);
+}
+
+#[test]
+fn an_aborted_release_without_autoscale_leaves_the_replicas_that_the_load_needs() {
+    let world = World::current(&["a"]);
+    let scaled =
+        ServiceSpec { autoscale: Some(Autoscale { max: 8, cpu: Some(50), ..Autoscale::default() }), ..service(8) };
+    for web in [service(4), scaled, with_image(service(3), "bad:1")] {
+        world.settle();
+        world.apply(spec("shop", [("web", web)]));
+    }
+    world.fail("shop-web-0");
+    world.settle();
+    assert_eq!((world.deployment("shop").active_revision, world.ids("shop").len()), (2, 4));
+}

@@ -1,0 +1,96 @@
+//! Tests the spares of a silent node, and that a lossy link moves nothing back and forth.
+
+use super::*;
+use crate::{Sessions, judge};
+
+fn running(web: ServiceSpec) -> World {
+    let world = World::current(&["a", "b", "c"]);
+    world.apply(spec("shop", [("web", web)]));
+    world.settle();
+    world
+}
+
+fn spares_after(world: &World, node: &str, state: NodeState) -> usize {
+    world.set_node(node, state);
+    world.settle();
+    world.replicas("shop").iter().filter(|replica| replica.role == ReplicaRole::Spare).count()
+}
+
+#[test]
+fn a_spare_ends_when_the_node_is_back_or_the_replica_runs_elsewhere() {
+    let world = running(with_port(service(3)));
+    let before = world.replicas("shop");
+    assert_eq!(
+        [NodeState::Unreachable, NodeState::Joining, NodeState::Ready].map(|state| spares_after(&world, "c", state)),
+        [1, 1, 0]
+    );
+    assert_eq!(world.replicas("shop"), before);
+    assert_eq!([NodeState::Unreachable, NodeState::Down].map(|state| spares_after(&world, "c", state)), [1, 0]);
+    assert_eq!(spares_after(&world, "b", NodeState::Unreachable), 0, "two nodes are silent");
+}
+
+#[test]
+fn a_service_that_may_do_harm_twice_gets_no_spare() {
+    let answering = || with_port(service(3));
+    for web in [
+        service(3),
+        with_volume(answering()),
+        ServiceSpec { exclusive: true, ..answering() },
+        ServiceSpec { templates: Some(Templates::Identity), ..answering() },
+    ] {
+        assert_eq!(spares_after(&running(web), "c", NodeState::Unreachable), 0);
+    }
+}
+
+/// Each round trip fails with 36 %, as at a loss of 20 % each way, and TCP doubles its pause after each failure.
+fn silence_seconds(random: &mut u64) -> u64 {
+    let mut pause_ms = 200;
+    loop {
+        *random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        if (*random >> 33) % 100 >= 36 || pause_ms > 20_000 {
+            return 1 + (pause_ms - 200) / 1000;
+        }
+        pause_ms *= 2;
+    }
+}
+
+#[test]
+fn an_hour_of_packet_loss_starts_only_a_few_containers() {
+    for mut random in 1..=5 {
+        let (world, mut silences) = (running(with_port(service(3))), 0);
+        while world.facts.borrow().now < Duration::from_secs(3600) {
+            for seconds in 0..silence_seconds(&mut random) {
+                let silent_for = [("b", 0), ("c", seconds)]
+                    .map(|(name, seconds)| (node_id(name), Duration::from_secs(seconds)))
+                    .into();
+                for transaction in
+                    judge(&world.view(), TERM, node_id("a"), &Sessions { silent_for, ..Sessions::default() })
+                {
+                    world.commit(transaction).unwrap();
+                    if seconds == 0 {
+                        silences += 1;
+                        world.report_ready("c");
+                    }
+                    world.settle();
+                }
+                world.wait(1);
+            }
+        }
+        let starts =
+            ["spare_started", "replica_rescheduled", "rebalance_moved"].map(|event| world.audited(event).len());
+        // Three silences make the node unsteady, and the spare of the fourth stays. Each may cost one start of each kind.
+        assert!(silences > 30 && starts.iter().all(|count| *count <= 4), "{silences} silences, {starts:?}");
+        world.report_ready("c");
+        world.wait(1860);
+        world.settle();
+        assert!(world.spread("shop").values().eq(&[1, 1, 1]), "the node is used again once it is steady");
+    }
+}
+
+#[test]
+fn a_drained_node_that_is_switched_off_does_not_prevent_spares() {
+    let world = running(with_port(service(2)));
+    super::moves::operate(&world, "c", NodeOperationKind::Drain, false);
+    world.set_node("c", NodeState::Down);
+    assert_eq!(spares_after(&world, "b", NodeState::Unreachable), 1);
+}

@@ -1,0 +1,80 @@
+//! Collects, for each service of a deployment, everything that ties its replicas to some nodes or keeps them off others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_state::View;
+use jaco_types::{
+    DeploymentSpec, NodeId, ReplaceOrder, ReplicaDesired, Reschedule, RevisionCounter, ServiceName, ServiceSpec,
+};
+
+use crate::admission::{self, Excluded};
+use crate::affinity::{SharedNodes, is_placed_freely};
+use crate::cluster::Cluster;
+use crate::data::{self, ReplicaData};
+use crate::dependencies::companions;
+use crate::placement::BoundBy;
+
+/// The ties of one service.
+#[derive(Debug, Default)]
+pub(crate) struct Ties<'a> {
+    /// It is the companion of another service.
+    pub(crate) is_companion: bool,
+    /// The node for its new replicas, when it only works on one node with other services.
+    pub(crate) shared_node: Option<NodeId>,
+    /// The nodes that take none of its new replicas.
+    pub(crate) excluded: Excluded<'a>,
+    /// The data of its replicas, by their number.
+    pub(crate) data: BTreeMap<u32, ReplicaData>,
+}
+
+impl<'a> Ties<'a> {
+    /// `existing` are the deployment's replicas and their old copies.
+    pub(crate) fn of_services(
+        view: &View,
+        cluster: &Cluster<'_>,
+        spec: &'a DeploymentSpec,
+        existing: &[&ReplicaDesired],
+    ) -> BTreeMap<&'a ServiceName, Self> {
+        let by_service = by_service(existing);
+        let counter = view.get::<RevisionCounter>(spec.name.as_str());
+        let (mut data, mut excluded) = (BTreeMap::new(), BTreeMap::new());
+        for (name, service) in &spec.services {
+            let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
+            data.insert(name, data::nodes_of(view, counter, (spec, name, service), cluster, existing));
+            excluded.insert(name, admission::excluded(view, cluster, spec, service));
+        }
+        data::bind_companions(spec, &mut data);
+        SharedNodes::share_exclusions(spec, cluster, &mut excluded);
+        let shared =
+            SharedNodes::choose(spec, cluster, existing, &data::without_replica(spec, &data, existing), &excluded);
+        let all_companions: BTreeSet<ServiceName> = spec.services.values().flat_map(companions).collect();
+        let of_service = |(name, excluded)| {
+            let data = data.remove(name).unwrap_or_default();
+            (name, Ties { is_companion: all_companions.contains(name), shared_node: shared.of(name), excluded, data })
+        };
+        excluded.into_iter().map(of_service).collect()
+    }
+
+    /// Whether a replica can start on another node while it still runs, without losing data or a companion.
+    pub(crate) fn is_free(&self, service: &ServiceSpec) -> bool {
+        is_placed_freely(service)
+            && service.move_order() == ReplaceOrder::StartFirst
+            && service.reschedule != Reschedule::Never
+            && companions(service).is_empty()
+            && !self.is_companion
+            && self.data.is_empty()
+            && self.shared_node.is_none()
+    }
+
+    /// The only node for the replica with this number, if there is one, and why.
+    pub(crate) fn bound(&self, number: u32) -> Option<(NodeId, BoundBy)> {
+        let data_node = self.data.get(&number).and_then(ReplicaData::node);
+        data_node.map(|node| (node, BoundBy::Data)).or(self.shared_node.map(|node| (node, BoundBy::Services)))
+    }
+}
+
+pub(crate) fn by_service<'r>(replicas: &[&'r ReplicaDesired]) -> BTreeMap<&'r ServiceName, Vec<&'r ReplicaDesired>> {
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    replicas.iter().for_each(|record| groups.entry(&record.service).or_default().push(*record));
+    groups
+}

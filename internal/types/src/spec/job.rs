@@ -1,0 +1,132 @@
+//! Defines jobs, and computes the times of their schedules.
+//!
+//! A job is stored as a service without replicas, so that its secrets, files and rights are treated like those of any service.
+
+use std::time::Duration;
+
+use croner::parser::{CronParser, Seconds, Year};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
+use serde::{Deserialize, Serialize};
+
+use super::serde_help::nanos;
+use crate::ServiceName;
+
+/// When a job runs, and for how long.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobSpec {
+    /// The service whose settings it has copied, if it is not a compose service itself.
+    pub copy_of: Option<ServiceName>,
+    /// It must succeed before the rollouts of a new release begin.
+    pub pre_deploy: bool,
+    /// The times at which it runs.
+    pub schedule: Option<Schedule>,
+    /// The rule for a run that is due while another is active.
+    pub concurrency: Concurrency,
+    /// A run fails this long after it was due.
+    #[serde(with = "nanos")]
+    pub deadline: Option<Duration>,
+    /// Ended runs that are kept with their logs.
+    pub history: u32,
+}
+
+impl Default for JobSpec {
+    fn default() -> Self {
+        JobSpec {
+            copy_of: None,
+            pre_deploy: false,
+            schedule: None,
+            concurrency: Concurrency::Forbid,
+            deadline: None,
+            history: 3,
+        }
+    }
+}
+
+impl JobSpec {
+    /// Maximum number of active runs of a job.
+    pub const MAX_ACTIVE_RUNS: usize = 10;
+    /// Maximum of `history`.
+    pub const MAX_HISTORY: u32 = 20;
+}
+
+/// The rule for a run that is due while another is active.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Concurrency {
+    /// The new run is skipped.
+    Forbid,
+    /// Both run.
+    Allow,
+    /// The old run is stopped first.
+    Replace,
+}
+
+/// The times of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    /// Five fields as in a crontab, or a word such as `@daily`.
+    pub cron: String,
+    /// A name such as `Europe/Berlin`.
+    pub time_zone: String,
+}
+
+/// Why a schedule has no next time.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum ScheduleError {
+    #[error(
+        "a schedule has five fields (minute 0-59, hour 0-23, day 1-31, month 1-12, weekday 0-7), such as \"30 3 * * 1-5\", or is a word such as @daily; a job runs once a minute at most"
+    )]
+    Pattern,
+    #[error("the time zone is not known; write a name such as UTC or Europe/Berlin")]
+    TimeZone,
+    #[error("the schedule never fires: no year has such a day")]
+    Never,
+}
+
+impl Schedule {
+    const MAX_BYTES: usize = 256;
+
+    /// The first time after this one. Both are milliseconds since the Unix epoch.
+    pub fn next_after(&self, time_ms: u64) -> Result<u64, ScheduleError> {
+        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
+        let text = Some(&self.cron).filter(|text| text.is_ascii() && text.len() <= Self::MAX_BYTES);
+        let cron = text.and_then(|text| parser.parse(text).ok()).ok_or(ScheduleError::Pattern)?;
+        let zone = TimeZone::get(&self.time_zone).map_err(|_| ScheduleError::TimeZone)?;
+        let from = Timestamp::from_second((time_ms / 1000).cast_signed()).map_err(|_| ScheduleError::Never)?;
+        let next =
+            cron.find_next_occurrence(&ZonedDateTime::new(from, zone), false).map_err(|_| ScheduleError::Never)?;
+        u64::try_from(next.timestamp().as_millisecond()).map_err(|_| ScheduleError::Never)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_daily_job_runs_once_a_day_also_when_its_hour_is_skipped_or_repeated() {
+        const NEW_YEAR_2027: u64 = 1_798_761_600_000;
+        const HOUR: u64 = 3_600_000;
+        let schedule = Schedule { cron: "30 2 * * *".into(), time_zone: "Europe/Berlin".into() };
+        let times: Vec<u64> = std::iter::successors(Some(NEW_YEAR_2027), |time| schedule.next_after(*time + 700).ok())
+            .skip(1)
+            .take(366)
+            .collect();
+        assert_eq!(times[0], NEW_YEAR_2027 + HOUR * 3 / 2);
+        assert_eq!(times[180], NEW_YEAR_2027 + 180 * 24 * HOUR + HOUR / 2);
+        assert!(times.windows(2).all(|pair| (23 * HOUR..=25 * HOUR).contains(&(pair[1] - pair[0]))));
+    }
+
+    #[test]
+    fn the_next_time_is_never_in_the_past_during_a_repeated_hour() {
+        const AUTUMN_2027: u64 = 1_824_940_800_000;
+        for cron in ["30 2 * * *", "*/10 * * * *"] {
+            let schedule = Schedule { cron: cron.into(), time_zone: "Europe/Berlin".into() };
+            for time in (0..180).map(|minute| AUTUMN_2027 + minute * 60_000) {
+                assert!(schedule.next_after(time).unwrap() > time, "{cron} at {time}");
+            }
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! Fills placeholders such as `{{ .Replica.Index }}` with the values of one replica. Any other text in braces stays as written.
+
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ContainerSpec, DeploymentSpec, Mount};
+use crate::{ReplicaDesired, ReplicaIndex, VolumeName};
+
+/// The placeholders that a service uses. The texts themselves are sealed, so the scheduler needs this summary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Templates {
+    /// Only values of the replica itself.
+    Identity,
+    /// Also the names of its peers, which change with the number of replicas.
+    Peers,
+}
+
+impl Templates {
+    /// Maximum number of replicas of a service that lists its peers.
+    pub const MAX_PEERS: u32 = 100;
+    /// Maximum number of placeholders of a service, which limits the size of the filled texts.
+    pub const MAX_PLACEHOLDERS: usize = 128;
+}
+
+/// A value that a text can refer to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Placeholder {
+    Index,
+    /// Swarm's number of a replica, which begins at 1.
+    Slot,
+    Id,
+    Node,
+    Service,
+    Deployment,
+    /// The names of the other replicas, with commas between them.
+    Peers,
+}
+
+impl Placeholder {
+    /// The short forms `.ID` and `.Node` are left out on purpose: commands such as `docker ps --format` use them.
+    const NAMES: [(&str, Placeholder); 9] = [
+        (".Replica.Index", Placeholder::Index),
+        (".Replica.ID", Placeholder::Id),
+        (".Replica.Node", Placeholder::Node),
+        (".Replica.Service", Placeholder::Service),
+        (".Replica.Deployment", Placeholder::Deployment),
+        (".Replica.Peers", Placeholder::Peers),
+        (".Task.Slot", Placeholder::Slot),
+        (".Node.Hostname", Placeholder::Node),
+        (".Service.Name", Placeholder::Service),
+    ];
+
+    /// The placeholders of a text, with their positions.
+    pub fn find(text: &str) -> impl Iterator<Item = (Range<usize>, Placeholder)> {
+        text.match_indices('{').filter_map(|(start, _)| {
+            let inner = text[start..].strip_prefix("{{")?.trim_start();
+            Self::NAMES.into_iter().find_map(|(name, placeholder)| {
+                let rest = inner.strip_prefix(name)?.trim_start().strip_prefix("}}")?;
+                Some((start..text.len() - rest.len(), placeholder))
+            })
+        })
+    }
+
+    /// Whether a text has any.
+    pub fn is_in(text: &str) -> bool {
+        Self::find(text).next().is_some()
+    }
+
+    /// The text with a value in the place of each placeholder.
+    pub fn fill(text: &str, value: impl Fn(Placeholder) -> String) -> String {
+        let (mut filled, mut done) = (String::new(), 0);
+        for (range, placeholder) in Self::find(text) {
+            filled += &text[done..range.start];
+            filled += &value(placeholder);
+            done = range.end;
+        }
+        filled + &text[done..]
+    }
+
+    /// The value for a replica of a service with this many replicas.
+    pub fn value(self, replica: &ReplicaDesired, replicas: u32) -> String {
+        match (self, &replica.index) {
+            (Placeholder::Slot, ReplicaIndex::Index(index)) => index.saturating_add(1).to_string(),
+            (Placeholder::Index | Placeholder::Slot, index) => index.to_string(),
+            (Placeholder::Id, _) => replica.id.to_string(),
+            (Placeholder::Node, _) => replica.hostname.to_string(),
+            (Placeholder::Service, _) => replica.service.to_string(),
+            (Placeholder::Deployment, _) => replica.deployment.to_string(),
+            (Placeholder::Peers, own) => {
+                let others = (0..replicas).filter(|index| ReplicaIndex::Index(*index) != *own);
+                others
+                    .map(|index| format!("{}-{}-{index}", replica.deployment, replica.service))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            }
+        }
+    }
+}
+
+impl ContainerSpec {
+    /// The texts that may have placeholders.
+    pub fn template_texts(&mut self) -> impl Iterator<Item = &mut String> {
+        let paths = self.mounts.iter_mut().flat_map(|mount| match mount {
+            Mount::Bind { source, target, .. } => [Some(source), Some(target)],
+            Mount::Volume { subpath, target, .. } => [subpath.as_mut(), Some(target)],
+            Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => [None, None],
+        });
+        let words = self.command.iter_mut().chain(&mut self.entrypoint).flatten();
+        words
+            .chain(self.environment.values_mut())
+            .chain(self.labels.values_mut())
+            .chain(&mut self.hostname)
+            .chain(paths.flatten())
+    }
+}
+
+impl DeploymentSpec {
+    /// The replica whose values a job or a one-off container gets: the first of its service, whose data it works on.
+    pub fn first_replica(&self, run: &ReplicaDesired) -> ReplicaDesired {
+        let service = self
+            .services
+            .get(&run.service)
+            .and_then(|service| service.job.as_ref()?.copy_of.clone())
+            .unwrap_or_else(|| run.service.clone());
+        let is_global =
+            self.services.get(&service).is_some_and(|service| service.placement == super::Placement::Global);
+        let index = if is_global { ReplicaIndex::Host(run.hostname.clone()) } else { ReplicaIndex::Index(0) };
+        let id = format!("{}-{service}-{index}", self.name).parse().unwrap_or_else(|_| run.id.clone());
+        ReplicaDesired { id, service, index, ..run.clone() }
+    }
+
+    /// Fills the placeholders of a service, and those in the names of volumes, with the values of a replica.
+    pub fn fill_templates(&mut self, service: &crate::ServiceName, replica: &ReplicaDesired) {
+        let replicas =
+            self.services.get(&replica.service).map_or(0, |service| service.replicas.min(Templates::MAX_PEERS));
+        let texts = self.services.get_mut(service).into_iter().flat_map(|service| service.container.template_texts());
+        for text in texts.chain(self.volumes.values_mut().filter_map(|volume| volume.literal_name.as_mut())) {
+            *text = Placeholder::fill(text, |placeholder| placeholder.value(replica, replicas));
+        }
+    }
+
+    /// The engine's name of a volume, filled in as far as the deployment alone decides it. So other deployments may use the same text.
+    pub fn volume_pattern(&self, key: &VolumeName) -> String {
+        Placeholder::fill(&self.engine_volume(key), |placeholder| match placeholder {
+            Placeholder::Deployment => self.name.to_string(),
+            Placeholder::Id => format!("{}-{{{{ .Replica.ID }}}}", self.name),
+            other => {
+                let name = Placeholder::NAMES.iter().find(|(_, known)| *known == other).map_or("", |(name, _)| name);
+                format!("{{{{ {name} }}}}")
+            }
+        })
+    }
+
+    /// Whether the engine's volume with this name belongs to the key. With placeholders, one key stands for many volumes.
+    pub fn is_volume_of(&self, key: &VolumeName, volume: &str) -> bool {
+        let name = self.volume_pattern(key);
+        match Placeholder::find(&name).map(|(range, _)| range).reduce(|first, last| first.start..last.end) {
+            Some(range) => {
+                volume.strip_prefix(&name[..range.start]).is_some_and(|rest| rest.ends_with(&name[range.end..]))
+            }
+            None => name == volume,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_known_placeholders_are_filled() {
+        let fill = |text| Placeholder::fill(text, |placeholder| format!("<{placeholder:?}>"));
+        assert_eq!(fill("ä{{ .Replica.Index }}-{{{.Task.Slot}}}"), "ä<Index>-{<Slot>}");
+        for text in ["{{.ID}}", "{{ .Replica.Indexes }}", "{{ .Replica.ID", "{{{{}}", "{{ index .Labels \"a\" }}"] {
+            assert_eq!(fill(text), text);
+        }
+    }
+}

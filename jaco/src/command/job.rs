@@ -1,0 +1,175 @@
+//! `job`: lists jobs and their runs, starts a run, and prints its log.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use jaco_client::Client;
+use jaco_proto::v1::{Job, JobRun, RunJobRequest, StatusRequest, StatusResponse};
+use jaco_types::{ErrorCode, RunState, UserError};
+
+use super::{NORMAL, ServiceReference, parse_deployment_or_service, parse_service};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::run_log::RunLog;
+use crate::status_stream::StatusStream;
+use crate::text::{one_line, only_colours};
+use crate::view::job;
+use crate::view::log::Line;
+use crate::view::simple::Sentence;
+
+/// How often the log of an active run is read.
+const LOG_TICK: Duration = Duration::from_secs(1);
+
+/// The commands below `job`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// The jobs, or the runs of one.
+    #[command(alias = "ls")]
+    List {
+        /// A deployment or one of its jobs [default: all].
+        #[arg(value_name = "DEPLOYMENT[/JOB]", value_parser = parse_deployment_or_service)]
+        target: Option<ServiceReference>,
+    },
+    /// Run a job now, and print its log until it ends.
+    Run {
+        /// The job.
+        #[arg(value_name = "DEPLOYMENT/JOB", value_parser = parse_job)]
+        job: ServiceReference,
+        /// Only start it.
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// What a run has printed.
+    Logs {
+        /// The job.
+        #[arg(value_name = "DEPLOYMENT/JOB", value_parser = parse_job)]
+        job: ServiceReference,
+        /// The number of the run [default: the latest].
+        #[arg(long, value_name = "N")]
+        run: Option<u32>,
+        /// Go on until the run ends.
+        #[arg(short, long)]
+        follow: bool,
+    },
+}
+
+fn parse_job(text: &str) -> Result<ServiceReference, String> {
+    parse_service(text)
+        .map_err(|_| format!("{text:?} is not of the form deployment/job; `jaco job list` shows the jobs"))
+}
+
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    match command {
+        Command::List { target } => {
+            let target = target.clone().unwrap_or_default();
+            let status = client.status(request(&target), invocation.deadline(NORMAL)).await?;
+            let listing = if target.service.is_empty() {
+                job::list(&status.jobs)
+            } else {
+                job::runs(find_job(&status, &target)?)
+            };
+            invocation.printer().show(&listing)
+        }
+        Command::Run { job, no_wait } => start(&client, job, *no_wait, invocation).await,
+        Command::Logs { job, run, follow } => {
+            let run = print_log(&client, Wanted { job, number: *run, index: 0, follow: *follow }, invocation).await?;
+            if run.host.is_none() {
+                invocation.note(&format!("Note: run {} has no container, and so no log", run.number));
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn start(
+    client: &Client,
+    job: &ServiceReference,
+    no_wait: bool,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let request = RunJobRequest { deployment: job.deployment.clone(), job: job.service.clone(), request_id: None };
+    let started = client.run_job(request, invocation.deadline(NORMAL)).await?;
+    let name = format!("run {} of {}/{}", started.number, job.deployment, job.service);
+    if no_wait {
+        return invocation
+            .printer()
+            .show(&Sentence::new(format!("Started {name}."), "run", started.number).with("run", started.number));
+    }
+    invocation.note(&format!("Started {name}. It goes on if you stop waiting."));
+    let run =
+        print_log(client, Wanted { job, number: Some(started.number), index: started.index, follow: true }, invocation)
+            .await?;
+    if run.state != RunState::Succeeded.as_str() {
+        return Err(UserError::new(ErrorCode::JobFailed, format!("{name} failed: {}", run.reason))
+            .with("run", run.number)
+            .into());
+    }
+    invocation.note(&format!("Run {} succeeded.", run.number));
+    Ok(())
+}
+
+/// The whole deployment is requested, because the job may be one of an aborted revision.
+fn request(job: &ServiceReference) -> StatusRequest {
+    StatusRequest { deployment: job.deployment.clone(), service: String::new() }
+}
+
+fn find_job<'a>(
+    status: &'a StatusResponse,
+    ServiceReference { deployment, service }: &ServiceReference,
+) -> Result<&'a Job, UserError> {
+    let found = status.jobs.iter().find(|job| job.name == *service);
+    found.ok_or_else(|| {
+        UserError::new(
+            ErrorCode::UnknownService,
+            format!("{deployment} has no job {service}; `jaco job list {deployment}` shows its jobs"),
+        )
+    })
+}
+
+/// The run whose log is printed.
+struct Wanted<'a> {
+    job: &'a ServiceReference,
+    number: Option<u32>,
+    /// A status before this log index does not have the run yet.
+    index: u64,
+    follow: bool,
+}
+
+/// Returns the run as it was before its last line was read.
+async fn print_log(client: &Client, mut wanted: Wanted<'_>, invocation: &Invocation<'_>) -> Result<JobRun, Failure> {
+    let (mut statuses, mut log, mut printer) =
+        (StatusStream::new(client, request(wanted.job)), RunLog::default(), invocation.printer());
+    let (deadline, mut last_reason) = (invocation.deadline_if_given(), String::new());
+    loop {
+        let status = deadline.limit(statuses.next(Some(LOG_TICK))).await;
+        let status = status.ok_or_else(|| {
+            UserError::new(ErrorCode::WaitTimeout, "the run has not ended yet, and goes on in the cluster")
+        })??;
+        if status.index < wanted.index {
+            continue;
+        }
+        let job = find_job(&status, wanted.job)?;
+        let run =
+            job.runs.iter().rfind(|run| wanted.number.is_none_or(|number| run.number == number)).ok_or_else(|| {
+                UserError::new(
+                    ErrorCode::ReplicaNotFound,
+                    format!(
+                        "no such run is kept; `jaco job list {}/{}` shows those there are",
+                        job.deployment, job.name
+                    ),
+                )
+            })?;
+        wanted.number = Some(run.number);
+        let warning = log
+            .read(client, job, run, |line| printer.item(&Line { line: only_colours(&line.line), ..Line::from(line) }))
+            .await?;
+        warning.inspect(|warning| invocation.warn(warning));
+        if run.ended_at_ms.is_some() || !wanted.follow {
+            return Ok(run.clone());
+        }
+        if std::mem::replace(&mut last_reason, run.reason.clone()) != run.reason && !run.reason.is_empty() {
+            invocation.note(&one_line(&format!("The run is pending: {}", run.reason)));
+        }
+    }
+}

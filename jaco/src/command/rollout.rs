@@ -1,0 +1,83 @@
+//! `rollout`: shows, pauses, resumes and aborts the replacement of containers.
+
+use clap::{Args, Subcommand};
+use jaco_proto::v1::{CommandRolloutRequest, RolloutCommand, StatusRequest};
+
+use super::{NORMAL, ServiceReference, WAIT, parse_deployment_or_service};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::progress::Progress;
+use crate::view::rollout::Rollouts;
+use crate::view::simple::Sentence;
+use crate::wait::{Target, until_running};
+
+/// The commands below `rollout`.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// How far the latest rollout of each service is.
+    Status {
+        /// A deployment or one of its services [default: all].
+        #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
+        target: Option<ServiceReference>,
+        /// First wait for the deployment, as apply --wait does.
+        #[arg(short, long, requires = "target")]
+        wait: bool,
+    },
+    /// Replace no further replica.
+    Pause(Which),
+    /// Go on, and give failed replicas another try.
+    Resume(Which),
+    /// Return the whole deployment to the revision before.
+    Abort(Which),
+}
+
+/// The rollouts that a command is for.
+#[derive(Debug, Args)]
+pub struct Which {
+    /// A deployment or one of its services.
+    #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
+    target: ServiceReference,
+}
+
+pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let (which, command, done, state) = match command {
+        Command::Status { target, wait } => return status(target.clone().unwrap_or_default(), *wait, invocation).await,
+        Command::Pause(which) => (which, RolloutCommand::Pause, "Paused", "paused"),
+        Command::Resume(which) => (which, RolloutCommand::Resume, "Resumed", "in_progress"),
+        Command::Abort(which) => (which, RolloutCommand::Abort, "Aborted", "aborted"),
+    };
+    let ServiceReference { deployment, service } = which.target.clone();
+    let request =
+        CommandRolloutRequest { deployment: deployment.clone(), service, command: command.into(), request_id: None };
+    invocation.connect().await?.command_rollout(request, invocation.deadline(NORMAL)).await?;
+    let text = format!("{done} the rollout; see `jaco rollout status {deployment}`.");
+    invocation.printer().show(&Sentence::new(text, "deployment", deployment).with("state", state))
+}
+
+async fn status(
+    ServiceReference { deployment, service }: ServiceReference,
+    wait: bool,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let (client, request) = (invocation.connect().await?, StatusRequest { deployment, service });
+    let mut status = client.status(request.clone(), invocation.deadline(NORMAL)).await?;
+    if let Some(found) = status.deployments.first().filter(|_| wait) {
+        // After an abort the wait is for the aborted revision, so that a script learns of its failure.
+        let aborted = crate::wait::rollout::aborted(&status).map(|rollout| rollout.target_revision);
+        let target = Target {
+            deployment: found.name.clone(),
+            revision: aborted.unwrap_or(found.applied_revision),
+            attempt: found.attempt,
+            index: status.index,
+        };
+        until_running(
+            &client,
+            &target,
+            invocation.deadline(WAIT),
+            &mut Progress::new(!invocation.is_quiet() && invocation.speaks_text()),
+        )
+        .await?;
+        status = client.status(request, invocation.deadline(NORMAL)).await?;
+    }
+    invocation.printer().show(&Rollouts::from(status.rollouts))
+}

@@ -1,0 +1,103 @@
+//! Reads from a status what rollouts and `pre_deploy` jobs mean for a wait. Pure.
+
+use jaco_proto::v1::{Job, JobRun, Rollout, StatusResponse};
+use jaco_types::{ErrorCode, RolloutState, RunState, RunTrigger, UserError};
+
+use super::Target;
+use crate::progress::{Standing, Step};
+
+fn in_state(status: &StatusResponse, state: RolloutState) -> impl Iterator<Item = &Rollout> {
+    status.rollouts.iter().filter(move |rollout| rollout.state == state.as_str())
+}
+
+/// The details of a rollout describe its failed replica.
+fn has_failure(rollout: &Rollout) -> bool {
+    !rollout.details.is_empty()
+}
+
+/// The rollout whose abort made the present revision active.
+pub fn aborted(status: &StatusResponse) -> Option<&Rollout> {
+    in_state(status, RolloutState::Aborted).next()
+}
+
+/// The rollout that has ended the change: it was aborted, or a failure has paused it.
+pub(super) fn failed<'a>(status: &'a StatusResponse, target: &Target) -> Option<&'a Rollout> {
+    let paused = in_state(status, RolloutState::Paused).filter(|rollout| has_failure(rollout));
+    aborted(status).into_iter().chain(paused).find(|rollout| rollout.target_revision == target.revision)
+}
+
+/// The error for a failed rollout or `pre_deploy` job. `active` is the revision that is active now.
+pub(super) fn failure(status: &StatusResponse, target: &Target, active: u64) -> Option<UserError> {
+    let Some(rollout) = failed(status, target) else {
+        let details = &status.deployments.first().filter(|_| active == target.revision)?.status_details;
+        details.get("reason").filter(|reason| *reason == ErrorCode::JobFailed.as_str())?;
+        return Some(super::aborted(target, details.get("message")?).with("cause", ErrorCode::JobFailed));
+    };
+    let next = if active == target.revision {
+        format!("The rollout is paused until `jaco rollout resume {0}` or `jaco rollout abort {0}`", target.deployment)
+    } else {
+        format!("Revision {active} is active again")
+    };
+    let error = super::aborted(target, &format!("{}. {next}", rollout.reason));
+    Some(rollout.details.iter().fold(error, |error, (name, value)| error.with(name, value)))
+}
+
+/// Whether a rollout has not given its verdict yet. The client's own verdict on replicas would then come before the way back.
+pub(super) fn is_undecided(status: &StatusResponse, failed_service: Option<&str>) -> bool {
+    in_state(status, RolloutState::InProgress)
+        .any(|rollout| !has_failure(rollout) && failed_service.is_none_or(|service| rollout.service == service))
+}
+
+/// The `pre_deploy` runs of the change.
+pub(super) fn runs<'a>(status: &'a StatusResponse, target: &Target) -> impl Iterator<Item = (&'a Job, &'a JobRun)> {
+    let all = status.jobs.iter().flat_map(|job| job.runs.iter().map(move |run| (job, run)));
+    all.filter(|(_, run)| {
+        run.trigger == RunTrigger::PreDeploy.as_str() && (run.revision == target.revision || run.ended_at_ms.is_none())
+    })
+}
+
+/// The progress that no replica shows: jobs, rollouts that wait, and replicas without a node.
+pub(super) fn steps(status: &StatusResponse, target: &Target) -> Vec<Step> {
+    let step = |id: String, doing: String, standing| Step { id, doing, measure: None, standing };
+    let runs = runs(status, target).map(|(job, run)| {
+        let standing = match RunState::parse(&run.state) {
+            Some(RunState::Succeeded) => Standing::Done,
+            Some(RunState::Failed) => Standing::Failed,
+            Some(RunState::Pending | RunState::Running) | None => Standing::Working,
+        };
+        step(
+            format!("job {}", job.name),
+            if run.reason.is_empty() { run.state.clone() } else { format!("{}: {}", run.state, run.reason) },
+            standing,
+        )
+    });
+    // A failed job has a line of its own above.
+    let is_shown = |rollout: &&Rollout| {
+        rollout.target_revision == target.revision && !status.jobs.iter().any(|job| job.name == rollout.service)
+    };
+    let rollouts = status.rollouts.iter().filter(is_shown).map(|rollout| {
+        let standing = match RolloutState::parse(&rollout.state) {
+            Some(RolloutState::Completed) => Standing::Done,
+            Some(RolloutState::Aborted) => Standing::Failed,
+            Some(RolloutState::InProgress | RolloutState::Paused) | None => Standing::Working,
+        };
+        let reason = if rollout.reason.is_empty() { String::new() } else { format!("; {}", rollout.reason) };
+        step(
+            format!("rollout of {}", rollout.service),
+            format!("{} of {} done{reason}", rollout.step, rollout.total),
+            standing,
+        )
+    });
+    let unplaced =
+        status.deployments.iter().filter(|deployment| deployment.status_details.contains_key("nodes")).filter_map(
+            |deployment| {
+                let service = deployment.status_details.get("service")?;
+                Some(step(
+                    format!("wait of {service} for a node"),
+                    format!("see `jaco explain {}/{service}`", deployment.name),
+                    Standing::Working,
+                ))
+            },
+        );
+    runs.chain(rollouts).chain(unplaced).collect()
+}

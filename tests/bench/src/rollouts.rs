@@ -1,0 +1,55 @@
+//! (q) Counts the requests that fail during 20 changes, and measures how soon a service has all its replicas again after a power cut.
+
+use std::time::Instant;
+
+use jaco_lab::{JacodOptions, Lab, change_under_load};
+
+use crate::Settings;
+use crate::hosts::{form, start_lab};
+use crate::report::{Bar, Figure, Measure, Report};
+use crate::stats::{median, quantile};
+use crate::swarm::{Side, until};
+
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    let Some(lab) = start_lab("(q) changes under load", 3, report)? else { return Ok(()) };
+    form(&lab)?;
+    let figure = |name: &str, unit, ours, bar| Figure {
+        part: 'q',
+        name: name.to_owned(),
+        unit,
+        ours,
+        floor: None,
+        ratio: None,
+        bar,
+        note: String::new(),
+    };
+    let [calm, busy] = change_under_load(&lab, &JacodOptions::default(), settings.rounds(20, 6))?;
+    busy.failures.iter().take(10).for_each(|failure| crate::say(failure));
+    let failed = Measure::of(busy.failures.len() as f64).detail(format!("of {}", busy.sent));
+    report.add(figure("failed during changes", "requests", failed, Some(Bar::AtMost(0.0))));
+    let [calm, busy] = [calm, busy].map(|requests| quantile(&requests.latencies, 0.99));
+    let floor = Some(("without changes".to_owned(), Measure::of(calm)));
+    report.add(Figure {
+        floor,
+        ratio: Some(busy / calm),
+        ..figure("p99 during changes", "ms", Measure::of(busy), None)
+    });
+    let cuts = (0..settings.rounds(5, 1)).map(|_| power_cut(&lab)).collect::<Result<Vec<_>, _>>()?;
+    let took = Measure::of(median(&cuts)).detail(format!("longest {:.2} s", quantile(&cuts, 1.0)));
+    report.add(figure("power cut to full strength", "s", took, Some(Bar::AtMost(5.0))));
+    Ok(())
+}
+
+fn power_cut(lab: &Lab) -> anyhow::Result<f64> {
+    let (leader, victim) = Side::Jaco.roles(lab)?;
+    Side::Jaco.deploy(leader, 3, "start-first")?;
+    let begun = Instant::now();
+    victim.kill()?;
+    until("three replicas run on the others", || {
+        Ok(Side::Jaco.running(leader)?.iter().filter(|name| *name != victim.name()).count() >= 3)
+    })?;
+    let took = begun.elapsed().as_secs_f64();
+    // A node that is back before it counts as down would soon be unsteady, and its spare would be there before the next cut.
+    until("the node is down", || Ok(leader.jaco(&["node", "list"])?.stdout.contains("DOWN")))?;
+    Side::Jaco.recover(lab, victim).map(|()| took)
+}

@@ -1,0 +1,103 @@
+//! Changes a deployment again and again while clients of every kind use each node's ingress.
+
+mod clients;
+
+use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use crate::{JacodOptions, Lab};
+use clients::PUBLISHED_PORT;
+pub use clients::Requests;
+
+/// The time without changes, for comparison.
+const CALM: Duration = Duration::from_secs(3);
+/// The longest connection of a client has ended after this time.
+const CONNECTIONS_END: Duration = Duration::from_secs(2);
+
+const JACO: &str = "deployment: load\nroutes: [{domain: load.test, service: web, port: 8080, tls: off}]\n";
+
+/// The settings of the deployment that the changes vary.
+struct Release<'a> {
+    lab: &'a Lab,
+    folder: &'a Path,
+    tag: &'static str,
+    value: usize,
+    replicas: usize,
+}
+
+impl Release<'_> {
+    fn apply(&self) -> anyhow::Result<()> {
+        let Release { tag, value, replicas, .. } = self;
+        let compose = format!(
+            "services: {{web: {{image: 'jaco.test/web:{tag}', pull_policy: never, command: [/server], volumes: ['./server:/server:ro'], \
+             ports: ['{PUBLISHED_PORT}:8080'], stop_signal: SIGKILL, environment: {{VALUE: {value}}}, deploy: {{replicas: {replicas}, update_config: {{monitor: 1s}}}}}}}}"
+        );
+        std::fs::write(self.folder.join("compose.yml"), compose)?;
+        self.lab
+            .host(1)
+            .jaco_json(&["apply", &self.folder.display().to_string(), "--wait", "--timeout", "90s"])
+            .map(drop)
+    }
+
+    /// Makes one of six kinds of change.
+    fn change(&mut self, number: usize, daemon: &JacodOptions, resting: &AtomicUsize) -> anyhow::Result<()> {
+        match number % 6 {
+            0 => self.tag = if self.tag == "1" { "2" } else { "1" },
+            1 => self.replicas = 5,
+            2 => self.replicas = 2,
+            3 => self.value += 1,
+            4 => ensure!(Release { tag: "typo", ..*self }.apply().is_err(), "a bad tag was rolled out"),
+            _ => return self.maintain_leader(daemon, resting),
+        }
+        self.apply()
+    }
+
+    /// Drains the leader's node and restarts its daemon, with an apply during the drain.
+    #[allow(clippy::disallowed_methods)] // The clients need this time to close their connections.
+    fn maintain_leader(&mut self, daemon: &JacodOptions, resting: &AtomicUsize) -> anyhow::Result<()> {
+        let status = self.lab.host(1).jaco_json(&["cluster", "status"])?;
+        let leader = self.lab.host_named(status["leader"].as_str().context("no leader")?)?;
+        leader.jaco_json(&["node", "drain", leader.name(), "--no-wait"])?;
+        (self.value, self.replicas) = (self.value + 1, 3);
+        self.apply()?;
+        leader.jaco_json(&["node", "drain", leader.name()])?;
+        // The lab has no systemd that keeps port 80 open, so the clients of this one node rest.
+        resting.store(leader.number(), SeqCst);
+        std::thread::sleep(CONNECTIONS_END);
+        leader.jacod().stop()?;
+        leader.start_jacod(daemon)?;
+        leader.jaco_json(&["node", "uncordon", leader.name()])?;
+        self.apply().inspect(|()| resting.store(0, SeqCst))
+    }
+}
+
+/// Makes this many changes to a cluster of all hosts. Returns the requests of a calm time before, and those during the changes.
+#[allow(clippy::disallowed_methods)] // The calm time is a measurement of fixed length.
+pub fn change_under_load(lab: &Lab, daemon: &JacodOptions, changes: usize) -> anyhow::Result<[Requests; 2]> {
+    let folder = tempfile::tempdir()?;
+    std::fs::write(folder.path().join("jaco.yaml"), JACO)?;
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../rollouts/server.rs");
+    let mut compile = std::process::Command::new("rustc");
+    ensure!(
+        compile
+            .args(["--edition=2024", "-Ctarget-feature=+crt-static", "-Cstrip=symbols", source, "--out-dir"])
+            .arg(folder.path())
+            .status()?
+            .success()
+    );
+    lab.each(|host| host.docker(&["tag", "jaco.test/web:1", "jaco.test/web:2"]).map(drop))?;
+    let mut release = Release { lab, folder: folder.path(), tag: "1", value: 0, replicas: 3 };
+    release.apply()?;
+    let calm = clients::during(lab, |_| {
+        std::thread::sleep(CALM);
+        Ok(())
+    })?;
+    let busy = clients::during(lab, |resting| {
+        (0..changes)
+            .try_for_each(|number| release.change(number, daemon, resting).with_context(|| format!("change {number}")))
+    })?;
+    lab.host(1).jaco_json(&["delete", "load", "--wait"]).map(|_| [calm, busy])
+}

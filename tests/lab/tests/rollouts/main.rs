@@ -1,0 +1,196 @@
+//! Tests rollouts, jobs, drains and autoscaling on a cluster of three hosts with the daemon's default times. Host 2 has the newest engine.
+
+#[allow(dead_code)] // Shared with the tests of clusters.
+#[path = "../cluster/cluster.rs"]
+mod cluster;
+#[allow(dead_code)] // Shared with the tests of the network.
+#[path = "../network/fixture.rs"]
+mod network;
+#[allow(dead_code)]
+#[path = "../cluster/workload.rs"]
+mod workload;
+
+use std::net::TcpListener;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use cluster::Cluster;
+use jaco_e2e::{Case, Shared, announce, run};
+use jaco_lab::{Capability, JacodOptions, Lab, LabOptions, can_run, change_under_load};
+
+const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+macro_rules! cases {
+    ($($name:ident,)*) => { &[$((stringify!($name), $name),)*] };
+}
+
+const CASES: &[Case<Fixture>] = cases![
+    releases_jobs_autoscaling_and_placeholders,
+    placement_explains_itself_and_a_drain_names_what_stays,
+    no_request_fails_during_changes,
+    two_applies_meet_a_drain_and_a_new_leader,
+    a_power_cut_brings_a_spare_and_keeps_the_start_order,
+    packet_loss_moves_nothing_back_and_forth,
+];
+
+fn main() -> ExitCode {
+    if can_run("rollouts", &[Capability::Docker, Capability::Busybox]) {
+        run("rollouts", CASES)
+    } else {
+        ExitCode::SUCCESS
+    }
+}
+
+struct Fixture {
+    lab: Lab,
+    folders: tempfile::TempDir,
+}
+
+impl Shared for Fixture {
+    fn start() -> anyhow::Result<Self> {
+        let lab = Lab::start(LabOptions::default())?;
+        lab.build_web_image()?;
+        network::upgrade_engine(lab.host(2))?;
+        let cluster = Cluster::form_of(&lab, 3, &JacodOptions::default())?;
+        lab.host(3).jacod().stop()?;
+        lab.host(3).start_jacod(&JacodOptions::default().set("resources", "{gpu: 1}"))?;
+        cluster.settled(&[1, 2, 3])?;
+        Ok(Fixture { lab, folders: tempfile::tempdir()? })
+    }
+
+    fn evidence(&self) -> String {
+        self.lab.host(1).jaco(&["status"]).map(|output| output.stdout).unwrap_or_default()
+    }
+
+    fn clear(&mut self) -> anyhow::Result<()> {
+        self.script(1, "all", "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; for n in 1 2 3; do jaco node uncordon host$n; done")?;
+        self.cluster().settled(&[1, 2, 3])
+    }
+}
+
+impl Fixture {
+    fn cluster(&self) -> Cluster<'_> {
+        Cluster { lab: &self.lab, founded: serde_json::Value::Null }
+    }
+
+    /// Runs a script on a host, in a folder with the deployment's name.
+    fn script(&self, host: usize, deployment: &str, script: &str) -> anyhow::Result<()> {
+        let folder = self.folders.path().join(deployment);
+        std::fs::create_dir_all(&folder)?;
+        let script = format!(
+            "cd '{}'; . '{TESTS}/projects/common.sh'; . '{TESTS}/rollouts/common.sh'; {script}",
+            folder.display()
+        );
+        self.lab
+            .host(host)
+            .run_within(Duration::from_secs(300), &["bash", "-c", &script])?
+            .ok()
+            .map(drop)
+            .context(deployment.to_owned())
+    }
+
+    fn check(&self, name: &str) -> anyhow::Result<()> {
+        self.script(2, name, &format!(". '{TESTS}/rollouts/{name}.sh'"))
+    }
+
+    /// The leader, and another host.
+    fn roles(&self) -> anyhow::Result<(usize, usize)> {
+        self.cluster().leader(&[1, 2, 3]).map(|leader| (leader, leader % 3 + 1))
+    }
+}
+
+/// These checks mostly wait, so they run side by side.
+fn releases_jobs_autoscaling_and_placeholders(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let _taken: Vec<_> =
+        fixture.lab.hosts().iter().map(|host| host.inside(|| TcpListener::bind("0.0.0.0:9099"))).collect();
+    let fixture = &*fixture;
+    let results = std::thread::scope(|scope| {
+        ["bad-releases", "stop-first", "named", "image-gone", "jobs", "autoscale", "peers"]
+            .map(|name| scope.spawn(move || fixture.check(name)))
+            .map(|check| check.join())
+    });
+    let failures: Vec<String> = results
+        .into_iter()
+        .filter(|result| !matches!(result, Ok(Ok(()))))
+        .map(|failure| format!("{failure:?}"))
+        .collect();
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+fn placement_explains_itself_and_a_drain_names_what_stays(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.check("placement")
+}
+
+fn no_request_fails_during_changes(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let [_, requests] = change_under_load(&fixture.lab, &JacodOptions::default(), 6)?;
+    ensure!(
+        requests.sent > 500 && requests.failures.is_empty(),
+        "of {} requests: {:#?}",
+        requests.sent,
+        requests.failures
+    );
+    Ok(())
+}
+
+fn two_applies_meet_a_drain_and_a_new_leader(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (leader, other) = fixture.roles()?;
+    let start = "web 'environment: [VALUE=$V], deploy: {replicas: 3, update_config: {monitor: 1s}}'; apply -e V=old";
+    fixture.script(other, "race", &format!("{start}; jaco node drain host{other} --no-wait"))?;
+    fixture.lab.host(leader).jacod().kill9()?;
+    let applied = fixture.script(other, "race", "jaco apply -e V=new1 & jaco apply -e V=new2; wait $!");
+    fixture.lab.host(leader).start_jacod(&JacodOptions::default())?;
+    applied?;
+    let values = "values() { for n in 0 1 2; do jaco exec race-web-$n env | grep VALUE; done | uniq -c; }";
+    fixture.script(
+        other,
+        "race",
+        &format!("{values}; jaco node drain host{other}; jaco rollout status race --wait; says '3 VALUE=new' values"),
+    )
+}
+
+fn a_power_cut_brings_a_spare_and_keeps_the_start_order(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let (leader, victim) = fixture.roles()?;
+    let pinned = format!("$image, deploy: {{placement: {{constraints: [node.hostname == host{victim}]}}}}");
+    let services = format!(
+        "web: {{$image, deploy: {{replicas: 3}}}}, worker: {{$image, deploy: {{replicas: 3}}}}, \
+         db: {{{pinned}, command: [sh, -c, 'sleep 3; start'], healthcheck: {{test: 'wget -qO- localhost:8080', interval: 1s, retries: 30}}}}, \
+         app: {{{pinned}, command: [sh, -c, 'wget -qO- db:8080 || echo early; start'], depends_on: {{db: {{condition: service_healthy}}}}}}"
+    );
+    fixture.script(
+        leader,
+        "cut",
+        &format!("settings \"$route\"; echo \"services: {{{services}}}\" >compose.yml; apply"),
+    )?;
+    let host = fixture.lab.host(victim);
+    host.kill()?;
+    let spared = fixture.script(
+        leader,
+        "cut",
+        "soon says cut-web jaco audit --type spare_started; refuses '' says cut-worker jaco audit --type spare_started",
+    );
+    host.boot()?;
+    host.start_jacod(&JacodOptions::default())?;
+    spared?;
+    fixture.script(victim, "cut", "soon prints $'hello from jaco\\nhello from jaco' docker logs cut-app-0; soon prints 'running running running' replicas web state")
+}
+
+#[allow(clippy::disallowed_methods)] // The fault lasts a fixed time.
+fn packet_loss_moves_nothing_back_and_forth(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let minutes = network::setting("JACO_SOAK_LOSS_MINUTES", 0);
+    if minutes == 0 {
+        announce("SKIPPED rollouts::packet_loss_moves_nothing_back_and_forth: it is part of `make soak`");
+        return Ok(());
+    }
+    let (leader, victim) = fixture.roles()?;
+    fixture.script(leader, "lossy", "settings \"$route\"; web 'deploy: {replicas: 3}'; apply")?;
+    fixture.lab.network().loss(fixture.lab.host(victim), 20)?;
+    std::thread::sleep(Duration::from_mins(minutes));
+    fixture.lab.network().heal()?;
+    let log = fixture.lab.host(leader).jaco(&["audit", "--since", "24h"])?.ok()?;
+    let starts: Vec<&str> = log.lines().filter(|line| line.contains("lossy-web-")).collect();
+    announce(&format!("{minutes} minutes of packet loss have started {} containers", starts.len()));
+    ensure!(starts.len() <= 8, "{starts:#?}");
+    Ok(())
+}
