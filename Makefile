@@ -5,7 +5,7 @@ CARGO ?= cargo
 PREFIX ?= /usr/local
 export CARGO_TERM_COLOR ?= auto
 
-.PHONY: help build release test quick fmt lint policy unit integration e2e demo lab sim soak kernel bench install clean
+.PHONY: help build optimised release systemd test quick fmt lint policy unit integration e2e demo lab sim soak kernel bench install clean
 
 help:
 	@echo "make demo     a one-node cluster in a throw-away directory, with an example behind the ingress; NODES=3: three hosts, one dies"
@@ -14,23 +14,31 @@ help:
 	@echo "make quick    the fast part of it: format, lints, policy, unit tests"
 	@echo "make sim      SEEDS=100 simulated clusters that everything happens to, from SEED=1 on; a failure prints its seed and trace"
 	@echo "make soak     CUTS=50 cuts of an exclusive service's node, then MINUTES=60 of load; two must never run, nobody be elected"
-	@echo "              also PULLS=50 pulled cables, 200 networks at once, all test projects, and make kernel"
+	@echo "              also PULLS=50 pulled cables, 200 networks at once, all test projects, an upgrade from the last release, and make kernel"
 	@echo "make kernel   the mesh and the firewall on Debian's own kernel, with its WireGuard, in an emulator"
 	@echo "make bench    the figures, each beside its floor or peer"
-	@echo "make release  optimised programs in target/release"
+	@echo "make systemd  packages, upgrades, metrics and backups on Debian 12 and 13 with a real systemd"
+	@echo "make release  KEY=… PUBLIC_KEY=…: signed packages for x86-64 and arm64 in target/dist"
 	@echo "make install  programs, units and the service user's file (PREFIX=$(PREFIX)); DESTDIR: into a folder, for a package"
 
 build:
 	@.ci/install build
 	$(CARGO) build --locked --workspace
 
-release:
+optimised:
 	@.ci/install build
 	$(CARGO) build --locked --release -p jacod -p jaco
 
+# A key pair of minisign; these are the files that `minisign -G` writes.
+KEY ?= $(HOME)/.minisign/minisign.key
+PUBLIC_KEY ?= minisign.pub
+release:
+	@.ci/install release
+	@packaging/release $(KEY) $(PUBLIC_KEY)
+
 # The rings, fastest first: a typo fails within a minute or two. Every step names the whole workspace, as a build of fewer members
 # resolves other features and compiles the libraries once more.
-test: quick integration
+test: quick integration systemd
 	@echo "make test: all rings passed"
 
 quick: fmt lint policy unit
@@ -58,8 +66,15 @@ unit:
 integration:
 	@.ci/install test
 	@echo "== tests on real disks, sockets and a real engine; the real programs from end to end"
-	$(CARGO) build --locked --workspace --bins
+	$(CARGO) build --locked --workspace --bins --tests
 	JACO_SIM_SEEDS=$${JACO_SIM_SEEDS:-300} JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test '*' -- --nocapture
+
+# CASES: only those whose names contain one of these words, after the install.
+systemd:
+	@.ci/install test
+	@echo "== packages and upgrades under a real systemd"
+	$(CARGO) build --locked --workspace --bins --tests
+	@tests/systemd/run $(CASES)
 
 # The end-to-end tests alone.
 e2e:
@@ -99,6 +114,7 @@ soak: kernel
 		$(CARGO) test --locked --workspace --test network -- --nocapture
 	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PROJECTS=1 $(CARGO) test --locked --workspace --test projects -- --nocapture
 	JACO_REQUIRE_ENGINE=1 JACO_SOAK_LOSS_MINUTES=10 $(CARGO) test --locked --workspace --test rollouts -- --nocapture packet_loss
+	JACO_SOAK=1 tests/systemd/run
 
 kernel:
 	@.ci/install kernel
@@ -114,7 +130,7 @@ bench:
 PROGRAMS ?=
 FOLDER = $(or $(PROGRAMS),target/release)
 LIB = $(if $(filter /usr,$(PREFIX)),/usr/lib,/usr/local/lib)
-install: $(if $(PROGRAMS),,release)
+install: $(if $(PROGRAMS),,optimised)
 	install -D -m 0755 $(FOLDER)/jacod $(DESTDIR)$(PREFIX)/bin/jacod
 	install -D -m 0755 $(FOLDER)/jaco $(DESTDIR)$(PREFIX)/bin/jaco
 	install -d $(DESTDIR)$(LIB)/systemd/system

@@ -13,8 +13,8 @@ use jaco_types::{ErrorCode, UserError};
 use crate::command::version::VERSION;
 use crate::command::{
     apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec, explain,
-    get, history, job, logs, network, node, port_forward, ps, registry, restore, rollback, rollout, secret, services,
-    status, token, top, validate, version, volume,
+    get, history, job, logs, network, node, port_forward, ps, registry, restore, rollback, rollout, secret,
+    self_upgrade, services, status, token, top, validate, version, volume,
 };
 use crate::global::Global;
 use crate::names;
@@ -112,10 +112,21 @@ pub enum Command {
     Events(events::Arguments),
     /// Who changed what, and what happened by itself.
     Audit(audit::Arguments),
-    /// Write everything the cluster keeps to a file.
+    /// Back up now or on a schedule, or verify a backup.
     Backup(backup::Arguments),
     /// Begin a cluster again from a backup, with jacod stopped.
     Restore(restore::Arguments),
+    /// Install a signed release on this node.
+    SelfUpgrade(self_upgrade::Arguments),
+    /// Carries out a requested upgrade, for jaco-upgrade.service.
+    #[command(hide = true)]
+    UpgradeHelper,
+    /// Restarts jacod in its turn, for the scripts of packages.
+    #[command(hide = true)]
+    UpgradeRestart,
+    /// Writes the man pages into a directory, for packages.
+    #[command(hide = true)]
+    Manual { directory: std::path::PathBuf },
     /// Check files on this machine, without a cluster.
     Validate(validate::Arguments),
     /// Check that this machine has what a node needs.
@@ -149,6 +160,11 @@ pub fn definition() -> clap::Command {
     let command = names::complete(Cli::command()).max_term_width(80).mut_args(brief);
     let overview = overview::text(&command);
     command.override_help(overview)
+}
+
+/// Writes a man page for each command.
+pub fn write_manual(directory: &std::path::Path) -> std::io::Result<()> {
+    clap_mangen::generate_to(Cli::command().disable_help_subcommand(true), directory)
 }
 
 /// Parses a whole command line. Its first word is the program's name.

@@ -5,6 +5,7 @@ pub mod audit;
 pub mod backup;
 pub mod certificate;
 pub mod cluster;
+pub mod cluster_upgrade;
 pub mod completions;
 pub mod context;
 pub mod cp;
@@ -31,6 +32,7 @@ pub mod rollout;
 pub mod rotate_ca;
 pub mod rotate_key;
 pub mod secret;
+pub mod self_upgrade;
 pub mod services;
 pub mod settings;
 pub mod status;
@@ -103,6 +105,10 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Audit(arguments) => audit::run(arguments, invocation).await,
         Command::Backup(arguments) => backup::run(arguments, invocation).await,
         Command::Restore(arguments) => restore::run(arguments, invocation).await,
+        Command::SelfUpgrade(arguments) => self_upgrade::run(arguments, invocation).await,
+        Command::UpgradeHelper => self_upgrade::as_helper(invocation).await,
+        Command::UpgradeRestart => self_upgrade::after_package(invocation).await,
+        Command::Manual { directory } => Ok(crate::cli::write_manual(directory).map_err(crate::transfer::local)?),
         Command::Validate(arguments) => validate::run(arguments, invocation),
         Command::Debug(arguments) => debug::run(arguments, invocation).await,
         Command::Doctor(arguments) => doctor::run(arguments, invocation).await,

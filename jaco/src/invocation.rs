@@ -1,5 +1,6 @@
 //! Gives every command its connection, deadline and printer, as flags and environment define them.
 
+use std::cell::Cell;
 use std::io;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -7,6 +8,7 @@ use std::time::{Duration, SystemTime};
 use jaco_client::secrets::ClientCertificate;
 use jaco_client::{Choice, Client, Deadline, Endpoint, Staleness};
 use jaco_types::{ErrorCode, UserError};
+use tokio::signal::unix::{SignalKind, signal};
 use tracing::Level;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
@@ -31,6 +33,7 @@ pub struct Invocation<'a> {
     token: Option<Secret>,
     /// Whether the daemon's last answer may be out of date.
     staleness: Staleness,
+    ignores_signals: Cell<bool>,
 }
 
 impl<'a> Invocation<'a> {
@@ -39,7 +42,29 @@ impl<'a> Invocation<'a> {
     pub fn new(global: &'a Global, environment: Environment<'a>) -> Result<Self, Failure> {
         start_log(log_level(global, environment)?);
         let token = transport::given_token(global)?;
-        Ok(Invocation { global, environment, token, staleness: Staleness::default() })
+        Ok(Invocation {
+            global,
+            environment,
+            token,
+            staleness: Staleness::default(),
+            ignores_signals: Cell::new(false),
+        })
+    }
+
+    /// Lets the command go on to its end after Ctrl-C, SIGTERM or a lost terminal.
+    pub fn ignore_signals(&self) {
+        self.ignores_signals.set(true);
+        for kind in [SignalKind::hangup(), SignalKind::terminate(), SignalKind::quit()] {
+            // The handler stays for the life of the process.
+            signal(kind).ok();
+        }
+    }
+
+    /// Completes at a Ctrl-C that must end the command.
+    pub async fn interrupted(&self) {
+        while tokio::signal::ctrl_c().await.is_ok() && self.ignores_signals.get() {
+            self.note("This step must not be interrupted; it ends by itself.");
+        }
     }
 
     /// A deadline: `--timeout`, else the command's own.
@@ -92,14 +117,20 @@ impl<'a> Invocation<'a> {
 
     /// Connects to the control socket, for commands that work only on the node itself. Remote settings in the
     /// environment are ignored: they are meant for other commands.
-    pub async fn connect_locally(&self) -> Result<Client, Failure> {
+    pub async fn connect_locally(&self) -> Result<Client, UserError> {
+        self.refuse_remote_flags()?;
+        let socket = self.global.socket.clone().or_else(|| (self.environment)("JACO_SOCKET").map(Into::into));
+        Client::connect(Endpoint::choose(&Choice { socket, remote: None })?).await
+    }
+
+    /// Refuses `--server` and `--context`, for commands that work only on the node itself.
+    pub fn refuse_remote_flags(&self) -> Result<(), UserError> {
         let flags = [("--server", self.global.server.is_some()), ("--context", self.global.context.is_some())];
         if let Some((flag, _)) = flags.into_iter().find(|(_, given)| *given) {
             let text = format!("{flag} is not for this command: it works on the node itself, by its control socket");
-            return Err(UserError::new(ErrorCode::Usage, text).into());
+            return Err(UserError::new(ErrorCode::Usage, text));
         }
-        let socket = self.global.socket.clone().or_else(|| (self.environment)("JACO_SOCKET").map(Into::into));
-        Ok(Client::connect(Endpoint::choose(&Choice { socket, remote: None })?).await?)
+        Ok(())
     }
 
     /// The join token from the command line, or else from `JACO_JOIN_TOKEN`.

@@ -22,6 +22,7 @@ mod names;
 mod pager;
 mod printer;
 mod private_file;
+mod programs;
 mod progress;
 mod raw_terminal;
 mod resumable_stream;
@@ -34,6 +35,7 @@ mod terminal;
 mod text;
 mod transfer;
 mod transport;
+mod upgrade;
 mod view;
 mod wait;
 
@@ -79,7 +81,7 @@ fn run<'a>(cli: &'a cli::Cli, environment: global::Environment<'a>) -> Result<()
     runtime.block_on(async {
         tokio::select! {
             result = command::run(&cli.command, &invocation) => result,
-            _ = tokio::signal::ctrl_c() => Err(Failure::Interrupted),
+            () = invocation.interrupted() => Err(Failure::Interrupted),
         }
     })
 }

@@ -1,16 +1,16 @@
-//! Makes systemd start the daemon at boot.
+//! Calls `systemctl`, and makes systemd start the daemon at boot.
 
 use std::io;
 use std::time::Duration;
 
 use tokio::process::Command;
 
-use crate::text::one_line;
+use crate::programs;
 
 /// The daemon's unit.
-const UNIT: &str = "jaco.service";
+pub const UNIT: &str = "jaco.service";
 
-/// How long `systemctl` may take. If it hangs, the command goes on without it: the node belongs to its cluster already.
+/// How long `systemctl` may take.
 const LIMIT: Duration = Duration::from_secs(30);
 
 /// The result of enabling the unit.
@@ -31,22 +31,23 @@ impl Enabled {
 
 /// Enables the unit without starting it. A failure is only part of the result: the node belongs to its cluster already.
 pub async fn enable() -> Enabled {
-    let mut command = Command::new("systemctl");
-    command.args(["enable", UNIT]).kill_on_drop(true);
-    let not_enabled = |text: String| Enabled { enabled: false, text };
     let by_hand = format!("start jacod at boot yourself, or run: systemctl enable {UNIT}");
-    match tokio::time::timeout(LIMIT, command.output()).await {
-        Ok(Ok(output)) if output.status.success() => {
-            Enabled { enabled: true, text: format!("{UNIT} is enabled: systemd starts jacod at boot.") }
+    let text = match systemctl(&["enable", UNIT]).await {
+        Ok(_) => return Enabled { enabled: true, text: format!("{UNIT} is enabled: systemd starts jacod at boot.") },
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            "This machine has no systemctl: start jacod at boot by its own means.".to_owned()
         }
-        Ok(Ok(output)) => {
-            let reason = one_line(String::from_utf8_lossy(&output.stderr).trim());
-            not_enabled(format!("{UNIT} could not be enabled ({reason}); {by_hand}"))
-        }
-        Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => {
-            not_enabled("This machine has no systemctl: start jacod at boot by its own means.".to_owned())
-        }
-        Ok(Err(error)) => not_enabled(format!("{UNIT} could not be enabled ({error}); {by_hand}")),
-        Err(_) => not_enabled(format!("{UNIT} could not be enabled (systemctl does not answer); {by_hand}")),
-    }
+        Err(error) => format!("{UNIT} could not be enabled ({error}); {by_hand}"),
+    };
+    Enabled { enabled: false, text }
+}
+
+/// The output of a call of `systemctl` that succeeds.
+pub async fn systemctl(arguments: &[&str]) -> io::Result<String> {
+    programs::output(Command::new("systemctl").args(arguments), LIMIT).await
+}
+
+/// A property of a unit; empty on a machine without systemd.
+pub async fn property(unit: &str, name: &str) -> String {
+    systemctl(&["show", "--value", "--property", name, unit]).await.unwrap_or_default()
 }

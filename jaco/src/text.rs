@@ -76,6 +76,11 @@ pub fn timestamp_seconds(ms: u64) -> String {
     timestamp(ms - ms % 1000)
 }
 
+/// A digest in lower-case hexadecimal.
+pub fn hex(digest: &[u8]) -> String {
+    digest.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
 /// A number of bytes in decimal units, as engines print image sizes.
 pub fn bytes(count: u64) -> String {
     const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];

@@ -127,6 +127,8 @@ pub(crate) struct Config {
     pub(crate) metrics_addr: SocketAddr,
     /// Newest feature level that this daemon supports. Not in the file: it is that of its version, unless an upgrade is rehearsed.
     pub(crate) feature_level: u32,
+    /// The version that the daemon reports. Not a key of the file.
+    pub(crate) version: String,
     /// Validity of a renewed node certificate. Not in the file: it is shorter only in tests.
     pub(crate) certificate_validity: Duration,
 }
@@ -195,6 +197,11 @@ impl Config {
     /// The socket of the network helper, beside the control socket.
     pub(crate) fn helper_socket(&self) -> PathBuf {
         self.unix_socket.with_file_name("network.sock")
+    }
+
+    /// The socket by which systemd starts the upgrade helper.
+    pub(crate) fn upgrade_socket(&self) -> PathBuf {
+        self.unix_socket.with_file_name("upgrade.sock")
     }
 
     /// The configuration in force, as the text of a file that means the same.

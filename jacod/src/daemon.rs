@@ -31,7 +31,7 @@ use crate::sockets::{self, Inherited, KeptDns, KeptPorts};
 use crate::stop_order::STOP_ORDER;
 use crate::trust::Trust;
 use crate::watchdog::Watchdog;
-use crate::{VERSION, data_dir, wipe};
+use crate::{data_dir, wipe};
 
 /// How long the API waits at the start for the node to apply everything that it acknowledged before.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -217,7 +217,7 @@ impl Built {
         self.ready.store(true, Ordering::Release);
         sockets::notify(&[NotifyState::Ready, NotifyState::Status("serving")]);
         tracing::info!(
-            version = VERSION,
+            version = self.config.version,
             hostname = %self.config.hostname,
             socket = %self.config.unix_socket.display(),
             data_dir = %self.config.data_dir.display(),

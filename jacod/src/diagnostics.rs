@@ -78,6 +78,20 @@ impl Diagnostics for NodeDiagnostics {
         self.logging.set_level(level)
     }
 
+    fn metrics(&self) -> BoxFuture<'_, Result<String, UserError>> {
+        Box::pin(async {
+            self.metrics.text().await.map_err(|error| UserError::internal("the metrics cannot be written", error))
+        })
+    }
+
+    fn replica_metrics(
+        &self,
+        address: std::net::SocketAddr,
+        path: String,
+    ) -> BoxFuture<'_, Result<bytes::Bytes, UserError>> {
+        Box::pin(async move { self.metrics.replicas.fetch(address, &path).await })
+    }
+
     fn apply_took(&self, took: Duration) {
         self.applies.observe(took);
     }
@@ -87,7 +101,7 @@ impl Diagnostics for NodeDiagnostics {
             let view = self.replicated_store.view();
             let config = view.cluster().map_or_else(|| self.config.clone(), |cluster| self.config.in_cluster(cluster));
             let metrics =
-                self.metrics.text().unwrap_or_else(|error| format!("the figures cannot be written: {error}\n"));
+                self.metrics.text().await.unwrap_or_else(|error| format!("the figures cannot be written: {error}\n"));
             let engine = DockerEngine::new(self.config.docker_socket.display().to_string());
             let engine = tokio::time::timeout(ENGINE, describe_engine(&engine, view.cluster())).await;
             let late = |_elapsed| json!({ "error": format!("the engine did not answer within {ENGINE:?}") });

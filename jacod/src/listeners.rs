@@ -44,6 +44,11 @@ impl Listeners {
     }
 }
 
+/// Reports a taken port of the ingress before the node joins a cluster, without keeping the port.
+pub(crate) fn check_ingress_ports(config: &Config) -> anyhow::Result<()> {
+    bind("http_addr", config.http_addr).and_then(|_| bind("https_addr", config.https_addr)).map(drop)
+}
+
 fn bind(key: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
     let listener = TcpListener::bind(address).with_context(|| format!("{key} {address} cannot be bound"))?;
     listener.set_nonblocking(true)?;

@@ -6,18 +6,19 @@
 mod journal;
 mod recent;
 mod repeats;
+mod traces;
 
 use std::io::IsTerminal;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, TRACE_TARGET, UserError};
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
-use crate::config::LogLevel;
+use crate::config::{Config, LogLevel};
 
 use journal::Journal;
 pub(crate) use recent::Recent;
@@ -37,16 +38,19 @@ pub(crate) struct Logging {
     level: Arc<Mutex<LogLevel>>,
     filter: reload::Handle<EnvFilter, Registry>,
     recent: Recent,
+    has_traces: bool,
 }
 
 impl Logging {
-    /// Starts logging for the whole process. Must be called once, before anything else.
-    pub(crate) fn start(level: LogLevel) -> Result<Logging, anyhow::Error> {
-        let (filter, handle) = reload::Layer::new(filter(level));
+    /// Starts logging for the whole process. Must be called once, inside the runtime and before anything else.
+    pub(crate) fn start(config: &Config) -> Result<Logging, anyhow::Error> {
+        let (level, traces) = (config.log_level, traces::layer(config)?);
+        let has_traces = traces.is_some();
+        let (filter, handle) = reload::Layer::new(filter(level, has_traces));
         let recent = Recent::default();
         let kept = tracing_subscriber::fmt::layer().json().flatten_event(true).with_writer(recent.clone());
         let kept = kept.with_filter(LevelFilter::TRACE);
-        let registry = tracing_subscriber::registry().with(filter).with(Repeats::default()).with(kept);
+        let registry = tracing_subscriber::registry().with(filter).with(Repeats::default()).with(kept).with(traces);
         match target(stderr_is_the_journal(), std::io::stderr().is_terminal()) {
             Target::Journal => registry.with(Journal::open()?).try_init()?,
             Target::Json => {
@@ -58,7 +62,7 @@ impl Logging {
                 registry.with(text.with_filter(LevelFilter::TRACE)).try_init()?;
             }
         }
-        Ok(Logging { level: Arc::new(Mutex::new(level)), filter: handle, recent })
+        Ok(Logging { level: Arc::new(Mutex::new(level)), filter: handle, recent, has_traces })
     }
 
     /// The newest lines.
@@ -84,7 +88,7 @@ fn target(journal: bool, terminal: bool) -> Target {
 }
 
 /// Our own crates log at this level, and libraries at `warn` at most: their debug output would drown ours.
-fn filter(level: LogLevel) -> EnvFilter {
+fn filter(level: LogLevel, has_traces: bool) -> EnvFilter {
     let own = [
         "jacod",
         "jaco_api",
@@ -99,7 +103,7 @@ fn filter(level: LogLevel) -> EnvFilter {
     let level = level.as_str();
     let outside = if level == "error" { "error" } else { "warn" };
     let directives = own.iter().fold(outside.to_owned(), |text, name| format!("{text},{name}={level}"));
-    EnvFilter::new(directives)
+    EnvFilter::new(if has_traces { format!("{directives},{TRACE_TARGET}=info") } else { directives })
 }
 
 impl Logging {
@@ -116,7 +120,7 @@ impl Logging {
             .with("field", "level")
         })?;
         self.filter
-            .reload(filter(level))
+            .reload(filter(level, self.has_traces))
             .map_err(|error| UserError::internal("the log level could not be changed", error))?;
         *self.level.lock().unwrap_or_else(PoisonError::into_inner) = level;
         Ok(())
@@ -136,7 +140,7 @@ mod tests {
 
     #[test]
     fn libraries_are_quieter_than_our_own_crates() {
-        let text = filter(LogLevel::Debug).to_string();
+        let text = filter(LogLevel::Debug, false).to_string();
         assert!(text.contains("jacod=debug") && text.contains("warn"), "{text}");
         assert!(!text.contains("h2=debug"), "{text}");
     }

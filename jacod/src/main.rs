@@ -26,6 +26,7 @@ mod sockets;
 mod stop_order;
 mod traffic;
 mod trust;
+mod verify_backup;
 mod watchdog;
 mod wipe;
 
@@ -35,7 +36,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use jaco_client::FAILED_STATUS;
 use jaco_consensus::FEATURE_LEVEL;
 use jaco_types::UserError;
@@ -55,7 +56,7 @@ pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Maximum number of bytes of a reason for the service manager, which takes messages of 4 KiB.
 const LONGEST_STATUS: usize = 2048;
 
-/// One JACO node.
+/// The daemon of a JACO node: runs containers, and keeps a copy of the cluster's state.
 #[derive(Debug, Parser)]
 #[command(name = "jacod", version, disable_version_flag = true)]
 struct Arguments {
@@ -68,6 +69,9 @@ struct Arguments {
     /// Pass for a version whose newest feature level is this one: for rehearsals of upgrades.
     #[arg(long, hide = true, default_value_t = FEATURE_LEVEL, value_parser = clap::value_parser!(u32).range(1..))]
     feature_level: u32,
+    /// Pass for this version: for rehearsals of upgrades.
+    #[arg(long, hide = true, default_value = VERSION)]
+    as_version: String,
     /// Renew the node's certificate for this long, such as 12s: for tests of renewals.
     #[arg(long, hide = true, value_parser = humantime::parse_duration)]
     certificate_life: Option<Duration>,
@@ -83,6 +87,12 @@ enum Command {
     Restore(restore::RestoreArguments),
     /// Make this node the only member of its cluster, whose majority is lost for good. jacod is stopped meanwhile.
     Recover(recover::RecoverArguments),
+    /// Restore a backup into a directory that is thrown away, for `jaco backup verify`.
+    #[command(hide = true)]
+    VerifyBackup(verify_backup::VerifyArguments),
+    /// Writes the man pages into a directory, for packages.
+    #[command(hide = true)]
+    Manual { directory: PathBuf },
     /// Remove the mesh, routes and firewall rules from this host, with jacod stopped. Containers that are left lose their isolation.
     CleanNetwork,
     /// Does the work on the network that needs root, for the daemon.
@@ -99,7 +109,7 @@ enum Command {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     if arguments.version {
-        return print(VERSION);
+        return print(&arguments.as_version);
     }
     match start(&arguments) {
         Ok(code) => code,
@@ -133,7 +143,15 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         jaco_archive::helper::serve(std::io::stdin().lock(), output)?;
         return Ok(ExitCode::SUCCESS);
     }
+    if let Some(Command::VerifyBackup(arguments)) = &arguments.command {
+        return Ok(finish(verify_backup::run(arguments), arguments.json));
+    }
+    if let Some(Command::Manual { directory }) = &arguments.command {
+        clap_mangen::generate_to(Arguments::command().disable_help_subcommand(true), directory)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let mut config = Config::load(&arguments.config, &surroundings()?)?;
+    config.version = arguments.as_version.clone();
     config.feature_level = arguments.feature_level;
     config.certificate_validity = arguments.certificate_life.unwrap_or(config.certificate_validity);
     match &arguments.command {
@@ -148,9 +166,9 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         Some(Command::CleanNetwork) => network::commands::clean(&config).map(|()| ExitCode::SUCCESS),
         Some(Command::NetworkHelper) => network::commands::helper(&config).map(|()| ExitCode::SUCCESS),
-        Some(Command::Guard(_) | Command::FilesHelper) | None => {
-            let logging = Logging::start(config.log_level)?;
+        Some(Command::Guard(_) | Command::FilesHelper | Command::VerifyBackup(_) | Command::Manual { .. }) | None => {
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;
+            let logging = runtime.block_on(async { Logging::start(&config) })?;
             runtime.block_on(daemon::run(Loaded { config, logging }))?;
             Ok(ExitCode::SUCCESS)
         }

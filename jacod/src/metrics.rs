@@ -18,7 +18,7 @@ use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::{Supervisor, TaskContext};
 use jaco_types::{ReplicaObserved, ReplicaState};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
@@ -28,15 +28,22 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+mod cluster;
 mod ingress;
+mod replicas;
 mod revocations;
 #[cfg(test)]
 mod tests;
+mod usage;
 
+use replicas::ReplicaScraper;
 pub(crate) use revocations::Revocations;
 
 /// Maximum number of connections at once: enough for some scrapers and a person.
 const CONNECTIONS: usize = 32;
+
+/// An engine that hangs must not keep the other metrics from a scraper, which waits 10 s.
+const MEASUREMENT: Duration = Duration::from_secs(5);
 
 /// Measures commits, from the proposal until this node has applied it.
 #[derive(Clone)]
@@ -82,12 +89,16 @@ pub(crate) struct Sources {
     pub(crate) revocations: Revocations,
     /// Set once the API answers.
     pub(crate) ready: Arc<AtomicBool>,
+    pub(crate) version: String,
 }
 
 /// Serves the metrics.
 pub(crate) struct Metrics {
     registry: Registry,
     ready: Arc<AtomicBool>,
+    runtime: Arc<Runtime>,
+    replicated_store: ReplicatedStore,
+    pub(crate) replicas: ReplicaScraper,
 }
 
 impl Metrics {
@@ -109,8 +120,9 @@ impl Metrics {
             sources.revocations.0.clone(),
         );
         let ready = Arc::clone(&sources.ready);
+        let (runtime, replicated_store) = (Arc::clone(&sources.runtime), sources.replicated_store.clone());
         registry.register_collector(Box::new(Figures(sources)));
-        Metrics { registry, ready }
+        Metrics { registry, ready, runtime, replicated_store, replicas: ReplicaScraper::new() }
     }
 
     /// Answers on the listener until `context` stops.
@@ -136,10 +148,8 @@ impl Metrics {
             };
             let metrics = Arc::clone(&self);
             connections.spawn(async move {
-                let service = service_fn(|request| {
-                    let answer = metrics.answer(&request);
-                    async move { Ok::<_, Infallible>(answer) }
-                });
+                let metrics = &*metrics;
+                let service = service_fn(|request| async move { Ok::<_, Infallible>(metrics.answer(request).await) });
                 // A client that disconnects early is no failure.
                 let _ = hyper::server::conn::http1::Builder::new()
                     .timer(TokioTimer::new())
@@ -151,15 +161,23 @@ impl Metrics {
     }
 
     /// The present metrics, in the Prometheus text format.
-    pub(crate) fn text(&self) -> Result<String, std::fmt::Error> {
+    pub(crate) async fn text(&self) -> Result<String, std::fmt::Error> {
+        let usage = tokio::time::timeout(MEASUREMENT, self.runtime.usage()).await.unwrap_or_default();
+        let mut measured = Registry::with_prefix("jaco");
+        measured.register_collector(Box::new(usage::Measured::new(
+            &usage,
+            &self.replicated_store.view(),
+            self.replicated_store.node_id(),
+        )));
         let mut text = String::new();
-        encode(&mut text, &self.registry).map(|()| text)
+        encode_registry(&mut text, &self.registry)?;
+        encode(&mut text, &measured).map(|()| text)
     }
 
-    fn answer(&self, request: &Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         match (request.method(), request.uri().path()) {
-            (&Method::GET, "/metrics") => match self.text() {
-                Ok(text) => reply(StatusCode::OK, "application/openmetrics-text; version=1.0.0; charset=utf-8", text),
+            (&Method::GET, "/metrics") => match self.text().await {
+                Ok(text) => reply(StatusCode::OK, jaco_api::OPENMETRICS, text),
                 Err(error) => reply(StatusCode::INTERNAL_SERVER_ERROR, "text/plain", format!("{error}\n")),
             },
             (&Method::GET, "/ready") if self.ready.load(Ordering::Acquire) => {
@@ -195,6 +213,7 @@ impl Collector for Figures {
         ingress::ingress(&mut encoder, &self.0.ingress.stats())?;
         let (view, now_ms) = (self.0.replicated_store.view(), SystemClock::new().now_ms());
         ingress::certificates(&mut encoder, &jaco_certificates::statuses(&view, now_ms), now_ms)?;
+        cluster::encode(&mut encoder, &view, &self.0.version)?;
         self.loops(&mut encoder)
     }
 }
@@ -209,12 +228,30 @@ fn gauge(encoder: &mut DescriptorEncoder<'_>, name: &str, help: &str, value: u64
     metric.encode(encoder.encode_descriptor(name, help, None, metric.metric_type())?)
 }
 
+type Labels = Vec<(&'static str, String)>;
+
+/// A gauge with one series for each set of labels.
+fn gauges(
+    encoder: &mut DescriptorEncoder<'_>,
+    name: &str,
+    help: &str,
+    mut series: impl Iterator<Item = (Labels, f64)>,
+) -> Result<(), std::fmt::Error> {
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+    series.try_for_each(|(labels, value)| match labels.is_empty() {
+        true => family.encode_gauge(&value),
+        false => family.encode_family(&labels)?.encode_gauge(&value),
+    })
+}
+
 impl Figures {
     fn consensus(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let status = self.0.replicated_store.status();
         gauge(encoder, "raft_applied_index", "Last log index applied here", status.applied_index)?;
         gauge(encoder, "raft_term", "Term of the raft group", status.term)?;
         gauge(encoder, "raft_is_leader", "1 while this node leads", u64::from(status.is_leader))?;
+        let has_majority = self.0.replicated_store.since_majority() <= jaco_api::CUT_OFF_AFTER;
+        gauge(encoder, "raft_has_majority", "1 while this node is in contact with a majority", has_majority.into())?;
         gauge(encoder, "store_bytes", "Bytes of all records of the cluster", status.store.bytes)?;
         gauge(encoder, "store_quota_bytes", "Bytes from which on applying is refused", status.store.quota)?;
         let stats = self.0.scheduling.stats();

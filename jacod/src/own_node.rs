@@ -13,7 +13,7 @@ pub(crate) fn own_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
         hostname: config.hostname.clone(),
         address: config.cluster_addr.ip().to_string(),
         grpc_address: config.listen_addr.to_string(),
-        version: crate::VERSION.to_owned(),
+        version: config.version.clone(),
         joined_at_ms: now_ms,
         cluster_address: config.cluster_addr.to_string(),
         public_keys: Vec::new(),

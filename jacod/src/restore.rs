@@ -66,11 +66,7 @@ pub(crate) fn run(arguments: &RestoreArguments, config: &Config) -> Result<Resto
     let hostname = Hostname::new(arguments.name.as_str())
         .map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()).with("field", "name"))?;
     let recovery_key = read_recovery_key(&arguments.recovery_key_file)?;
-    let unreadable = |error: std::io::Error| {
-        let text = format!("the backup {} cannot be opened: {error}", arguments.input.display());
-        UserError::new(ErrorCode::ValidationFailed, text).with("field", "input")
-    };
-    let input = File::open(&arguments.input).map_err(unreadable)?;
+    let input = open_backup(&arguments.input)?;
     let now_ms = SystemClock::new().now_ms();
     let restore = Restore {
         data_dir: &config.data_dir,
@@ -90,7 +86,14 @@ pub(crate) fn run(arguments: &RestoreArguments, config: &Config) -> Result<Resto
     })
 }
 
-fn read_recovery_key(path: &Path) -> Result<RecoveryKey, UserError> {
+pub(crate) fn open_backup(path: &Path) -> Result<File, UserError> {
+    File::open(path).map_err(|error| {
+        let text = format!("the backup {} cannot be opened: {error}", path.display());
+        UserError::new(ErrorCode::ValidationFailed, text).with("field", "input")
+    })
+}
+
+pub(crate) fn read_recovery_key(path: &Path) -> Result<RecoveryKey, UserError> {
     let refused = |reason: String| {
         UserError::new(ErrorCode::ValidationFailed, format!("{}: {reason}", path.display()))
             .with("field", "recovery-key-file")

@@ -1,7 +1,7 @@
 //! Names the daemon's tasks, and defines the order in which they stop.
 
 use jaco_certificates::ISSUER;
-use jaco_controlplane::{CERTIFICATE, DATA_KEY, LEADER_LOOPS};
+use jaco_controlplane::{CERTIFICATE, DATA_KEY, LEADER_LOOPS, UPGRADES};
 use jaco_discovery::NETWORK_LOOPS;
 
 /// Task that keeps desired replicas in line with deployments.
@@ -26,7 +26,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     LEADER_LOOPS,
     // Tasks that take requests stop before those that carry them out.
     &[API, API_TLS],
-    &[DEMAND],
+    &[DEMAND, UPGRADES],
     &crate::files::FILE_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
     // All others need the connections between nodes, and the store.

@@ -56,6 +56,8 @@ fn install(prefix: &str, libraries: &str) {
         "jaco-guard.socket",
         "jaco-network.service",
         "jaco-network.socket",
+        "jaco-upgrade.service",
+        "jaco-upgrade.socket",
     ];
     let mut expected: BTreeSet<String> =
         units.iter().map(|unit| format!("{libraries}/systemd/system/{unit}")).collect();
@@ -69,7 +71,7 @@ fn install(prefix: &str, libraries: &str) {
     for unit in units.iter().filter(|unit| unit.ends_with(".service")) {
         let text = fs::read_to_string(tree.join(&libraries[1..]).join("systemd/system").join(unit)).unwrap();
         let start = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
-        assert_eq!(start.split(' ').next(), Some(format!("{prefix}/bin/jacod").as_str()), "{unit}");
+        assert!(start.starts_with(&format!("{prefix}/bin/jaco")), "{unit}");
     }
     verify(&tree, &units);
 }

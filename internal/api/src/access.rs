@@ -126,6 +126,10 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Tokens/Issue", Rule::Administer),
     ("/jaco.v1.Tokens/List", Rule::Administer),
     ("/jaco.v1.Tokens/Revoke", Rule::Administer),
+    ("/jaco.v1.Upgrades/Begin", Rule::Socket),
+    ("/jaco.v1.Upgrades/Finish", Rule::Socket),
+    ("/jaco.v1.Upgrades/Get", Rule::Administer),
+    ("/jaco.v1.Upgrades/Request", Rule::Administer),
     ("/jaco.v1.Volumes/List", Rule::Read),
     ("/jaco.v1.Watch/Subscribe", Rule::Read),
 ];
@@ -149,7 +153,7 @@ pub(crate) enum Need {
 
 pub(crate) fn need(path: &str, rule: Rule) -> Need {
     match path {
-        "/jaco.v1.Cluster/Join" => Need::Majority,
+        "/jaco.v1.Cluster/Join" | "/jaco.v1.Upgrades/Begin" | "/jaco.v1.Upgrades/Finish" => Need::Majority,
         "/jaco.v1.Cluster/Status"
         | "/jaco.v1.Tokens/List"
         | "/jaco.v1.Networks/CheckMesh"

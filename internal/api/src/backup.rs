@@ -40,7 +40,7 @@ impl Api {
         let view = self.current_view().await?;
         let leader = self.parts().consensus.status().leader.and_then(|id| view.get::<Node>(&id.to_string()));
         let origin = BackupOrigin {
-            version: self.parts().version.to_owned(),
+            version: self.parts().version.clone(),
             leader: leader.map(|node| node.hostname.to_string()).unwrap_or_default(),
             now_ms: SystemClock::default().now_ms(),
         };

@@ -3,8 +3,10 @@
 //! `jacod` implements them. Tests of the handlers replace them, and so need no engine and no second node.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
@@ -64,6 +66,12 @@ pub trait Diagnostics: Send + Sync + 'static {
 
     /// Records the duration of an apply, committed or refused, for the metrics.
     fn apply_took(&self, took: Duration);
+
+    /// The node's metrics, in the OpenMetrics text format.
+    fn metrics(&self) -> BoxFuture<'_, Result<String, UserError>>;
+
+    /// The metrics that a container of this node offers at this address and path.
+    fn replica_metrics(&self, address: SocketAddr, path: String) -> BoxFuture<'_, Result<Bytes, UserError>>;
 
     /// The files of a debug bundle, without any secret and a few MiB at most. If some information is not available, a file says so.
     fn collect(&self) -> BoxFuture<'_, Vec<v1::DiagnosticFile>>;

@@ -33,12 +33,14 @@ mod renewal;
 mod replica_reports;
 mod resource_usage;
 mod scheduler;
+mod scrape;
 mod secrets;
 mod serve;
 mod status_watch;
 #[cfg(test)]
 mod tests;
 mod tokens;
+mod upgrades;
 mod volumes;
 mod watch;
 
@@ -63,6 +65,7 @@ pub use daemon::{
 };
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
 pub use peer_service::{InternalApi, InternalParts, serve_nodes};
+pub use scrape::OPENMETRICS;
 pub use serve::{ServeError, serve_tls, serve_unix};
 
 /// The state that all handlers share. Cheap to clone.
@@ -100,7 +103,7 @@ pub struct Parts {
     /// This node's name.
     pub hostname: Hostname,
     /// The daemon's version.
-    pub version: &'static str,
+    pub version: String,
 }
 
 impl Parts {

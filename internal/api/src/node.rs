@@ -63,7 +63,7 @@ impl Api {
         loops.sort_by(|a, b| a.name.cmp(&b.name));
         v1::NodeStatusResponse {
             hostname: parts.hostname.to_string(),
-            version: parts.version.to_owned(),
+            version: parts.version.clone(),
             status: v1::NodeState::from(status.map_or(NodeState::Joining, |status| status.state)).into(),
             status_details: status.map(|status| status.details.clone()).unwrap_or_default(),
             loops,

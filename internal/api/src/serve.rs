@@ -21,6 +21,7 @@ use jaco_proto::v1::scheduler_server::SchedulerServer;
 use jaco_proto::v1::secrets_server::SecretsServer;
 use jaco_proto::v1::settings_server::SettingsServer;
 use jaco_proto::v1::tokens_server::TokensServer;
+use jaco_proto::v1::upgrades_server::UpgradesServer;
 use jaco_proto::v1::volumes_server::VolumesServer;
 use jaco_proto::v1::watch_server::WatchServer;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -38,6 +39,7 @@ use crate::caller::Peer;
 use crate::connections::closing::ClosingConnection;
 use crate::connections::tls_listener::{self, PortLimits};
 use crate::renewal::Renewal;
+use crate::scrape::Pages;
 
 /// Connections that wait to be served.
 const WAITING: usize = 16;
@@ -132,6 +134,8 @@ where
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .layer(authorizer.clone())
+        .layer(Pages::new(api.clone()))
+        .add_service(UpgradesServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(AuditServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(deploy)

@@ -64,7 +64,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         reserved_ports: vec![7000],
         node: NodeId(1),
         hostname: Hostname::new("node-a").unwrap(),
-        version: "1.2.3",
+        version: "1.2.3".into(),
         blobs: None,
     }
 }

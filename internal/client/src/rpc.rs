@@ -14,6 +14,7 @@ use jaco_proto::v1::scheduler_client::SchedulerClient;
 use jaco_proto::v1::secrets_client::SecretsClient;
 use jaco_proto::v1::settings_client::SettingsClient;
 use jaco_proto::v1::tokens_client::TokensClient;
+use jaco_proto::v1::upgrades_client::UpgradesClient;
 use jaco_proto::v1::volumes_client::VolumesClient;
 use jaco_proto::v1::watch_client::WatchClient;
 use jaco_proto::v1::*;
@@ -115,6 +116,14 @@ calls! {
     pub volume_list = VolumesClient.list(ListRequest) -> ListVolumesResponse, Read;
     /// Why a replica is on its node, or on none.
     pub explain = SchedulerClient.explain(ExplainRequest) -> ExplainResponse, Read;
+    /// Has a node install a release.
+    pub request_upgrade = UpgradesClient.request(RequestUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
+    /// Takes the turn for an upgrade of the answering node.
+    pub begin_upgrade = UpgradesClient.begin(BeginUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
+    /// Ends that turn.
+    pub finish_upgrade = UpgradesClient.finish(FinishUpgradeRequest) -> UpgradeStepResponse, Deduplicated;
+    /// The latest upgrade of any node.
+    pub get_upgrade = UpgradesClient.get(GetUpgradeRequest) -> GetUpgradeResponse, Read;
     pub(crate) command_rollout_with_id = SchedulerClient.command_rollout(CommandRolloutRequest) -> SchedulerResponse, Deduplicated;
     pub(crate) run_job_with_id = SchedulerClient.run_job(RunJobRequest) -> RunJobResponse, Deduplicated;
     pub(crate) cordon_with_id = SchedulerClient.cordon(CordonRequest) -> SchedulerResponse, Deduplicated;

@@ -285,7 +285,8 @@ impl<R: Runtime> Store for ReplicatedStore<R> {
             let quota = self.inner.limits.store_quota_bytes;
             command.check_quota(|| self.view(), quota).map(|()| command)
         });
-        Box::pin(propose::propose(&self.inner, command))
+        let span = tracing::info_span!(target: jaco_types::TRACE_TARGET, "commit");
+        Box::pin(tracing::Instrument::instrument(propose::propose(&self.inner, command), span))
     }
 
     fn view(&self) -> View {

@@ -210,6 +210,7 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         | Kind::RevisionCounter
         | Kind::Rollout
         | Kind::Job
+        | Kind::Upgrade
         | Kind::Route
         | Kind::PortRoute
         | Kind::ReplicaDesired

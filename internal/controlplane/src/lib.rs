@@ -25,6 +25,7 @@ mod secrets;
 mod sessions;
 #[cfg(test)]
 mod testing;
+mod upgrades;
 
 pub use authority_change::{EndsWithAuthority, reported_authorities};
 pub use backup::{
@@ -51,7 +52,7 @@ pub use membership_loop::{
 pub use move_aside::{finish_moving_aside, move_aside};
 pub use networks::NetworkChange;
 pub use renewal::{CERTIFICATE, Renewal, Signers};
-pub use restore::{Recovered, Recovery, Restore, Staging, open_with_recovery_key};
+pub use restore::{Recovered, Recovery, Restore, Staging, open_with_recovery_key, rehearse_restore};
 pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};
 pub use scheduler_command::SchedulerCommand;
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};
@@ -62,3 +63,4 @@ pub use sessions::{
     SessionDialer, SessionEvents, SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions,
     SyncMeter,
 };
+pub use upgrades::{UPGRADES, UpgradeStep, spawn_upgrade_loop};

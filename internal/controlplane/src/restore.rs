@@ -17,11 +17,13 @@ mod first_node;
 mod from_backup;
 mod new_incarnation;
 mod recover;
+mod rehearsal;
 mod staging;
 
 pub use from_backup::Restore;
 pub use new_incarnation::open_with_recovery_key;
 pub use recover::{Recovered, Recovery};
+pub use rehearsal::rehearse_restore;
 pub use staging::Staging;
 
 #[cfg(test)]

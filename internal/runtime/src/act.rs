@@ -176,6 +176,11 @@ impl StepRunner {
     }
 
     pub(crate) async fn perform(&self, job: Job) -> Outcome {
+        let span = tracing::info_span!(target: jaco_types::TRACE_TARGET, "container step", replica = %job.id, step = ?job.step);
+        tracing::Instrument::instrument(self.perform_within_limit(job), span).await
+    }
+
+    async fn perform_within_limit(&self, job: Job) -> Outcome {
         let mut touched = Vec::new();
         let limit = match &job.step {
             Step::Halt { grace, .. } | Step::Retire { grace, .. } | Step::Fence { grace, .. } => {

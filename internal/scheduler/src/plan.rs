@@ -166,6 +166,7 @@ impl Planner {
                 | Kind::Secret
                 | Kind::RegistryCredential
                 | Kind::Claim
+                | Kind::Upgrade
                 | Kind::Token
                 | Kind::JoinToken
                 | Kind::Tombstone

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 61] = [
+pub const AUDIT_TYPES: [&str; 62] = [
     "apply",
     "delete",
     "rollback",
@@ -20,6 +20,7 @@ pub const AUDIT_TYPES: [&str; 61] = [
     "isolation_unavailable",
     "backup_taken",
     "restore_completed",
+    "upgrade_requested",
     "upgrade_succeeded",
     "upgrade_failed",
     "rollout_invariant_hold",

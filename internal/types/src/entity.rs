@@ -19,6 +19,7 @@ mod replica;
 mod rollout;
 mod rules;
 mod sealed;
+mod upgrade;
 
 pub use access::{Authority, DataKey, NextAuthority, RecoveryRecipient, SealedValue, Token};
 pub use certificate::{
@@ -41,3 +42,4 @@ pub use replica::{
 pub use rollout::{RevisionOutcomes, Rollout, Trial, TrialState, service_key};
 pub use rules::{KindRules, Part, Visibility};
 pub use sealed::{RevisionTexts, SealedValues};
+pub use upgrade::{Upgrade, UpgradeOutcome};

@@ -12,6 +12,7 @@ mod name;
 mod naming;
 mod node_text;
 pub mod ranges;
+mod release;
 mod role;
 mod scope;
 pub mod secret;
@@ -31,12 +32,14 @@ pub use name::{
     SecretName, ServiceName, VolumeName, is_email_address,
 };
 pub use naming::{
-    CLOCK_SKEW_DETAIL, KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, label, rule, store_key, volume_name,
+    CLOCK_SKEW_DETAIL, KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, TRACE_TARGET, label, rule, store_key,
+    volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
+pub use release::{check_release_url, parse_version};
 pub use role::{Requester, Rights, Role};
 pub use scope::Scope;
 pub use spec::*;
-pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState, RunState, RunTrigger};
+pub use status::{DeploymentStatus, NodeState, ReplicaState, RolloutState, RunState, RunTrigger, UpgradeState};
 pub use store_usage::StoreUsage;
 pub use unavailable_ports::{PORTS_DETAIL, UnavailablePorts, read_unavailable_ports, write_unavailable_ports};

@@ -7,6 +7,9 @@ use sha2::{Digest, Sha256};
 use crate::name::{DeploymentName, VolumeName};
 use crate::spec::VolumeSpec;
 
+/// The target of the spans that are exported as traces. They cost nothing while no endpoint is set.
+pub const TRACE_TARGET: &str = "jaco_trace";
+
 /// Labels on containers and networks.
 pub mod label {
     /// Id of the cluster that the object belongs to. The daemon never touches an object without the id of its own cluster.
@@ -42,6 +45,10 @@ pub mod label {
     pub const SUBNET: &str = "jaco.subnet";
     /// Set by the author of a manifest: `true` confirms that the service is meant to be privileged.
     pub const ALLOW_PRIVILEGED: &str = "jaco.io/allow-privileged";
+    /// Set by the author of a manifest: the container port on which the service offers metrics.
+    pub const METRICS_PORT: &str = "jaco.io/metrics-port";
+    /// Set by the author of a manifest: the path of these metrics, if it is not `/metrics`.
+    pub const METRICS_PATH: &str = "jaco.io/metrics-path";
 }
 
 /// The detail of a replica that names the project files which were not updated, because a container has changed them.

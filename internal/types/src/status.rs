@@ -32,6 +32,20 @@ macro_rules! states {
 }
 
 states! {
+    /// The state of the upgrade of a node.
+    UpgradeState {
+        /// An operator has asked for it, and the node has not begun.
+        Requested = "requested",
+        /// The node installs the release, or tries it.
+        Running = "running",
+        /// The node runs the release.
+        Succeeded = "succeeded",
+        /// The release was refused, or the node has gone back.
+        Failed = "failed",
+    }
+}
+
+states! {
     /// The state of a replica.
     ReplicaState {
         /// Scheduled and not running yet: it waits, retries a pull, or its health check is starting.

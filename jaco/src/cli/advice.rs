@@ -49,6 +49,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
     (&["drain"], "`jaco node drain <hostname>` empties a node"),
     (&["uncordon"], "`jaco node uncordon <hostname>` lets a node take replicas again"),
     (&["use", "use-context", "contexts"], "`jaco context use <name>` chooses a cluster"),
+    (&["upgrade"], "`jaco cluster upgrade` installs a release on all nodes, `jaco self-upgrade` on this one"),
     (&["completion"], "`jaco completions <shell>` prints the script"),
 ];
 

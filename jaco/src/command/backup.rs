@@ -1,6 +1,10 @@
-//! `backup`: writes the whole state of the cluster to one file.
+//! `backup`: writes the whole state of the cluster to one file, or with the volumes to a directory.
 //!
 //! The file appears under its name only when it is complete and its checksum is right.
+
+mod schedule;
+mod set;
+mod verify;
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
@@ -9,7 +13,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::{Args, Subcommand, ValueEnum};
+use jaco_client::{Client, Deadline};
 use jaco_proto::v1::backup_response::Part;
 use jaco_types::{ErrorCode, UserError};
 use sha2::{Digest, Sha256};
@@ -24,16 +29,40 @@ const WHOLE: Duration = Duration::from_secs(300);
 
 /// Arguments of `backup`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Arguments {
     /// Where to write the backup; --output does the same when it names no format.
-    #[arg(long, value_name = "PATH")]
-    file: PathBuf,
+    #[arg(long, value_name = "PATH", required_unless_present = "dir", conflicts_with_all = ["dir", "keep", "no_volumes"])]
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    sets: set::Settings,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Have this node make backups by itself; without flags, show how.
+    Schedule(schedule::Arguments),
+    /// Restore a backup into a throw-away directory, and list its content.
+    Verify(verify::Arguments),
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let deadline = invocation.deadline(WHOLE);
-    let client = invocation.connect().await?;
-    let mut partial = Partial::begin(&arguments.file)?;
+    match (&arguments.command, &arguments.file) {
+        (Some(Command::Schedule(arguments)), _) => schedule::run(arguments, invocation).await,
+        (Some(Command::Verify(arguments)), _) => verify::run(arguments, invocation).await,
+        (None, Some(file)) => {
+            let deadline = invocation.deadline(WHOLE);
+            let backup = write(&invocation.connect().await?, file, deadline).await?;
+            invocation.printer().show(&backup)
+        }
+        (None, None) => set::run(&arguments.sets, invocation).await,
+    }
+}
+
+async fn write(client: &Client, file: &Path, deadline: Deadline) -> Result<Backup, UserError> {
+    let mut partial = Partial::begin(file)?;
     let mut pieces = client.backup(deadline).await?;
     let done = loop {
         let Some(next) = deadline.limit(pieces.next()).await else {
@@ -41,21 +70,21 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
                 "the backup was not complete within {}s; --timeout sets a longer deadline",
                 deadline.length().as_secs()
             );
-            return Err(UserError::new(ErrorCode::Unreachable, text).into());
+            return Err(UserError::new(ErrorCode::Unreachable, text));
         };
         match next?.and_then(|message| message.part) {
             Some(Part::Data(data)) => partial.write(&data)?,
             Some(Part::Done(done)) => break done,
-            None => return Err(broken("the connection ended before the backup did").into()),
+            None => return Err(broken("the connection ended before the backup did")),
         }
     };
     let (bytes, sha256) = partial.size_and_digest();
     if (bytes, &sha256) != (done.bytes, &done.sha256) {
-        return Err(broken("what arrived is not what was sent").into());
+        return Err(broken("what arrived is not what was sent"));
     }
     partial.finish()?;
-    invocation.printer().show(&Backup {
-        path: arguments.file.display().to_string(),
+    Ok(Backup {
+        path: file.display().to_string(),
         bytes,
         snapshot_index: done.snapshot_index,
         cluster_id: done.cluster_id,
@@ -98,8 +127,7 @@ impl<'a> Partial<'a> {
 
     /// Bytes and SHA-256 so far.
     fn size_and_digest(&self) -> (u64, String) {
-        let digest = self.hash.clone().finalize();
-        (self.bytes, digest.iter().map(|byte| format!("{byte:02x}")).collect())
+        (self.bytes, crate::text::hex(&self.hash.clone().finalize()))
     }
 
     fn finish(mut self) -> Result<(), UserError> {

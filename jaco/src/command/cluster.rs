@@ -29,6 +29,8 @@ pub enum Command {
     Settings,
     /// Make this node the only member of its cluster, whose majority is lost for good; jacod is stopped meanwhile.
     Recover(super::recover::Arguments),
+    /// Install a release on all nodes, one after the other.
+    Upgrade(super::self_upgrade::Source),
     /// Seal everything with a new data key.
     RotateKey,
     /// Replace the certificate authority: when a disk of a node, or a copy of one, may be in other hands.
@@ -56,6 +58,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Recover(arguments) => super::recover::run(arguments, invocation).await,
         Command::Set(arguments) => super::settings::set(arguments, invocation).await,
         Command::Settings => super::settings::show(invocation).await,
+        Command::Upgrade(source) => super::cluster_upgrade::run(source, invocation).await,
         Command::RotateKey => super::rotate_key::run(invocation).await,
         Command::RotateCa(arguments) => super::rotate_ca::run(arguments, invocation).await,
     }

@@ -66,9 +66,14 @@ struct OutputError {
 
 /// Runs `jacod` with these arguments, and prints its result. `jacod` writes to the standard error of this program.
 pub(super) async fn show<T: Printable + DeserializeOwned>(
-    mut words: Vec<OsString>,
+    words: Vec<OsString>,
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
+    invocation.printer().show(&ask::<T>(words).await?)
+}
+
+/// The result of `jacod` with these arguments.
+pub(super) async fn ask<T: DeserializeOwned>(mut words: Vec<OsString>) -> Result<T, UserError> {
     words.push("--json".into());
     let program = program();
     let mut command = tokio::process::Command::new(&program);
@@ -76,10 +81,9 @@ pub(super) async fn show<T: Printable + DeserializeOwned>(
     let cannot_start = |error| UserError::internal(format!("{} cannot be started", program.display()), error);
     let child = command.spawn().map_err(cannot_start)?;
     let output = child.wait_with_output().await.map_err(cannot_start)?;
-    let result: T = read(&output.stdout).unwrap_or_else(|| {
+    read(&output.stdout).unwrap_or_else(|| {
         Err(UserError::internal(format!("{} ended without a result", program.display()), output.status))
-    })?;
-    invocation.printer().show(&result)
+    })
 }
 
 /// Parses the output of `jacod`. `None` for invalid output: `jacod` has then written the reason to standard error.

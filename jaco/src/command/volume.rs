@@ -9,10 +9,12 @@ use flate2::Compression;
 use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use jaco_archive::at_path;
+use jaco_client::Client;
 use jaco_proto::v1::exec_start::Action;
 use jaco_proto::v1::volume_action::Verb;
 use jaco_proto::v1::{ListRequest, Volume, VolumeAction};
 use jaco_types::{ErrorCode, UserError};
+use tempfile::NamedTempFile;
 
 use super::NORMAL;
 use crate::failure::Failure;
@@ -146,19 +148,9 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 .await?)
         }
         Command::Backup { volume, file } => {
-            let failed = |error| local(at_path(file)(error));
-            crate::transfer::check_replaceable(file).map_err(failed)?;
-            let partial =
-                tempfile::NamedTempFile::with_prefix_in(".jaco-backup", file.with_file_name("")).map_err(failed)?;
-            let (output, is_compressed) = (
-                partial.reopen().map_err(failed)?,
-                file.extension().is_some_and(|ending| ending == "gz" || ending == "tgz"),
-            );
+            let partial = begin_file(file)?;
             let (name, host, transfer) = start(volume, Verb::Backup, "").await?;
-            transfer
-                .receive(move |archive| write_archive(archive, &output, is_compressed).and_then(|()| output.sync_all()))
-                .await?;
-            partial.persist(file).map_err(|error| failed(error.error))?;
+            receive_file(transfer, partial, file).await?;
             done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host)
         }
         Command::Restore { volume, file } => {
@@ -186,6 +178,38 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     }
 }
 
+/// Backs up a listed volume, as `volume backup` does.
+pub(super) async fn back_up(
+    client: &Client,
+    volume: &Volume,
+    file: &Path,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    let partial = begin_file(file)?;
+    let action =
+        Action::Volume(VolumeAction { verb: Verb::Backup.into(), host: volume.host.clone(), to: String::new() });
+    let transfer = Transfer::start(client, &volume.engine_name, action, &name(volume), invocation).await?;
+    receive_file(transfer, partial, file).await
+}
+
+/// A temporary file beside `file`. It is made first, so that a wrong path stops no service.
+fn begin_file(file: &Path) -> Result<NamedTempFile, UserError> {
+    crate::transfer::check_replaceable(file)
+        .and_then(|()| NamedTempFile::with_prefix_in(".jaco-backup", file.with_file_name("")))
+        .map_err(at_path(file))
+        .map_err(local)
+}
+
+async fn receive_file(transfer: Transfer, partial: NamedTempFile, file: &Path) -> Result<(), UserError> {
+    let failed = |error| local(at_path(file)(error));
+    let output = partial.reopen().map_err(failed)?;
+    let is_compressed = file.extension().is_some_and(|ending| ending == "gz" || ending == "tgz");
+    transfer
+        .receive(move |archive| write_archive(archive, &output, is_compressed).and_then(|()| output.sync_all()))
+        .await?;
+    partial.persist(file).map(drop).map_err(|error| failed(error.error))
+}
+
 fn write_archive(archive: &mut dyn Read, mut output: impl Write, is_compressed: bool) -> io::Result<()> {
     if !is_compressed {
         return io::copy(archive, &mut output).and_then(|_| output.flush());
@@ -194,7 +218,7 @@ fn write_archive(archive: &mut dyn Read, mut output: impl Write, is_compressed: 
     io::copy(archive, &mut compressed).and_then(|_| compressed.try_finish())
 }
 
-fn open_archive(path: &Path) -> io::Result<Box<dyn Read + Send>> {
+pub(super) fn open_archive(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     let input: Box<dyn Read + Send> =
         if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
     let mut input = BufReader::new(input);

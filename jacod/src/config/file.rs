@@ -328,6 +328,7 @@ impl File {
             default_monitor,
             metrics_addr,
             feature_level: jaco_consensus::FEATURE_LEVEL,
+            version: crate::VERSION.to_owned(),
             certificate_validity: jaco_controlplane::NODE_CERTIFICATE_VALIDITY,
         })
     }

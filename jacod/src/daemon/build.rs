@@ -28,9 +28,9 @@ use crate::metrics::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources
 use crate::network::{self, OwnNetwork};
 use crate::other_nodes::OtherDaemons;
 use crate::own_node::own_record;
+use crate::sockets;
 use crate::traffic::ClusterTraffic;
 use crate::trust::Trust;
-use crate::{VERSION, sockets};
 
 pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let config = process.config.clone();
@@ -95,6 +95,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         applies: applies.clone(),
         revocations: revocations.clone(),
         ready: Arc::clone(&ready),
+        version: config.version.clone(),
     }));
     let api = Api::new(Parts {
         deployments: Deployments::new(Arc::clone(&store), Arc::clone(&clock)).with_sealing(sealing),
@@ -134,7 +135,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         reserved_ports: reserved_ports(&config),
         node,
         hostname: config.hostname.clone(),
-        version: VERSION,
+        version: config.version.clone(),
     });
     let cluster = match (trust, enrolment, node_client) {
         (Some(trust), Some(enrolment), Some(dialer)) => {
@@ -206,7 +207,12 @@ fn reserved_ports(config: &Config) -> Vec<u16> {
 
 fn build_ingress(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> anyhow::Result<Ingress> {
     let config = &process.config;
+    if trust.is_none() && process.http.is_empty() {
+        crate::listeners::check_ingress_ports(config)?;
+    }
     let listeners = |kept: &mut Vec<_>, address| match kept.is_empty() {
+        // Any command of `jaco` starts the daemon. Ports 80 and 443 must stay free until the node belongs to a cluster.
+        true if trust.is_none() => Vec::new(),
         true => vec![HttpListener::Bind(address)],
         false => kept.drain(..).map(HttpListener::Inherited).collect(),
     };

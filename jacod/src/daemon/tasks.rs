@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes, serve_tls, serve_unix};
 use jaco_certificates::{DnsHook, Issuer, Staging};
-use jaco_controlplane::{BootClock, KnownNodes, LeaderLoops, Renewal, SessionClient};
+use jaco_controlplane::{BootClock, KnownNodes, LeaderLoops, Renewal, SessionClient, spawn_upgrade_loop};
 use jaco_ingress::unavailable_ports_report;
 use jaco_state::{Store, commit};
 use jaco_task::{Backoff, LoopSpec, OnExit, Wake};
@@ -50,6 +50,7 @@ impl Built {
         self.spawn_authority(cluster);
         self.spawn_issuer(cluster);
         self.spawn_session(cluster);
+        self.spawn_upgrades();
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
         crate::files::spawn(&self.supervisor, &store, &self.runtime, &self.blobs);
         let raft = Arc::new(self.replicated_store.clone());
@@ -251,6 +252,16 @@ impl Built {
         self.supervisor.spawn_service(SESSION, OnExit::Restart(Backoff::default()), move |context| {
             let client = Arc::clone(&client);
             async move { client.run(context).await }
+        });
+    }
+
+    fn spawn_upgrades(&self) {
+        let (store, socket) = (Arc::new(self.replicated_store.clone()), self.config.upgrade_socket());
+        // The connection says nothing: the helper asks the daemon what was requested.
+        spawn_upgrade_loop(&self.supervisor, store, self.replicated_store.node_id(), move || {
+            if let Err(error) = std::os::unix::net::UnixStream::connect(&socket) {
+                tracing::warn!(%error, socket = %socket.display(), "the upgrade helper cannot be started");
+            }
         });
     }
 

@@ -7,9 +7,7 @@ use jaco_ingress::{DURATION_BUCKETS_MICROS, Finished, RouteStats, Stats};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
-use super::{counter, gauge};
-
-type Labels = Vec<(&'static str, String)>;
+use super::{Labels, counter, gauge, gauges};
 
 pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
     finished(encoder, "ingress", &[(Vec::new(), &stats.finished)])?;
@@ -24,7 +22,7 @@ pub(super) fn ingress(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Res
 
 fn routes(encoder: &mut DescriptorEncoder<'_>, stats: &Stats) -> Result {
     // The library does not escape labels, and a path may have a quote.
-    let labels = |name: &str| vec![("route", name.replace('"', "%22"))];
+    let labels = |name: &str| vec![("route", name.replace('"', "\\\""))];
     finished(
         encoder,
         "route",
@@ -78,10 +76,9 @@ pub(super) fn certificates(
     now_ms: u64,
 ) -> Result {
     let mut each = |name, help, value: &dyn Fn(&CertificateStatus<'_>) -> Option<f64>| {
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-        let mut values =
-            statuses.iter().filter_map(|status| Some(([("domain", status.domain.as_str())], value(status)?)));
-        values.try_for_each(|(labels, value)| family.encode_family(&labels)?.encode_gauge(&value))
+        let series =
+            statuses.iter().filter_map(|status| Some((vec![("domain", status.domain.to_string())], value(status)?)));
+        gauges(encoder, name, help, series)
     };
     each("certificate_days_left", "Days until a certificate expires", &|status| {
         Some((status.issued?.not_after_ms as f64 - now_ms as f64) / 86_400_000.0)

@@ -19,10 +19,11 @@ use http::{HeaderMap, header};
 use jaco_identity::{OperatorToken, PeerIdentity};
 use jaco_proto::{STALE_HEADER, from_status, to_status};
 use jaco_state::{Clock, Leadership, ProposeError, Store, SystemClock, WatchFrom};
-use jaco_types::{ErrorCode, Part, UserError};
+use jaco_types::{ErrorCode, Part, TRACE_TARGET, UserError};
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
+use tracing::Instrument;
 
 use crate::access::call_limits::{CallLimits, CallPermit};
 use crate::access::open_answer::{OpenAnswer, OpenStreams};
@@ -32,6 +33,7 @@ use crate::caller::{Caller, Peer};
 use crate::connections::tls_listener::TlsPeer;
 use crate::daemon::Consensus;
 use crate::limits::Limits;
+use crate::scrape::{self, Page};
 
 /// How long a node may have no contact with a majority before it counts as cut off: no election takes longer. Until then operators'
 /// streams go on, and no read is marked as old.
@@ -130,7 +132,8 @@ impl Authorizer {
     /// Judges a call before its handler sees it.
     pub(crate) fn authorize<B>(&self, request: &http::Request<B>) -> Result<Authorized, Status> {
         let path = request.uri().path();
-        let rule = access::rule(path).ok_or_else(|| Status::unimplemented(format!("there is no call {path}")))?;
+        let rule = access::rule(path).or(Page::of(request).map(|_| Rule::Read));
+        let rule = rule.ok_or_else(|| Status::unimplemented(format!("there is no call {path}")))?;
         let need = access::need(path, rule);
         let judged = credentials(request).and_then(|credentials| {
             let caller = self.judge(&credentials, rule)?;
@@ -331,16 +334,24 @@ where
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let (authorized, permit) = match self.authorizer.enter(&request) {
             Ok(entered) => entered,
+            Err(status) if Page::of(&request).is_some() => {
+                return Box::pin(std::future::ready(Ok(scrape::refusal(&from_status(&status)))));
+            }
+            Err(_) if request.method() != http::Method::POST => {
+                return Box::pin(std::future::ready(Ok(scrape::no_such_page())));
+            }
             Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
         };
         request.extensions_mut().insert(authorized.caller.clone());
+        let span =
+            tracing::info_span!(target: TRACE_TARGET, "call", otel.name = request.uri().path(), otel.kind = "server");
         let streams_answer = access::STREAMS.contains(&request.uri().path());
         let streams_request = request.uri().path() == access::EXEC;
         let request = request.map(|body| match streams_request {
             true => self.authorizer.call_limits.limit_stream(body),
             false => self.authorizer.call_limits.limit(body, authorized.rule, &permit),
         });
-        let answer = self.inner.call(request);
+        let answer = self.inner.call(request).instrument(span);
         let authorizer = self.authorizer.clone();
         Box::pin(async move {
             let answer = authorizer.finish(authorized.need, answer.await?);

@@ -101,6 +101,10 @@ Settings/Set            yes    -      -        yes   -    -        -
 Tokens/Issue            yes    -      -        yes   -    -        -
 Tokens/List             yes    -      -        yes   -    -        -
 Tokens/Revoke           yes    -      -        yes   -    -        -
+Upgrades/Begin          yes    -      -        -     -    -        -
+Upgrades/Finish         yes    -      -        -     -    -        -
+Upgrades/Get            yes    -      -        yes   -    -        -
+Upgrades/Request        yes    -      -        yes   -    -        -
 Volumes/List            yes    yes    yes      yes   -    -        yes
 Watch/Subscribe         yes    yes    yes      yes   -    -        yes
 ";
@@ -326,6 +330,10 @@ fn every_call_that_writes_needs_a_majority() {
         "Settings/Set",
         "Tokens/Issue",
         "Tokens/Revoke",
+        "Upgrades/Begin",
+        "Upgrades/Finish",
+        "Upgrades/Get",
+        "Upgrades/Request",
     ];
     assert_eq!(needy, expected);
 }

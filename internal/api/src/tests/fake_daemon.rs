@@ -109,6 +109,14 @@ impl Diagnostics for FakeDaemon {
             .to_vec()
     }
 
+    fn metrics(&self) -> BoxFuture<'_, Result<String, UserError>> {
+        Box::pin(async { Ok(String::new()) })
+    }
+
+    fn replica_metrics(&self, _: std::net::SocketAddr, _: String) -> BoxFuture<'_, Result<bytes::Bytes, UserError>> {
+        Box::pin(async { Ok(bytes::Bytes::new()) })
+    }
+
     fn apply_took(&self, _: Duration) {
         self.applies.fetch_add(1, Ordering::Relaxed);
     }

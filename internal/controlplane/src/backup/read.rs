@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader, Read};
 
 use flate2::bufread::GzDecoder;
 use jaco_state::{SnapshotError, StateMachine, read_snapshot};
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, UserError, parse_version};
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
@@ -203,20 +203,12 @@ fn read_meta(file: impl Read, by: Reader<'_>) -> Result<BackupMeta, ReadBackupEr
     }
     let meta: BackupMeta = serde_json::from_slice(&text).map_err(unreadable)?;
     let no_version = || damaged(format!("{META_NAME}: {:?} is no version", meta.jaco_version));
-    let found = version(&meta.jaco_version).ok_or_else(no_version)?;
-    if version(by.version).is_some_and(|own| found > own) {
+    let found = parse_version(&meta.jaco_version).ok_or_else(no_version)?;
+    if parse_version(by.version).is_some_and(|own| found > own) {
         let (found, supported) = (meta.jaco_version, by.version.to_owned());
         return Err(ReadBackupError::Newer { what: "version", found, supported });
     }
     Ok(meta)
-}
-
-/// Reads `major.minor.patch`, and ignores a suffix.
-fn version(text: &str) -> Option<(u64, u64, u64)> {
-    let numbers = text.split(['-', '+']).next()?;
-    let mut parts = numbers.split('.').map(|part| part.parse::<u64>().ok());
-    let version = (parts.next()??, parts.next()??, parts.next()??);
-    parts.next().is_none().then_some(version)
 }
 
 /// Reads the end of the tar and of the gzip stream, which compares its checksum. Refuses further bytes in the file.

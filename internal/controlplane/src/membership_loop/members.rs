@@ -9,10 +9,10 @@ use std::time::Duration;
 use jaco_scheduler::{MembershipStep, membership_step, remove_unheard};
 use jaco_state::{ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
-use jaco_types::{Node, NodeId};
+use jaco_types::{CLUSTER_KEY, Node, NodeId, Upgrade};
 
 use super::{RaftMembership, decide, level};
-use crate::sessions::SessionTable;
+use crate::sessions::{NodeReport, SessionTable};
 use jaco_consensus::{MembershipError, Status};
 
 /// Maximum number of steps of one pass; the next pass follows soon.
@@ -61,11 +61,20 @@ pub struct MembershipPass {
     /// Nodes that joined and never reported, with the start of the wait for them in this term, on the table's clock.
     awaited_since: BTreeMap<NodeId, Duration>,
     term: u64,
+    /// The version of the upgrade's record, and when this loop first saw it, on the table's clock.
+    upgrade_seen: (Option<u64>, Duration),
 }
 
 impl MembershipPass {
     pub(super) fn new(store: Arc<dyn Store>, table: SessionTable, raft: Arc<dyn RaftMembership>) -> Self {
-        MembershipPass { store, table, raft, awaited_since: BTreeMap::new(), term: 0 }
+        MembershipPass {
+            store,
+            table,
+            raft,
+            awaited_since: BTreeMap::new(),
+            term: 0,
+            upgrade_seen: (None, Duration::ZERO),
+        }
     }
 
     async fn carry_out(&self, view: &View, status: &Status, step: MembershipStep) -> Result<(), MembershipPassError> {
@@ -83,6 +92,17 @@ impl MembershipPass {
             MembershipStep::TransferLeadership(node) => self.raft.transfer_leadership(node).await,
         };
         made.map_err(|source| MembershipPassError::Step { step, source })
+    }
+
+    /// The reports of the nodes that were heard after the last upgrade ended. An older one may be from a daemon that has failed its trial.
+    fn reports_since_upgrade(&mut self, view: &View) -> BTreeMap<NodeId, NodeReport> {
+        let version = view.version::<Upgrade>(CLUSTER_KEY);
+        if self.upgrade_seen.0 != version {
+            self.upgrade_seen = (version, self.table.now());
+        }
+        let mut reports = self.table.reports();
+        reports.retain(|_, report| report.heard >= self.upgrade_seen.1);
+        reports
     }
 
     /// Removes nodes that joined long ago and never reported.
@@ -131,7 +151,7 @@ impl LoopBody for MembershipPass {
                 let step = MembershipStep::TransferLeadership(to);
                 return self.carry_out(&view, &status, step).await;
             }
-            if let Some(raise) = level::raise(&view, term, &self.table.reports()) {
+            if let Some(raise) = level::raise(&view, term, &self.reports_since_upgrade(&view)) {
                 if commit(&self.store, raise).await? {
                     tracing::info!("every node supports more: the cluster's feature level was raised");
                 }

@@ -270,3 +270,18 @@ fn a_join_at_the_same_time_keeps_the_level_where_it_was() {
     store.commit(join).unwrap();
     assert!(store.commit(raise).is_err());
 }
+
+#[test]
+fn the_level_stays_while_the_last_node_may_still_go_back() {
+    use jaco_types::{Upgrade, UpgradeState};
+    let store = cluster_of(1, 6);
+    let hello = v1::SessionHello { feature_level: 7, ..Default::default() };
+    let reports = [(OWN, NodeReport { hello, ..report(&[]) })].into();
+    for (state, is_raised) in [(UpgradeState::Running, false), (UpgradeState::Succeeded, true)] {
+        let mut transaction = Transaction::new("test");
+        let (url, outcome) = Default::default();
+        transaction.put(Upgrade { id: 1, node: OWN, state, url, allow_downgrade: false, outcome });
+        store.commit(transaction).unwrap();
+        assert_eq!(level::raise(&store.view(), 1, &reports).is_some(), is_raised);
+    }
+}

@@ -170,6 +170,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     }
     delete_all::<NodeStatus>(&mut all, view, |record| record.id != own);
     delete_all::<jaco_types::HostPaths>(&mut all, view, |_| true);
+    delete_all::<jaco_types::Upgrade>(&mut all, view, |_| true);
     delete_all::<NodeSchedulability>(&mut all, view, |record| record.id != own);
     delete_all::<NodeOperation>(&mut all, view, |_| true);
     delete_all::<JoinToken>(&mut all, view, |_| true);

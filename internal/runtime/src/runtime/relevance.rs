@@ -53,6 +53,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::TicketSecrets
         | Kind::Secret
         | Kind::HostPaths
+        | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken
         | Kind::Authority

@@ -42,6 +42,8 @@ impl ClusterMeta {
     pub const PROJECTS_LEVEL: u32 = 5;
     /// First feature level with rollout records, jobs, spares, autoscaling, placeholders, cordons, and the resources of nodes.
     pub const ROLLOUTS_LEVEL: u32 = 6;
+    /// First feature level at which nodes take turns for their upgrades.
+    pub const UPGRADES_LEVEL: u32 = 6;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -176,8 +178,7 @@ impl ShortSilences {
 
     /// When the node will count as steady again; `None` if it does now.
     pub fn unsteady_until_ms(self, now_ms: u64) -> Option<u64> {
-        (self.count >= Self::UNSTEADY && self.has_recent(now_ms))
-            .then(|| self.last_ms + Self::FORGOTTEN_MS)
+        (self.count >= Self::UNSTEADY && self.has_recent(now_ms)).then(|| self.last_ms + Self::FORGOTTEN_MS)
     }
 }
 

@@ -79,6 +79,8 @@ pub enum Kind {
     Rollout = 34,
     /// [`Job`].
     Job = 35,
+    /// [`Upgrade`].
+    Upgrade = 36,
 }
 
 /// A record type of the store.
@@ -201,9 +203,10 @@ entities! {
     HostPaths, |record| record.node.to_string();
     Rollout, |record| service_key(&record.deployment, &record.service);
     Job, |record| service_key(&record.deployment, &record.name);
+    Upgrade, |_record| CLUSTER_KEY.to_owned();
 }
 
-/// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`] and [`TicketSecrets`], of which a cluster has one each.
+/// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`], [`Upgrade`] and [`TicketSecrets`], of which a cluster has one each.
 pub const CLUSTER_KEY: &str = "cluster";
 
 impl DeploymentRevision {

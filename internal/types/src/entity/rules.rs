@@ -25,6 +25,8 @@ pub enum Part {
     Issuer,
     /// The loops of each node for blobs, secrets and host paths.
     Files,
+    /// The loop of each node that follows upgrades.
+    Upgrade,
 }
 
 /// The clients that may read records of a kind as they are.
@@ -86,6 +88,7 @@ impl Kind {
             Kind::Secret => (Deployer, Hidden, &[Files, Rotation]),
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
             Kind::HostPaths => (Admin, Hidden, &[Scheduler]),
+            Kind::Upgrade => (Admin, Hidden, &[Part::Upgrade]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
             Kind::Authority => (Admin, Hidden, &[Rotation]),
@@ -139,6 +142,7 @@ impl Entity {
             | Entity::Secret(_)
             | Entity::RegistryCredential(_)
             | Entity::HostPaths(_)
+            | Entity::Upgrade(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -180,6 +184,7 @@ impl Entity {
             | Entity::Secret(_)
             | Entity::RegistryCredential(_)
             | Entity::HostPaths(_)
+            | Entity::Upgrade(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

@@ -1,0 +1,122 @@
+//! Answers scrapers with plain HTTP on the API's port: the node's metrics, the list of all targets, and the metrics of replicas.
+//!
+//! These pages are behind the same authorizer and the same limits as calls. A scraper cannot reach containers, so their node fetches
+//! their metrics for it.
+
+mod targets;
+
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures_util::future::Either;
+use http::{Method, Request, Response, StatusCode, header};
+use http_body_util::Full;
+use jaco_state::BoxFuture;
+use jaco_types::{ErrorCode, UserError};
+use tonic::body::Body;
+use tower::{Layer, Service};
+
+use crate::Api;
+
+const REPLICAS: &str = "/metrics/replicas/";
+
+/// The content type of the node's own metrics.
+pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// A page for scrapers.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Page {
+    Metrics,
+    Discovery,
+    /// The metrics of the replica with this id.
+    Replica(String),
+}
+
+impl Page {
+    pub(crate) fn of<B>(request: &Request<B>) -> Option<Page> {
+        match request.uri().path() {
+            _ if request.method() != Method::GET => None,
+            "/metrics" => Some(Page::Metrics),
+            "/discovery" => Some(Page::Discovery),
+            path => path.strip_prefix(REPLICAS).map(|id| Page::Replica(id.to_owned())),
+        }
+    }
+
+    async fn answer(self, api: &Api) -> Result<Response<Body>, UserError> {
+        let (parts, view) = (api.parts(), api.parts().store.view());
+        Ok(match self {
+            Page::Metrics => reply(StatusCode::OK, OPENMETRICS, parts.diagnostics.metrics().await?.into()),
+            Page::Discovery => reply(StatusCode::OK, "application/json", targets::all(&view).to_string().into()),
+            Page::Replica(id) => {
+                let (address, path) = targets::of_replica(&view, parts.node, &id)?;
+                reply(StatusCode::OK, TEXT, parts.diagnostics.replica_metrics(address, path).await?)
+            }
+        })
+    }
+}
+
+fn reply(status: StatusCode, content_type: &'static str, body: Bytes) -> Response<Body> {
+    let mut response = Response::new(Body::new(Full::new(body)));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static(content_type));
+    response
+}
+
+/// An error as an HTTP status. A gRPC refusal has the status 200, which a scraper would take for a success.
+pub(crate) fn refusal(error: &UserError) -> Response<Body> {
+    let statuses = [
+        (ErrorCode::TokenInvalid, StatusCode::UNAUTHORIZED),
+        (ErrorCode::TokenRevoked, StatusCode::UNAUTHORIZED),
+        (ErrorCode::PermissionDenied, StatusCode::FORBIDDEN),
+        (ErrorCode::ReplicaNotFound, StatusCode::NOT_FOUND),
+        // A GET has no body, so this code means one of the limits on calls at once.
+        (ErrorCode::RequestTooLarge, StatusCode::TOO_MANY_REQUESTS),
+        (ErrorCode::Unreachable, StatusCode::BAD_GATEWAY),
+    ];
+    let status = statuses.into_iter().find(|(code, _)| *code == error.code).map(|(_, status)| status);
+    reply(
+        status.unwrap_or(StatusCode::SERVICE_UNAVAILABLE),
+        TEXT,
+        format!("{}: {}\n", error.code, error.message).into(),
+    )
+}
+
+/// The answer to a request that is neither a page nor a gRPC call. A health probe must not get the status 200 for it.
+pub(crate) fn no_such_page() -> Response<Body> {
+    reply(StatusCode::NOT_FOUND, TEXT, "The pages of this port are /metrics and /discovery.\n".into())
+}
+
+/// Answers the pages, and passes calls on to the gRPC services.
+#[derive(Clone)]
+pub(crate) struct Pages<S = ()>(Api, S);
+
+impl Pages {
+    pub(crate) fn new(api: Api) -> Self {
+        Pages(api, ())
+    }
+}
+
+impl<S> Layer<S> for Pages {
+    type Service = Pages<S>;
+
+    fn layer(&self, services: S) -> Pages<S> {
+        Pages(self.0.clone(), services)
+    }
+}
+
+impl<S: Service<Request<Body>, Response = Response<Body>>> Service<Request<Body>> for Pages<S> {
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = Either<BoxFuture<'static, Result<Response<Body>, S::Error>>, S::Future>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.1.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let Some(page) = Page::of(&request) else { return Either::Right(self.1.call(request)) };
+        let api = self.0.clone();
+        Either::Left(Box::pin(async move { Ok(page.answer(&api).await.unwrap_or_else(|error| refusal(&error))) }))
+    }
+}

@@ -1,0 +1,59 @@
+//! Serves `Upgrades`.
+
+use jaco_controlplane::UpgradeStep;
+use jaco_proto::v1::upgrades_server::Upgrades;
+use jaco_proto::{to_status, v1};
+use jaco_types::{CLUSTER_KEY, ErrorCode, Upgrade, UpgradeOutcome};
+use tonic::{Request, Response};
+
+use crate::Api;
+use crate::answer_stream::{Answer, answer};
+use crate::caller::identity;
+
+impl Api {
+    async fn upgrade_step(&self, step: UpgradeStep, identity: &str) -> Answer<v1::UpgradeStepResponse> {
+        self.current_view().await?;
+        answer(async { step.commit(&*self.parts().store, identity).await.map(|()| v1::UpgradeStepResponse {}) }).await
+    }
+}
+
+#[tonic::async_trait]
+impl Upgrades for Api {
+    async fn request(&self, request: Request<v1::RequestUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
+        let identity = identity(&request)?;
+        let v1::RequestUpgradeRequest { id, hostname, url, allow_downgrade } = request.into_inner();
+        let hostname = hostname.parse().map_err(|error: jaco_types::InvalidName| to_status(&error.into()))?;
+        self.upgrade_step(UpgradeStep::Request { id, hostname, url, allow_downgrade }, &identity).await
+    }
+
+    async fn begin(&self, request: Request<v1::BeginUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
+        let step = UpgradeStep::Begin { id: request.get_ref().id, node: self.parts().node };
+        self.upgrade_step(step, &identity(&request)?).await
+    }
+
+    async fn finish(&self, request: Request<v1::FinishUpgradeRequest>) -> Answer<v1::UpgradeStepResponse> {
+        let (identity, request) = (identity(&request)?, request.into_inner());
+        let v1::UpgradeOutcome { from, to, code, message } = request.outcome.unwrap_or_default();
+        // A newer `jaco` may know more codes.
+        let code = (!code.is_empty()).then(|| ErrorCode::parse(&code).unwrap_or(ErrorCode::UpgradeFailed));
+        let outcome = UpgradeOutcome { from, to, code, message };
+        self.upgrade_step(UpgradeStep::Finish { id: request.id, outcome }, &identity).await
+    }
+
+    async fn get(&self, _: Request<v1::GetUpgradeRequest>) -> Answer<v1::GetUpgradeResponse> {
+        let view = self.current_view().await?;
+        let upgrade = view.get::<Upgrade>(CLUSTER_KEY).cloned().map(|upgrade| {
+            let UpgradeOutcome { from, to, code, message } = upgrade.outcome;
+            let code = code.map(|code| code.to_string()).unwrap_or_default();
+            v1::Upgrade {
+                id: upgrade.id,
+                is_own: upgrade.node == self.parts().node,
+                state: upgrade.state.to_string(),
+                url: upgrade.url,
+                allow_downgrade: upgrade.allow_downgrade,
+                outcome: Some(v1::UpgradeOutcome { from, to, code, message }),
+            }
+        });
+        Ok(Response::new(v1::GetUpgradeResponse { upgrade }))
+    }
+}

@@ -1,0 +1,45 @@
+//! Restores a backup into a directory that is thrown away, to show that it can be restored.
+
+use std::io::{Read, Seek};
+use std::path::Path;
+
+use jaco_consensus::{read_state, write_state};
+use jaco_identity::{RecoveryKey, load_node_id};
+use jaco_types::{Node, UserError};
+
+use super::Restore;
+use super::first_node::internal;
+use crate::backup::{Backup, Reader, read_backup};
+
+/// Restores a backup into the empty `data_dir`, and opens the result as a daemon would. Blocks.
+///
+/// With the recovery key this is the very restore of an emergency. Without it, the state is written with its secrets still sealed.
+///
+/// # Errors
+/// `backup_incompatible`; `validation_failed` for the recovery key.
+pub fn rehearse_restore(
+    mut file: impl Read + Seek,
+    reader: Reader<'_>,
+    recovery_key: Option<&RecoveryKey>,
+    data_dir: &Path,
+) -> Result<Backup, UserError> {
+    let backup = read_backup(&mut file, reader).map_err(|error| error.user_error())?;
+    let view = backup.machine.view();
+    let node = view.list::<Node>().next().cloned().ok_or_else(|| internal("the backup", "it has no node"))?;
+    let id = match recovery_key {
+        Some(recovery_key) => {
+            file.rewind().map_err(|error| internal("the backup", error))?;
+            Restore { data_dir, reader, recovery_key, node, now_ms: view.now_ms(), old_nodes_are_off: false }
+                .run(file)?;
+            load_node_id(data_dir).map_err(|error| internal("the node's identity", error))?
+        }
+        None => {
+            write_state(data_dir, &backup.machine, node.id, &node.cluster_address)
+                .map_err(|error| internal("the restored state cannot be written", error))?;
+            Some(node.id)
+        }
+    };
+    let failed = |reason: &dyn std::fmt::Display| internal("the restored state cannot be opened", reason);
+    let opened = id.map(|id| read_state(data_dir, id)).transpose().map_err(|error| failed(&error))?;
+    opened.flatten().map(|_| backup).ok_or_else(|| failed(&"it is empty"))
+}

@@ -1,0 +1,210 @@
+//! Gives the nodes their turns for upgrades, one at a time, and ends a turn whose node does not report.
+//!
+//! The work itself needs root, so `jaco` does it on the node: run by an operator, by a package's script, or as the upgrade helper.
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_scheduler::intent::find_node;
+use jaco_state::{Leadership, ProposeError, Retry, Store, Transaction, View, commit, update};
+use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
+use jaco_types::{
+    Actor, CLUSTER_KEY, ClusterMeta, ErrorCode, Hostname, Node, NodeId, Part, Upgrade, UpgradeOutcome, UpgradeState,
+    UserError, check_release_url,
+};
+use tokio::time::Instant;
+
+use crate::follow::wake_on_changes;
+
+/// Name of the loop.
+pub const UPGRADES: &str = "upgrades";
+
+/// Time in which a node must begin a requested upgrade.
+const BEGIN_WITHIN: Duration = Duration::from_secs(30);
+/// Time in which it must finish, or repeat its `Begin`. It does that between the download and the install.
+const FINISH_WITHIN: Duration = Duration::from_secs(600);
+const OPEN_TICK: Duration = Duration::from_secs(1);
+const IDLE_TICK: Duration = Duration::from_secs(60);
+/// Maximum number of characters of each text of an outcome.
+const OUTCOME_CHARACTERS: usize = 1000;
+
+/// A change of the upgrade's record. Each names the id of its upgrade, and may be repeated.
+#[derive(Debug, Clone)]
+#[allow(missing_docs)]
+pub enum UpgradeStep {
+    /// An operator asks a node to install a release.
+    Request { id: u64, hostname: Hostname, url: String, allow_downgrade: bool },
+    /// A node begins the upgrade that was requested of it, or one of its own.
+    Begin { id: u64, node: NodeId },
+    /// The node reports the end.
+    Finish { id: u64, outcome: UpgradeOutcome },
+}
+
+impl UpgradeStep {
+    /// Commits the step.
+    ///
+    /// # Errors
+    /// `conflict` while another upgrade is open; `version_incompatible`; `node_not_found`; `validation_failed` for the URL.
+    pub async fn commit(&self, store: &dyn Store, identity: &str) -> Result<(), UserError> {
+        let committed = update(store, Retry::default(), |view: &View| self.plan(view, identity)).await;
+        committed.map(drop).map_err(|error| error.into_user_error())
+    }
+
+    /// The transaction of the step; `None` if it was committed before. Pure.
+    fn plan(&self, view: &View, identity: &str) -> Result<Option<Transaction>, UserError> {
+        if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::UPGRADES_LEVEL) {
+            let text = "a node runs a version without `jaco cluster upgrade`: install the release on each node by hand";
+            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        }
+        let (UpgradeStep::Request { id, .. } | UpgradeStep::Begin { id, .. } | UpgradeStep::Finish { id, .. }) = *self;
+        let stored = view.get::<Upgrade>(CLUSTER_KEY);
+        let (same, open) = (stored.filter(|stored| stored.id == id), stored.filter(|stored| stored.is_open()));
+        let new = |node, state| Upgrade {
+            id,
+            node,
+            state,
+            url: String::new(),
+            allow_downgrade: false,
+            outcome: UpgradeOutcome::default(),
+        };
+        let mut transaction = checked_transaction(view, identity);
+        match (self, same) {
+            (UpgradeStep::Request { .. }, Some(_)) => return Ok(None),
+            (UpgradeStep::Request { hostname, url, allow_downgrade, .. }, None) => {
+                check_release_url(url)?;
+                let node = find_node(view, hostname)?.id;
+                ensure_none_open(view, open)?;
+                let upgrade = new(node, UpgradeState::Requested);
+                transaction.put(Upgrade { url: url.clone(), allow_downgrade: *allow_downgrade, ..upgrade });
+                transaction.audit("upgrade_requested", [("hostname", hostname.as_str()), ("url", url)]);
+            }
+            (UpgradeStep::Begin { node, .. }, Some(same)) if same.is_open() && same.node == *node => {
+                transaction.put(Upgrade { state: UpgradeState::Running, ..same.clone() });
+            }
+            (UpgradeStep::Begin { node, .. }, None) => {
+                // A lock on the node lets one program upgrade it at a time, so the one that had begun there is dead.
+                ensure_none_open(
+                    view,
+                    open.filter(|open| open.node != *node || open.state == UpgradeState::Requested),
+                )?;
+                transaction.put(new(*node, UpgradeState::Running));
+            }
+            (UpgradeStep::Finish { outcome, .. }, Some(same)) if same.is_open() => {
+                finish(&mut transaction, view, same, outcome);
+            }
+            (UpgradeStep::Finish { .. }, Some(_)) => return Ok(None),
+            (UpgradeStep::Begin { .. }, Some(_)) | (UpgradeStep::Finish { .. }, None) => {
+                return Err(UserError::new(ErrorCode::Conflict, "this upgrade has lost its turn; begin it again"));
+            }
+        }
+        Ok(Some(transaction))
+    }
+}
+
+fn checked_transaction(view: &View, actor: impl Into<Actor>) -> Transaction {
+    let mut transaction = Transaction::new(actor);
+    transaction.check_unchanged::<Upgrade>(CLUSTER_KEY, view.version::<Upgrade>(CLUSTER_KEY));
+    transaction
+}
+
+fn hostname(view: &View, upgrade: &Upgrade) -> String {
+    view.get::<Node>(&upgrade.node.to_string())
+        .map_or_else(|| "a removed node".to_owned(), |node| node.hostname.to_string())
+}
+
+fn ensure_none_open(view: &View, open: Option<&Upgrade>) -> Result<(), UserError> {
+    let Some(hostname) = open.map(|open| hostname(view, open)) else { return Ok(()) };
+    let text = format!(
+        "{hostname} is being upgraded, and nodes take turns; try again when it is done, in 10 minutes at the latest"
+    );
+    Err(UserError::new(ErrorCode::Conflict, text).with("hostname", hostname))
+}
+
+fn finish(transaction: &mut Transaction, view: &View, upgrade: &Upgrade, outcome: &UpgradeOutcome) {
+    let [from, to, message] = [&outcome.from, &outcome.to, &outcome.message]
+        .map(|text| String::from_iter(text.chars().take(OUTCOME_CHARACTERS)));
+    let (state, event) = match outcome.code {
+        None => (UpgradeState::Succeeded, "upgrade_succeeded"),
+        Some(_) => (UpgradeState::Failed, "upgrade_failed"),
+    };
+    if outcome.code.is_some() || from != to {
+        let facts = [
+            ("hostname", hostname(view, upgrade)),
+            ("from", from.clone()),
+            ("to", to.clone()),
+            ("reason", message.clone()),
+        ];
+        transaction.audit(event, facts.into_iter().filter(|(_, value)| !value.is_empty()));
+    }
+    transaction.put(Upgrade {
+        state,
+        outcome: UpgradeOutcome { from, to, code: outcome.code, message },
+        ..upgrade.clone()
+    });
+}
+
+/// The end of an upgrade that has been in its state for too long. Pure.
+fn expire(view: &View, term: u64, upgrade: &Upgrade, waited: Duration) -> Option<Transaction> {
+    let message = match upgrade.state {
+        UpgradeState::Requested if waited >= BEGIN_WITHIN => {
+            "the node has not begun; see `systemctl status jaco-upgrade.socket jaco-upgrade` there"
+        }
+        UpgradeState::Running if waited >= FINISH_WITHIN => {
+            "the node has not reported the end; see `journalctl -u jaco-upgrade -u jaco` there"
+        }
+        UpgradeState::Requested | UpgradeState::Running | UpgradeState::Succeeded | UpgradeState::Failed => {
+            return None;
+        }
+    };
+    let outcome =
+        UpgradeOutcome { code: Some(ErrorCode::UpgradeFailed), message: message.to_owned(), ..Default::default() };
+    let mut transaction = checked_transaction(view, Actor::System);
+    finish(transaction.check_term(term), view, upgrade, &outcome);
+    Some(transaction)
+}
+
+/// The body of the loop, which runs on every node.
+struct UpgradePass<F> {
+    store: Arc<dyn Store>,
+    node: NodeId,
+    start_helper: F,
+    /// The version of the open record, and when this node first saw it.
+    seen: Option<(Option<u64>, Instant)>,
+}
+
+impl<F: Fn() + Send + Sync + 'static> LoopBody for UpgradePass<F> {
+    type Error = ProposeError;
+
+    async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
+        let view = self.store.view();
+        let Some(upgrade) = view.get::<Upgrade>(CLUSTER_KEY).filter(|upgrade| upgrade.is_open()) else { return Ok(()) };
+        context.run_again_at(Instant::now() + OPEN_TICK);
+        if upgrade.node == self.node && upgrade.state == UpgradeState::Requested {
+            (self.start_helper)();
+        }
+        let version = view.version::<Upgrade>(CLUSTER_KEY);
+        self.seen.take_if(|(seen, _)| *seen != version);
+        let (_, since) = *self.seen.get_or_insert((version, Instant::now()));
+        if let Leadership::Leader { term } = self.store.leadership()
+            && let Some(transaction) = expire(&view, term, upgrade, since.elapsed())
+        {
+            commit(&self.store, transaction).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Starts the loop. It calls `start_helper` each second while an upgrade of this node is requested.
+pub fn spawn_upgrade_loop(
+    supervisor: &Supervisor,
+    store: Arc<dyn Store>,
+    node: NodeId,
+    start_helper: impl Fn() + Send + Sync + 'static,
+) {
+    let pass = UpgradePass { store: Arc::clone(&store), node, start_helper, seen: None };
+    let woken = move |wake| wake_on_changes(Arc::clone(&store), wake, Part::Upgrade);
+    supervisor.spawn_woken_loop(LoopSpec::new(UPGRADES, IDLE_TICK), pass, woken);
+}

@@ -1,0 +1,82 @@
+//! Tests the turns of upgrades, up to their expiry.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use jaco_state::{MemoryStore, SystemClock};
+use jaco_testkit::{cluster_meta, ready_node};
+
+use super::*;
+
+fn cluster(feature_level: u32) -> Arc<MemoryStore> {
+    let store = MemoryStore::new(Arc::new(SystemClock::new()));
+    let mut transaction = Transaction::new("test");
+    transaction.put(ClusterMeta { feature_level, ..cluster_meta() });
+    ready_node(1, "a").put_into(&mut transaction);
+    ready_node(2, "b").put_into(&mut transaction);
+    store.commit(transaction).unwrap();
+    Arc::new(store)
+}
+
+async fn step(store: &MemoryStore, step: UpgradeStep) -> Result<(), ErrorCode> {
+    step.commit(store, "local").await.map_err(|error| error.code)
+}
+
+fn request(id: u64, hostname: &str) -> UpgradeStep {
+    UpgradeStep::Request { id, hostname: hostname.parse().unwrap(), url: "https://a/".into(), allow_downgrade: false }
+}
+
+fn begin(id: u64, node: u64) -> UpgradeStep {
+    UpgradeStep::Begin { id, node: NodeId(node) }
+}
+
+fn done(id: u64) -> UpgradeStep {
+    UpgradeStep::Finish { id, outcome: UpgradeOutcome { from: "1".into(), to: "2".into(), ..Default::default() } }
+}
+
+#[tokio::test]
+async fn one_node_has_its_turn_at_a_time_and_each_step_may_be_repeated() {
+    let store = cluster(6);
+    for (next, expected) in [
+        (request(1, "a"), Ok(())),
+        (request(1, "a"), Ok(())),
+        (request(2, "b"), Err(ErrorCode::Conflict)),
+        (begin(1, 2), Err(ErrorCode::Conflict)),
+        (begin(3, 1), Err(ErrorCode::Conflict)),
+        (begin(1, 1), Ok(())),
+        (begin(4, 2), Err(ErrorCode::Conflict)),
+        // The node takes over the turn of its own dead program.
+        (begin(5, 1), Ok(())),
+        (done(1), Err(ErrorCode::Conflict)),
+        (done(5), Ok(())),
+        (done(5), Ok(())),
+        (begin(5, 1), Err(ErrorCode::Conflict)),
+        (request(6, "c"), Err(ErrorCode::NodeNotFound)),
+        (begin(7, 2), Ok(())),
+    ] {
+        assert_eq!(step(&store, next.clone()).await, expected, "{next:?}");
+    }
+    assert_eq!(store.view().audit().filter(|record| record.event == "upgrade_succeeded").count(), 1);
+    assert_eq!(step(&cluster(5), request(1, "a")).await, Err(ErrorCode::VersionIncompatible));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_turn_ends_when_its_node_does_not_begin_or_does_not_finish() {
+    let (store, supervisor, starts) = (cluster(6), Supervisor::new(), Arc::new(AtomicU32::new(0)));
+    let counter = Arc::clone(&starts);
+    spawn_upgrade_loop(&supervisor, store.clone(), NodeId(1), move || {
+        counter.fetch_add(1, Ordering::Relaxed);
+    });
+    let state_after = async |time| {
+        tokio::time::sleep(time).await;
+        store.view().get::<Upgrade>(CLUSTER_KEY).unwrap().state
+    };
+    let margin = Duration::from_secs(5);
+    for (first, state, limit) in
+        [(request(1, "a"), UpgradeState::Requested, BEGIN_WITHIN), (begin(2, 1), UpgradeState::Running, FINISH_WITHIN)]
+    {
+        step(&store, first).await.unwrap();
+        assert_eq!(state_after(limit - margin).await, state);
+        assert_eq!(state_after(2 * margin).await, UpgradeState::Failed);
+        assert_eq!(starts.swap(0, Ordering::Relaxed) > 0, state == UpgradeState::Requested);
+    }
+}

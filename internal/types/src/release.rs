@@ -1,0 +1,52 @@
+//! Reads the version and the address of a release.
+
+use crate::{ErrorCode, UserError};
+
+const LONGEST_URL: usize = 1024;
+
+/// Reads `major.minor.patch`, and ignores a suffix.
+pub fn parse_version(text: &str) -> Option<(u64, u64, u64)> {
+    let numbers = text.split(['-', '+']).next()?;
+    let mut parts = numbers.split('.').map(|part| part.parse::<u64>().ok());
+    let version = (parts.next()??, parts.next()??, parts.next()??);
+    parts.next().is_none().then_some(version)
+}
+
+/// Checks the URL of a release. It must hold no password or token, because the store and the list of processes show it.
+///
+/// # Errors
+/// `validation_failed`.
+pub fn check_release_url(url: &str) -> Result<(), UserError> {
+    let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
+    let is_plain =
+        url.len() <= LONGEST_URL && url.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte));
+    if is_plain && host.is_some_and(|host| !host.is_empty() && !host.contains('@')) {
+        return Ok(());
+    }
+    let text =
+        "--url must be the https:// address of a release's folder or tarball, without a password and without a query";
+    Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "url"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_plain_https_urls_name_a_release() {
+        assert!(check_release_url("https://example.org:8443/jaco/0.1.0/").is_ok());
+        let long = format!("https://a/{}", "a".repeat(LONGEST_URL));
+        for url in [
+            "http://a/",
+            "file:///a",
+            "https://",
+            "https://u:p@a/",
+            "https://a/?token=1",
+            "https://a/ b",
+            "-K/a",
+            &long,
+        ] {
+            assert!(check_release_url(url).is_err(), "{url}");
+        }
+    }
+}

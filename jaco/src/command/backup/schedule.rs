@@ -1,0 +1,166 @@
+//! `backup schedule`: writes, shows or removes the systemd timer that runs `jaco backup --dir` on this node.
+//!
+//! The daemon's sandbox lets it write only to its own directory, so the daemon does not make these backups itself.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use clap::Args;
+use jaco_archive::at_path;
+use jaco_types::{ErrorCode, UserError};
+use tokio::process::Command;
+
+use super::set::{self, Settings};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::systemd::{property, systemctl};
+use crate::view::simple::Sentence;
+use crate::{private_file, programs};
+
+const UNITS: &str = "/etc/systemd/system";
+const TIMER: &str = "jaco-backup.timer";
+const SERVICE: &str = "jaco-backup.service";
+
+/// Arguments of `backup schedule`.
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    sets: Settings,
+    /// When, as systemd writes it: hourly, "Sun 04:00", …
+    #[arg(long, value_name = "TIME", default_value = "03:30", requires = "dir")]
+    at: String,
+    /// End the schedule; the backups stay.
+    #[arg(long, conflicts_with = "dir")]
+    off: bool,
+}
+
+pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    invocation.refuse_remote_flags()?;
+    if (arguments.off || arguments.sets.dir.is_some()) && !rustix::process::geteuid().is_root() {
+        return Err(UserError::new(ErrorCode::PermissionDenied, "a schedule needs root; run it with sudo").into());
+    }
+    let failed = |error: io::Error| UserError::new(ErrorCode::Usage, format!("the timer cannot be changed: {error}"));
+    if let Some(directory) = &arguments.sets.dir {
+        let directory = std::path::absolute(directory).map_err(failed)?;
+        let program = std::env::current_exe().map_err(failed)?;
+        let units = units(&program, &directory, arguments)?;
+        check_time(&arguments.at).await?;
+        private_file::make_directory(&directory)?;
+        set::check_owners(&program).and_then(|()| set::check_owners(&directory))?;
+        let before = installed();
+        install(units).await.map_err(failed)?;
+        if let Some(Schedule { at, directory, flags }) = before {
+            invocation
+                .warn(&format!("this replaces every setting of the schedule: --dir {directory} {flags} --at {at}"));
+        }
+        if !arguments.sets.no_volumes {
+            invocation.warn("a service stops while its volume is copied, unless it has `pre_backup`");
+        }
+    } else if arguments.off && Path::new(UNITS).join(TIMER).exists() {
+        remove().await.map_err(failed)?;
+    }
+    invocation.printer().show(&describe().await)
+}
+
+fn invalid(text: String) -> UserError {
+    UserError::new(ErrorCode::ValidationFailed, text)
+}
+
+/// The names and texts of both units. Pure.
+fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'static str, String); 2], UserError> {
+    let (Settings { keep, no_volumes, .. }, at) = (&arguments.sets, &arguments.at);
+    let [program, directory] = [program, directory].map(|path| path.to_string_lossy());
+    let is_special = |character: char| character.is_control() || "\"\\%$\u{fffd}".contains(character);
+    if let Some(text) = [&*program, &*directory, at].into_iter().find(|text| text.contains(is_special)) {
+        return Err(invalid(format!("{text:?} has a character that systemd would read in its own way")));
+    }
+    let (head, volumes) = (
+        "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup",
+        if *no_volumes { " --no-volumes" } else { "" },
+    );
+    let service = format!(
+        "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n\n[Service]\nType=oneshot\n\
+         ExecStart=\"{program}\" backup --dir \"{directory}\" --keep {keep}{volumes}\n\
+         # A backup that hangs must not keep the next one from starting.\nTimeoutStartSec=20h\nNoNewPrivileges=yes\n"
+    );
+    let timer = format!(
+        "{head}\n\n[Timer]\nOnCalendar={at}\nAccuracySec=1s\nPersistent=yes\n\n[Install]\nWantedBy=timers.target\n"
+    );
+    Ok([(SERVICE, service), (TIMER, timer)])
+}
+
+async fn check_time(at: &str) -> Result<(), UserError> {
+    let mut command = Command::new("systemd-analyze");
+    match programs::output(command.args(["calendar", "--", at]), Duration::from_secs(10)).await {
+        Ok(text) if text.contains("never") => Err(invalid(format!("--at {at} never comes"))),
+        Ok(_) => Ok(()),
+        Err(error) => Err(invalid(format!(
+            "systemd cannot read --at {at} ({error}); write it like 03:30, hourly or \"Sun 04:00\""
+        ))),
+    }
+}
+
+async fn install(units: [(&str, String); 2]) -> io::Result<()> {
+    for (name, text) in units {
+        let path = Path::new(UNITS).join(name);
+        std::fs::write(&path, text).map_err(at_path(&path))?;
+    }
+    for arguments in [&["daemon-reload"][..], &["enable", TIMER], &["restart", TIMER]] {
+        systemctl(arguments).await?;
+    }
+    Ok(())
+}
+
+async fn remove() -> io::Result<()> {
+    systemctl(&["disable", "--now", TIMER]).await?;
+    [TIMER, SERVICE].iter().try_for_each(|name| std::fs::remove_file(Path::new(UNITS).join(name)))?;
+    systemctl(&["daemon-reload"]).await.map(drop)
+}
+
+/// The settings in the units of this node.
+struct Schedule {
+    at: String,
+    directory: String,
+    flags: String,
+}
+
+fn installed() -> Option<Schedule> {
+    let setting = |unit, key: &str| {
+        let text = std::fs::read_to_string(Path::new(UNITS).join(unit)).ok()?;
+        text.lines().find_map(|line| Some(line.strip_prefix(key)?.to_owned()))
+    };
+    let command = setting(SERVICE, "ExecStart=")?;
+    let part = |index| command.split('"').nth(index).unwrap_or_default();
+    Some(Schedule {
+        at: setting(TIMER, "OnCalendar=")?,
+        directory: part(3).to_owned(),
+        flags: part(4).trim().to_owned(),
+    })
+}
+
+async fn describe() -> Sentence {
+    let Some(Schedule { at, directory, flags }) = installed() else {
+        let text = "This node makes no backups by itself. To begin:\n  jaco backup schedule --dir /var/backups/jaco";
+        return Sentence::new(text.to_owned(), "at", "").with("scheduled", false);
+    };
+    let newest = set::newest(Path::new(&directory)).ok().and_then(|set| Some(set?.file_name()?.to_str()?.to_owned()));
+    let next = Some(property(TIMER, "NextElapseUSecRealtime").await).filter(|next| !next.is_empty());
+    let has_failed = property(SERVICE, "ActiveState").await == "failed";
+    let text = format!(
+        "Directory: {directory} ({flags})\nAt:        {at}\nNext:      {}\nNewest:    {}\n{}",
+        next.as_deref().unwrap_or("- (a backup is running, or the timer is stopped)"),
+        newest.as_deref().unwrap_or("-"),
+        if has_failed {
+            "The last backup FAILED: journalctl -u jaco-backup"
+        } else {
+            "To make one now: systemctl start jaco-backup"
+        },
+    );
+    Sentence::new(text, "at", at)
+        .with("scheduled", true)
+        .with("directory", directory)
+        .with("next", next)
+        .with("newest", newest)
+        .with("failed", has_failed)
+}

@@ -1,0 +1,286 @@
+//! `backup --dir`: writes a backup set, which is a folder with the cluster's state and its volumes, and removes old sets.
+//!
+//! A set appears under its name only when it is on disk. Old sets go only after that, and an incomplete set never pushes out a complete one.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use clap::Args;
+use jaco_archive::at_path;
+use jaco_client::{Client, Deadline};
+use jaco_proto::v1::{ListRequest, Volume};
+use jaco_types::{ErrorCode, UserError};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use crate::command::cluster_upgrade::until_all_work;
+use crate::command::{NORMAL, volume};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::private_file;
+use crate::transfer::local;
+use crate::view::simple::Sentence;
+
+pub(super) const STATE: &str = "cluster.tar.gz";
+const INDEX: &str = "index.json";
+const PREFIX: &str = "jaco-";
+const NODES_RETURN: Duration = Duration::from_secs(60);
+const NOBODY: u32 = 65534;
+/// Time for all volumes, below the limit of the timer's service. Each may take half of what is left, so that one that hangs costs no other.
+const VOLUMES_LIMIT: Duration = Duration::from_secs(18 * 3600);
+const PARTIAL: &str = ".jaco-partial";
+
+/// The flags for backup sets.
+#[derive(Debug, Args)]
+pub(super) struct Settings {
+    /// Write state and volumes to a new folder in this directory.
+    #[arg(long, value_name = "DIR")]
+    pub(super) dir: Option<PathBuf>,
+    /// How many backups stay there.
+    #[arg(long, value_name = "N", default_value_t = 7, requires = "dir", value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) keep: u16,
+    /// Leave the volumes out.
+    #[arg(long, requires = "dir")]
+    pub(super) no_volumes: bool,
+}
+
+/// The file `index.json` of a set.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Index {
+    pub(super) cluster_id: String,
+    pub(super) has_volumes: bool,
+    pub(super) volumes: Vec<SavedVolume>,
+    /// The volumes and nodes that could not be read, each with the reason.
+    pub(super) missing: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SavedVolume {
+    pub(super) volume: String,
+    pub(super) node: String,
+    /// Its name in the set's folder.
+    pub(super) file: String,
+    pub(super) sha256: String,
+}
+
+impl Index {
+    pub(super) fn read(set: &Path) -> io::Result<Index> {
+        let path = set.join(INDEX);
+        fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)).map_err(at_path(&path))
+    }
+}
+
+pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let directory = settings.dir.as_deref().unwrap_or(Path::new("."));
+    let client = invocation.connect().await?;
+    private_file::make_directory(directory)?;
+    check_owners(directory)?;
+    let _lock = lock(directory)?;
+    // A missed backup is made up for right after a boot. A node that stays away is reported below.
+    until_all_work(&client, NODES_RETURN).await.ok();
+    let partial = directory.join(PARTIAL);
+    // A backup that was killed leaves this folder behind.
+    fs::remove_dir_all(&partial).ok();
+    private_file::make_directory(&partial)?;
+    let set = folder_for_now(directory);
+    let index =
+        fill(&client, &partial, settings, invocation).await.inspect_err(|_| drop(fs::remove_dir_all(&partial)))?;
+    let sync = |folder: &Path| File::open(folder)?.sync_all();
+    sync(&partial)
+        .and_then(|()| fs::rename(&partial, &set))
+        .and_then(|()| sync(directory))
+        .map_err(at_path(&set))
+        .map_err(local)?;
+    let removed = remove_old(directory, &set, &index, settings.keep.into()).map_err(local)?;
+    if !index.missing.is_empty() {
+        let text = format!("{} was written, but lacks {}", set.display(), index.missing.join("; "));
+        return Err(UserError::new(ErrorCode::CopyFailed, text).with("path", set.display()).into());
+    }
+    let volumes = index.volumes.len();
+    let text = format!("Wrote {}\nVolumes in it: {volumes}. Old backups removed: {removed}.", set.display());
+    invocation
+        .printer()
+        .show(&Sentence::new(text, "path", set.display()).with("volumes", volumes).with("removed", removed))
+}
+
+/// Refuses a path that another user could replace or fill, since root works on it each night.
+pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
+    let path = path.canonicalize().map_err(at_path(path)).map_err(local)?;
+    for part in path.ancestors() {
+        let found = fs::metadata(part).map_err(at_path(part)).map_err(local)?;
+        // An NFS server usually shows root's files as those of nobody.
+        let is_squashed = found.uid() == NOBODY
+            && rustix::fs::statfs(part).is_ok_and(|system| system.f_type == rustix::fs::NFS_SUPER_MAGIC);
+        let is_ours = found.uid() == 0 || found.uid() == rustix::process::geteuid().as_raw() || is_squashed;
+        let is_open = found.mode() & 0o002 != 0 && (part == path || found.mode() & 0o1000 == 0);
+        if !is_ours || is_open {
+            let text = format!(
+                "another user owns {} or may write to it; choose a place that only root can change",
+                part.display()
+            );
+            return Err(UserError::new(ErrorCode::PermissionDenied, text));
+        }
+    }
+    Ok(())
+}
+
+fn lock(directory: &Path) -> Result<File, UserError> {
+    let path = directory.join(".jaco-lock");
+    let lock =
+        File::options().mode(0o600).append(true).create(true).open(&path).map_err(at_path(&path)).map_err(local)?;
+    let busy = |error| {
+        UserError::new(ErrorCode::Conflict, format!("another backup writes to {}: {error}", directory.display()))
+    };
+    lock.try_lock().map_err(busy)?;
+    Ok(lock)
+}
+
+async fn fill(
+    client: &Client,
+    set: &Path,
+    settings: &Settings,
+    invocation: &Invocation<'_>,
+) -> Result<Index, UserError> {
+    let state = super::write(client, &set.join(STATE), invocation.deadline(super::WHOLE)).await?;
+    let mut index = Index { cluster_id: state.cluster_id, has_volumes: !settings.no_volumes, ..Index::default() };
+    if index.has_volumes {
+        let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+        index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));
+        let deadline = Deadline::after(VOLUMES_LIMIT);
+        for volume in listed.volumes.iter().filter(|volume| !volume.services.is_empty()) {
+            let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
+            let saved = share.limit(save(client, volume, set, invocation)).await;
+            match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
+                Ok(saved) => index.volumes.push(saved),
+                Err(error) => index.missing.push(format!(
+                    "{} of {}: {}",
+                    crate::view::volume::name(volume),
+                    volume.host,
+                    error.message
+                )),
+            }
+        }
+    }
+    private_file::write(&set.join(INDEX), serde_json::to_vec_pretty(&index).map_err(local)?)?;
+    Ok(index)
+}
+
+async fn save(
+    client: &Client,
+    volume: &Volume,
+    set: &Path,
+    invocation: &Invocation<'_>,
+) -> Result<SavedVolume, UserError> {
+    // The names come from another node, and must not lead out of the folder.
+    let file = format!("{}@{}.tar.gz", volume.engine_name, volume.host).replace('/', "_");
+    volume::back_up(client, volume, &set.join(&file), invocation).await?;
+    let sha256 = digest(&set.join(&file)).map_err(local)?;
+    Ok(SavedVolume { volume: crate::view::volume::name(volume), node: volume.host.clone(), file, sha256 })
+}
+
+pub(super) fn digest(path: &Path) -> io::Result<String> {
+    let (mut file, mut hash, mut buffer) = (File::open(path).map_err(at_path(path))?, Sha256::new(), vec![0; 1 << 16]);
+    loop {
+        match file.read(&mut buffer).map_err(at_path(path))? {
+            0 => return Ok(crate::text::hex(&hash.finalize())),
+            count => hash.update(&buffer[..count]),
+        }
+    }
+}
+
+fn folder_for_now(directory: &Path) -> PathBuf {
+    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    directory.join(format!("{PREFIX}{}", now.replace(':', "")))
+}
+
+/// The folder of the newest set. Sets from the future come from a wrong clock, and count only if there is no other.
+pub(super) fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
+    let (folders, now) = (folders(directory)?, folder_for_now(directory));
+    Ok(folders.iter().find(|folder| **folder <= now).or(folders.first()).cloned())
+}
+
+/// The folders of the sets in a directory, the newest first.
+fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let is_set = |entry: &fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        // A set that an operator has renamed is kept for good.
+        let has_our_name = name
+            .strip_prefix(PREFIX)
+            .is_some_and(|time| time.len() == "2026-01-01T000000Z".len() && time.ends_with('Z'));
+        has_our_name && entry.file_type().is_ok_and(|kind| kind.is_dir())
+    };
+    let entries = fs::read_dir(directory).map_err(at_path(directory))?.flatten().filter(is_set);
+    let mut folders: Vec<_> = entries.map(|entry| entry.path()).collect();
+    folders.sort_by(|a, b| b.cmp(a));
+    Ok(folders)
+}
+
+/// The same with the index of each. A set whose index cannot be read is left out, and so is never removed.
+fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
+    Ok(folders(directory)?.into_iter().filter_map(|set| Index::read(&set).ok().map(|index| (set, index))).collect())
+}
+
+/// Keeps the `keep` newest sets, the `keep` newest complete ones, and each set with the last copy of a volume that has failed since.
+///
+/// Only sets of the same cluster and kind as the new one count. Those that seem newer come from a wrong clock, and are left alone.
+fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io::Result<usize> {
+    let mut sets = list(directory)?;
+    sets.retain(|(path, index)| {
+        **path <= *new && (&index.cluster_id, index.has_volumes) == (&like.cluster_id, like.has_volumes)
+    });
+    let (mut complete, mut removed, mut saved) = (0, 0, BTreeSet::new());
+    for (position, (path, index)) in sets.iter().enumerate() {
+        let has_last_copy = complete == 0 && index.volumes.iter().any(|volume| !saved.contains(&volume.file));
+        saved.extend(index.volumes.iter().map(|volume| &volume.file));
+        let is_complete = index.missing.is_empty();
+        complete += usize::from(is_complete);
+        if position >= keep && (complete > keep || !is_complete) && !has_last_copy {
+            fs::remove_dir_all(path).map_err(at_path(path))?;
+            removed += 1;
+        }
+    }
+    Ok(removed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(directory: &Path, year: u32, index: &Index) {
+        let set = directory.join(format!("jaco-{year}-01-01T000000Z"));
+        fs::create_dir(&set).unwrap();
+        fs::write(set.join(INDEX), serde_json::to_vec(index).unwrap()).unwrap();
+        remove_old(directory, &set, index, 2).unwrap();
+    }
+
+    #[test]
+    fn neither_incomplete_sets_nor_a_wrong_clock_nor_another_cluster_cost_a_good_backup() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let years = || {
+            Vec::from_iter(
+                list(directory)
+                    .unwrap()
+                    .iter()
+                    .map(|(path, _)| path.file_name().unwrap().to_str().unwrap()[5..9].to_owned()),
+            )
+            .join(" ")
+        };
+        let complete = || Index { has_volumes: true, ..Index::default() };
+        add(directory, 2001, &Index { cluster_id: "other".into(), ..complete() });
+        add(directory, 2002, &Index::default());
+        (2010..2020).for_each(|year| add(directory, year, &complete()));
+        assert_eq!(years(), "2019 2018 2002 2001");
+        let incomplete = || Index { missing: vec!["db".into()], ..complete() };
+        let [volume, node, file, sha256] = Default::default();
+        add(directory, 2020, &Index { volumes: vec![SavedVolume { volume, node, file, sha256 }], ..incomplete() });
+        (2021..2030).for_each(|year| add(directory, year, &incomplete()));
+        assert_eq!(years(), "2029 2028 2020 2019 2018 2002 2001", "2020 has the last copy of a volume");
+        (1970..1975).for_each(|year| add(directory, year, &complete()));
+        assert_eq!(years(), "2029 2028 2020 2019 2018 2002 2001 1974 1973");
+    }
+}

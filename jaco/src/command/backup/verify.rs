@@ -1,0 +1,136 @@
+//! `backup verify`: has `jacod` restore the state of a backup into a throw-away directory, and reads each of its volumes to the end.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use jaco_types::{ErrorCode, UserError};
+use serde::{Deserialize, Serialize};
+
+use super::set::{self, Index, SavedVolume};
+use crate::command::{restore, volume};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::printer::Printable;
+use crate::text::{bytes, one_line};
+
+/// Arguments of `backup verify`.
+#[derive(Debug, Args)]
+pub(super) struct Arguments {
+    /// A backup's file or folder, or the directory of a schedule for its newest.
+    path: PathBuf,
+    /// File with the recovery key, to show that it opens the secrets.
+    #[arg(long, value_name = "PATH")]
+    recovery_key_file: Option<PathBuf>,
+}
+
+/// The content of a backup. `jacod` reports all but the path and the volumes.
+#[derive(Debug, Serialize, Deserialize)]
+struct Content {
+    #[serde(default)]
+    path: PathBuf,
+    cluster_id: String,
+    cluster_name: String,
+    taken_at: String,
+    jaco_version: String,
+    nodes: Vec<String>,
+    deployments: BTreeMap<String, u64>,
+    counts: BTreeMap<String, u64>,
+    recovery_key_checked: bool,
+    #[serde(default)]
+    volumes: Vec<VolumeContent>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct VolumeContent {
+    volume: String,
+    node: String,
+    file: String,
+    files: u64,
+    bytes: u64,
+}
+
+impl Printable for Content {
+    fn table(&self) -> String {
+        let mut lines = vec![
+            format!("Backup:       {}", self.path.display()),
+            format!("Cluster:      {}", self.cluster_name),
+            format!("Taken:        {} by jacod {}", self.taken_at, self.jaco_version),
+            format!("Nodes:        {}", self.nodes.join(", ")),
+        ];
+        lines.extend(
+            self.deployments.iter().map(|(name, revision)| format!("Deployment:   {name}, revision {revision}")),
+        );
+        lines.push(format!(
+            "Records:      {}",
+            Vec::from_iter(self.counts.iter().map(|(kind, count)| format!("{kind} {count}"))).join(", ")
+        ));
+        for VolumeContent { volume, node, file, files, bytes: size } in &self.volumes {
+            lines.push(format!("Volume:       {volume} of {node}: {}, files {files}", bytes(*size)));
+            lines.push(format!("              {file}"));
+        }
+        lines.extend(self.volumes.is_empty().then(|| "Volumes:      none".to_owned()));
+        lines.push(match self.recovery_key_checked {
+            true => "The backup can be restored with this recovery key.".to_owned(),
+            false => "The backup is intact. Pass --recovery-key-file to try your key on it too.".to_owned(),
+        });
+        lines.iter().map(|line| one_line(line) + "\n").collect()
+    }
+
+    fn quiet(&self) -> String {
+        format!("{}\n", self.path.display())
+    }
+}
+
+pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let (path, index) =
+        find(&arguments.path).map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))?;
+    let state = if index.is_some() { path.join(set::STATE) } else { path.clone() };
+    let mut words: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
+    words.extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
+    let mut content: Content = restore::ask(words).await?;
+    let Index { volumes, missing, .. } = index.unwrap_or_default();
+    for saved in volumes {
+        invocation.note(&one_line(&format!("Reading {}", saved.file)));
+        let (folder, file) = (path.clone(), saved.file.clone());
+        let read = crate::blocking::in_thread(move || read_volume(&folder, saved)).await?;
+        content.volumes.push(read.map_err(|error| damaged(&format!("{file} is damaged: {error}")))?);
+    }
+    if !missing.is_empty() {
+        return Err(damaged(&format!("{} is intact, but lacks {}", path.display(), missing.join("; "))).into());
+    }
+    invocation.printer().show(&Content { path, ..content })
+}
+
+fn damaged(text: &str) -> UserError {
+    UserError::new(ErrorCode::BackupIncompatible, text)
+}
+
+/// The backup that a path means, with its index if it is a set.
+fn find(path: &Path) -> io::Result<(PathBuf, Option<Index>)> {
+    if !path.is_dir() {
+        return Ok((path.to_owned(), None));
+    }
+    if path.join(set::STATE).exists() {
+        return Ok((path.to_owned(), Some(Index::read(path)?)));
+    }
+    let newest = set::newest(path)?.ok_or_else(|| io::Error::other(format!("{} holds no backup", path.display())))?;
+    Index::read(&newest).map(|index| (newest, Some(index)))
+}
+
+/// A volume may be larger than any temporary directory, so it is not unpacked.
+fn read_volume(set: &Path, saved: SavedVolume) -> io::Result<VolumeContent> {
+    let path = set.join(&saved.file);
+    if saved.file.contains('/') || set::digest(&path)? != saved.sha256 {
+        return Err(io::Error::other("it has changed since the backup"));
+    }
+    let (mut files, mut bytes) = (0, 0);
+    for entry in tar::Archive::new(volume::open_archive(&path)?).entries()? {
+        let mut entry = entry?;
+        files += u64::from(!entry.header().entry_type().is_dir());
+        bytes += io::copy(&mut entry, &mut io::sink())?;
+    }
+    Ok(VolumeContent { volume: saved.volume, node: saved.node, file: saved.file, files, bytes })
+}

@@ -1,0 +1,32 @@
+//! Encodes the metrics that every node reads from the store: the states of nodes and deployments, and the last backup.
+
+use jaco_state::View;
+use jaco_types::{Deployment, DeploymentStatus, Node, NodeState, NodeStatus};
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::gauges;
+
+pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, view: &View, version: &str) -> std::fmt::Result {
+    gauges(
+        encoder,
+        "build_info",
+        "1, with the daemon's version",
+        [(vec![("version", version.to_owned())], 1.0)].into_iter(),
+    )?;
+    let nodes = view.list::<Node>().map(|node| {
+        let state = view.get::<NodeStatus>(&node.id.to_string()).map_or(NodeState::Joining, |status| status.state);
+        (vec![("hostname", node.hostname.to_string()), ("state", state.to_string())], 1.0)
+    });
+    gauges(encoder, "node_state", "1, with the state of each node", nodes)?;
+    let deployments = |holds: fn(&Deployment) -> bool| {
+        view.list::<Deployment>()
+            .map(move |deployment| (vec![("deployment", deployment.name.to_string())], holds(deployment).into()))
+    };
+    let active = deployments(|deployment| deployment.status == DeploymentStatus::Active);
+    gauges(encoder, "deployment_active", "1 while every replica of a deployment runs", active)?;
+    let aborted = deployments(|deployment| deployment.outcomes.last_abort.is_some());
+    gauges(encoder, "deployment_aborted", "1 if the last release of a deployment was aborted", aborted)?;
+    let backup = view.audit().filter(|record| record.event == "backup_taken").last();
+    let backup = backup.map(|record| (Vec::new(), record.time_ms as f64 / 1e3));
+    gauges(encoder, "backup_timestamp_seconds", "Time of the last backup in the audit log", backup.into_iter())
+}

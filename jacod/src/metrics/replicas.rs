@@ -1,0 +1,118 @@
+//! Fetches the metrics that a container of this node offers. The container is not trusted: time, size and number have limits.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::{Request, StatusCode, header};
+use hyper_util::rt::TokioIo;
+use jaco_types::{ErrorCode, UserError};
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+const LARGEST: usize = 4 << 20;
+/// Bytes for all answers. A fetch reserves [`LARGEST`], and keeps only its size until the scraper has taken it.
+const MEMORY: usize = 32 * LARGEST;
+/// Shorter than the 10 s of a scraper, so that it gets the reason.
+const DEADLINE: Duration = Duration::from_secs(8);
+
+pub(crate) struct ReplicaScraper(Arc<Semaphore>);
+
+/// An answer, which counts against [`MEMORY`] until the scraper has taken it.
+struct Counted {
+    body: Bytes,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+impl ReplicaScraper {
+    pub(super) fn new() -> Self {
+        ReplicaScraper(Arc::new(Semaphore::new(MEMORY)))
+    }
+
+    pub(crate) async fn fetch(&self, address: SocketAddr, path: &str) -> Result<Bytes, UserError> {
+        let mut permit = Arc::clone(&self.0).try_acquire_many_owned(LARGEST as u32).map_err(|_| {
+            UserError::new(ErrorCode::RequestTooLarge, "this node fetches the metrics of too many replicas at once")
+        })?;
+        let fetched = tokio::time::timeout(DEADLINE, get(address, path)).await.context("it is too slow").flatten();
+        let body = fetched.map_err(|error| {
+            UserError::new(
+                ErrorCode::Unreachable,
+                format!("the replica gives no metrics on port {}: {error:#}", address.port()),
+            )
+        })?;
+        drop(permit.split(LARGEST.saturating_sub(body.len())));
+        Ok(Bytes::from_owner(Counted { body, _permit: permit }))
+    }
+}
+
+async fn get(address: SocketAddr, path: &str) -> anyhow::Result<Bytes> {
+    ensure!(path.starts_with('/'), "its metrics path does not begin with /");
+    let request = Request::get(path)
+        .header(header::HOST, address.to_string())
+        .header(header::ACCEPT, "text/plain;version=0.0.4")
+        .body(Empty::<Bytes>::new())?;
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(TcpStream::connect(address).await?)).await?;
+    // The connection ends when this block drops the sender.
+    let answer = async move {
+        let response = sender.send_request(request).await?;
+        ensure!(response.status() == StatusCode::OK, "it answers {}", response.status());
+        let body = Limited::new(response.into_body(), LARGEST).collect().await.map_err(anyhow::Error::from_boxed)?;
+        Ok(body.to_bytes())
+    };
+    tokio::join!(answer, connection).0
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    async fn fetch_from(scraper: &ReplicaScraper, status: u16, size: usize) -> Result<Bytes, UserError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let replica = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: {size}\r\n\r\n{}", "1".repeat(size));
+            stream.write_all(answer.as_bytes()).await.ok();
+            std::future::pending().await
+        };
+        tokio::select! {
+            fetched = scraper.fetch(listener.local_addr().unwrap(), "/metrics") => fetched,
+            never = replica => never,
+        }
+    }
+
+    #[tokio::test]
+    async fn answers_are_limited_in_size_and_in_memory_until_they_are_taken() {
+        let scraper = ReplicaScraper::new();
+        assert!(fetch_from(&scraper, 200, LARGEST + 1).await.unwrap_err().message.contains("limit"));
+        assert!(fetch_from(&scraper, 302, 0).await.unwrap_err().message.contains("302"));
+        let mut waiting = Vec::new();
+        // Small answers that a scraper never takes must not shut others out.
+        for size in [3; 100].into_iter().chain([LARGEST; 31]) {
+            waiting.push(fetch_from(&scraper, 200, size).await.unwrap());
+        }
+        assert_eq!(fetch_from(&scraper, 200, 3).await.unwrap_err().code, ErrorCode::RequestTooLarge);
+        waiting.clear();
+        assert_eq!(fetch_from(&scraper, 200, 3).await.unwrap(), "111");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_that_never_answers_is_given_up() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let error = ReplicaScraper::new().fetch(listener.local_addr().unwrap(), "/metrics").await.unwrap_err();
+        assert!(error.message.contains("too slow"), "{error}");
+    }
+}

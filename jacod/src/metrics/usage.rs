@@ -1,0 +1,64 @@
+//! Encodes what this node and its containers use.
+
+use jaco_controlplane::HostSampler;
+use jaco_runtime::{NodeUsage, Usage};
+use jaco_state::View;
+use jaco_types::{NodeId, ReplicaObserved};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::{Labels, gauges};
+
+type Figure = (&'static str, &'static str, fn(&Usage) -> f64);
+
+const FIGURES: [Figure; 5] = [
+    ("cpus_used", "Processors in use", |usage| usage.processors),
+    ("memory_bytes", "Memory in use, without caches", |usage| usage.memory_bytes as f64),
+    ("memory_limit_bytes", "Memory that may be used", |usage| usage.memory_limit_bytes as f64),
+    ("received_bytes_per_second", "Bytes from the network", |usage| usage.received_per_second as f64),
+    ("sent_bytes_per_second", "Bytes to the network", |usage| usage.sent_per_second as f64),
+];
+
+/// One measurement.
+#[derive(Debug)]
+pub(super) struct Measured {
+    node: Vec<(Labels, Usage)>,
+    containers: Vec<(Labels, Usage)>,
+    restarts: Vec<(Labels, f64)>,
+}
+
+impl Measured {
+    pub(super) fn new(usage: &NodeUsage, view: &View, own: NodeId) -> Self {
+        let node = usage.machine.into_iter().map(|usage| (Vec::new(), usage)).collect();
+        let (mut containers, mut restarts) = (Vec::new(), Vec::new());
+        for replica in view.on_node::<ReplicaObserved>(own) {
+            let labels = vec![
+                ("deployment", replica.deployment.to_string()),
+                ("service", replica.service.to_string()),
+                ("replica", replica.id.to_string()),
+            ];
+            restarts.push((labels.clone(), replica.restart_count.into()));
+            containers.extend(usage.replicas.get(&replica.id).map(|usage| (labels, *usage)));
+        }
+        Measured { node, containers, restarts }
+    }
+}
+
+impl Collector for Measured {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        for (subject, series) in [("node", &self.node), ("container", &self.containers)] {
+            for (name, help, value) in FIGURES {
+                let values = series.iter().map(|(labels, usage)| (labels.clone(), value(usage)));
+                gauges(&mut encoder, &format!("{subject}_{name}"), help, values)?;
+            }
+        }
+        let cpus = [(Vec::new(), HostSampler::capacity().0 as f64 / 1e9)];
+        gauges(&mut encoder, "node_cpus", "Processors of this node", cpus.into_iter())?;
+        gauges(
+            &mut encoder,
+            "container_restarts",
+            "Restarts since the container was made",
+            self.restarts.iter().cloned(),
+        )
+    }
+}

@@ -1,0 +1,147 @@
+# The cases about upgrades. Node 3 has the tarball, the others have the .deb.
+
+versions() { on 1 jaco node list -o json | jq -r '[.nodes[].version] | join(" ")'; }
+level() { on 1 jaco cluster status -o json | jq .feature_level; }
+installed_files() { on "$1" find /usr/local/bin /usr/local/lib/systemd -type f -printf '%p %i\n'; }
+
+a_refused_upgrade_touches_nothing() {
+    local before
+    before=$(installed_files 3)
+    exits 9 'upgrade_verification_failed*not signed' on 3 jaco self-upgrade --url $releases/forged
+    exits 9 'upgrade_verification_failed*digest' on 3 jaco self-upgrade --url "$releases/changed/jaco-$next-linux-$arch.tar.gz"
+    exits 9 'node?: *not signed*No other node' on 3 jaco cluster upgrade --url $releases/forged
+    exits 6 404 on 3 jaco self-upgrade --url $releases/missing
+    exits 3 https:// on 3 jaco self-upgrade --url "http://$net.254/next"
+    exits 7 'belong to a package' on 1 jaco self-upgrade --url $releases/next
+    says "has $VERSION already" on 3 jaco self-upgrade --url $releases/this
+    # A disk with room for the installed programs, and not for the new ones.
+    says 'No space left*nothing was changed*jaco?jacod' on 3 unshare --mount sh -ec "mkdir -p /full; mount -t tmpfs -o size=1m full /full
+        touch /full/jaco /full/jacod; mount --bind /usr/local/bin/jacod /full/jacod
+        ! jaco self-upgrade --prefix /full --url $releases/next; ls -A /full"
+    prints "$before" installed_files 3
+}
+
+bad_releases() {
+    local begun=$SECONDS first
+    exits 9 "upgrade_failed*$VERSION runs again" on 2 jaco cluster upgrade --url $releases/broken
+    echo "  a release that does not start was gone again after $((SECONDS - begun)) s"
+    ((SECONDS - begun <= 60))
+    # The terminal goes away in the middle, and another node wants its turn.
+    on 3 sh -c "echo \$\$ >/run/upgrade.pid; exec jaco self-upgrade --url $releases/short-lived" >"$work/first" 2>&1 &
+    first=$!
+    soon grep -q Restarting "$work/first"
+    on 3 sh -c 'kill -HUP $(cat /run/upgrade.pid); kill -INT $(cat /run/upgrade.pid)'
+    exits 7 'node3 is being upgraded' on 1 jaco cluster upgrade --url $releases/next
+    wait $first || true
+    says "$VERSION runs again" cat "$work/first"
+}
+
+a_release_that_does_not_work_goes_back() {
+    under_load bad_releases
+    soon prints "$VERSION $VERSION $VERSION" versions
+    says 'does not work*node3*does not work' on 1 jaco audit --type upgrade_failed
+    soon all_ready 1
+}
+
+# As after a power cut during the trial of a broken release.
+a_retry_keeps_the_way_back() {
+    on 3 sh -ec 'cd /usr/local/bin; cp jacod jacod.good; mv jacod.good jacod.prev
+        tar -xOf /shared/broken/*.tar.gz --wildcards "*/bin/jacod" >jacod.broken; chmod 755 jacod.broken
+        mv jacod.broken jacod; ! systemctl restart jaco 2>/dev/null'
+    exits 9 "$VERSION runs again" on 3 jaco self-upgrade --url $releases/broken
+    soon all_ready 3
+}
+
+a_release_that_hangs_goes_back() {
+    release hanging "$next" "$FEATURE_LEVEL" tar 'exec sleep 600'
+    exits 9 "after 60 s*$VERSION runs again" on 3 jaco self-upgrade --url $releases/hanging
+    soon serves_again 3
+}
+
+# The daemon that fails here has told the leader of its higher feature level, as the last one that had the lower.
+the_last_node_can_still_go_back() {
+    local host
+    for host in 1 2; do on $host sh -c 'dpkg --install /shared/next/*.deb' >/dev/null 2>&1; done
+    exits 9 "$VERSION runs again" on 3 jaco self-upgrade --url $releases/short-lived
+    soon prints "$next $next $VERSION" versions
+    prints "$FEATURE_LEVEL" level
+    # The others return too, so that the next case has three nodes to upgrade.
+    says NODE on 1 jaco cluster upgrade --url $releases/this --allow-downgrade
+}
+
+three_nodes_are_upgraded_under_load() {
+    local leader
+    leader=$(on 1 jaco cluster status -o json | jq -r .leader)
+    under_load says "NODE*node?*node?*$leader *$VERSION *$next" on 1 jaco cluster upgrade --url $releases/next
+    installed=next
+    prints "$next $next $next" versions
+    prints "$next" on 2 dpkg-query -W -f '${Version}' jaco
+    prints "$VERSION" on 3 /usr/local/bin/jacod.prev --version
+    soon prints $((FEATURE_LEVEL + 1)) level
+}
+
+a_downgrade_below_the_feature_level_is_refused() {
+    local reason="cannot read this cluster's state of level"
+    exits 7 "$reason" on 3 jaco self-upgrade --url $releases/this --allow-downgrade
+    refuses "$reason" on 1 sh -c 'dpkg --install /shared/this/*.deb'
+    refuses 'is older than' install_on 3 this
+    prints "$next" on 1 jacod --version
+}
+
+two_at_once() {
+    local other
+    install_on 1 later >"$work/first" 2>&1 &
+    other=$!
+    install_on 2 later >"$work/second" 2>&1
+    wait $other
+}
+
+packages_that_upgrade_at_once_take_turns() {
+    local later=${next%.*}.$((${next##*.} + 1))
+    release later "$later" $((FEATURE_LEVEL + 1)) 'tar deb'
+    under_load two_at_once
+    says 'Waiting for the upgrade of another node' cat "$work"/{first,second}
+    prints "$later $later $next" versions
+    installed=later
+}
+
+# The programs of the last release are built from its commit, once.
+build_last_release() {
+    local commit source=$PWD/target/releases/source
+    read -r last commit < <(tail -n 1 "$here/releases")
+    if [ ! -e "target/releases/$last/jacod" ]; then
+        rm -rf "$source"
+        mkdir -p "$source" "target/releases/$last"
+        git archive "$commit" | tar -C "$source" -x
+        (cd "$source" && cargo build --locked --quiet -p jacod -p jaco --target-dir ../build)
+        make -s -C "$source" install DESTDIR="$PWD/target/releases/$last/root" PROGRAMS=../build/debug
+        strip "target/releases/$last"/root/usr/local/bin/*
+        ln -s root/usr/local/bin/jacod "target/releases/$last/jacod"
+    fi
+}
+
+there_and_back() {
+    local host
+    exits 9 "$last runs again" on 3 /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this-short-lived
+    for host in 3 2 1; do
+        soon all_ready 1
+        says "from $last to $VERSION" on $host /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this
+    done
+}
+
+the_last_release_is_upgraded_and_comes_back() {
+    local host last
+    build_last_release
+    release this-short-lived "$VERSION" "$FEATURE_LEVEL" tar '(sleep 4; kill -9 $$) & :'
+    for host in 1 2 3; do power_cut $host && rm -rf "$work/node$host"; done
+    for host in 1 2 3; do
+        new_host $host "$([ $host = 1 ] && echo bookworm || echo trixie)"
+        tar -C "target/releases/$last/root" -c . | on $host tar -C / -x --no-overwrite-dir
+        on $host sh -ec 'systemd-sysusers 2>/dev/null; systemctl daemon-reload; systemctl start jaco'
+        give_key $host
+    done
+    form_cluster
+    deploy
+    under_load there_and_back
+    soon prints "$FEATURE_LEVEL" level
+}
