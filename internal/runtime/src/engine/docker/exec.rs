@@ -26,8 +26,10 @@ const FRAME_HEAD: usize = 8;
 /// First and longest pause between two checks whether a command has ended.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Attempts to reach a command that has just been started: its terminal and its process appear a little later.
+/// Attempts to resize the terminal of a command that has just been started: the terminal appears a little later.
 const START_TRIES: u32 = 20;
+/// Attempts to learn the process of such a command. A busy machine needs seconds, and a command with an unknown process outlives its caller.
+const PROCESS_TRIES: u32 = 500;
 
 impl DockerEngine {
     pub(super) async fn start_exec(&self, container: &str, command: ExecCommand) -> Result<StartedExec, EngineError> {
@@ -87,7 +89,7 @@ impl DockerEngine {
 
     pub(super) async fn process_of(&self, exec: &str) -> Result<Option<i32>, EngineError> {
         let docker = self.client().await?;
-        for _ in 0..START_TRIES {
+        for _ in 0..PROCESS_TRIES {
             let found = self.bounded("inspect exec", SHORT, docker.inspect_exec(exec)).await?;
             match (found.running, found.pid) {
                 (Some(true), Some(process)) if process > 0 => return Ok(i32::try_from(process).ok()),
