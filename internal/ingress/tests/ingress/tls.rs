@@ -140,11 +140,13 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
         (https, "https://a.example", "HTTP/2 200"),
         (https, "-H 'Host: own.example' https://a.example", "HTTP/2 421"),
         (service_https, "--haproxy-protocol https://own.example", "HTTP/2 200"),
-        (http, "--haproxy-protocol http://rest.example", " 400 "),
     ] {
         let answer = ca.curl(address, arguments).await;
         assert!(answer.contains(expected), "{arguments}: {answer}");
     }
+    // The ingress refuses the first line, and may close before curl has sent the request behind it.
+    let answer = ca.curl(http, "--haproxy-protocol http://rest.example").await;
+    assert!(answer.contains(" 400 ") || answer.contains("curl: (55)"), "{answer}");
     assert!(ingress.stats().routes["own.example"].sent_bytes > 0);
 }
 
