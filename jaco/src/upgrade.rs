@@ -42,7 +42,7 @@ pub struct UpgradeRequest<'a> {
     pub without_majority: bool,
 }
 
-/// What happens to programs that belong to a package manager.
+/// The treatment of programs that belong to a package manager.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OnPackage {
     Refuse,

@@ -39,7 +39,7 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
-    /// What a run has printed.
+    /// The output of a run.
     Logs {
         /// The job.
         #[arg(value_name = "DEPLOYMENT/JOB", value_parser = parse_job)]
