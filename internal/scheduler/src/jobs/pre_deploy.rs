@@ -31,7 +31,8 @@ impl<'a> PreDeploy<'a> {
         if !spec.services.keys().any(|name| is_pre_deploy(&name)) || !release.needs_pre_deploy(spec) {
             return PreDeploy::default();
         }
-        // A run also counts for a later revision with the same containers, but a failed one only until an apply or a rollback.
+        // A run counts for its own revision, and for another one with the same containers. A failed run counts for another one only
+        // if a command such as `jaco scale` made that revision.
         let counts = |run: &&JobRun| {
             let is_alike =
                 || view.spec(&spec.name, run.revision).is_some_and(|earlier| have_same_containers(earlier, spec));
