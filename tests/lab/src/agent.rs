@@ -30,7 +30,7 @@ pub(crate) enum Answer {
     Switch(Box<Record>),
     /// The host is ready.
     Host,
-    /// Another lab is running.
+    /// Another lab of this name is running.
     Taken(LockError),
     /// The start failed, for this reason.
     Failed(String),

@@ -1,7 +1,7 @@
 //! Manages the hosts' control groups, in the layouts v1, v2 and hybrid (v1 with an empty v2 tree beside it).
 //!
-//! Every host has the group `jaco-lab/<host>` in each hierarchy. It is the root of the host's cgroup namespace, so that an engine in the
-//! host makes its groups below. In v2 only leaves may hold processes, so the host's own processes are in the leaf `init`.
+//! Every host has the group `jaco-lab-<lab>/<host>` in each hierarchy. It is the root of the host's cgroup namespace, so that an engine in
+//! the host makes its groups below. In v2 only leaves may hold processes, so the host's own processes are in the leaf `init`.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,7 +11,23 @@ use jaco_e2e::eventually;
 
 use crate::process::PidRecord;
 
-const ROOT: &str = "jaco-lab";
+/// The group of one host, in every hierarchy.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Group {
+    lab: String,
+    host: String,
+}
+
+impl Group {
+    /// The group of a host, by the names of its lab and of itself.
+    pub(crate) fn new(lab: &str, host: &str) -> Group {
+        Group { lab: lab.to_owned(), host: host.to_owned() }
+    }
+
+    fn path(&self, hierarchy: &Hierarchy) -> PathBuf {
+        hierarchy.lab_path(&self.lab).join(&self.host)
+    }
+}
 
 /// One mounted hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -20,6 +36,12 @@ pub(crate) struct Hierarchy {
     pub(crate) mount: PathBuf,
     /// Which kind it is.
     pub(crate) kind: Kind,
+}
+
+impl Hierarchy {
+    fn lab_path(&self, lab: &str) -> PathBuf {
+        self.mount.join(format!("jaco-lab-{lab}"))
+    }
 }
 
 /// Version of a hierarchy.
@@ -68,7 +90,7 @@ fn controllers(options: &str) -> String {
 
 /// Puts the calling process, which has one thread, into the host's group of every hierarchy. Before the host's namespaces exist this is
 /// the group that becomes the root of its cgroup namespace.
-pub(crate) fn join_root(host: &str) -> anyhow::Result<()> {
+pub(crate) fn join_root(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
         let group = make(&hierarchy, host)?;
         write(&group.join("cgroup.procs"), "0")?;
@@ -77,7 +99,7 @@ pub(crate) fn join_root(host: &str) -> anyhow::Result<()> {
 }
 
 /// Puts the calling process into the groups of the host's own processes.
-pub(crate) fn join(host: &str) -> anyhow::Result<()> {
+pub(crate) fn join(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
         let group = make(&hierarchy, host)?;
         match hierarchy.kind {
@@ -94,9 +116,9 @@ pub(crate) fn join(host: &str) -> anyhow::Result<()> {
 }
 
 /// Makes the host's group and returns its path.
-fn make(hierarchy: &Hierarchy, host: &str) -> anyhow::Result<PathBuf> {
-    let all = hierarchy.mount.join(ROOT);
-    let group = all.join(host);
+fn make(hierarchy: &Hierarchy, host: &Group) -> anyhow::Result<PathBuf> {
+    let all = hierarchy.lab_path(&host.lab);
+    let group = host.path(hierarchy);
     std::fs::create_dir_all(&group).with_context(|| group.display().to_string())?;
     match &hierarchy.kind {
         Kind::V2 => {
@@ -125,18 +147,18 @@ fn enable_controllers(group: &Path) {
 }
 
 /// Freezes or thaws every process of a host, with the v1 freezer if there is one and with `cgroup.freeze` otherwise.
-pub(crate) fn set_frozen(host: &str, frozen: bool) -> anyhow::Result<()> {
+pub(crate) fn set_frozen(host: &Group, frozen: bool) -> anyhow::Result<()> {
     let (file, value, done) = freezer(&hierarchies(), host, frozen).context("this machine has no freezer")?;
     write(&file, value)?;
     let (status, wanted) = done;
-    eventually(Duration::from_secs(10), &format!("{host} is {value}"), || {
+    eventually(Duration::from_secs(10), &format!("{} is {value}", host.host), || {
         let text = std::fs::read_to_string(&status).map_err(|error| error.to_string())?;
         if text.contains(wanted) { Ok(()) } else { Err(text) }
     })
 }
 
 /// Whether every process of a host is stopped.
-pub(crate) fn is_frozen(host: &str) -> bool {
+pub(crate) fn is_frozen(host: &Group) -> bool {
     freezer(&hierarchies(), host, true)
         .is_some_and(|(_, _, (status, wanted))| std::fs::read_to_string(status).is_ok_and(|text| text.contains(wanted)))
 }
@@ -144,27 +166,27 @@ pub(crate) fn is_frozen(host: &str) -> bool {
 /// The file to write, what to write, and the file and text that confirm it.
 type Freezer = (PathBuf, &'static str, (PathBuf, &'static str));
 
-fn freezer(hierarchies: &[Hierarchy], host: &str, frozen: bool) -> Option<Freezer> {
+fn freezer(hierarchies: &[Hierarchy], host: &Group, frozen: bool) -> Option<Freezer> {
     let is_freezer = |kind: &Kind| match kind {
         Kind::V1(controllers) => controllers.split(',').any(|name| name == "freezer"),
         Kind::V2 => false,
     };
     if let Some(v1) = hierarchies.iter().find(|hierarchy| is_freezer(&hierarchy.kind)) {
-        let file = v1.mount.join(ROOT).join(host).join("freezer.state");
+        let file = host.path(v1).join("freezer.state");
         let word = if frozen { "FROZEN" } else { "THAWED" };
         return Some((file.clone(), word, (file, word)));
     }
     let v2 = hierarchies.iter().find(|hierarchy| hierarchy.kind == Kind::V2)?;
-    let group = v2.mount.join(ROOT).join(host);
+    let group = host.path(v2);
     let (value, wanted) = if frozen { ("1", "frozen 1") } else { ("0", "frozen 0") };
     Some((group.join("cgroup.freeze"), value, (group.join("cgroup.events"), wanted)))
 }
 
 /// Kills the remaining processes in a host's groups and removes the groups. Waits for processes that were killed before and have not ended
 /// yet.
-pub(crate) fn remove(host: &str) -> anyhow::Result<()> {
+pub(crate) fn remove(host: &Group) -> anyhow::Result<()> {
     for hierarchy in hierarchies() {
-        let group = hierarchy.mount.join(ROOT).join(host);
+        let group = host.path(&hierarchy);
         if !group.exists() {
             continue;
         }
@@ -173,21 +195,21 @@ pub(crate) fn remove(host: &str) -> anyhow::Result<()> {
             remove_tree(&group).map_err(|error| error.to_string())
         })?;
         // Fails while other hosts have groups in it.
-        let _ = std::fs::remove_dir(hierarchy.mount.join(ROOT));
+        let _ = std::fs::remove_dir(hierarchy.lab_path(&host.lab));
     }
     Ok(())
 }
 
-/// Names of the hosts that have groups, of any lab.
-pub(crate) fn hosts() -> Vec<String> {
-    let mut names: Vec<String> = hierarchies()
+/// The groups that exist for hosts of this lab.
+pub(crate) fn hosts(lab: &str) -> Vec<Group> {
+    let mut groups: Vec<Group> = hierarchies()
         .iter()
-        .flat_map(|hierarchy| folders(&hierarchy.mount.join(ROOT)))
-        .filter_map(|path| path.file_name().map(|name| name.to_string_lossy().into_owned()))
+        .flat_map(|hierarchy| folders(&hierarchy.lab_path(lab)))
+        .filter_map(|path| path.file_name().map(|name| Group::new(lab, &name.to_string_lossy())))
         .collect();
-    names.sort();
-    names.dedup();
-    names
+    groups.sort();
+    groups.dedup();
+    groups
 }
 
 fn kill_all(group: &Path) {

@@ -10,6 +10,8 @@ use clap::{Parser, Subcommand};
 use jaco_lab::{Capabilities, DataDisk, Host, JacodOptions, Lab, LabOptions, agent};
 
 /// Several hosts on this machine, each with its own network, engine and jacod
+///
+/// JACO_LAB names the lab that a command is about. Labs with different names run side by side.
 #[derive(Debug, Parser)]
 #[command(name = "jaco-lab")]
 pub(crate) struct Arguments {

@@ -110,7 +110,7 @@ impl Host {
 
     fn start_launcher(&self) -> anyhow::Result<()> {
         // Removes what is left of a host that was not killed by this process. Usually that is nothing.
-        end_host(&self.folder, &self.name)?;
+        end_host(&self.folder, &self.spec.group())?;
         let path = self.folder.log("init.log");
         let log = std::fs::File::options().create(true).append(true).open(&path)?;
         let mut launcher = Command::new(program("jaco-lab"))
@@ -135,7 +135,7 @@ impl Host {
     pub fn kill(&self) -> anyhow::Result<()> {
         self.init()?;
         Network::unplug(self.spec.keeper, &self.name)?;
-        end_host(&self.folder, &self.name)?;
+        end_host(&self.folder, &self.spec.group())?;
         if let Some(mut launcher) = hold(&self.launcher).take() {
             launcher.wait()?;
         }
@@ -150,19 +150,19 @@ impl Host {
     /// and accepts connections.
     pub fn freeze(&self) -> anyhow::Result<()> {
         self.init()?;
-        cgroup::set_frozen(&self.name, true)
+        cgroup::set_frozen(&self.spec.group(), true)
     }
 
     /// Undoes [`Host::freeze`].
     pub fn thaw(&self) -> anyhow::Result<()> {
         self.init()?;
-        cgroup::set_frozen(&self.name, false)
+        cgroup::set_frozen(&self.spec.group(), false)
     }
 
     /// Fails when the host is frozen: a program that is started in it would be frozen, too, and could not even be killed.
     fn ensure_awake(&self) -> anyhow::Result<()> {
         self.init()?;
-        ensure!(!cgroup::is_frozen(&self.name), "{} is frozen: nothing can be started in it", self.name);
+        ensure!(!cgroup::is_frozen(&self.spec.group()), "{} is frozen: nothing can be started in it", self.name);
         Ok(())
     }
 

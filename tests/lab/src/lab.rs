@@ -10,7 +10,7 @@ use jaco_e2e::{WEB_IMAGE, WEB_IMAGE_CHANGES, announce, pack_web_image};
 use crate::agent::{Answer, Request, sweep};
 use crate::host::{Host, read_answer};
 use crate::network::Network;
-use crate::options::LabOptions;
+use crate::options::{LabOptions, lab_name};
 use crate::process::{PidRecord, wait_child};
 use crate::program::program;
 use crate::state::{HostFolder, Record, current};
@@ -27,7 +27,7 @@ pub struct Timings {
     pub hosts: Duration,
 }
 
-/// Hosts and the network between them; at most one on a machine.
+/// Hosts and the network between them; at most one of each name on a machine.
 ///
 /// Dropping it removes everything. The keeper does the same when this process ends in any other way.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl Lab {
     /// Boots a lab, and returns when its hosts are ready. Engines may still be starting; the first use of one waits for it.
     ///
     /// # Errors
-    /// [`crate::LockError`] when another lab is running. After any error nothing is left behind.
+    /// [`crate::LockError`] when another lab of its name is running. After any error nothing is left behind.
     pub fn start(options: LabOptions) -> anyhow::Result<Lab> {
         ensure!((1..=64).contains(&options.hosts), "a lab has 1 to 64 hosts, not {}", options.hosts);
         let begin = Instant::now();
@@ -85,9 +85,9 @@ impl Lab {
         Ok(Lab { record, hosts, network, timings: Timings::default(), keeper: None })
     }
 
-    /// The lab that runs on this machine, if there is one. It goes on running when this value is dropped.
+    /// The lab of [`lab_name`], if it runs. It goes on running when this value is dropped.
     pub fn attach() -> anyhow::Result<Option<Lab>> {
-        current()?.map(Lab::open).transpose()
+        current(&lab_name())?.map(Lab::open).transpose()
     }
 
     /// Keeps the lab running after the end of this process, until [`Lab::down`].
@@ -111,12 +111,12 @@ impl Lab {
         }
     }
 
-    /// Removes what an ended lab left behind, as every start does first.
+    /// Removes what an ended lab of [`lab_name`] left behind, as every start does first.
     ///
     /// # Errors
-    /// [`crate::LockError`] when a lab is running.
+    /// [`crate::LockError`] when that lab is running.
     pub fn sweep() -> anyhow::Result<()> {
-        sweep().map(|_| ())
+        sweep(&lab_name()).map(|_| ())
     }
 
     /// A host by its number, from 1 on.

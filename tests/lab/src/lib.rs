@@ -5,13 +5,14 @@
 //! machine's firewall and engine are not touched, and the switch can drop frames between hosts without a signal to them.
 //!
 //! - [`Lab::start`] boots hosts, and dropping the lab ends them. [`Lab::attach`] finds the lab that `jaco-lab up` started.
+//!   Labs with different names ([`lab_name`]) run side by side.
 //! - [`Host`] runs programs. It can be killed, booted and frozen, and its disk can be filled; [`Host::jacod`] is its daemon.
 //! - [`Network`] cuts links in one or both directions, isolates hosts, drops and delays frames, and undoes all of it.
 //! - [`Capabilities`] reports what this machine supports, and what it lacks.
 //!
 //! A lab consists of these processes, all of them this crate's program:
 //!
-//! - The *keeper* runs in the switch's namespace, holds the lock that forbids a second lab, and removes everything when its owner ends.
+//! - The *keeper* runs in the switch's namespace, holds the lock of the lab's name, and removes everything when its owner ends.
 //! - A *launcher* per host makes the host's namespaces and waits for its init.
 //! - The *init* is process 1 of a host. Killing it ends the whole host at once.
 //! - *enter* runs one command in a host as root, and *serve* runs the host's daemon as the systemd unit does ([`Unit`]).
@@ -35,7 +36,7 @@ pub use host::{Host, Jacod, NEWEST_PROGRAMS};
 pub use lab::{Lab, Timings};
 pub use load::{Requests, change_under_load};
 pub use network::Network;
-pub use options::{DataDisk, JacodOptions, LabOptions};
+pub use options::{DataDisk, JacodOptions, LabOptions, lab_name};
 pub use process::{Output, Process};
 pub use program::program;
 pub use state::LockError;

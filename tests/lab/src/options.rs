@@ -7,6 +7,8 @@ use crate::program::program;
 /// The options of a lab.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabOptions {
+    /// Labs with different names run side by side. Letters, digits and `-`.
+    pub name: String,
     /// Number of hosts, 1 to 64; they are called `host1`, `host2`, …
     pub hosts: usize,
     /// Whether each host has a Docker engine, started at boot on the default paths.
@@ -18,10 +20,15 @@ pub struct LabOptions {
 }
 
 impl Default for LabOptions {
-    /// Three hosts with engines, their data in plain folders.
+    /// Three hosts with engines, their data in plain folders, under the name of [`lab_name`].
     fn default() -> Self {
-        LabOptions { hosts: 3, docker: true, docker_args: Vec::new(), data_disk: DataDisk::Folder }
+        LabOptions { name: lab_name(), hosts: 3, docker: true, docker_args: Vec::new(), data_disk: DataDisk::Folder }
     }
+}
+
+/// The name of the lab that this process starts or attaches to: `JACO_LAB`, or `default`.
+pub fn lab_name() -> String {
+    std::env::var("JACO_LAB").unwrap_or_else(|_| "default".to_owned())
 }
 
 /// The disk of a host's `/var/lib/jaco`.

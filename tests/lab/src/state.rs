@@ -8,15 +8,13 @@ use std::io::{Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use jaco_e2e::eventually;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
+use crate::cgroup::Group;
 use crate::options::{DataDisk, LabOptions};
 use crate::process::PidRecord;
-
-/// The lock of the machine's one lab.
-const LOCK: &str = "/run/jaco-lab.lock";
 
 /// How long a keeper may take to remove its lab after the owner has ended.
 const CLEARING: Duration = Duration::from_secs(30);
@@ -24,7 +22,7 @@ const CLEARING: Duration = Duration::from_secs(30);
 /// Why the lock could not be taken.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockError {
-    /// Another lab is running.
+    /// Another lab of this name is running.
     Taken {
         /// Command line that started it.
         owner: String,
@@ -40,8 +38,8 @@ impl std::fmt::Display for LockError {
         let LockError::Taken { owner, pid, folder } = self;
         write!(
             formatter,
-            "a lab is already up, and there can be one on a machine: `{owner}` (process {pid}) started it, its folder is {}; \
-             wait for its end, or end it with `jaco-lab down`",
+            "a lab of this name is already up: `{owner}` (process {pid}) started it, its folder is {}; \
+             wait for its end, end it with `jaco-lab down`, or set JACO_LAB to another name",
             folder.display()
         )
     }
@@ -78,9 +76,9 @@ impl Lock {
     /// keeper is removing the lab; this waits for it, up to half a minute.
     ///
     /// # Errors
-    /// [`LockError::Taken`] when another lab is up.
-    pub(crate) fn take() -> anyhow::Result<(Lock, Option<Record>)> {
-        let mut file = open_lock()?;
+    /// [`LockError::Taken`] when another lab of this name is up.
+    pub(crate) fn take(lab: &str) -> anyhow::Result<(Lock, Option<Record>)> {
+        let mut file = open_lock(lab)?;
         if file.try_lock().is_err() {
             eventually(CLEARING, "the lock is free, or says who has it", || match read_record(&mut file) {
                 Some(record) if record.detached || record.owner.is_alive() => Ok(Err(taken(record))),
@@ -95,20 +93,24 @@ impl Lock {
     pub(crate) fn record(&mut self, record: &Record) -> anyhow::Result<()> {
         let text = serde_json::to_vec(record)?;
         self.clear()?;
-        self.file.write_all(&text).context(LOCK)
+        self.file.write_all(&text).context("the lab's lock")
     }
 
     /// Deletes the record.
     pub(crate) fn clear(&mut self) -> anyhow::Result<()> {
-        self.file.set_len(0).context(LOCK)?;
-        self.file.seek(SeekFrom::Start(0)).context(LOCK)?;
+        self.file.set_len(0).context("the lab's lock")?;
+        self.file.seek(SeekFrom::Start(0)).context("the lab's lock")?;
         Ok(())
     }
 }
 
-fn open_lock() -> anyhow::Result<File> {
+fn open_lock(lab: &str) -> anyhow::Result<File> {
+    // The name becomes a part of paths.
+    let is_plain = lab.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '-');
+    ensure!(is_plain && (1..=64).contains(&lab.len()), "a lab's name has 1 to 64 letters, digits or `-`, not {lab:?}");
+    let path = format!("/run/jaco-lab-{lab}.lock");
     let mut options = File::options();
-    options.read(true).write(true).create(true).truncate(false).open(LOCK).with_context(|| format!("the lock {LOCK}"))
+    options.read(true).write(true).create(true).truncate(false).open(&path).with_context(|| format!("the lock {path}"))
 }
 
 fn read_record(file: &mut File) -> Option<Record> {
@@ -122,9 +124,9 @@ fn taken(record: Record) -> LockError {
     LockError::Taken { owner: record.command, pid: record.owner.pid, folder: record.folder }
 }
 
-/// The running lab, if there is one.
-pub(crate) fn current() -> anyhow::Result<Option<Record>> {
-    let mut file = open_lock()?;
+/// The running lab of this name, if there is one.
+pub(crate) fn current(lab: &str) -> anyhow::Result<Option<Record>> {
+    let mut file = open_lock(lab)?;
     if file.try_lock().is_ok() {
         return Ok(None);
     }
@@ -140,6 +142,8 @@ pub(crate) struct HostSpec {
     pub(crate) hosts: usize,
     /// The third byte of the addresses.
     pub(crate) subnet: u8,
+    /// The lab's name.
+    pub(crate) lab_name: String,
     /// The lab's folder.
     pub(crate) lab: PathBuf,
     /// The process in the switch's network namespace.
@@ -156,6 +160,11 @@ impl HostSpec {
     /// The host's name, and that of its port on the switch.
     pub(crate) fn name(&self) -> String {
         host_name(self.number)
+    }
+
+    /// The host's control group.
+    pub(crate) fn group(&self) -> Group {
+        Group::new(&self.lab_name, &self.name())
     }
 
     /// The host's folder.

@@ -9,6 +9,7 @@ use anyhow::Context;
 use nix::sched::{CloneFlags, setns};
 
 use crate::cgroup;
+use crate::options::lab_name;
 use crate::process::{PidRecord, exit_code};
 use crate::program::program;
 use crate::state::{HostFolder, HostSpec, current, read_json};
@@ -46,7 +47,7 @@ pub(super) fn move_into(folder: &Path, apart: bool) -> anyhow::Result<OsString> 
     if apart {
         nix::unistd::setsid().context("a session of its own")?;
     }
-    cgroup::join(&name)?;
+    cgroup::join(&spec.group())?;
     let kinds = CloneFlags::CLONE_NEWNS
         | CloneFlags::CLONE_NEWNET
         | CloneFlags::CLONE_NEWUTS
@@ -63,7 +64,7 @@ pub(super) fn move_into(folder: &Path, apart: bool) -> anyhow::Result<OsString> 
 /// # Errors
 /// When no lab is up, or the command cannot be started.
 pub fn enter_switch(command: &[OsString]) -> anyhow::Result<u8> {
-    let keeper = current()?.context("no lab is up")?.keeper.open()?.context("the lab ended")?;
+    let keeper = current(&lab_name())?.context("no lab is up")?.keeper.open()?.context("the lab ended")?;
     let path = search_path();
     setns(&keeper, CloneFlags::CLONE_NEWNET).context("the switch's namespace")?;
     run(command, false, &path)

@@ -17,7 +17,7 @@ use nix::sys::signalfd::SignalFd;
 use serde::{Deserialize, Serialize};
 
 use super::{Answer, answer};
-use crate::cgroup;
+use crate::cgroup::{self, Group};
 use crate::namespace::{call, ip, nft, set_network};
 use crate::network::table;
 use crate::options::LabOptions;
@@ -51,7 +51,7 @@ pub fn keep(request: &str) -> anyhow::Result<()> {
         Ok((mut lock, mut record)) => {
             answer(&Answer::Switch(Box::new(record.clone())));
             let waited = wait_for_end(&signals, &mut lock, &mut record);
-            clear(&record.folder, record.options.hosts)?;
+            clear(&record)?;
             lock.clear()?;
             waited
         }
@@ -75,7 +75,7 @@ fn block_signals() -> anyhow::Result<SignalFd> {
 }
 
 fn prepare(request: &Request) -> anyhow::Result<(Lock, Record)> {
-    let mut lock = sweep()?;
+    let mut lock = sweep(&request.options.name)?;
     let folder = tempfile::Builder::new().prefix("jaco-lab-").tempdir()?.keep();
     let record = Record {
         folder,
@@ -90,22 +90,22 @@ fn prepare(request: &Request) -> anyhow::Result<(Lock, Record)> {
     match write_specs(&record).and_then(|()| make_switch(&record)) {
         Ok(()) => Ok((lock, record)),
         Err(error) => {
-            clear(&record.folder, 0)?;
+            clear(&record)?;
             lock.clear()?;
             Err(error)
         }
     }
 }
 
-/// Takes the lock and removes what an earlier lab left behind: the lab that the lock's file names, and all processes in the control groups
-/// of labs.
-pub(crate) fn sweep() -> anyhow::Result<Lock> {
-    let (mut lock, left) = Lock::take()?;
+/// Takes the lock and removes what an earlier lab of this name left behind: the lab that the lock's file names, and all processes in
+/// its control groups.
+pub(crate) fn sweep(lab: &str) -> anyhow::Result<Lock> {
+    let (mut lock, left) = Lock::take(lab)?;
     if let Some(left) = left {
-        clear(&left.folder, left.options.hosts).context("what an earlier lab left behind")?;
+        clear(&left).context("what an earlier lab left behind")?;
         lock.clear()?;
     }
-    for host in cgroup::hosts() {
+    for host in cgroup::hosts(lab) {
         let _ = cgroup::set_frozen(&host, false);
         cgroup::remove(&host).context("what an earlier lab left behind")?;
     }
@@ -120,6 +120,7 @@ fn write_specs(record: &Record) -> anyhow::Result<()> {
             number,
             hosts: record.options.hosts,
             subnet: record.subnet,
+            lab_name: record.options.name.clone(),
             lab: record.folder.clone(),
             keeper: record.keeper,
             docker: record.options.docker,
@@ -188,25 +189,26 @@ fn wait_for_end(signals: &SignalFd, lock: &mut Lock, record: &mut Record) -> any
 }
 
 /// Ends every host of a lab and removes everything that the lab made. Goes on after an error, and returns the first one.
-fn clear(folder: &Path, hosts: usize) -> anyhow::Result<()> {
+fn clear(record: &Record) -> anyhow::Result<()> {
     let mut first = Ok(());
-    for number in 1..=hosts {
-        let ended = end_host(&HostFolder::new(folder, number), &host_name(number));
+    for number in 1..=record.options.hosts {
+        let group = Group::new(&record.options.name, &host_name(number));
+        let ended = end_host(&HostFolder::new(&record.folder, number), &group);
         first = first.and(ended.with_context(|| host_name(number)));
     }
-    first.and(remove_folder(folder))
+    first.and(remove_folder(&record.folder))
 }
 
 /// Ends a host. Its folder names the processes.
-pub(crate) fn end_host(folder: &HostFolder, name: &str) -> anyhow::Result<()> {
+pub(crate) fn end_host(folder: &HostFolder, group: &Group) -> anyhow::Result<()> {
     // A frozen process cannot be killed (v1). This fails when the host has no groups yet.
-    let _ = cgroup::set_frozen(name, false);
+    let _ = cgroup::set_frozen(group, false);
     for file in [folder.init(), folder.launcher()] {
         if let Ok(record) = read_json::<PidRecord>(&file) {
             record.kill()?;
         }
     }
-    cgroup::remove(name)
+    cgroup::remove(group)
 }
 
 fn remove_folder(folder: &Path) -> anyhow::Result<()> {

@@ -34,9 +34,9 @@ pub fn launch(folder: &Path) -> anyhow::Result<()> {
 fn boot(folder: &HostFolder) -> anyhow::Result<()> {
     nix::unistd::setsid().context("a session of its own")?;
     let spec: HostSpec = read_json(&folder.spec())?;
-    let name = spec.name();
+    let group = spec.group();
     // First of all, so that a clean-up finds this process in the host's groups.
-    cgroup::join_root(&name)?;
+    cgroup::join_root(&group)?;
     let own = PidRecord::of(std::process::id())?;
     write_json(&folder.launcher(), &own)?;
     prepare_disk(&spec, folder)?;
@@ -44,7 +44,7 @@ fn boot(folder: &HostFolder) -> anyhow::Result<()> {
     let kinds =
         CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWUTS | CloneFlags::CLONE_NEWIPC | CloneFlags::CLONE_NEWCGROUP;
     unshare(kinds).context("the host's namespaces")?;
-    cgroup::join(&name)?;
+    cgroup::join(&group)?;
     plug(&spec, own)?;
     // This one comes last: the next process becomes process 1 in it, and from here on the kernel refuses new threads.
     unshare(CloneFlags::CLONE_NEWPID).context("the host's process namespace")?;

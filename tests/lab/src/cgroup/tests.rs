@@ -18,11 +18,12 @@ fn hierarchies_are_read_from_the_mounts() {
 
 #[test]
 fn a_hybrid_layout_freezes_with_v1_and_a_pure_v2_with_its_own_file() {
+    let host = Group::new("a", "host1");
     let hybrid = parse(&format!("{V1}{UNIFIED}"));
-    let (file, word, _) = freezer(&hybrid, "host1", true).unwrap();
-    assert_eq!((file.to_str().unwrap(), word), ("/sys/fs/cgroup/freezer/jaco-lab/host1/freezer.state", "FROZEN"));
-    let (file, word, (status, wanted)) = freezer(&parse(V2), "host1", false).unwrap();
-    assert_eq!((file.to_str().unwrap(), word), ("/sys/fs/cgroup/jaco-lab/host1/cgroup.freeze", "0"));
-    assert_eq!((status.to_str().unwrap(), wanted), ("/sys/fs/cgroup/jaco-lab/host1/cgroup.events", "frozen 0"));
-    assert_eq!(freezer(&[], "host1", true), None);
+    let (file, word, _) = freezer(&hybrid, &host, true).unwrap();
+    assert_eq!((file.to_str().unwrap(), word), ("/sys/fs/cgroup/freezer/jaco-lab-a/host1/freezer.state", "FROZEN"));
+    let (file, word, (status, wanted)) = freezer(&parse(V2), &host, false).unwrap();
+    assert_eq!((file.to_str().unwrap(), word), ("/sys/fs/cgroup/jaco-lab-a/host1/cgroup.freeze", "0"));
+    assert_eq!((status.to_str().unwrap(), wanted), ("/sys/fs/cgroup/jaco-lab-a/host1/cgroup.events", "frozen 0"));
+    assert_eq!(freezer(&[], &host, true), None);
 }

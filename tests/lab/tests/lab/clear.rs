@@ -1,4 +1,4 @@
-//! Tests that only one lab runs at a time, and that nothing is left of it however it ends.
+//! Tests that only one lab of a name runs at a time, and that nothing is left of it however it ends.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use jaco_e2e::eventually;
-use jaco_lab::{Lab, LabOptions, LockError};
+use jaco_lab::{Lab, LabOptions, LockError, lab_name};
 
 use crate::{OWNER, Rig};
 
@@ -22,6 +22,18 @@ pub(crate) fn a_second_lab_is_refused(rig: &mut Rig) -> anyhow::Result<()> {
     let LockError::Taken { pid, folder, .. } = error.downcast_ref().with_context(|| format!("{error:#}"))?;
     ensure!(u32::try_from(*pid)? == std::process::id() && folder == lab.folder(), "{error:#}");
     lab.host(1).run(&["true"])?.ok().map(|_| ())
+}
+
+/// The hosts of both labs have the same names and addresses. Freezing one and ending its lab leaves the other alone.
+pub(crate) fn labs_with_different_names_run_side_by_side(rig: &mut Rig) -> anyhow::Result<()> {
+    let lab = rig.lab()?;
+    let other = Lab::start(LabOptions { name: format!("{}-other", lab_name()), ..small() })?;
+    let ping = ["busybox", "ping", "-c", "1", "-W", "3", "host1"];
+    other.host(2).run(&ping)?.ok()?;
+    other.host(2).freeze()?;
+    lab.host(2).run(&ping)?.ok()?;
+    other.down()?;
+    lab.host(2).run(&ping)?.ok().map(drop)
 }
 
 /// Starts a lab, prints its folder and its processes, and waits to be killed.
@@ -65,8 +77,8 @@ fn is_running(pid: i32) -> bool {
 }
 
 fn is_clear(folder: &Path, program: i32) -> Result<(), String> {
-    let groups = ["/sys/fs/cgroup/jaco-lab", "/sys/fs/cgroup/freezer/jaco-lab", "/sys/fs/cgroup/unified/jaco-lab"];
-    let left: Vec<&str> = groups.into_iter().filter(|group| Path::new(group).exists()).collect();
+    let groups = ["", "freezer/", "unified/"].map(|tree| format!("/sys/fs/cgroup/{tree}jaco-lab-{}", lab_name()));
+    let left: Vec<String> = groups.into_iter().filter(|group| Path::new(group).exists()).collect();
     if folder.exists() || is_running(program) || !left.is_empty() {
         return Err(format!("{} exists: {}, {program}, {left:?}", folder.display(), folder.exists()));
     }

@@ -76,6 +76,7 @@ const CASES: &[Case<Rig>] = &[
     ("jacod_has_the_rights_of_its_unit", programs::jacod_has_the_rights_of_its_unit),
     ("a_shifted_clock_is_one_daemons_own", programs::a_shifted_clock_is_one_daemons_own),
     ("a_second_lab_is_refused", clear::a_second_lab_is_refused),
+    ("labs_with_different_names_run_side_by_side", clear::labs_with_different_names_run_side_by_side),
     ("what_a_killed_owner_leaves_is_removed", clear::what_a_killed_owner_leaves_is_removed),
     (
         "what_a_killed_keeper_leaves_is_removed_by_the_next_start",
