@@ -12,6 +12,7 @@ mod manager;
 mod netns;
 mod node;
 mod project;
+mod settings;
 mod stream;
 mod suite;
 mod traffic;
@@ -26,8 +27,9 @@ pub use manager::Manager;
 pub use netns::UdpEcho;
 pub use node::Node;
 pub use project::{Project, web_compose, web_jaco};
+pub use settings::{is_soak, repeats, seed, setting};
 pub use stream::Stream;
-pub use suite::{Case, Shared, run};
+pub use suite::{Case, Kind, Run, Shared, missing, skip};
 pub use traffic::Traffic;
 pub use wait::{eventually, pause};
 
@@ -43,31 +45,18 @@ pub fn program(name: &str) -> PathBuf {
     folder.join(name)
 }
 
-/// Whether the end-to-end tests can run here. If not, prints the reason with the test's name, and the test passes as skipped.
-#[must_use]
-pub fn can_run(test: &str) -> bool {
-    let reason = if !nix::unistd::Uid::effective().is_root() {
-        Some("it needs root for an engine of its own")
-    } else if std::process::Command::new("dockerd").arg("--version").output().is_err() {
-        Some("there is no dockerd")
-    } else if !std::path::Path::new("/bin/busybox").exists() {
-        Some("there is no static busybox to build an image from")
-    } else {
-        None
-    };
-    match reason {
-        None => true,
-        Some(reason) if std::env::var_os("JACO_REQUIRE_ENGINE").is_some() => panic_for(test, reason),
-        Some(reason) => {
-            announce(&format!("SKIPPED {test}: {reason}"));
-            false
-        }
+/// Ends with an error of [`missing`] unless this machine can run an engine of its own, and build the web image.
+pub fn need_engine() -> anyhow::Result<()> {
+    if !nix::unistd::Uid::effective().is_root() {
+        return Err(missing("it needs root for an engine of its own"));
     }
-}
-
-#[allow(clippy::panic)] // A required test that cannot run has failed.
-fn panic_for(test: &str, reason: &str) -> ! {
-    panic!("{test} must run here and cannot: {reason}")
+    if std::process::Command::new("dockerd").arg("--version").output().is_err() {
+        return Err(missing("there is no dockerd"));
+    }
+    if !std::path::Path::new("/bin/busybox").exists() {
+        return Err(missing("there is no static busybox to build an image from"));
+    }
+    Ok(())
 }
 
 /// Prints a line for the user who runs the tests.

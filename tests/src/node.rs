@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use crate::{Daemon, Engine, Project, Reply, Shared, build_web_image, eventually, get, try_get};
+use crate::{Daemon, Engine, Project, Reply, Shared, build_web_image, eventually, get, need_engine, try_get};
 
 /// A `jacod` that is the only node of its cluster, and its engine.
 pub struct Node {
@@ -17,6 +17,7 @@ pub struct Node {
 
 impl Shared for Node {
     fn start() -> anyhow::Result<Node> {
+        need_engine()?;
         let engine = Engine::start(true)?;
         build_web_image(&engine)?;
         Ok(Node { daemon: Daemon::start_cluster(&engine.socket())?, engine })

@@ -1,18 +1,24 @@
-//! Runs the cases of a test program that share an environment, such as an engine.
+//! Runs suites, whose cases share an environment such as an engine.
 //!
-//! The environment takes seconds to start and must be removed at the end, so the usual harness does not fit. Cases run one after the other
-//! in the given order. Words on the command line select cases by a part of their name. Flags of the usual harness are accepted and have no
-//! effect, except `--list`.
+//! The environment takes seconds to start and must be removed at the end, so the usual harness does not fit. Suites and their cases run one
+//! after the other in the given order. A case passes, fails or is skipped, and each is counted as that.
+
+mod selection;
+#[cfg(test)]
+mod tests;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::ExitCode;
 use std::time::Instant;
 
 use crate::announce;
+use crate::settings::seed;
+pub use selection::Kind;
+use selection::Selection;
 
-/// The environment that the cases of a program share.
+/// The environment that the cases of a suite share.
 pub trait Shared: Sized {
-    /// Starts the environment. Called once, before the first case.
+    /// Starts the environment. Called once, before the first case. With an error of [`skip`] all cases are skipped.
     fn start() -> anyhow::Result<Self>;
 
     /// Text that helps to understand a failure, such as the end of the daemon's log.
@@ -22,76 +28,177 @@ pub trait Shared: Sized {
     fn clear(&mut self) -> anyhow::Result<()>;
 }
 
-/// A case: its name and what it does.
-pub type Case<S> = (&'static str, fn(&mut S) -> anyhow::Result<()>);
-
-/// Runs the selected cases. Fails when one of them fails, or when the environment does not start.
-pub fn run<S: Shared>(suite: &str, cases: &[Case<S>]) -> ExitCode {
-    let words: Vec<String> = name_parts(std::env::args().skip(1));
-    let selected: Vec<&Case<S>> =
-        cases.iter().filter(|(name, _)| words.is_empty() || words.iter().any(|word| name.contains(word))).collect();
-    if std::env::args().any(|argument| argument == "--list") {
-        for (name, _) in cases {
-            announce(&format!("{name}: test"));
-        }
-        return ExitCode::SUCCESS;
-    }
-    if selected.is_empty() {
-        return ExitCode::SUCCESS;
-    }
-    let begin = Instant::now();
-    let mut shared = match S::start() {
-        Ok(shared) => shared,
-        Err(error) => {
-            announce(&format!("{suite} could not begin: {error:#}"));
-            return ExitCode::FAILURE;
-        }
-    };
-    announce(&format!("{suite}: {} cases, ready after {:.1} s", selected.len(), begin.elapsed().as_secs_f64()));
-    let failed: Vec<&str> =
-        selected.iter().filter(|case| !run_case(suite, case, &mut shared)).map(|(name, _)| *name).collect();
-    drop(shared);
-    let took = begin.elapsed().as_secs_f64();
-    if failed.is_empty() {
-        announce(&format!("{suite}: ok, {} passed in {took:.1} s", selected.len()));
-        return ExitCode::SUCCESS;
-    }
-    announce(&format!("{suite}: FAILED: {} (of {}, {took:.1} s)", failed.join(", "), selected.len()));
-    ExitCode::FAILURE
+/// One test of a suite. [`cases!`](crate::cases) makes a list of them.
+pub struct Case<S> {
+    /// Its name in the suite.
+    pub name: &'static str,
+    /// When it runs.
+    pub kind: Kind,
+    /// The test.
+    pub body: fn(&mut S) -> anyhow::Result<()>,
 }
 
-fn run_case<S: Shared>(suite: &str, (name, body): &Case<S>, shared: &mut S) -> bool {
-    let begin = Instant::now();
-    let result = catch_unwind(AssertUnwindSafe(|| body(shared)));
-    let took = begin.elapsed().as_secs_f64();
-    let failure = match result {
-        Ok(Ok(())) => None,
-        Ok(Err(error)) => Some(format!("{error:#}")),
-        Err(_) => Some("it panicked, see above".to_owned()),
+/// Lists functions as cases with the same names: `cases![module::function, #[Timed] module::other,]`. The attribute is a [`Kind`].
+#[macro_export]
+macro_rules! cases {
+    (@kind) => { $crate::Kind::Usual };
+    (@kind $kind:ident) => { $crate::Kind::$kind };
+    ($($(#[$kind:ident])? $module:ident::$name:ident,)*) => {
+        &[$($crate::Case { name: stringify!($name), kind: $crate::cases!(@kind $($kind)?), body: $module::$name },)*]
     };
-    match &failure {
-        None => announce(&format!("test {suite}::{name} ... ok ({took:.1} s)")),
-        Some(failure) => {
-            announce(&format!("test {suite}::{name} ... FAILED ({took:.1} s)\n{failure}\n{}", shared.evidence()));
-        }
-    }
-    if let Err(error) = shared.clear() {
-        announce(&format!("test {suite}::{name} left something behind: {error:#}"));
-        return false;
-    }
-    failure.is_none()
 }
 
-/// The words of a command line that are neither flags nor values of flags.
-fn name_parts(arguments: impl Iterator<Item = String>) -> Vec<String> {
-    let mut words = Vec::new();
-    let mut value_follows = false;
-    for argument in arguments {
-        let is_flag = argument.starts_with('-');
-        if !is_flag && !value_follows {
-            words.push(argument.clone());
-        }
-        value_follows = matches!(argument.as_str(), "--test-threads" | "--color" | "--format" | "--skip");
+/// The reason why a case cannot run here.
+#[derive(Debug)]
+struct Skip(String);
+
+impl std::fmt::Display for Skip {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.0)
     }
-    words
+}
+
+impl std::error::Error for Skip {}
+
+/// The error with which a case ends as skipped.
+pub fn skip(reason: impl Into<String>) -> anyhow::Error {
+    Skip(reason.into()).into()
+}
+
+/// The error for a need that `.ci/install` meets. It skips the case, unless `JACO_REQUIRE_ENGINE` is set: then the case fails.
+pub fn missing(reason: &str) -> anyhow::Error {
+    if std::env::var_os("JACO_REQUIRE_ENGINE").is_some() {
+        return anyhow::anyhow!("it must run here and cannot: {reason}");
+    }
+    skip(reason)
+}
+
+/// How a case has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Outcome {
+    Passed,
+    Failed(String),
+    Skipped(String),
+}
+
+impl Outcome {
+    fn of_error(error: &anyhow::Error) -> Outcome {
+        match error.downcast_ref::<Skip>() {
+            Some(Skip(reason)) => Outcome::Skipped(reason.clone()),
+            None => Outcome::Failed(format!("{error:#}")),
+        }
+    }
+}
+
+/// One run of a test program.
+pub struct Run {
+    selection: Selection,
+    /// Prints a line. `tests/run` counts by these lines, so the tests of this module must not print any.
+    report: fn(&str),
+    passed: usize,
+    skipped: usize,
+    failed: Vec<String>,
+}
+
+impl Run {
+    /// Calls `suites`, which passes each suite to [`Run::suite`], and prints the counts. Fails when a case has failed.
+    pub fn main(suites: impl FnOnce(&mut Run)) -> ExitCode {
+        let mut run = match Selection::of_this_process() {
+            Ok(selection) => Run::new(selection, announce),
+            Err(error) => {
+                announce(&format!("{error:#}"));
+                return ExitCode::FAILURE;
+            }
+        };
+        suites(&mut run);
+        if run.selection.only_lists {
+            return ExitCode::SUCCESS;
+        }
+        for name in &run.failed {
+            announce(&format!("FAILED {name}; to repeat it: make case CASE={name} JACO_SEED={}", seed()));
+        }
+        announce(&format!("cases: {} passed, {} failed, {} skipped", run.passed, run.failed.len(), run.skipped));
+        if run.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+
+    fn new(selection: Selection, report: fn(&str)) -> Run {
+        Run { selection, report, passed: 0, skipped: 0, failed: Vec::new() }
+    }
+
+    /// Runs the selected cases of a suite. Its environment is started only if a case needs it.
+    pub fn suite<S: Shared>(&mut self, suite: &str, cases: &[Case<S>]) {
+        let mut selected = Vec::new();
+        for case in cases {
+            let name = format!("{suite}::{}", case.name);
+            if !self.selection.includes(&name, case.kind) {
+                continue;
+            }
+            if self.selection.only_lists {
+                (self.report)(&format!("{name}: test"));
+            } else if case.kind == Kind::Soak && !self.selection.is_soak {
+                self.record(name, Outcome::Skipped("it is part of `make soak`".to_owned()), Instant::now());
+            } else {
+                selected.push((name, case));
+            }
+        }
+        if selected.is_empty() {
+            return;
+        }
+        let begin = Instant::now();
+        let mut shared = match S::start() {
+            Ok(shared) => shared,
+            Err(error) => {
+                let outcome = Outcome::of_error(&error.context("its suite could not begin"));
+                for (name, _) in selected {
+                    self.record(name, outcome.clone(), begin);
+                }
+                return;
+            }
+        };
+        (self.report)(&format!(
+            "{suite}: {} cases, ready after {:.1} s",
+            selected.len(),
+            begin.elapsed().as_secs_f64()
+        ));
+        for (name, case) in selected {
+            let begin = Instant::now();
+            self.record(name, run_case(case, &mut shared), begin);
+        }
+    }
+
+    fn record(&mut self, name: String, outcome: Outcome, begin: Instant) {
+        let took = begin.elapsed().as_secs_f64();
+        match outcome {
+            Outcome::Passed => {
+                (self.report)(&format!("test {name} ... ok ({took:.1} s)"));
+                self.passed += 1;
+            }
+            Outcome::Skipped(reason) => {
+                (self.report)(&format!("SKIPPED {name}: {reason}"));
+                self.skipped += 1;
+            }
+            Outcome::Failed(failure) => {
+                (self.report)(&format!("test {name} ... FAILED ({took:.1} s)\n{failure}"));
+                self.failed.push(name);
+            }
+        }
+    }
+}
+
+/// Runs a case, and clears the environment for the next one.
+fn run_case<S: Shared>(case: &Case<S>, shared: &mut S) -> Outcome {
+    let mut outcome = match catch_unwind(AssertUnwindSafe(|| (case.body)(shared))) {
+        Ok(Ok(())) => Outcome::Passed,
+        Ok(Err(error)) => Outcome::of_error(&error),
+        Err(_) => Outcome::Failed("it panicked, see above".to_owned()),
+    };
+    if let Outcome::Failed(failure) = &mut outcome {
+        *failure += &format!("\n{}", shared.evidence());
+    }
+    let Err(error) = shared.clear() else { return outcome };
+    let left = format!("it left something behind: {error:#}");
+    match outcome {
+        Outcome::Failed(failure) => Outcome::Failed(format!("{failure}\n{left}")),
+        Outcome::Passed | Outcome::Skipped(_) => Outcome::Failed(left),
+    }
 }

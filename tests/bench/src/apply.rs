@@ -39,7 +39,7 @@ pub(crate) fn manifests(deployment: &str, replicas: u32) -> (String, String) {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if !jaco_e2e::can_run("(b) apply --wait of 30 replicas") {
+    if jaco_e2e::need_engine().is_err() {
         report.skip("(b) apply --wait of 30 replicas", "it needs root, dockerd and busybox");
         return Ok(());
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use jaco_e2e::{Project, eventually, web_compose, web_jaco};
-use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, LockError, can_run};
+use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, LockError, need};
 use serde_json::{Value, json};
 
 use crate::report::{Bar, Figure, Measure, Report};
@@ -39,7 +39,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 
 /// Starts hosts that have the web image. `None` when the part is skipped.
 pub(crate) fn start_lab(title: &str, hosts: usize, report: &mut Report) -> anyhow::Result<Option<Lab>> {
-    if !can_run(title, &[Capability::Docker, Capability::Busybox]) {
+    if need(&[Capability::Docker, Capability::Busybox]).is_err() {
         report.skip(title, "it needs root, namespaces, dockerd and busybox");
         return Ok(None);
     }

@@ -26,7 +26,7 @@ struct Server {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if !jaco_e2e::can_run("(m) HTTPS") || PEERS.iter().any(|peer| Command::new(peer).arg("-v").output().is_err()) {
+    if jaco_e2e::need_engine().is_err() || PEERS.iter().any(|peer| Command::new(peer).arg("-v").output().is_err()) {
         report.skip("(m) HTTPS", "it needs root, dockerd and the peers: .ci/install bench");
         return Ok(());
     }

@@ -23,7 +23,7 @@ struct Idle {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if !jaco_e2e::can_run("(d) an idle daemon") {
+    if jaco_e2e::need_engine().is_err() {
         report.skip("(d) an idle daemon", "it needs root, dockerd and busybox");
         return Ok(());
     }

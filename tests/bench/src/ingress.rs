@@ -29,7 +29,7 @@ struct Way {
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
-    if !jaco_e2e::can_run("(c) ingress") {
+    if jaco_e2e::need_engine().is_err() {
         report.skip("(c) ingress", "it needs root and dockerd");
         return Ok(());
     }

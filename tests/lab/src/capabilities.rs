@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use jaco_e2e::announce;
+use jaco_e2e::{missing, skip};
 
 use crate::cgroup::{Kind, hierarchies};
 
@@ -60,20 +60,6 @@ impl Capability {
             Capability::Ext4 => "ext4 on a loop device (a disk that fills up)",
             Capability::Netem => "netem (delay)",
             Capability::Faketime => "faketime (a shifted clock)",
-        }
-    }
-
-    /// Whether tests may be skipped without it even when `JACO_REQUIRE_ENGINE` is set.
-    fn is_optional(self) -> bool {
-        match self {
-            Capability::Netem | Capability::Faketime => true,
-            Capability::Root
-            | Capability::Namespaces
-            | Capability::Overlay
-            | Capability::Nftables
-            | Capability::Docker
-            | Capability::Busybox
-            | Capability::Ext4 => false,
         }
     }
 }
@@ -157,29 +143,17 @@ impl std::fmt::Display for Capabilities {
     }
 }
 
-/// Whether a test that needs a lab and these capabilities can run here. If not, prints the reason with the test's name, and the test passes
-/// as skipped. With `JACO_REQUIRE_ENGINE` set the test fails, unless netem or libfaketime is missing.
-#[must_use]
-pub fn can_run(test: &str, needed: &[Capability]) -> bool {
-    let check = |capability: &Capability| check(*capability).err().map(|reason| (*capability, reason));
-    let missing = Capability::BASIC.iter().chain(needed).find_map(check);
-    match missing {
-        None => true,
-        Some((capability, reason))
-            if std::env::var_os("JACO_REQUIRE_ENGINE").is_some() && !capability.is_optional() =>
-        {
-            refuse(test, capability, &reason)
-        }
-        Some((capability, reason)) => {
-            announce(&format!("SKIPPED {test}: it needs {}: {reason}", capability.name()));
-            false
+/// Ends with an error unless this machine can run a lab with these capabilities. The error skips the case; with `JACO_REQUIRE_ENGINE` set it
+/// fails the case, unless netem is missing.
+pub fn need(capabilities: &[Capability]) -> anyhow::Result<()> {
+    for capability in Capability::BASIC.iter().chain(capabilities) {
+        if let Err(reason) = check(*capability) {
+            let reason = format!("it needs {}: {reason}", capability.name());
+            // Everything else can be installed; netem is a part of the kernel.
+            return Err(if *capability == Capability::Netem { skip(reason) } else { missing(&reason) });
         }
     }
-}
-
-#[allow(clippy::panic)] // A required test that cannot run has failed.
-fn refuse(test: &str, capability: Capability, reason: &str) -> ! {
-    panic!("{test} must run here and cannot: it needs {}: {reason}", capability.name())
+    Ok(())
 }
 
 /// Tries one capability. Returns what was found, or why it is missing.

@@ -31,7 +31,7 @@ mod program;
 mod state;
 mod unit;
 
-pub use capabilities::{Capabilities, Capability, Cgroups, can_run};
+pub use capabilities::{Capabilities, Capability, Cgroups, need};
 pub use host::{Host, Jacod, NEWEST_PROGRAMS};
 pub use lab::{Lab, Timings};
 pub use load::{Requests, change_under_load};

@@ -8,9 +8,9 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{Project, announce, pause};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::Rig;
-use crate::cluster::{Cluster, DOWN_AFTER, refused};
-use crate::workload::{apply, idle_project};
+use super::Rig;
+use crate::support::cluster::{Cluster, DOWN_AFTER, refused};
+use crate::support::workload::{apply, idle_project};
 
 /// The ports that are open to the network.
 const PORTS: [u16; 2] = [7000, 7001];

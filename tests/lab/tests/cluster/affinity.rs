@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{Project, eventually, web_compose, web_jaco};
 use serde_json::{Value, json};
 
-use crate::Rig;
-use crate::cluster::{Cluster, DOWN_AFTER, options};
-use crate::workload::{answers, apply, placement};
+use super::Rig;
+use crate::support::cluster::{Cluster, DOWN_AFTER, options};
+use crate::support::workload::{answers, apply, placement};
 
 const LONG: Duration = Duration::from_secs(60);
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, erase, join, options, owned_by_the_service, refused};
-use crate::workload::{deploy, idle_project, spread};
+use super::Rig;
+use crate::support::cluster::{Cluster, cluster_status, erase, join, options, owned_by_the_service, refused};
+use crate::support::workload::{deploy, idle_project, spread};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -17,7 +17,7 @@ pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()
     let leader = cluster.leader(&[1, 2, 3])?;
     let follower = cluster.host(leader % 3 + 1);
     deploy(follower, "web", 2)?;
-    crate::workload::apply(follower, &idle_project("kept")?)?;
+    crate::support::workload::apply(follower, &idle_project("kept")?)?;
     let archive = tempfile::tempdir()?;
     let path = archive.path().join("backup.tar.gz");
     let path = path.display().to_string();
@@ -26,7 +26,7 @@ pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&path)?) & 0o777;
     ensure!(mode == 0o600, "a backup with mode {mode:o}");
     // Written after the backup, so it is gone.
-    crate::workload::apply(follower, &idle_project("late")?)?;
+    crate::support::workload::apply(follower, &idle_project("late")?)?;
     for number in 1..=3 {
         erase(lab.host(number))?;
     }

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use jaco_e2e::{announce, eventually};
-use jaco_lab::{Capability, Host, JacodOptions, can_run};
+use jaco_lab::{Capability, Host, JacodOptions, need};
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, join, options, refusal, refused};
-use crate::links::{knows_address, move_away};
-use crate::workload::{apply, idle_project};
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use super::links::{knows_address, move_away};
+use crate::support::cluster::{Cluster, cluster_status, join, options, refusal, refused};
+use crate::support::workload::{apply, idle_project};
+use crate::support::writers::{time_passes, while_writing};
 
 /// Validity of a certificate, which is renewed after two thirds of it.
 const VALIDITY: Duration = Duration::from_secs(9);
@@ -26,9 +26,7 @@ fn short_lived() -> JacodOptions {
 /// Every node renews its certificate several times. Meanwhile one of them is off for longer than a certificate is valid, a clock jumps by
 /// two months, and the leader is killed.
 pub(crate) fn certificates_are_renewed_under_writes(rig: &mut Rig) -> anyhow::Result<()> {
-    if !can_run("cluster::certificates_are_renewed_under_writes", &[Capability::Faketime]) {
-        return Ok(());
-    }
+    need(&[Capability::Faketime])?;
     let options = short_lived().with_own_clock();
     let cluster = Cluster::form_of(rig.lab(), 3, &options)?;
     let leader = cluster.leader(&[1, 2, 3])?;

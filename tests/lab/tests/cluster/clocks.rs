@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use jaco_e2e::announce;
-use jaco_lab::{Capability, can_run};
+use jaco_lab::{Capability, need};
 use serde_json::Value;
 
-use crate::Rig;
-use crate::cluster::{Cluster, condition_becomes, options};
-use crate::workload::{deploy, placement};
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use crate::support::cluster::{Cluster, condition_becomes, options};
+use crate::support::workload::{deploy, placement};
+use crate::support::writers::{time_passes, while_writing};
 
 /// The longest time that a jump may delay writes.
 const BAR: Duration = Duration::from_secs(2);
@@ -18,9 +18,7 @@ const BAR: Duration = Duration::from_secs(2);
 /// The clock of a follower, and then that of the leader, jumps by 40 minutes and back, in both directions. The condition `clock_skew` comes
 /// and goes, no replica moves, no node counts as down, and the cluster's time goes on as before.
 pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<()> {
-    if !can_run("cluster::a_clock_that_jumps_moves_nothing", &[Capability::Faketime]) {
-        return Ok(());
-    }
+    need(&[Capability::Faketime])?;
     let cluster = Cluster::form_of(rig.lab(), 3, &options().with_own_clock())?;
     let witness = cluster.host(1);
     deploy(witness, "web", 3)?;

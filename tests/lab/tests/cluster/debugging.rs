@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{Project, announce, eventually, web_compose, web_jaco};
 use jaco_lab::Host;
 
-use crate::Rig;
-use crate::cluster::{Cluster, refused};
-use crate::workload::apply;
+use super::Rig;
+use crate::support::cluster::{Cluster, refused};
+use crate::support::workload::apply;
 
 /// Secrets that no bundle may have, with the places where they were planted.
 fn planted(cluster: &Cluster<'_>, join_token: &str, operator: &str) -> anyhow::Result<Vec<(&'static str, String)>> {

@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use jaco_e2e::{announce, eventually};
-use jaco_lab::{Capability, can_run};
+use jaco_lab::{Capability, need};
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, condition_becomes};
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use crate::support::cluster::{Cluster, cluster_status, condition_becomes};
+use crate::support::writers::{time_passes, while_writing};
 
 /// The longest time that one node's full disk may delay writes.
 const BAR: Duration = Duration::from_secs(5);
@@ -19,9 +19,7 @@ const FULL: Duration = Duration::from_secs(5);
 /// Fills the disk of the leader, then that of a follower. The leader hands over, the follower waits, and both catch up when there is room
 /// again.
 pub(crate) fn writes_go_on_when_a_disk_is_full(rig: &mut Rig) -> anyhow::Result<()> {
-    if !can_run("cluster::writes_go_on_when_a_disk_is_full", &[Capability::Ext4]) {
-        return Ok(());
-    }
+    need(&[Capability::Ext4])?;
     let cluster = rig.cluster(3)?;
     let leader = cluster.leader(&[1, 2, 3])?;
     fill_up(&cluster, leader, "the leader's")?;

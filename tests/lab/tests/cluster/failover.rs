@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use jaco_e2e::{announce, eventually};
 
-use crate::Rig;
-use crate::cluster::{Cluster, DOWN_AFTER, options};
-use crate::workload::{answers, ask, containers, deploy, engines_agree, spread};
-use crate::writers::while_writing;
+use super::Rig;
+use crate::support::cluster::{Cluster, DOWN_AFTER, options};
+use crate::support::workload::{answers, ask, containers, deploy, engines_agree, spread};
+use crate::support::writers::while_writing;
 
 /// When a node is down, its replicas run elsewhere within this time.
 const REPLACED: Duration = Duration::from_secs(5);
@@ -44,7 +44,7 @@ pub(crate) fn replicas_of_a_killed_host_run_elsewhere(rig: &mut Rig) -> anyhow::
     let ready = begin.elapsed();
     // Containers that were replaced elsewhere are removed before the node is ready.
     let own = containers(cluster.host(victim), "web")?;
-    let placed = crate::workload::placement(cluster.host(witness), "web")?;
+    let placed = crate::support::workload::placement(cluster.host(witness), "web")?;
     let wanted = placed.get(cluster.host(victim).name()).cloned().unwrap_or_default();
     let superseded: Vec<&String> = own.iter().filter(|name| !wanted.contains(name)).collect();
     let moving_in = superseded.iter().all(|name| is_on_its_way(&cluster, witness, victim, name).unwrap_or(false));

@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{Project, announce, eventually};
 use serde_json::Value;
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, nodes, options, refused};
-use crate::workload::{deploy, only_host};
+use super::Rig;
+use crate::support::cluster::{Cluster, cluster_status, nodes, options, refused};
+use crate::support::workload::{deploy, only_host};
 
 /// The second host joins through the first one, and the third through the second. Every node then reports the same cluster.
 pub(crate) fn three_hosts_become_one_cluster(rig: &mut Rig) -> anyhow::Result<()> {
@@ -149,7 +149,7 @@ fn logs(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     let compose = "services:\n  web:\n    image: jaco.test/web:1\n    pull_policy: never\n    \
                    command: [sh, -c, \"trap 'exit 0' TERM; echo begin; while true; do usleep 100000; done\"]\n";
     let project = Project::new(jaco, compose)?;
-    crate::workload::apply(follower, &project)?;
+    crate::support::workload::apply(follower, &project)?;
     let text = follower.jaco(&["-o", "json", "logs", "talk/web"])?.ok()?;
     let mut hosts = Vec::new();
     for line in text.lines() {

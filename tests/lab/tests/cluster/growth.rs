@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use jaco_e2e::announce;
 
-use crate::Rig;
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use crate::support::writers::{time_passes, while_writing};
 
 /// The longest time that a join or removal may delay writes.
 const BAR: Duration = Duration::from_secs(5);

@@ -7,9 +7,9 @@ use jaco_e2e::{Project, eventually, pause, web_compose};
 use jaco_lab::{Host, Unit, program};
 use serde_json::Value;
 
-use crate::Rig;
-use crate::cluster::{Cluster, options};
-use crate::workload::apply;
+use super::Rig;
+use crate::support::cluster::{Cluster, options};
+use crate::support::workload::apply;
 
 /// The duration of a lease and a little more, seconds.
 const LEASE: f64 = 7.0;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use jaco_lab::Host;
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
-use crate::writers::time_passes;
+use super::Rig;
+use crate::support::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
+use crate::support::writers::time_passes;
 
 /// A token with its first digit changed, its fingerprint kept.
 fn other_secret(token: &str) -> String {

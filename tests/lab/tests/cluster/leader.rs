@@ -3,21 +3,18 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::announce;
+use jaco_e2e::{announce, repeats};
 use jaco_lab::Host;
 
-use crate::Rig;
-use crate::cluster::{Cluster, options};
-use crate::writers::{Report, time_passes, while_writing};
+use super::Rig;
+use crate::support::cluster::{Cluster, options};
+use crate::support::writers::{Report, time_passes, while_writing};
 
 /// Writes are accepted again within this time.
 const BAR: Duration = Duration::from_secs(2);
 
 /// How long writers go on after the loss of the leader. Before it they write for half of this time.
 const AROUND: Duration = Duration::from_secs(4);
-
-/// How often the leader is killed.
-const ROUNDS: usize = 5;
 
 /// Ends the leader while clients write on the other hosts. Returns the old leader, the writers' report, and the longest
 /// time without a write afterwards.
@@ -51,7 +48,7 @@ fn print_gaps(what: &str, gaps: &[Duration]) {
 pub(crate) fn writes_go_on_when_the_leader_is_killed(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let mut gaps = Vec::new();
-    for round in 1..=ROUNDS {
+    for round in 1..=repeats(2, 5) {
         let (leader, report, gap) = without_leader(&cluster, |host| host.jacod().kill9())?;
         announce(&format!("kill {round}: {}", report.summary()));
         cluster.host(leader).start_jacod(&options())?;

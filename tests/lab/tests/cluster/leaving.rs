@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{announce, eventually};
 use jaco_lab::Host;
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, join, refused};
-use crate::workload::{answers, containers, deploy, engines_agree, placement, spread};
+use super::Rig;
+use crate::support::cluster::{Cluster, cluster_status, join, refused};
+use crate::support::workload::{answers, containers, deploy, engines_agree, placement, spread};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -142,5 +142,5 @@ pub(crate) fn a_dead_node_is_removed_by_force(rig: &mut Rig) -> anyhow::Result<(
 
 fn revive(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     cluster.host(number).boot()?;
-    cluster.host(number).start_jacod(&crate::cluster::options()).map(|_| ())
+    cluster.host(number).start_jacod(&crate::support::cluster::options()).map(|_| ())
 }

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use jaco_e2e::{announce, eventually};
-use jaco_lab::{Capability, Host, JacodOptions, can_run};
+use jaco_lab::{Capability, Host, JacodOptions, need};
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, nodes, options};
-use crate::workload::{apply, idle_project};
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use crate::support::cluster::{Cluster, cluster_status, nodes, options};
+use crate::support::workload::{apply, idle_project};
+use crate::support::writers::{time_passes, while_writing};
 
 /// Percentage of dropped frames, at each end of a link.
 const LOSS: u8 = 3;
@@ -21,21 +21,22 @@ const BAD: Duration = Duration::from_secs(10);
 /// The longest time that bad links may delay writes.
 const BAR: Duration = Duration::from_secs(5);
 
-/// All links drop frames, and then all are slow. No acknowledged write is lost, and no node counts as down.
-pub(crate) fn writes_go_on_over_bad_links(rig: &mut Rig) -> anyhow::Result<()> {
+/// All links drop frames. No acknowledged write is lost, and no node counts as down.
+pub(crate) fn writes_go_on_over_lossy_links(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
-    let network = rig.lab().network();
-    let all = cluster.hosts(&[1, 2, 3]);
     bad_links(&cluster, &format!("{LOSS} % lost at each end"), || {
-        all.iter().try_for_each(|host| network.loss(host, LOSS))
-    })?;
-    network.heal()?;
-    if can_run("cluster::writes_go_on_over_bad_links (delays)", &[Capability::Netem]) {
-        let delay = Duration::from_millis(20);
-        bad_links(&cluster, "20 ms at each end", || all.iter().try_for_each(|host| network.delay(host, delay)))?;
-        all.iter().try_for_each(|host| network.delay(host, Duration::ZERO))?;
-    }
-    Ok(())
+        cluster.hosts(&[1, 2, 3]).iter().try_for_each(|host| rig.lab().network().loss(host, LOSS))
+    })
+}
+
+/// The same when all links hold frames back.
+pub(crate) fn writes_go_on_over_slow_links(rig: &mut Rig) -> anyhow::Result<()> {
+    need(&[Capability::Netem])?;
+    let cluster = rig.cluster(3)?;
+    let delay = Duration::from_millis(20);
+    bad_links(&cluster, "20 ms at each end", || {
+        cluster.hosts(&[1, 2, 3]).iter().try_for_each(|host| rig.lab().network().delay(host, delay))
+    })
 }
 
 fn bad_links(cluster: &Cluster<'_>, what: &str, spoil: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {

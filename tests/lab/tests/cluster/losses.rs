@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use jaco_e2e::announce;
 
-use crate::Rig;
-use crate::cluster::{cluster_status, join, options, refused};
-use crate::workload::{answers, apply, containers, deploy, engines_agree, idle_project, spread};
+use super::Rig;
+use crate::support::cluster::{cluster_status, join, options, refused};
+use crate::support::workload::{answers, apply, containers, deploy, engines_agree, idle_project, spread};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -58,7 +58,7 @@ pub(crate) fn a_node_that_lost_its_disk_is_replaced(rig: &mut Rig) -> anyhow::Re
     lost.start_jacod(&options())?;
     // Its name is taken until the old record is removed.
     let token = cluster.token(1, &[])?;
-    crate::cluster::refusal(&join(lost, first, &token)?, 7, &["node_already_member"])?;
+    crate::support::cluster::refusal(&join(lost, first, &token)?, 7, &["node_already_member"])?;
     cluster.node_becomes(1, 3, &["down"], Duration::from_secs(20))?;
     first.jaco(&["node", "remove", "host3", "--force"])?.ok()?;
     // Its images were on the lost disk.

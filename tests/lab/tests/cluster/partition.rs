@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use jaco_e2e::{announce, eventually};
 
-use crate::Rig;
-use crate::cluster::{Cluster, DOWN_AFTER, refused};
-use crate::workload::{answers, apply, ask, containers, deploy, engines_agree, idle_project, spread};
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use crate::support::cluster::{Cluster, DOWN_AFTER, refused};
+use crate::support::workload::{answers, apply, ask, containers, deploy, engines_agree, idle_project, spread};
+use crate::support::writers::{time_passes, while_writing};
 
 const LONG: Duration = Duration::from_secs(60);
 

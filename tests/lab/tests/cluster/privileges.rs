@@ -3,8 +3,8 @@
 use anyhow::Context;
 use jaco_e2e::Project;
 
-use crate::Rig;
-use crate::cluster::refusal;
+use super::Rig;
+use crate::support::cluster::refusal;
 
 /// Settings that reach the host are refused by name. A harmless bind mount is accepted.
 pub(crate) fn a_deployer_gets_no_access_to_the_host(rig: &mut Rig) -> anyhow::Result<()> {

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use jaco_e2e::{announce, eventually};
 
-use crate::Rig;
-use crate::cluster::{cluster_status, erase, join, options, owned_by_the_service, refusal, refused};
-use crate::workload::{apply, deploy, idle_project, spread};
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use crate::support::cluster::{cluster_status, erase, join, options, owned_by_the_service, refusal, refused};
+use crate::support::workload::{apply, deploy, idle_project, spread};
+use crate::support::writers::{time_passes, while_writing};
 
 const LONG: Duration = Duration::from_secs(60);
 

@@ -7,8 +7,8 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{announce, eventually, program};
 use jaco_lab::{Lab, Output};
 
-use crate::Rig;
-use crate::cluster::{Cluster, refusal};
+use super::Rig;
+use crate::support::cluster::{Cluster, refusal};
 
 /// A revoked token is refused everywhere within this time.
 const REVOKED: Duration = Duration::from_secs(5);
@@ -66,7 +66,7 @@ pub(crate) fn a_context_works_from_outside(rig: &mut Rig) -> anyhow::Result<()> 
     let contexts = outside.jaco(&["context", "list"])?.ok()?;
     ensure!(contexts.contains("far"), "{contexts}");
 
-    let project = crate::workload::idle_project("remote")?;
+    let project = crate::support::workload::idle_project("remote")?;
     for arguments in [
         &["cluster", "status"][..],
         &["node", "list"],

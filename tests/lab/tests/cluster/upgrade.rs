@@ -10,10 +10,10 @@ use jaco_e2e::{announce, eventually};
 use jaco_lab::JacodOptions;
 use serde_json::Value;
 
-use crate::Rig;
-use crate::cluster::{Cluster, cluster_status, join, options, refusal};
-use crate::workload::{answers, deploy};
-use crate::writers::{time_passes, while_writing};
+use super::Rig;
+use crate::support::cluster::{Cluster, cluster_status, join, options, refusal};
+use crate::support::workload::{answers, deploy};
+use crate::support::writers::{time_passes, while_writing};
 
 /// The longest time that the restart of one node may delay writes.
 const BAR: Duration = Duration::from_secs(5);
@@ -26,10 +26,7 @@ fn previous() -> JacodOptions {
             JacodOptions::default().set("node_down_after", "5s").program(&path)
         }
         Ok(_) | Err(_) => {
-            announce(
-                "SKIPPED cluster::upgrade (from the release before): JACO_PREVIOUS_JACOD names none; \
-                 this version stands in for it",
-            );
+            announce("this version stands in for the release before");
             options()
         }
     }

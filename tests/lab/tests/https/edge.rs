@@ -3,10 +3,10 @@
 use anyhow::ensure;
 use jaco_e2e::Traffic;
 
-use crate::cluster::refused;
-use crate::fixture::{Fixture, NODES, options};
-use crate::network::{project, shell};
-use crate::workload::apply;
+use super::fixture::{Fixture, NODES, options};
+use crate::support::cluster::refused;
+use crate::support::hosts::{project, shell};
+use crate::support::workload::apply;
 
 /// The bcrypt hash of `secret`.
 const HASH: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";

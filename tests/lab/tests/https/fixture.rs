@@ -5,18 +5,18 @@
 
 use anyhow::{Context, ensure};
 use jaco_e2e::{Project, Shared};
-use jaco_lab::{Host, JacodOptions, Lab, LabOptions, Process};
+use jaco_lab::{Capability, Host, JacodOptions, Lab, LabOptions, Process, need};
 use serde_json::{Value, json};
 
-use crate::cluster::Cluster;
-use crate::network::{project, shell, upgrade_engine, within};
-use crate::workload::apply;
+use crate::support::cluster::Cluster;
+use crate::support::hosts::{project, shell, upgrade_engine, within};
+use crate::support::workload::apply;
 
 pub(crate) const NODES: [usize; 3] = [1, 2, 3];
 const SHARED_ADDRESS: &str = "198.51.100.1";
 
 pub(crate) fn options() -> JacodOptions {
-    crate::cluster::options().with_own_clock()
+    crate::support::cluster::options().with_own_clock()
 }
 
 pub(crate) struct Fixture {
@@ -27,6 +27,7 @@ pub(crate) struct Fixture {
 
 impl Shared for Fixture {
     fn start() -> anyhow::Result<Self> {
+        need(&[Capability::Docker, Capability::Busybox, Capability::Faketime])?;
         let lab = Lab::start(LabOptions { hosts: 4, ..LabOptions::default() })?;
         lab.build_web_image()?;
         upgrade_engine(lab.host(2))?;
@@ -74,8 +75,8 @@ impl Shared for Fixture {
         }
         self.rotate(&NODES)?;
         within(30, "all nodes are ready", || {
-            let status = crate::cluster::cluster_status(self.lab.host(1))?;
-            ensure!(crate::cluster::nodes(&status).iter().all(|node| node["status"] == "ready"), "{status}");
+            let status = crate::support::cluster::cluster_status(self.lab.host(1))?;
+            ensure!(crate::support::cluster::nodes(&status).iter().all(|node| node["status"] == "ready"), "{status}");
             self.jaco(&["cluster", "set", "acme_enabled=true"]).map(drop)
         })
     }

@@ -5,9 +5,9 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use jaco_e2e::announce;
 
-use crate::cluster::refused;
-use crate::fixture::{Fixture, NODES};
-use crate::network::{shell, within};
+use super::fixture::{Fixture, NODES};
+use crate::support::cluster::refused;
+use crate::support::hosts::{shell, within};
 
 const ORDER: &str = "Added order";
 

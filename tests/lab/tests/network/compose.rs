@@ -4,12 +4,13 @@ use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{Traffic, announce, get};
+use jaco_e2e::{Traffic, announce, get, repeats};
 
-use crate::cluster::refused;
-use crate::fixture::{Fixture, project, setting, shell, within};
-use crate::names::look_up;
-use crate::serving::{all_answer, route};
+use super::fixture::Fixture;
+use super::names::look_up;
+use super::serving::{all_answer, route};
+use crate::support::cluster::refused;
+use crate::support::hosts::{project, shell, within};
 
 pub(crate) fn an_external_network_joins_two_deployments(fixture: &mut Fixture) -> anyhow::Result<()> {
     let compose =
@@ -46,7 +47,7 @@ networks: {default: {ipam: {config: [{subnet: 172.28.0.0/24, gateway: 172.28.0.2
         ensure!(web.host.number() == db.host.number() && look_up(&web, "db")?.1 == [Ipv4Addr::new(172, 28, 0, 10)]);
         web.fetch("db")?;
     }
-    crate::matrix::by_address(fixture, None)?;
+    super::matrix::by_address(fixture, None)?;
     // The first is the subnet above, the second that of docker0.
     for taken in ["172.28.", "172.17."] {
         refused(
@@ -76,7 +77,7 @@ services:
 
 /// Each container is in five networks. `make soak` has 200 scopes.
 pub(crate) fn many_scopes_come_and_go_beside_a_busy_one(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let scopes = setting("JACO_SOAK_SCOPES", 30);
+    let scopes = repeats(30, 200);
     let [client, server] = fixture.named(["blog-web-host1", "blog-web-host2"])?;
     let traffic = client.inside(|| Ok(Traffic::start(1, (server.address(), 8080).into(), "any", "/")))?;
     let names: Vec<String> = (0..scopes).map(|number| format!("n{number}")).collect();

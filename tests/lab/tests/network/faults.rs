@@ -4,17 +4,29 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{announce, pause};
+use jaco_e2e::{announce, pause, repeats, seed, setting, skip};
 
-use crate::cluster::{cluster_status, condition_becomes, options};
-use crate::fixture::{Fixture, setting, shell, upgrade_engine, within};
-use crate::wire::{connect, transfer};
-use crate::{matrix, names};
+use super::fixture::Fixture;
+use super::wire::{connect, transfer};
+use super::{matrix, names};
+use crate::support::cluster::{cluster_status, condition_becomes, options};
+use crate::support::hosts::{engine_version, has_newest_engine, shell, upgrade_engine, within};
 
 /// Names, ids and addresses of the cluster's containers.
 fn identities(fixture: &Fixture) -> anyhow::Result<Vec<(String, String, Ipv4Addr)>> {
     let ours = fixture.containers()?.into_iter().filter(|container| container.service.is_some());
     Ok(ours.map(|container| (container.name.clone(), container.id.clone(), container.address())).collect())
+}
+
+pub(crate) fn the_hosts_have_the_oldest_and_the_newest_engine(fixture: &mut Fixture) -> anyhow::Result<()> {
+    if !has_newest_engine() {
+        return Err(skip("Debian sid had no engine for .ci/install, so every suite runs on this machine's alone"));
+    }
+    let version = engine_version(fixture.host(2))?;
+    let major: u32 = version.split('.').next().unwrap_or_default().parse()?;
+    // This version began to drop traffic between bridges.
+    ensure!(major >= 28, "host2 has engine {version}");
+    Ok(())
 }
 
 pub(crate) fn a_stopped_daemon_leaves_its_containers_isolated(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -104,7 +116,9 @@ pub(crate) fn a_route_of_one_host_takes_its_addresses_out_of_use(fixture: &mut F
             &format!("foreign{number}"),
         ])?;
         within(30, "the block is out of use", || {
-            shell(web.host, &format!("! ip -brief address | grep -F {a}.{b}.{c}."))
+            let addresses = shell(web.host, "ip -brief address")?;
+            ensure!(!addresses.contains(&format!("{a}.{b}.{c}.")), "{addresses}");
+            Ok(())
         })?;
     }
     web.host.docker(&["rm", "--force", "guest"])?;
@@ -119,9 +133,9 @@ pub(crate) fn a_route_of_one_host_takes_its_addresses_out_of_use(fixture: &mut F
 }
 
 pub(crate) fn a_pulled_cable_leaves_no_stale_name(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let length = Duration::from_secs(setting("JACO_SOAK_PULL_SECONDS", 12));
-    for round in 0..setting("JACO_SOAK_PULLS", 3) {
-        let host = fixture.host(round as usize % 3 + 1);
+    let length = Duration::from_secs(repeats(12, 30));
+    for round in 0..setting("JACO_SOAK_PULLS", repeats(1, 50))? {
+        let host = fixture.host((seed() + round) as usize % 3 + 1);
         let all = fixture.containers()?;
         let others: Vec<_> = all.iter().filter(|container| container.host.number() != host.number()).cloned().collect();
         let [cut_off] = fixture.named([&format!("shop-web-{}", host.name())])?;

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, Shared, WEB_IMAGE, announce, eventually};
-use jaco_lab::{Host, Lab, LabOptions, NEWEST_PROGRAMS};
+use jaco_e2e::{Shared, WEB_IMAGE};
+use jaco_lab::{Capability, Host, Lab, LabOptions, need};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
-use crate::workload::apply;
+use crate::support::cluster::{Cluster, cluster_status, join, nodes, options, refusal, refused};
+use crate::support::hosts::{project, shell, upgrade_engine, within};
+use crate::support::workload::apply;
 
 /// Every service has a replica on each host. The internal network is first by name, so the engine would give it the default route.
 const SHOP: &str = "
@@ -65,45 +64,9 @@ impl Container<'_> {
     }
 }
 
-/// A project in whose compose file `$` stands for the test image.
-pub(crate) fn project(name: &str, jaco: &str, compose: &str) -> anyhow::Result<Project> {
-    Project::new(
-        &format!("deployment: {name}\n{jaco}"),
-        &compose.replace('$', &format!("image: '{WEB_IMAGE}', pull_policy: never")),
-    )
-}
-
-pub(crate) fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
-    host.run(&["sh", "-ec", script])?.ok().with_context(|| format!("{script} on {}", host.name()))
-}
-
-pub(crate) fn within<T>(seconds: u64, what: &str, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    eventually(Duration::from_secs(seconds), what, || look().map_err(|error| format!("{error:#}")))
-}
-
-/// A number that `make soak` raises.
-pub(crate) fn setting(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
-
-/// Gives a host the newest engine, or says that this is skipped.
-pub(crate) fn upgrade_engine(host: &Host) -> anyhow::Result<()> {
-    if !Path::new(NEWEST_PROGRAMS).exists() {
-        announce(&format!(
-            "SKIPPED network (the newest engine on {}): .ci/install could not get it from Debian sid",
-            host.name()
-        ));
-        return Ok(());
-    }
-    let version = || host.docker(&["version", "--format", "{{.Server.Version}}"]);
-    let before = version()?;
-    host.upgrade_docker()?;
-    announce(&format!("{} has engine {} in place of {before}", host.name(), version()?));
-    Ok(())
-}
-
 impl Shared for Fixture {
     fn start() -> anyhow::Result<Self> {
+        need(&[Capability::Docker, Capability::Busybox])?;
         let fixture = Fixture { lab: Lab::start(LabOptions::default())? };
         fixture.form().with_context(|| fixture.evidence())?;
         Ok(fixture)

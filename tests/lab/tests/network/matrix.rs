@@ -13,8 +13,9 @@ use anyhow::ensure;
 use jaco_e2e::{announce, pause};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::fixture::{Container, Fixture, shell, within};
-use crate::names;
+use super::fixture::{Container, Fixture};
+use super::names;
+use crate::support::hosts::{shell, within};
 
 const PORT: u16 = 7777;
 const TRANSPORTS: [&str; 3] = ["TCP", "UDP", "ICMP"];

@@ -9,7 +9,7 @@ use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::A;
 use hickory_proto::rr::{RData, Record, RecordType};
 
-use crate::fixture::{Container, Fixture};
+use super::fixture::{Container, Fixture};
 
 /// The code and the addresses with which the server in the container's `resolv.conf` answers.
 pub(crate) fn look_up(container: &Container<'_>, name: &str) -> anyhow::Result<(ResponseCode, Vec<Ipv4Addr>)> {

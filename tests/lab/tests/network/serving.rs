@@ -7,8 +7,9 @@ use anyhow::ensure;
 use jaco_e2e::{Traffic, get};
 use jaco_lab::Host;
 
-use crate::fixture::{Container, Fixture, within};
-use crate::workload::answers;
+use super::fixture::{Container, Fixture};
+use crate::support::hosts::within;
+use crate::support::workload::answers;
 
 /// The `routes` of a jaco.yaml for one service.
 pub(crate) fn route(deployment: &str, service: &str) -> String {

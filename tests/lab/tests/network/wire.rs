@@ -8,8 +8,9 @@ use anyhow::ensure;
 use jaco_lab::Host;
 use socket2::{Domain, Socket, Type};
 
-use crate::cluster::options;
-use crate::fixture::{Container, Fixture, shell, within};
+use super::fixture::{Container, Fixture};
+use crate::support::cluster::options;
+use crate::support::hosts::{shell, within};
 
 const PATIENCE: Option<Duration> = Some(Duration::from_secs(10));
 

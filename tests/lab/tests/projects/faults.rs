@@ -2,9 +2,9 @@
 
 use anyhow::Context;
 
-use crate::cluster::{erase, options};
-use crate::fixture::Fixture;
-use crate::network::shell;
+use super::fixture::Fixture;
+use crate::support::cluster::{erase, options};
+use crate::support::hosts::shell;
 
 /// Room for the log, but not for the project.
 const NEARLY_FULL: u64 = 20 << 20;

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use jaco_e2e::Shared;
-use jaco_lab::{DataDisk, Lab, LabOptions};
+use jaco_lab::{Capability, DataDisk, Lab, LabOptions, need};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, options};
-use crate::network::upgrade_engine;
+use crate::support::cluster::{Cluster, options};
+use crate::support::hosts::upgrade_engine;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../projects");
 
@@ -21,6 +21,7 @@ pub(crate) struct Fixture {
 
 impl Shared for Fixture {
     fn start() -> anyhow::Result<Self> {
+        need(&[Capability::Docker, Capability::Busybox, Capability::Ext4])?;
         let lab = Lab::start(LabOptions { data_disk: DataDisk::Ext4 { mib: 512 }, ..LabOptions::default() })?;
         lab.build_web_image()?;
         upgrade_engine(lab.host(2))?;

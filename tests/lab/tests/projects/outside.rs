@@ -1,8 +1,8 @@
 //! Tests with things that others have made: Debian's registry, and a public repository.
 
-use jaco_e2e::announce;
+use jaco_e2e::skip;
 
-use crate::fixture::Fixture;
+use super::fixture::Fixture;
 
 /// The user `ci` with the password `classified`.
 const HTPASSWD: &str = "ci:$2b$04$/an1xqp9NlfPe49yGxzLPeNfx.P7Z9dRPzAiJQk5vZcLABk6qCDZO";
@@ -46,8 +46,7 @@ pub(crate) fn a_real_repository_starts_with_one_apply(fixture: &mut Fixture) -> 
         .arg(fixture.folder("real"))
         .status()?;
     if !cloned.success() {
-        announce(&format!("SKIPPED a_real_repository_starts_with_one_apply: {source} cannot be cloned"));
-        return Ok(());
+        return Err(skip(format!("{source} cannot be cloned")));
     }
     // The project mounts `/`, which systemd would have made a shared mount.
     (1..=3).try_for_each(|host| fixture.script(host, "real", "mount --make-shared /"))?;

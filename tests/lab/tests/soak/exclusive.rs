@@ -1,16 +1,16 @@
 //! Tests that an exclusive service never runs twice, and is replaced in time, when its node loses the cluster.
 
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, eventually, pause};
+use jaco_e2e::{Project, announce, eventually, pause, repeats, seed, setting};
 use jaco_lab::Host;
 
-use crate::beats::{self, Beats, Instance};
-use crate::cluster::{Cluster, DOWN_AFTER};
-use crate::faults::{self, Fault};
-use crate::workload::{apply, engines_agree, only_host};
-use crate::{MEMBERS, Rig, setting};
+use super::beats::{self, Beats, Instance};
+use super::faults::{self, Fault};
+use super::{MEMBERS, Rig};
+use crate::support::cluster::{Cluster, DOWN_AFTER};
+use crate::support::workload::{apply, engines_agree, only_host};
 
 const NAME: &str = "beat";
 
@@ -160,15 +160,12 @@ impl<'a> Trial<'a> {
 /// Tries `JACO_SOAK_CUTS` faults. In none of them two containers run at once.
 pub(crate) fn an_exclusive_service_never_runs_twice(rig: &mut Rig) -> anyhow::Result<()> {
     let begin = Instant::now();
-    let random = SystemTime::UNIX_EPOCH.elapsed()?.subsec_nanos();
-    let (count, seed) = (setting("JACO_SOAK_CUTS", 3)?, setting("JACO_SOAK_SEED", u64::from(random))?);
-    let order = faults::order(seed, count);
-    faults::print_seed(seed, &order);
+    let count = setting("JACO_SOAK_CUTS", repeats(2, 50))?;
+    let order = faults::order(seed(), count);
     let mut trial = Trial::new(rig)?;
     let mut longest = Duration::ZERO;
     for (number, fault) in (1..).zip(order) {
-        let took =
-            trial.cut(number, fault).with_context(|| format!("cut {number}, {fault:?}, JACO_SOAK_SEED={seed}"))?;
+        let took = trial.cut(number, fault).with_context(|| format!("cut {number}, {fault:?}"))?;
         longest = longest.max(took);
     }
     let finding = trial.beats.finding()?;

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use jaco_e2e::announce;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 
-use crate::cluster::{Cluster, options};
-use crate::{MEMBERS, Rig, beats};
+use super::{MEMBERS, Rig, beats};
+use crate::support::cluster::{Cluster, options};
 
 /// A fault of the node that runs the service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -129,9 +128,4 @@ impl Fault {
             | Fault::LeaderRestarted => Ok(()),
         }
     }
-}
-
-/// Prints the seed, so that the order can be repeated.
-pub(crate) fn print_seed(seed: u64, order: &[Fault]) {
-    announce(&format!("{} cuts in the order of JACO_SOAK_SEED={seed}", order.len()));
 }

@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Project, announce, pause};
+use jaco_e2e::{Project, announce, pause, setting};
 use jaco_lab::{Host, JacodOptions};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, cluster_status};
-use crate::{MEMBERS, Rig, setting};
+use super::{MEMBERS, Rig};
+use crate::support::cluster::{Cluster, cluster_status};
 
 /// Writers at a time, spread over the hosts.
 const CLIENTS: usize = 4;
@@ -40,11 +40,7 @@ struct Leadership {
 
 /// Fails when the term changes within `JACO_SOAK_MINUTES` minutes of load.
 pub(crate) fn load_elects_nobody(rig: &mut Rig) -> anyhow::Result<()> {
-    let minutes: u64 = setting("JACO_SOAK_MINUTES", 0)?;
-    if minutes == 0 {
-        announce("SKIPPED soak::load_elects_nobody: JACO_SOAK_MINUTES is not set; `make soak` sets it to 60");
-        return Ok(());
-    }
+    let minutes: u64 = setting("JACO_SOAK_MINUTES", 60)?;
     let cluster = Cluster::form(rig.lab(), MEMBERS.len())?;
     let hosts = cluster.hosts(&MEMBERS);
     for host in &hosts {

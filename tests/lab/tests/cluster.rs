@@ -1,0 +1,144 @@
+//! Tests clusters of real nodes under faults. Each case forms a cluster of its own on the hosts of one lab.
+//!
+//! Times that have a limit are printed, so that a run shows how close they were.
+
+mod abuse;
+mod affinity;
+mod backups;
+mod certificates;
+mod clocks;
+mod debugging;
+mod disks;
+mod failover;
+mod forming;
+mod growth;
+mod guarded;
+mod joining;
+mod leader;
+mod leaving;
+mod links;
+mod losses;
+mod partition;
+mod privileges;
+mod recovery;
+mod remote;
+mod upgrade;
+
+use jaco_e2e::{Case, Shared, cases};
+use jaco_lab::{Capabilities, Capability, DataDisk, Lab, LabOptions, need};
+
+use crate::support::cluster::{Cluster, erase};
+
+/// As many hosts as the largest case needs.
+const HOSTS: usize = 5;
+
+/// Size of the hosts' data disks, if they can have a limit. It is several times what a case writes.
+const DATA_DISK_MIB: u32 = 512;
+
+/// Hosts with engines and the web image. Every case begins without a cluster on them.
+pub(crate) struct Rig {
+    lab: Lab,
+}
+
+impl Rig {
+    /// The hosts and their network.
+    pub(crate) fn lab(&self) -> &Lab {
+        &self.lab
+    }
+
+    /// A new cluster of hosts 1 to `nodes`, all ready.
+    pub(crate) fn cluster(&self, nodes: usize) -> anyhow::Result<Cluster<'_>> {
+        Cluster::form(&self.lab, nodes)
+    }
+}
+
+impl Shared for Rig {
+    fn start() -> anyhow::Result<Rig> {
+        need(&[Capability::Docker, Capability::Busybox])?;
+        let limited = Capabilities::detect().missing(Capability::Ext4).is_none();
+        let data_disk = if limited { DataDisk::Ext4 { mib: DATA_DISK_MIB } } else { DataDisk::Folder };
+        let rig = Rig { lab: Lab::start(LabOptions { hosts: HOSTS, data_disk, ..LabOptions::default() })? };
+        rig.lab.build_web_image()?;
+        Ok(rig)
+    }
+
+    fn evidence(&self) -> String {
+        self.lab.evidence()
+    }
+
+    /// A case may leave faults, dead hosts and half a cluster behind.
+    fn clear(&mut self) -> anyhow::Result<()> {
+        self.lab.network().heal()?;
+        self.lab.each(|host| {
+            if !host.is_running() {
+                host.boot()?;
+            }
+            erase(host)
+        })
+    }
+}
+
+pub(crate) const CASES: &[Case<Rig>] = cases![
+    forming::three_hosts_become_one_cluster,
+    forming::a_follower_serves_every_command,
+    #[Timed]
+    failover::replicas_of_a_killed_host_run_elsewhere,
+    #[Timed]
+    failover::each_host_is_killed_in_turn,
+    affinity::services_with_one_volume_stay_together,
+    failover::a_deletion_does_not_wait_for_a_dead_host,
+    #[Timed]
+    leader::writes_go_on_when_the_leader_is_killed,
+    #[Timed]
+    leader::writes_go_on_when_the_leader_is_paused,
+    #[Timed]
+    leader::writes_go_on_when_the_leader_stops,
+    #[Timed]
+    growth::one_three_five_three_under_writes,
+    #[Timed]
+    partition::a_cut_off_leader_serves_reads_and_refuses_writes,
+    #[Timed]
+    partition::a_returning_follower_deposes_nobody,
+    #[Timed]
+    partition::a_cut_one_way_stops_nothing_for_long,
+    joining::a_refused_join_leaves_everything_as_it_was,
+    joining::a_host_name_that_is_taken_is_refused,
+    leaving::a_node_is_drained_and_taken_back,
+    leaving::a_node_leaves_and_joins_again,
+    leaving::the_leader_can_leave,
+    leaving::a_node_joins_after_the_founder_has_left,
+    leaving::a_dead_node_is_removed_by_force,
+    losses::a_lost_majority_comes_back,
+    losses::a_node_that_lost_its_disk_is_replaced,
+    recovery::the_only_survivor_recovers_the_cluster,
+    #[Timed]
+    recovery::the_data_key_is_rotated_under_writes,
+    #[Timed]
+    disks::writes_go_on_when_a_disk_is_full,
+    #[Timed]
+    links::writes_go_on_over_lossy_links,
+    #[Timed]
+    links::writes_go_on_over_slow_links,
+    #[Timed]
+    links::a_node_moves_to_another_address,
+    #[Timed]
+    clocks::a_clock_that_jumps_moves_nothing,
+    certificates::certificates_are_renewed_under_writes,
+    certificates::a_node_with_old_state_removes_no_other,
+    certificates::the_authority_is_replaced_under_writes,
+    #[Timed]
+    upgrade::members_are_upgraded_one_after_the_other,
+    #[Timed]
+    guarded::an_exclusive_service_outlives_an_upgrade_and_a_crash,
+    upgrade::a_cluster_from_before_the_mesh_gets_it,
+    #[Timed]
+    debugging::a_bundle_shows_every_node_and_no_secret,
+    abuse::garbage_and_slow_clients_harm_nobody,
+    #[Timed]
+    abuse::ten_thousand_connections_harm_nobody,
+    abuse::a_request_that_is_too_large_is_refused,
+    remote::a_context_works_from_outside,
+    remote::a_revoked_token_is_refused_everywhere,
+    privileges::a_deployer_gets_no_access_to_the_host,
+    backups::a_backup_becomes_a_new_cluster,
+];

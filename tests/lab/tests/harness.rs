@@ -1,0 +1,82 @@
+//! Tests the lab itself: its hosts, its faults, and that nothing is left behind.
+
+mod clear;
+mod disks;
+mod faults;
+mod hosts;
+mod network;
+mod programs;
+
+use jaco_e2e::{Case, Shared, cases};
+use jaco_lab::{Capabilities, Capability, Lab, LabOptions, need};
+
+pub(crate) use clear::own;
+
+/// The argument that makes this program the owner of a lab. A case then kills it.
+pub(crate) const OWNER: &str = "--own-a-lab";
+
+/// A lab of two hosts with engines, which most cases use. Some replace it by a lab of another kind.
+pub(crate) struct Rig {
+    lab: Option<Lab>,
+}
+
+impl Rig {
+    /// The lab. It is started again if a case has ended it.
+    pub(crate) fn lab(&mut self) -> anyhow::Result<&Lab> {
+        let lab = match self.lab.take() {
+            Some(lab) => lab,
+            None => Lab::start(LabOptions { hosts: 2, ..LabOptions::default() })?,
+        };
+        Ok(self.lab.insert(lab))
+    }
+
+    /// Ends the lab, so that a case can start another one.
+    pub(crate) fn down(&mut self) -> anyhow::Result<()> {
+        self.lab.take().map_or(Ok(()), Lab::down)
+    }
+}
+
+impl Shared for Rig {
+    fn start() -> anyhow::Result<Rig> {
+        need(&[Capability::Docker, Capability::Busybox])?;
+        jaco_e2e::announce(&Capabilities::detect().to_string());
+        let mut rig = Rig { lab: None };
+        rig.lab()?;
+        Ok(rig)
+    }
+
+    fn evidence(&self) -> String {
+        self.lab.as_ref().map(Lab::evidence).unwrap_or_default()
+    }
+
+    /// A case may leave faults and dead hosts behind.
+    fn clear(&mut self) -> anyhow::Result<()> {
+        let Some(lab) = &self.lab else { return Ok(()) };
+        lab.network().heal()?;
+        lab.each(|host| if host.is_running() { Ok(()) } else { host.boot() })
+    }
+}
+
+pub(crate) const CASES: &[Case<Rig>] = cases![
+    hosts::hosts_are_machines_of_their_own,
+    hosts::a_command_has_a_deadline_and_an_exit_code,
+    network::a_cut_stalls_connections_and_healing_lets_them_go_on,
+    network::a_cut_one_way_leaves_the_way_back,
+    network::an_isolated_host_reaches_nobody,
+    network::loss_drops_some_frames_and_not_all,
+    network::delay_holds_frames_back,
+    faults::a_killed_host_is_dead_at_once_and_keeps_its_disks,
+    faults::a_frozen_host_stands_still,
+    programs::two_engines_run_containers_of_the_same_name,
+    programs::an_image_is_loaded_from_a_file,
+    programs::an_engine_is_stopped_killed_and_started_again,
+    programs::jacod_runs_on_default_paths_in_each_host,
+    programs::jacod_has_the_rights_of_its_unit,
+    programs::a_shifted_clock_is_one_daemons_own,
+    clear::a_second_lab_is_refused,
+    clear::labs_with_different_names_run_side_by_side,
+    clear::what_a_killed_owner_leaves_is_removed,
+    clear::what_a_killed_keeper_leaves_is_removed_by_the_next_start,
+    disks::a_disk_fills_up_and_survives_its_host,
+    disks::a_memory_disk_fills_up,
+];

@@ -1,0 +1,29 @@
+//! Runs the suites that test the real programs on several hosts. Each suite starts a lab of its own.
+
+mod cluster;
+mod harness;
+mod https;
+mod network;
+mod projects;
+mod rollouts;
+mod soak;
+mod support;
+
+use std::process::ExitCode;
+
+use jaco_e2e::Run;
+
+fn main() -> ExitCode {
+    if std::env::args().any(|argument| argument == harness::OWNER) {
+        return harness::own();
+    }
+    Run::main(|run| {
+        run.suite("harness", harness::CASES);
+        run.suite("cluster", cluster::CASES);
+        run.suite("network", network::CASES);
+        run.suite("https", https::CASES);
+        run.suite("projects", projects::CASES);
+        run.suite("rollouts", rollouts::CASES);
+        run.suite("soak", soak::CASES);
+    })
+}

@@ -1,0 +1,42 @@
+//! Tests the network of one cluster of three hosts: who reaches whom and by which names, before and after every kind of fault.
+//!
+//! Host 1 has the machine's engine, host 2 the newest, and host 3 the machine's with iptables-legacy until it is upgraded.
+
+mod compose;
+mod faults;
+mod fixture;
+mod matrix;
+mod names;
+mod serving;
+mod wire;
+
+use jaco_e2e::{Case, cases};
+
+use fixture::Fixture;
+
+pub(crate) const CASES: &[Case<Fixture>] = cases![
+    faults::the_hosts_have_the_oldest_and_the_newest_engine,
+    matrix::only_containers_of_one_scope_reach_each_other,
+    names::outside_names_are_forwarded_except_from_internal_networks,
+    wire::nothing_passes_between_hosts_in_clear,
+    wire::forged_sources_are_dropped,
+    wire::the_mtu_follows_a_path_that_drops_large_packets,
+    serving::every_node_serves_routes_and_ports,
+    serving::a_rollout_fails_no_request_on_any_node,
+    serving::the_kernel_path_keeps_the_address_of_the_client,
+    compose::an_external_network_joins_two_deployments,
+    compose::a_fixed_subnet_is_on_one_node_and_served_by_all,
+    compose::network_modes_work,
+    compose::many_scopes_come_and_go_beside_a_busy_one,
+    faults::a_stopped_daemon_leaves_its_containers_isolated,
+    faults::a_restart_of_the_daemon_breaks_no_connection,
+    #[Timed]
+    faults::rules_and_device_come_back_when_they_are_deleted,
+    faults::a_node_without_its_table_starts_nothing_and_recovers,
+    faults::a_route_of_one_host_takes_its_addresses_out_of_use,
+    #[Timed]
+    faults::a_pulled_cable_leaves_no_stale_name,
+    faults::engines_restart_and_are_upgraded,
+    faults::a_host_reboots,
+    faults::ufw_is_switched_on,
+];

@@ -1,0 +1,33 @@
+//! Runs the projects of `tests/projects` on a cluster of three hosts. Host 2 has the newest engine.
+
+mod faults;
+mod fixture;
+mod folders;
+mod outside;
+
+use jaco_e2e::{Case, cases};
+
+pub(crate) use fixture::Fixture;
+
+/// The projects stay deployed, so that the faults meet all of them. The last case destroys the cluster.
+pub(crate) const CASES: &[Case<Fixture>] = cases![
+    folders::blog,
+    folders::database,
+    folders::fleet,
+    folders::certbot,
+    folders::development,
+    folders::media,
+    folders::monitoring,
+    folders::monorepo,
+    folders::pipeline,
+    folders::sidecar,
+    folders::sqlite,
+    folders::workers,
+    #[Soak]
+    outside::a_real_repository_starts_with_one_apply,
+    outside::every_node_pulls_with_the_stored_login,
+    faults::files_need_a_majority_of_disks_and_are_made_up_later,
+    faults::a_node_loses_power_during_an_upload_and_a_move,
+    faults::secrets_are_on_no_disk_and_come_back_without_a_leader,
+    faults::a_restored_cluster_has_the_files,
+];

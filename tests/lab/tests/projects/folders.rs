@@ -1,0 +1,13 @@
+//! Makes a case of each folder of `tests/projects`.
+
+use super::fixture::Fixture;
+
+macro_rules! projects {
+    ($($name:ident)*) => {
+        $(pub(crate) fn $name(fixture: &mut Fixture) -> anyhow::Result<()> {
+            fixture.check(stringify!($name))
+        })*
+    };
+}
+
+projects!(blog certbot database development fleet media monitoring monorepo pipeline sidecar sqlite workers);

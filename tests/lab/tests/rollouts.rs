@@ -1,0 +1,17 @@
+//! Tests rollouts, jobs, drains and autoscaling on a cluster of three hosts with the daemon's default times. Host 2 has the newest engine.
+
+mod changes;
+mod fixture;
+
+use jaco_e2e::{Case, cases};
+
+pub(crate) const CASES: &[Case<fixture::Fixture>] = cases![
+    #[Timed]
+    changes::releases_jobs_autoscaling_and_placeholders,
+    changes::placement_explains_itself_and_a_drain_names_what_stays,
+    changes::no_request_fails_during_changes,
+    changes::two_applies_meet_a_drain_and_a_new_leader,
+    changes::a_power_cut_brings_a_spare_and_keeps_the_start_order,
+    #[Soak]
+    changes::packet_loss_moves_nothing_back_and_forth,
+];

@@ -1,0 +1,71 @@
+//! Forms the cluster that all cases share, and runs the scripts of `tests/rollouts` on it.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use jaco_e2e::Shared;
+use jaco_lab::{Capability, JacodOptions, Lab, LabOptions, need};
+
+use crate::support::cluster::Cluster;
+use crate::support::hosts::upgrade_engine;
+
+const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+pub(crate) struct Fixture {
+    pub(crate) lab: Lab,
+    folders: tempfile::TempDir,
+}
+
+impl Shared for Fixture {
+    fn start() -> anyhow::Result<Self> {
+        need(&[Capability::Docker, Capability::Busybox])?;
+        let lab = Lab::start(LabOptions::default())?;
+        lab.build_web_image()?;
+        upgrade_engine(lab.host(2))?;
+        let cluster = Cluster::form_of(&lab, 3, &JacodOptions::default())?;
+        lab.host(3).jacod().stop()?;
+        lab.host(3).start_jacod(&JacodOptions::default().set("resources", "{gpu: 1}"))?;
+        cluster.settled(&[1, 2, 3])?;
+        Ok(Fixture { lab, folders: tempfile::tempdir()? })
+    }
+
+    fn evidence(&self) -> String {
+        self.lab.host(1).jaco(&["status"]).map(|output| output.stdout).unwrap_or_default()
+    }
+
+    fn clear(&mut self) -> anyhow::Result<()> {
+        self.script(1, "all", "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; for n in 1 2 3; do jaco node uncordon host$n; done")?;
+        self.cluster().settled(&[1, 2, 3])
+    }
+}
+
+impl Fixture {
+    fn cluster(&self) -> Cluster<'_> {
+        Cluster { lab: &self.lab, founded: serde_json::Value::Null }
+    }
+
+    /// Runs a script on a host, in a folder with the deployment's name.
+    pub(crate) fn script(&self, host: usize, deployment: &str, script: &str) -> anyhow::Result<()> {
+        let folder = self.folders.path().join(deployment);
+        std::fs::create_dir_all(&folder)?;
+        let script = format!(
+            "cd '{}'; . '{TESTS}/projects/common.sh'; . '{TESTS}/rollouts/common.sh'; {script}",
+            folder.display()
+        );
+        self.lab
+            .host(host)
+            .run_within(Duration::from_secs(300), &["bash", "-c", &script])?
+            .ok()
+            .map(drop)
+            .context(deployment.to_owned())
+    }
+
+    pub(crate) fn check(&self, name: &str) -> anyhow::Result<()> {
+        self.script(2, name, &format!(". '{TESTS}/rollouts/{name}.sh'"))
+    }
+
+    /// The leader, and another host.
+    pub(crate) fn roles(&self) -> anyhow::Result<(usize, usize)> {
+        self.cluster().leader(&[1, 2, 3]).map(|leader| (leader, leader % 3 + 1))
+    }
+}

@@ -1,0 +1,6 @@
+//! Holds what several suites need.
+
+pub(crate) mod cluster;
+pub(crate) mod hosts;
+pub(crate) mod workload;
+pub(crate) mod writers;

@@ -1,0 +1,43 @@
+//! Runs scripts and projects on hosts, and gives a host the newest engine.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use jaco_e2e::{Project, WEB_IMAGE, announce, eventually};
+use jaco_lab::{Host, NEWEST_PROGRAMS};
+
+/// A project in whose compose file `$` stands for the test image.
+pub(crate) fn project(name: &str, jaco: &str, compose: &str) -> anyhow::Result<Project> {
+    Project::new(
+        &format!("deployment: {name}\n{jaco}"),
+        &compose.replace('$', &format!("image: '{WEB_IMAGE}', pull_policy: never")),
+    )
+}
+
+pub(crate) fn shell(host: &Host, script: &str) -> anyhow::Result<String> {
+    host.run(&["sh", "-ec", script])?.ok().with_context(|| format!("{script} on {}", host.name()))
+}
+
+pub(crate) fn within<T>(seconds: u64, what: &str, mut look: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+    eventually(Duration::from_secs(seconds), what, || look().map_err(|error| format!("{error:#}")))
+}
+
+pub(crate) fn has_newest_engine() -> bool {
+    Path::new(NEWEST_PROGRAMS).exists()
+}
+
+pub(crate) fn engine_version(host: &Host) -> anyhow::Result<String> {
+    host.docker(&["version", "--format", "{{.Server.Version}}"])
+}
+
+/// Gives a host the newest engine. On a day when Debian sid has none, the host keeps its own, and
+/// `network::the_hosts_have_the_oldest_and_the_newest_engine` is skipped to say so.
+pub(crate) fn upgrade_engine(host: &Host) -> anyhow::Result<()> {
+    if has_newest_engine() {
+        let before = engine_version(host)?;
+        host.upgrade_docker()?;
+        announce(&format!("{} has engine {} in place of {before}", host.name(), engine_version(host)?));
+    }
+    Ok(())
+}

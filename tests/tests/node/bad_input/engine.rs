@@ -1,0 +1,173 @@
+//! Tests the daemon with a fake engine that answers nonsense.
+
+use std::io::{Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use anyhow::ensure;
+use jaco_e2e::{Daemon, Project, announce, eventually, web_compose, web_jaco};
+
+use super::Lab;
+
+const VERSION: &str = r#"{"Version":"20.10.24","ApiVersion":"1.41","MinAPIVersion":"1.12"}"#;
+
+fn reply(status: &str, body: &str) -> Vec<u8> {
+    let length = body.len();
+    format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}")
+        .into_bytes()
+}
+
+/// The answer to a request for this path, and whether the connection then stays open in silence.
+type Behaviour = fn(path: &str) -> (Vec<u8>, bool);
+
+/// Gives the right answer to requests for the version, and `rest` to all others.
+fn with_version(path: &str, rest: Vec<u8>) -> (Vec<u8>, bool) {
+    if path.contains("version") {
+        (reply("200 OK", VERSION), false)
+    } else if path.contains("_ping") {
+        (reply("200 OK", "OK"), false)
+    } else {
+        (rest, false)
+    }
+}
+
+const BEHAVIOURS: &[(&str, Behaviour)] = &[
+    ("noise", |_| (vec![0x16, 0x03, 0x01, 0xff, 0x00, 0x80, 0x0a, 0x0d], false)),
+    ("an error", |_| (reply("500 Internal Server Error", "{\"message\":\"out of luck\"}"), false)),
+    ("an error without JSON", |_| (reply("502 Bad Gateway", "<html>no</html>"), false)),
+    ("nothing at all", |_| (Vec::new(), false)),
+    ("silence", |_| (Vec::new(), true)),
+    ("a cut answer", |_| (b"HTTP/1.1 200 OK\r\nContent-Length: 500\r\n\r\n{\"Version\":\"2".to_vec(), false)),
+    ("another kind of JSON", |_| (reply("200 OK", "[1, {\"a\": null}]"), false)),
+    ("an impossible version", |_| {
+        (reply("200 OK", "{\"ApiVersion\":\"999999999999999999999.x\",\"Version\":\"\"}"), false)
+    }),
+    ("a version, then noise", |path| with_version(path, b"\x00\xff\x00\xff".to_vec())),
+    ("a version, then errors", |path| with_version(path, reply("500 Oops", "{}"))),
+    ("a version, then another kind of JSON", |path| with_version(path, reply("200 OK", "{\"x\": [[[]]]}"))),
+    ("a version, then lists of nonsense", |path| {
+        with_version(path, reply("200 OK", "[{\"Id\": 7, \"Names\": {}, \"State\": []}]"))
+    }),
+    ("a version, then lists of nothing", |path| with_version(path, reply("200 OK", "[null, {}, {\"Id\":\"\"}]"))),
+    ("a version, then not found", |path| {
+        with_version(path, reply("404 Not Found", "{\"message\":\"page not found\"}"))
+    }),
+    ("a version, then cut answers", |path| {
+        with_version(path, b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nffffffff\r\n{".to_vec())
+    }),
+];
+
+struct FakeEngine {
+    silent: Arc<AtomicUsize>,
+    requests: Arc<AtomicUsize>,
+    stop: Arc<AtomicBool>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl FakeEngine {
+    fn start(path: &Path, behaviour: Behaviour) -> anyhow::Result<FakeEngine> {
+        let listener = UnixListener::bind(path)?;
+        listener.set_nonblocking(true)?;
+        let count = || Arc::new(AtomicUsize::new(0));
+        let (silent, requests, stop) = (count(), count(), Arc::new(AtomicBool::new(false)));
+        let shared = (Arc::clone(&silent), Arc::clone(&requests), Arc::clone(&stop));
+        let thread = std::thread::spawn(move || {
+            let (silent, requests, stop) = shared;
+            let mut open = Vec::new();
+            while !stop.load(Ordering::Acquire) {
+                let Ok((stream, _)) = listener.accept() else {
+                    jaco_e2e::pause();
+                    continue;
+                };
+                open.extend(answer(stream, behaviour));
+                silent.store(open.len(), Ordering::Relaxed);
+                requests.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        Ok(FakeEngine { silent, requests, stop, thread: Some(thread) })
+    }
+}
+
+/// Answers one request. Then closes the connection, or returns it to be kept open.
+fn answer(mut stream: UnixStream, behaviour: Behaviour) -> Option<UnixStream> {
+    stream.set_nonblocking(false).ok()?;
+    stream.set_read_timeout(Some(Duration::from_millis(500))).ok()?;
+    let mut bytes = [0; 8192];
+    let length = stream.read(&mut bytes).ok()?;
+    let head = String::from_utf8_lossy(bytes.get(..length).unwrap_or_default()).into_owned();
+    let path = head.split(' ').nth(1).unwrap_or_default();
+    let (answer, keep) = behaviour(path);
+    let _ = stream.write_all(&answer);
+    keep.then_some(stream)
+}
+
+impl Drop for FakeEngine {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Release);
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Runs one daemon for each behaviour, all at once, as each waits for some time between its attempts.
+pub(crate) fn an_engine_that_answers_nonsense_is_reported_and_survived(lab: &mut Lab) -> anyhow::Result<()> {
+    let results: Vec<(&str, anyhow::Result<String>)> = std::thread::scope(|scope| {
+        let threads: Vec<_> =
+            BEHAVIOURS.iter().map(|(name, behaviour)| (*name, scope.spawn(move || try_engine(*behaviour)))).collect();
+        let panicked = |_| Err(anyhow::anyhow!("it panicked"));
+        threads.into_iter().map(|(name, thread)| (name, thread.join().unwrap_or_else(panicked))).collect()
+    });
+    let mut failed = Vec::new();
+    for (name, result) in results {
+        match result {
+            Ok(reported) => announce(&format!("  {name}: {reported}")),
+            Err(error) => {
+                failed.push(name);
+                lab.evidence += &format!("an engine that says {name}: {error:#}\n");
+            }
+        }
+    }
+    ensure!(failed.is_empty(), "engines that say {failed:?}");
+    Ok(())
+}
+
+fn try_engine(behaviour: Behaviour) -> anyhow::Result<String> {
+    let folder = tempfile::tempdir()?;
+    let socket = folder.path().join("docker.sock");
+    let engine = FakeEngine::start(&socket, behaviour)?;
+    let mut daemon = Daemon::start_cluster(&socket)?;
+    survive(&engine, &mut daemon).map_err(|error| error.context(daemon.log_tail(30)))
+}
+
+/// Checks that the daemon survives this engine. Returns what the node's status reports about it.
+fn survive(engine: &FakeEngine, daemon: &mut Daemon) -> anyhow::Result<String> {
+    let cli = daemon.cli();
+    let project = Project::new(&web_jaco("nonsense", 2), &web_compose("one"))?;
+    cli.run(&["apply", &project.jaco()])?;
+    // The daemon has made a few attempts, or is still waiting for a silent engine.
+    eventually(Duration::from_secs(60), "the daemon tries the engine", || {
+        let requests = engine.requests.load(Ordering::Relaxed);
+        if requests >= 3 || engine.silent.load(Ordering::Relaxed) > 0 {
+            Ok(())
+        } else {
+            Err(format!("asked {requests} times"))
+        }
+    })?;
+    ensure!(daemon.is_running(), "the daemon ended");
+    let status = cli.json(&["status", "nonsense"])?;
+    ensure!(status["deployments"][0]["status"] == "pending", "{status}");
+    let reported = eventually(Duration::from_secs(40), "the node tells what is wrong with its engine", || {
+        let node = cli.json(&["node", "status"]).map_err(|error| error.to_string())?;
+        node["status_details"]["docker"].as_str().map(str::to_owned).ok_or_else(|| node.to_string())
+    })?;
+    cli.run(&["delete", "nonsense"])?;
+    let took = daemon.stop()?;
+    ensure!(took < Duration::from_secs(12), "a stop took {took:?}");
+    ensure!(!daemon.log().contains("panicked"), "a panic");
+    Ok(reported)
+}
