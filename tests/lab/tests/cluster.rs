@@ -2,7 +2,6 @@
 //!
 //! Times that have a limit are printed, so that a run shows how close they were.
 
-mod abuse;
 mod affinity;
 mod backups;
 mod certificates;
@@ -19,13 +18,11 @@ mod leaving;
 mod links;
 mod losses;
 mod partition;
-mod privileges;
 mod recovery;
-mod remote;
 mod upgrade;
 
 use jaco_e2e::{Case, Shared, cases};
-use jaco_lab::{Capabilities, Capability, DataDisk, Lab, LabOptions, need};
+use jaco_lab::{Capabilities, Capability, DataDisk, Host, Lab, LabOptions, need};
 
 use crate::support::cluster::{Cluster, erase};
 
@@ -38,6 +35,8 @@ const DATA_DISK_MIB: u32 = 512;
 /// Hosts with engines and the web image. Every case begins without a cluster on them.
 pub(crate) struct Rig {
     lab: Lab,
+    /// The length of each host's daemon log after the last case, in the order of the hosts.
+    logged: Vec<usize>,
 }
 
 impl Rig {
@@ -50,6 +49,13 @@ impl Rig {
     pub(crate) fn cluster(&self, nodes: usize) -> anyhow::Result<Cluster<'_>> {
         Cluster::form(&self.lab, nodes)
     }
+
+    /// Whether a daemon has run on the host since the last case, or a command has written its data directory.
+    fn was_used(&self, host: &Host) -> anyhow::Result<bool> {
+        let has_logged = host.jacod().logs().len() != self.logged[host.number() - 1];
+        let has_data = std::fs::read_dir(host.path("/var/lib/jaco")?)?.next().is_some();
+        Ok(host.jacod().is_running() || has_logged || has_data)
+    }
 }
 
 impl Shared for Rig {
@@ -57,9 +63,9 @@ impl Shared for Rig {
         need(&[Capability::Docker, Capability::Busybox])?;
         let limited = Capabilities::detect().missing(Capability::Ext4).is_none();
         let data_disk = if limited { DataDisk::Ext4 { mib: DATA_DISK_MIB } } else { DataDisk::Folder };
-        let rig = Rig { lab: Lab::start(LabOptions { hosts: HOSTS, data_disk, ..LabOptions::default() })? };
-        rig.lab.build_web_image()?;
-        Ok(rig)
+        let lab = Lab::start(LabOptions { hosts: HOSTS, data_disk, ..LabOptions::default() })?;
+        lab.build_web_image()?;
+        Ok(Rig { lab, logged: vec![0; HOSTS] })
     }
 
     fn evidence(&self) -> String {
@@ -73,14 +79,15 @@ impl Shared for Rig {
             if !host.is_running() {
                 host.boot()?;
             }
-            erase(host)
-        })
+            if self.was_used(host)? { erase(host) } else { Ok(()) }
+        })?;
+        self.logged = self.lab.hosts().iter().map(|host| host.jacod().logs().len()).collect();
+        Ok(())
     }
 }
 
 pub(crate) const CASES: &[Case<Rig>] = cases![
     forming::three_hosts_become_one_cluster,
-    forming::a_follower_serves_every_command,
     #[Timed]
     failover::replicas_of_a_killed_host_run_elsewhere,
     #[Timed]
@@ -133,12 +140,5 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     upgrade::a_cluster_from_before_the_mesh_gets_it,
     #[Timed]
     debugging::a_bundle_shows_every_node_and_no_secret,
-    abuse::garbage_and_slow_clients_harm_nobody,
-    #[Timed]
-    abuse::ten_thousand_connections_harm_nobody,
-    abuse::a_request_that_is_too_large_is_refused,
-    remote::a_context_works_from_outside,
-    remote::a_revoked_token_is_refused_everywhere,
-    privileges::a_deployer_gets_no_access_to_the_host,
     backups::a_backup_becomes_a_new_cluster,
 ];

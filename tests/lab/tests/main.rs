@@ -1,6 +1,7 @@
 //! Runs the suites that test the real programs on several hosts. Each suite starts a lab of its own.
 
 mod cluster;
+mod commands;
 mod harness;
 mod https;
 mod network;
@@ -17,13 +18,15 @@ fn main() -> ExitCode {
     if std::env::args().any(|argument| argument == harness::OWNER) {
         return harness::own();
     }
+    // The longest come first, as `tests/run` starts them in this order whenever a lane is free.
     Run::main(|run| {
-        run.suite("harness", harness::CASES);
         run.suite("cluster", cluster::CASES);
-        run.suite("network", network::CASES);
-        run.suite("https", https::CASES);
         run.suite("projects", projects::CASES);
+        run.suite("network", network::CASES);
         run.suite("rollouts", rollouts::CASES);
+        run.suite("https", https::CASES);
+        run.suite("commands", commands::CASES);
+        run.suite("harness", harness::CASES);
         run.suite("soak", soak::CASES);
     })
 }

@@ -7,8 +7,8 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{announce, eventually, program};
 use jaco_lab::{Lab, Output};
 
-use super::Rig;
-use crate::support::cluster::{Cluster, refusal};
+use super::fixture::{CLUSTER_NAME, CONTEXT_FILE, Fixture};
+use crate::support::cluster::refusal;
 
 /// A revoked token is refused everywhere within this time.
 const REVOKED: Duration = Duration::from_secs(5);
@@ -50,21 +50,17 @@ impl<'a> Outside<'a> {
 }
 
 /// Init writes a context. When it is imported on another machine, every command works there.
-pub(crate) fn a_context_works_from_outside(rig: &mut Rig) -> anyhow::Result<()> {
-    let lab = rig.lab();
-    let cluster = Cluster::found(lab, &["--context-file", "/run/context.yaml", "--name", "far"])?;
-    cluster.add(2, 1)?;
-    cluster.add(3, 1)?;
-    cluster.settled(&[1, 2, 3])?;
+pub(crate) fn a_context_works_from_outside(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let lab = &fixture.lab;
     let outside = Outside::new(lab)?;
     let file = outside.home.path().join("context.yaml");
-    let written = lab.host(1).path("/run/context.yaml")?;
+    let written = lab.host(1).path(CONTEXT_FILE)?;
     std::fs::copy(&written, &file)?;
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&written)?) & 0o777;
     ensure!(mode == 0o600, "the context, which holds a key, has mode {mode:o}");
     outside.jaco(&["context", "import", &file.display().to_string()])?.ok()?;
     let contexts = outside.jaco(&["context", "list"])?.ok()?;
-    ensure!(contexts.contains("far"), "{contexts}");
+    ensure!(contexts.contains(CLUSTER_NAME), "{contexts}");
 
     let project = crate::support::workload::idle_project("remote")?;
     for arguments in [
@@ -78,7 +74,7 @@ pub(crate) fn a_context_works_from_outside(rig: &mut Rig) -> anyhow::Result<()> 
         &["audit"],
         &["delete", "remote"],
     ] {
-        let mut all = vec!["--context", "far", "-o", "json"];
+        let mut all = vec!["--context", CLUSTER_NAME, "-o", "json"];
         all.extend(arguments);
         outside.jaco(&all)?.ok().with_context(|| format!("jaco {} from outside", arguments.join(" ")))?;
     }
@@ -89,9 +85,9 @@ pub(crate) fn a_context_works_from_outside(rig: &mut Rig) -> anyhow::Result<()> 
 }
 
 /// The first operator's token works on every node. Another operator's token is refused on every node soon after it was revoked.
-pub(crate) fn a_revoked_token_is_refused_everywhere(rig: &mut Rig) -> anyhow::Result<()> {
-    let lab = rig.lab();
-    let cluster = rig.cluster(3)?;
+pub(crate) fn a_revoked_token_is_refused_everywhere(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let lab = &fixture.lab;
+    let cluster = fixture.cluster();
     let outside = Outside::new(lab)?;
     let fingerprint = cluster.founded["ca_fingerprint"].as_str().context("no fingerprint")?.to_owned();
     let operator = cluster.founded["operator_token"].as_str().context("no operator token")?.to_owned();

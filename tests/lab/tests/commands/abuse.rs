@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use jaco_e2e::{Project, announce, pause};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use super::Rig;
+use super::fixture::Fixture;
 use crate::support::cluster::{Cluster, DOWN_AFTER, refused};
 use crate::support::workload::{apply, idle_project};
 
@@ -59,8 +59,8 @@ fn is_closed(address: SocketAddr, text: &[u8], slowly: bool) -> anyhow::Result<D
 }
 
 /// Clients send noise, another protocol, nothing at all, half a handshake, or a handshake a byte at a time.
-pub(crate) fn garbage_and_slow_clients_harm_nobody(rig: &mut Rig) -> anyhow::Result<()> {
-    let cluster = rig.cluster(3)?;
+pub(crate) fn garbage_and_slow_clients_harm_nobody(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let cluster = fixture.cluster();
     let leader = cluster.leader(&[1, 2, 3])?;
     let target = cluster.host(leader).address();
     let noise: Vec<u8> = (0..20_000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect();
@@ -80,7 +80,7 @@ pub(crate) fn garbage_and_slow_clients_harm_nobody(rig: &mut Rig) -> anyhow::Res
         ("half a request", b"GET / HTTP/1.1\r\nHost: w".to_vec(), false),
         ("a slow request", b"GET / HTTP/1.1\r\nHost: ".iter().copied().chain([b'x'; 200]).collect(), true),
     ];
-    let longest = rig.lab().network().inside(|| {
+    let longest = fixture.lab.network().inside(|| {
         std::thread::scope(|scope| {
             let mut waits = Vec::new();
             let clients_of = |port: u16| if port == INGRESS { &ingress_clients[..] } else { &clients[..] };
@@ -103,16 +103,16 @@ pub(crate) fn garbage_and_slow_clients_harm_nobody(rig: &mut Rig) -> anyhow::Res
 }
 
 /// Opens ten thousand connections to each port of the leader, and holds them for longer than a node may be silent.
-pub(crate) fn ten_thousand_connections_harm_nobody(rig: &mut Rig) -> anyhow::Result<()> {
+pub(crate) fn ten_thousand_connections_harm_nobody(fixture: &mut Fixture) -> anyhow::Result<()> {
     const CONNECTIONS: usize = 10_000;
-    let cluster = rig.cluster(3)?;
+    let cluster = fixture.cluster();
     let leader = cluster.leader(&[1, 2, 3])?;
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum.map_or(Some(65_536), |maximum| Some(maximum.min(65_536)));
     setrlimit(Resource::Nofile, Rlimit { ..limit }).context("the limit of open files")?;
     for port in PORTS {
         let address = SocketAddr::from((cluster.host(leader).address(), port));
-        let held = rig.lab().network().inside(|| flood(address, CONNECTIONS))?;
+        let held = fixture.lab.network().inside(|| flood(address, CONNECTIONS))?;
         announce(&format!("{} connections of {CONNECTIONS} were made to port {port}", held.len()));
         let end = Instant::now() + DOWN_AFTER + Duration::from_secs(2);
         while Instant::now() < end {
@@ -149,8 +149,8 @@ fn flood(address: SocketAddr, count: usize) -> Vec<TcpStream> {
 }
 
 /// An apply that is larger than any transaction is refused by name, on a follower's socket and over TLS, and leaves no trace.
-pub(crate) fn a_request_that_is_too_large_is_refused(rig: &mut Rig) -> anyhow::Result<()> {
-    let cluster = rig.cluster(3)?;
+pub(crate) fn a_request_that_is_too_large_is_refused(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let cluster = fixture.cluster();
     let leader = cluster.leader(&[1, 2, 3])?;
     let follower = cluster.host(leader % 3 + 1);
     let server = format!("{}:7000", cluster.host(leader).address());

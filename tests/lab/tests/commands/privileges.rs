@@ -3,12 +3,12 @@
 use anyhow::Context;
 use jaco_e2e::Project;
 
-use super::Rig;
+use super::fixture::Fixture;
 use crate::support::cluster::refusal;
 
 /// Settings that reach the host are refused by name. A harmless bind mount is accepted.
-pub(crate) fn a_deployer_gets_no_access_to_the_host(rig: &mut Rig) -> anyhow::Result<()> {
-    let cluster = rig.cluster(1)?;
+pub(crate) fn a_deployer_gets_no_access_to_the_host(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let cluster = fixture.cluster();
     let host = cluster.host(1);
     let fingerprint = cluster.founded["ca_fingerprint"].as_str().context("no fingerprint")?.to_owned();
     let issued = host.jaco_json(&["token", "issue", "--name", "ci", "--role", "deployer"])?;

@@ -1,0 +1,21 @@
+//! Tests commands, rights and bad clients. None of these cases breaks anything, so they share one cluster of three hosts.
+
+mod abuse;
+mod fixture;
+mod follower;
+mod privileges;
+mod remote;
+
+use jaco_e2e::{Case, cases};
+
+pub(crate) const CASES: &[Case<fixture::Fixture>] = cases![
+    follower::a_follower_serves_every_command,
+    remote::a_context_works_from_outside,
+    #[Timed]
+    remote::a_revoked_token_is_refused_everywhere,
+    privileges::a_deployer_gets_no_access_to_the_host,
+    abuse::a_request_that_is_too_large_is_refused,
+    abuse::garbage_and_slow_clients_harm_nobody,
+    #[Timed]
+    abuse::ten_thousand_connections_harm_nobody,
+];
