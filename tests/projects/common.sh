@@ -19,17 +19,32 @@ refuses() {
     ! output=$("${@:2}" 2>&1) && [[ $output == *$1* ]] || { echo "${*:2} did not refuse with $1: $output" >&2; return 1; }
 }
 
+# exits CODE PATTERN COMMAND…
+exits() {
+    local output code=0
+    output=$("${@:3}" 2>&1) || code=$?
+    [[ $code == "$1" && $output == *$2* ]] || { echo "${*:3} ended with $code, not with $1 and $2: $output" >&2; return 1; }
+}
+
+# lacks PATTERN COMMAND…: the command succeeds, and does not print the pattern.
+lacks() {
+    local output
+    output=$("${@:2}" 2>&1) && [[ $output != *$1* ]] || { echo "${*:2} failed, or said $1: $output" >&2; return 1; }
+}
+
 soon() {
-    local end=$((SECONDS + 60))
+    local end=$((SECONDS + 40))
     until "$@" 2>/dev/null; do ((SECONDS < end)) || { "$@"; return; }; sleep 0.2; done
 }
 
-# five_applies FILE SERVICE PATH DATA_SERVICE DATA_PATH
+# applies FILE SERVICE PATH DATA_SERVICE DATA_PATH
 # An edit of FILE must arrive at PATH. What was written to DATA_PATH must stay while ROUND replaces its container.
-five_applies() {
+applies() {
     inside "$4" "echo precious >$5"
     echo "soon says precious inside $4 'cat $5'" >.has-data.sh
-    for round in 1 2 3 4 5; do
+    local rounds=2
+    [ -z "${JACO_SOAK:-}" ] || rounds=5
+    for round in $(seq $rounds); do
         echo "edit $round" >>"$1"
         echo "ROUND=$round" >>.env
         apply

@@ -7,10 +7,3 @@ settings() { printf '%s\n' "deployment: $name" "$@" >jaco.yaml; }
 visit() { curl -fsS -m 40 -H "Host: $name.test" localhost/cgi-bin/show; }
 prints() { [ "$("${@:2}")" = "$1" ] || { echo "${*:2} did not print $1: $("${@:2}")" >&2; return 1; }; }
 is_active() { prints "$name active" jaco status "$name" -q; }
-
-# exits CODE PATTERN COMMAND…
-exits() {
-    local output code=0
-    output=$("${@:3}" 2>&1) || code=$?
-    [[ $code == "$1" && $output == *$2* ]] || { echo "${*:3} ended with $code, not with $1 and $2: $output" >&2; return 1; }
-}

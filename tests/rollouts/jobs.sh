@@ -1,7 +1,6 @@
 release() { web "environment: {VALUE: '$1'}, volumes: ['data:/data'], deploy: {update_config: {monitor: 1s}}" 'volumes: {data: {}}'; }
 settings 'jobs:' \
     "- {name: migrate, service: web, pre_deploy: true, command: [sh, -c, 'env | grep VALUE >>/data/log; cat /data/log; ! env | grep -q =bad']}" \
-    "- {name: tick, service: web, schedule: '* * * * *', time_zone: Asia/Tokyo, command: [cat, /www/index.html], history: 1}" \
     "- {name: hang, service: web, command: [sh, -c, 'echo begun; sleep 600'], deadline: 8s}"
 release one
 says 'migrate | VALUE=one' apply
@@ -20,5 +19,3 @@ exits 9 'begun*job_failed*deadline' jaco job run "$name/hang"
 soon says stopped jaco get replica "$name-hang-1" -o json
 jaco job run "$name/hang" --no-wait
 exits 7 'runs already' jaco job run "$name/hang"
-soon says 'SUCCEEDED*schedule' jaco job list "$name/tick" || soon says 'SUCCEEDED*schedule' jaco job list "$name/tick"
-soon says 'hello from jaco' jaco job logs "$name/tick"

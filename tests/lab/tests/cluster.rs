@@ -130,6 +130,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     links::a_node_moves_to_another_address,
     #[Timed]
     clocks::a_clock_that_jumps_moves_nothing,
+    clocks::a_job_runs_when_the_clock_reaches_its_time,
     certificates::certificates_are_renewed_under_writes,
     certificates::a_node_with_old_state_removes_no_other,
     certificates::the_authority_is_replaced_under_writes,

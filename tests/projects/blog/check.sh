@@ -10,14 +10,14 @@ inside app 'test -e /tmp/started && echo mine >/themes/dark.css && echo mine >/e
 echo new | tee themes/dark.css themes/light.css settings.json
 says 'keeps what it has changed: ./settings.json, ./themes/dark.css' apply
 says 'mine?new?mine' inside app 'cat /themes/dark.css /themes/light.css /etc/settings.json /uploads/stopped'
-five_applies nginx.conf proxy /etc/nginx/nginx.conf app /uploads/photo
+applies nginx.conf proxy /etc/nginx/nginx.conf app /uploads/photo
 test "$(inside app 'cat /uploads/log')" = migrated
 
 says 'precious?typed' jaco run -i blog/app sh -c 'wget -qO- proxy:8080 && cat /uploads/photo -' <<<typed
-jaco run blog/migrate sh -c 'exit 7' || test $? = 7
+exits 7 '' jaco run blog/migrate sh -c 'exit 7'
 jaco cp themes blog/proxy:/tmp; jaco cp blog/proxy:/tmp/themes copied; diff -r themes copied
 jaco cp themes/. blog/app:/www; jaco cp blog/app:/www/. copied; test -e copied/index.html; inside app 'test -e /www/dark.css'
-jaco cp nginx.conf blog/app:/tmp/renamed; says 'edit 5' inside app 'cat /tmp/renamed'
+jaco cp nginx.conf blog/app:/tmp/renamed; says "edit $round" inside app 'cat /tmp/renamed'
 timeout 60 jaco port-forward blog/proxy 18080:8080 >/dev/null 2>&1 &
 soon says 'hello from jaco' curl -sS --noproxy '*' 127.0.0.1:18080
 kill $!

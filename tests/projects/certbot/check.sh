@@ -1,3 +1,3 @@
 apply
-five_applies conf.d/site.conf proxy /conf.d/site.conf certbot /etc/letsencrypt/live/key
+applies conf.d/site.conf proxy /conf.d/site.conf certbot /etc/letsencrypt/live/key
 says precious inside proxy 'cat /certs/key'

@@ -6,7 +6,7 @@ docker rm --force local
 apply --copy-data data
 says 'old?999 700' inside db 'cat /data/table; stat -c "%u %a" /data'
 refuses 'in use already' apply --copy-data data
-five_applies init.sql db /init.sql db /data/table
+applies init.sql db /init.sql db /data/table
 
 mkfifo pipe; refuses 'no regular file' jaco volume backup database/data pipe
 says 'services stopped' jaco volume backup database/data saved.tar.gz

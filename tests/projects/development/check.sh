@@ -1,5 +1,5 @@
 touch debug.log
 apply
 inside app 'test ! -e /app/debug.log && test ! -e /app/.git'
-five_applies index.js app /app/index.js app /app/node_modules/left-pad
+applies index.js app /app/index.js app /app/node_modules/left-pad
 refuses 'without a name' jaco volume move development/. "$(printf 'host%s\n' 1 2 | grep -vm1 "$(replicas app host)")"

@@ -23,7 +23,7 @@ test "$(replicas agent container_id)" = "$agents"; test "$(replicas api containe
 refuses 'fleet uses the secret' jaco secret remove token
 head -c 400K /dev/zero | refuses request_too_large jaco secret set large
 jaco cluster rotate-key
-five_applies site.conf api /etc/site.conf store /data/file
+applies site.conf api /etc/site.conf store /data/file
 
 as() { XDG_CONFIG_HOME=$PWD/$1 jaco "${@:2}"; }
 for role in viewer deployer; do

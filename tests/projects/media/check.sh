@@ -1,5 +1,5 @@
 refuses '/run/library does not exist on host1,host2,host3' apply
 mkdir /run/library
 apply
-five_applies server.xml server /server.xml server /library/film
+applies server.xml server /server.xml server /library/film
 says precious cat /run/library/film

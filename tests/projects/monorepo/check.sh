@@ -1,4 +1,4 @@
 mkdir -p ../shared/schema; echo 1 >../shared/schema/v1
 mkdir .git; refuses --allow-outside apply; rmdir .git
 apply
-five_applies ../shared/schema/v1 api /schema/v1 cache /state/dump
+applies ../shared/schema/v1 api /schema/v1 cache /state/dump

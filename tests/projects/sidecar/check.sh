@@ -1,2 +1,2 @@
 apply
-five_applies tunnel.conf app /tunnel.conf app /downloads/file
+applies tunnel.conf app /tunnel.conf app /downloads/file

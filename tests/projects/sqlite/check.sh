@@ -1,5 +1,5 @@
 refuses './app.db: it does not exist' apply
 touch app.db
 apply
-five_applies app.toml app /app.toml app /app.db
+applies app.toml app /app.toml app /app.db
 refuses 'keeps data in a project file' jaco stop sqlite

@@ -1,3 +1,3 @@
 install -d -o 1000 -m 700 queue
 apply
-five_applies work.sh worker /work.sh queue /queue/job
+applies work.sh worker /work.sh queue /queue/job

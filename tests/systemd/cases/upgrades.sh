@@ -17,7 +17,7 @@ a_refused_upgrade_touches_nothing() {
     # A disk with room for the installed programs, and not for the new ones.
     says 'No space left*nothing was changed*jaco?jacod' on 3 unshare --mount sh -ec "mkdir -p /full; mount -t tmpfs -o size=1m full /full
         touch /full/jaco /full/jacod; mount --bind /usr/local/bin/jacod /full/jacod
-        ! jaco self-upgrade --prefix /full --url $releases/next; ls -A /full"
+        if jaco self-upgrade --prefix /full --url $releases/next; then exit 1; fi; ls -A /full"
     prints "$before" installed_files 3
 }
 

@@ -1,6 +1,6 @@
 //! Tests a node whose wall clock jumps.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, ensure};
 use jaco_e2e::announce;
@@ -9,7 +9,8 @@ use serde_json::Value;
 
 use super::Rig;
 use crate::support::cluster::{Cluster, condition_becomes, options};
-use crate::support::workload::{deploy, placement};
+use crate::support::hosts::{project, within};
+use crate::support::workload::{apply, deploy, placement};
 use crate::support::writers::{time_passes, while_writing};
 
 /// The longest time that a jump may delay writes.
@@ -50,6 +51,34 @@ pub(crate) fn a_clock_that_jumps_moves_nothing(rig: &mut Rig) -> anyhow::Result<
     let gap = report.longest_gap();
     ensure!(gap <= BAR, "no write was accepted for {gap:.2?}");
     times_go_on(&witness.jaco_json(&["audit", "--since", "2h"])?)
+}
+
+/// The job is due at nine in Tokyo, which is midnight in UTC. The daemon's clock shows noon, and is then set to just before that time.
+pub(crate) fn a_job_runs_when_the_clock_reaches_its_time(rig: &mut Rig) -> anyhow::Result<()> {
+    const DAY: i64 = 86_400;
+    need(&[Capability::Faketime])?;
+    let cluster = Cluster::form_of(rig.lab(), 1, &options().with_own_clock())?;
+    let host = cluster.host(1);
+    let now = || anyhow::Ok(i64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_secs())?);
+    let due = (now()? / DAY + 2) * DAY;
+    host.shift_clock(due - DAY / 2 - now()?)?;
+    let jobs = "jobs: [{name: tick, service: web, schedule: '0 9 * * *', time_zone: Asia/Tokyo, history: 1, \
+                command: [cat, /www/index.html]}]";
+    apply(host, &project("daily", jobs, "services: {web: {$}}")?)?;
+    let runs = || host.jaco(&["job", "list", "daily/tick"])?.ok();
+    ensure!(!runs()?.contains("SUCCEEDED"), "it has run before its time: {}", runs()?);
+
+    host.shift_clock(due - 2 - now()?)?;
+    // The scheduler sleeps by a clock that is not shifted. A change wakes it, and it then waits the last seconds by itself.
+    host.jaco(&["node", "label", "host1", "woken=yes"])?.ok()?;
+    within(40, "the job has run", || {
+        let runs = runs()?;
+        ensure!(runs.lines().any(|run| run.contains("SUCCEEDED") && run.contains("schedule")), "{runs}");
+        Ok(())
+    })?;
+    let output = host.jaco(&["job", "logs", "daily/tick"])?.ok()?;
+    ensure!(output.contains("hello from jaco"), "{output}");
+    Ok(())
 }
 
 /// The times of the audit log never go back, and never jump.

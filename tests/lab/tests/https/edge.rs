@@ -36,7 +36,9 @@ pub(crate) fn a_protected_route_survives_a_new_data_key_and_a_restart_without_ma
     is_protected()?;
     let in_clear = shell(
         host,
-        &format!("cd /var/lib/jaco; grep -rlF -e '{HASH}' -e hunter2 -e 'PRIVATE KEY' --exclude-dir node . || true"),
+        &format!(
+            "cd /var/lib/jaco; grep -rlF -e '{HASH}' -e hunter2 -e 'PRIVATE KEY' --exclude-dir node . || [ $? = 1 ]"
+        ),
     )?;
     ensure!(in_clear.is_empty(), "{in_clear}");
     [host, first, second].iter().try_for_each(|host| host.jacod().stop().map(drop))?;

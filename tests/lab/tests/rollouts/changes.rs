@@ -77,7 +77,7 @@ pub(crate) fn a_power_cut_brings_a_spare_and_keeps_the_start_order(fixture: &mut
     let spared = fixture.script(
         leader,
         "cut",
-        "soon says cut-web jaco audit --type spare_started; refuses '' says cut-worker jaco audit --type spare_started",
+        "soon says cut-web jaco audit --type spare_started; lacks cut-worker jaco audit --type spare_started",
     );
     host.boot()?;
     host.start_jacod(&JacodOptions::default())?;
