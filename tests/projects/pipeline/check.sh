@@ -1,5 +1,11 @@
 apply
 applies rules.txt report /spool/rules report /spool/report
-refuses 'no more attempts' apply -e NEEDED=99
-test "$(inside report 'wc -l </spool/tries')" = 6
+# In an update the first failure aborts the rollout.
+exits 9 'exit code 1*active again' apply -e NEEDED=99
 apply
+
+# A first revision has no way back, so the job gets its three tries.
+mkdir hopeless; cp compose.yml rules.txt hopeless
+refuses 'no more attempts' apply hopeless -e NEEDED=99
+says 'tries: 3.' jaco run hopeless/extract sh -c 'echo "tries: $(wc -l </spool/tries)."'
+jaco delete hopeless --wait
