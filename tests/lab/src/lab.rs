@@ -9,6 +9,7 @@ use jaco_e2e::{WEB_IMAGE, WEB_IMAGE_CHANGES, announce, pack_web_image};
 
 use crate::agent::{Answer, Request, sweep};
 use crate::host::{Host, read_answer};
+use crate::namespace::call;
 use crate::network::Network;
 use crate::options::{LabOptions, lab_name};
 use crate::process::{PidRecord, wait_child};
@@ -181,6 +182,13 @@ impl Lab {
         let folder = tempfile::tempdir()?;
         let tar = pack_web_image(folder.path())?;
         self.each(|host| host.import_image(&tar, WEB_IMAGE, WEB_IMAGE_CHANGES))
+    }
+
+    /// Loads the images of Postgres, Redis, nginx and Python on every engine; `tests/images/README.md` describes them. The first call on a
+    /// machine makes them from Debian's packages, which takes a minute or two.
+    pub fn load_real_images(&self) -> anyhow::Result<()> {
+        let archive = call(concat!(env!("CARGO_MANIFEST_DIR"), "/../images/make"), &[])?;
+        self.each(|host| host.docker(&["load", "--quiet", "--input", archive.trim()]).map(drop))
     }
 
     /// Text that helps to understand a failure: which hosts run, the end of each daemon's log, the rules of the switch.

@@ -5,6 +5,7 @@ mod commands;
 mod harness;
 mod https;
 mod network;
+mod programs;
 mod projects;
 mod rollouts;
 mod soak;
@@ -24,6 +25,7 @@ fn main() -> ExitCode {
         run.suite("projects", projects::CASES);
         run.suite("network", network::CASES);
         run.suite("rollouts", rollouts::CASES);
+        run.suite("programs", programs::CASES);
         run.suite("https", https::CASES);
         run.suite("commands", commands::CASES);
         run.suite("harness", harness::CASES);

@@ -1,0 +1,1 @@
+CREATE TABLE orders (number integer PRIMARY KEY, item text NOT NULL);
