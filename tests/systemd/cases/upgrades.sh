@@ -105,21 +105,6 @@ packages_that_upgrade_at_once_take_turns() {
     installed=later
 }
 
-# The programs of the last release are built from its commit, once.
-build_last_release() {
-    local commit source=$PWD/target/releases/source
-    read -r last commit < <(tail -n 1 "$here/releases")
-    if [ ! -e "target/releases/$last/jacod" ]; then
-        rm -rf "$source"
-        mkdir -p "$source" "target/releases/$last"
-        git archive "$commit" | tar -C "$source" -x
-        (cd "$source" && cargo build --locked --quiet -p jacod -p jaco --target-dir ../build)
-        make -s -C "$source" install DESTDIR="$PWD/target/releases/$last/root" PROGRAMS=../build/debug
-        strip "target/releases/$last"/root/usr/local/bin/*
-        ln -s root/usr/local/bin/jacod "target/releases/$last/jacod"
-    fi
-}
-
 there_and_back() {
     local host
     exits 9 "$last runs again" on 3 /shared/built/jaco self-upgrade --prefix /usr/local/bin --url $releases/this-short-lived
@@ -130,13 +115,14 @@ there_and_back() {
 }
 
 the_last_release_is_upgraded_and_comes_back() {
-    local host last
-    build_last_release
+    local host last programs
+    programs=$(tests/released/build)
+    last=${programs##*/}
     release this-short-lived "$VERSION" "$FEATURE_LEVEL" tar '(sleep 4; kill -9 $$) & :'
     for host in 1 2 3; do power_cut $host && rm -rf "$work/node$host"; done
     for host in 1 2 3; do
         new_host $host "$([ $host = 1 ] && echo bookworm || echo trixie)"
-        tar -C "target/releases/$last/root" -c . | on $host tar -C / -x --no-overwrite-dir
+        tar -C "$programs/root" -c . | on $host tar -C / -x --no-overwrite-dir
         on $host sh -ec 'systemd-sysusers 2>/dev/null; systemctl daemon-reload; systemctl start jaco'
         give_key $host
     done
