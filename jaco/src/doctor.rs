@@ -7,6 +7,7 @@ mod engine;
 mod evaluate;
 mod facts;
 mod gather;
+mod installation;
 mod listeners;
 mod mesh;
 mod pool;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::facts::{AppArmor, Cgroup, Clock, Config, Engine, Facts, Holder, Listener, LiveRestore, Port, Space, Sync};
-use super::pool;
 use super::report::{Check, Severity};
+use super::{installation, pool};
 use crate::text::bytes;
 
 /// The oldest engine API that the runtime supports: that of engine 20.10.
@@ -28,6 +28,7 @@ pub fn evaluate(facts: &Facts) -> Vec<Check> {
     checks.extend([apparmor(facts.apparmor), cgroup(facts.cgroup), pool::check(&facts.addresses, &facts.config)]);
     checks.extend(facts.ports.iter().map(|listed| port(listed, &facts.config)));
     checks.extend([sync(&facts.sync), clock(facts.clock), space(&facts.space), tun(facts.tun), nft(facts.nft)]);
+    checks.extend(installation::checks(&facts.installation));
     checks
 }
 

@@ -21,6 +21,19 @@ pub struct Facts {
     pub tun: bool,
     /// Whether `nft` is there.
     pub nft: bool,
+    pub installation: Installation,
+}
+
+/// Which of the parts that a package installs are there.
+#[derive(Debug, Clone)]
+pub struct Installation {
+    /// Whether `jacod` is beside this program or in the search path.
+    pub has_daemon: bool,
+    /// Whether systemd runs this machine.
+    pub has_systemd: bool,
+    pub missing_units: Vec<&'static str>,
+    /// Whether the user exists as whom the units run the daemon.
+    pub has_user: bool,
 }
 
 /// The state of the container engine.

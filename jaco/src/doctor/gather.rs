@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::process::Command;
 
-use super::facts::{Addresses, AppArmor, Cgroup, Clock, Config, Facts, Space, Sync};
+use super::facts::{Addresses, AppArmor, Cgroup, Clock, Config, Facts, Installation, Space, Sync};
 use super::listeners::holders;
 use super::routes::routes;
 use super::{config, engine};
@@ -22,6 +22,21 @@ const SYNC_LIMIT: Duration = Duration::from_secs(3);
 
 /// A record of the daemon's log is about this long, bytes.
 const RECORD: usize = 1024;
+
+/// The units that a package installs.
+const UNITS: [&str; 8] = [
+    "jaco-guard.service",
+    "jaco-guard.socket",
+    "jaco-network.service",
+    "jaco-network.socket",
+    "jaco-upgrade.service",
+    "jaco-upgrade.socket",
+    "jaco.service",
+    "jaco.socket",
+];
+
+/// The directories in which an operator, the tarball and the packages put units.
+const UNIT_DIRECTORIES: [&str; 3] = ["/etc/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system"];
 
 /// The paths that are checked.
 #[derive(Debug, Clone)]
@@ -57,6 +72,18 @@ pub async fn gather(paths: &Paths) -> Facts {
         space: space(&directory),
         tun: fs::metadata("/dev/net/tun").is_ok_and(|metadata| metadata.file_type().is_char_device()),
         nft: has_program("nft"),
+        installation: installation(),
+    }
+}
+
+fn installation() -> Installation {
+    let is_installed = |unit: &str| UNIT_DIRECTORIES.iter().any(|directory| Path::new(directory).join(unit).exists());
+    let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
+    Installation {
+        has_daemon: program().is_absolute() || has_program("jacod"),
+        has_systemd: Path::new("/run/systemd/system").is_dir(),
+        missing_units: UNITS.into_iter().filter(|unit| !is_installed(unit)).collect(),
+        has_user: users.lines().any(|line| line.starts_with("jaco:")),
     }
 }
 
@@ -148,6 +175,15 @@ mod tests {
         assert!(sync.median <= sync.worst && sync.worst > Duration::ZERO);
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
         assert!(measure_sync(Path::new("/nonexistent")).is_err());
+    }
+
+    #[test]
+    fn every_unit_of_the_packages_is_looked_for() {
+        let files = fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../systemd")).unwrap();
+        let mut units: Vec<String> = files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect();
+        units.retain(|name| name != "sysusers.conf");
+        units.sort();
+        assert_eq!(units, UNITS);
     }
 
     #[test]

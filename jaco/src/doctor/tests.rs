@@ -1,4 +1,4 @@
-use super::super::facts::Addresses;
+use super::super::facts::{Addresses, Installation};
 use super::super::report::Report;
 use super::*;
 use crate::printer::Printable;
@@ -32,6 +32,7 @@ fn healthy() -> Facts {
         space: Ok(Space { directory: "/var/lib".into(), available: 50_000_000_000, total: 100_000_000_000 }),
         tun: true,
         nft: true,
+        installation: Installation { has_daemon: true, has_systemd: true, missing_units: Vec::new(), has_user: true },
     }
 }
 
@@ -56,6 +57,19 @@ fn a_healthy_machine_is_all_ok() {
         ["CHECK          RESULT   DETAILS", "config         OK       /etc/jaco/jacod.yaml"]
     );
     assert!(!report.table().contains("What to do"));
+}
+
+#[test]
+fn an_install_of_the_programs_alone_is_told_what_it_lacks() {
+    assert_eq!(verdict("jacod", |facts| facts.installation.has_daemon = false), Severity::Missing);
+    assert_eq!(verdict("service", |facts| facts.installation.has_systemd = false), Severity::Warning);
+    assert_eq!(verdict("service", |facts| facts.installation.has_user = false), Severity::Warning);
+
+    let mut facts = healthy();
+    facts.installation.missing_units = vec!["jaco.service", "jaco.socket"];
+    facts.installation.has_user = false;
+    let fix = evaluate(&facts).pop().unwrap().fix.unwrap();
+    assert!(fix.contains("lacks jaco.service, jaco.socket, the user jaco;") && fix.contains("make install"), "{fix}");
 }
 
 #[test]

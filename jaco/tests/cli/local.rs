@@ -85,6 +85,8 @@ fn doctor_reports_every_check_and_exits_by_them() {
         "disk space",
         "tun",
         "nft",
+        "jacod",
+        "service",
     ];
     assert_eq!(names, expected);
     assert_eq!(json["checks"][1]["result"], "missing");

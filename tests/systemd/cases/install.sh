@@ -41,6 +41,22 @@ a_bad_signature_or_digest_installs_nothing() {
     on 1 test ! -e /usr/bin/jaco
 }
 
+# As after `cargo install`: the two programs, and nothing else.
+bare_programs_run_a_project_and_doctor_names_what_they_lack() {
+    local daemon
+    new_host 4 bookworm
+    on 4 sh -ec 'mkdir -p /root/.cargo/bin; cp /shared/built/jaco /shared/built/jacod /root/.cargo/bin'
+    says 'service*WARNING*lacks*jaco.service*the user jaco*make install' on 4 /root/.cargo/bin/jaco doctor
+    on 4 /root/.cargo/bin/jacod >"$work/bare.log" 2>&1 &
+    daemon=$!
+    soon on 4 /root/.cargo/bin/jaco cluster status >/dev/null
+    on 4 /root/.cargo/bin/jaco cluster init >/dev/null 2>&1
+    on 4 /root/.cargo/bin/jaco apply /shared/shop --wait -q >/dev/null
+    soon says hello outside curl -fsS -H 'Host: shop.test' $net.4
+    power_cut 4
+    wait $daemon 2>/dev/null || true
+}
+
 # The scripts of the .rpm run here under Debian's rpm, which knows none of the packages that it needs.
 the_rpm_installs_upgrades_and_removes() {
     says 'jaco cluster init' on 3 sh -c 'rpm --install --nodeps /shared/this/*.rpm'
@@ -65,6 +81,7 @@ three_bare_hosts_become_a_cluster() {
         # A command starts the daemon, which must leave the ports of the ingress free.
         says uninitialized on $host jaco cluster status
         prints '' on $host ss -Hltn '( sport = 80 or sport = 443 )'
+        says 'jacod is there*the units and the user jaco are there' on $host jaco doctor
         give_key $host
     done
     form_cluster
