@@ -5,21 +5,22 @@ CARGO ?= cargo
 PREFIX ?= /usr/local
 export CARGO_TERM_COLOR ?= auto
 
-.PHONY: help build optimised release systemd test quick fmt lint policy unit integration e2e demo lab sim soak kernel bench install clean
+.PHONY: help build optimised package release systemd test quick case demo lab sim soak kernel bench install clean
 
 help:
-	@echo "make demo     a one-node cluster in a throw-away directory, with an example behind the ingress; NODES=3: three hosts, one dies"
-	@echo "make lab      HOSTS=3 hosts on this machine, each with its own network, engine and jacod, to play with; jaco-lab down ends it"
-	@echo "make test     everything: format, lints, policy, unit, property, crash and end-to-end tests"
-	@echo "make quick    the fast part of it: format, lints, policy, unit tests"
-	@echo "make sim      SEEDS=100 simulated clusters that everything happens to, from SEED=1 on; a failure prints its seed and trace"
-	@echo "make soak     CUTS=50 cuts of an exclusive service's node, then MINUTES=60 of load; two must never run, nobody be elected"
-	@echo "              also PULLS=50 pulled cables, 200 networks at once, all test projects, an upgrade from the last release, and make kernel"
-	@echo "make kernel   the mesh and the firewall on Debian's own kernel, with its WireGuard, in an emulator"
+	@echo "make demo     a cluster of one node with an example; NODES=3: three, one dies"
+	@echo "make install  build, and install the programs and their service in $(PREFIX)"
+	@echo "make package  an unsigned .deb for servers like this one, in target/package"
+	@echo "make release  KEY=… PUBLIC_KEY=…: signed packages in target/dist"
+	@echo "make test     what CI runs; ends with a table of its steps"
+	@echo "make quick    format, lints, policy and unit tests"
+	@echo "make case     CASE=name: one case on real hosts; without CASE, their names"
+	@echo "make systemd  packages and upgrades under a real systemd; CASES picks some"
+	@echo "make kernel   the mesh and the firewall on Debian's kernel, in an emulator"
+	@echo "make sim      SEEDS=100 simulated clusters, from SEED=1 on"
+	@echo "make soak     make test with the full counts and the long cases; hours"
+	@echo "make lab      HOSTS=3 hosts on this machine to play with"
 	@echo "make bench    the figures, each beside its floor or peer"
-	@echo "make systemd  packages, upgrades, metrics and backups on Debian 12 and 13 with a real systemd"
-	@echo "make release  KEY=… PUBLIC_KEY=…: signed packages for x86-64 and arm64 in target/dist"
-	@echo "make install  programs, units and the service user's file (PREFIX=$(PREFIX)); DESTDIR: into a folder, for a package"
 
 build:
 	@.ci/install build
@@ -29,6 +30,16 @@ optimised:
 	@.ci/install build
 	$(CARGO) build --locked --release -p jacod -p jaco
 
+# PROGRAMS: a folder with jacod and jaco that are built already, for `make package` and `make install`.
+PROGRAMS ?=
+FOLDER = $(or $(PROGRAMS),target/release)
+
+package: $(if $(PROGRAMS),,optimised)
+	@rm -rf target/package
+	@FORMATS=$${FORMATS:-deb} packaging/pack $$(uname -m) $(FOLDER) target/package
+	@echo "Made" target/package/*
+	@echo "Copy it to each server, and install it there: apt-get install ./jaco_*.deb"
+
 # A key pair of minisign; these are the files that `minisign -G` writes.
 KEY ?= $(HOME)/.minisign/minisign.key
 PUBLIC_KEY ?= minisign.pub
@@ -36,38 +47,18 @@ release:
 	@.ci/install release
 	@packaging/release $(KEY) $(PUBLIC_KEY)
 
-# The rings, fastest first: a typo fails within a minute or two. Every step names the whole workspace, as a build of fewer members
-# resolves other features and compiles the libraries once more.
-test: quick integration systemd
-	@echo "make test: all rings passed"
+test:
+	@tests/run
 
-quick: fmt lint policy unit
-
-fmt:
-	@.ci/install build
-	@echo "== format"
+# Every command names the whole workspace, as a build of fewer members resolves other features and compiles the libraries once more.
+quick:
+	@.ci/install lab
 	$(CARGO) fmt --all --check
-
-lint:
-	@.ci/install build
-	@echo "== lints"
 	$(CARGO) clippy --locked --workspace --all-targets -- -D warnings
+	$(CARGO) test --locked --workspace --lib --bins --test policy
 
-policy:
-	@echo "== directions, licences, error pages"
-	$(CARGO) test --locked --quiet --workspace --test policy
-
-unit:
-	@echo "== unit and property tests"
-	@.ci/install test
-	$(CARGO) test --locked --workspace --lib --bins
-
-# What needs the real thing: openraft's storage suite, power cuts on a loop image, sockets, a real engine, the real programs.
-integration:
-	@.ci/install test
-	@echo "== tests on real disks, sockets and a real engine; the real programs from end to end"
-	$(CARGO) build --locked --workspace --bins --tests
-	JACO_SIM_SEEDS=$${JACO_SIM_SEEDS:-300} JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test '*' -- --nocapture
+case:
+	@tests/run case "$(CASE)"
 
 # CASES: only those whose names contain one of these words, after the install.
 systemd:
@@ -75,12 +66,6 @@ systemd:
 	@echo "== packages and upgrades under a real systemd"
 	$(CARGO) build --locked --workspace --bins --tests
 	@tests/systemd/run $(CASES)
-
-# The end-to-end tests alone.
-e2e:
-	@.ci/install test
-	$(CARGO) build --locked --workspace --bins
-	JACO_REQUIRE_ENGINE=1 $(CARGO) test --locked --workspace --test one_node --test restart --test crash --test bad_input --test lab --test cluster --test network --test https --test projects --test soak -- --nocapture
 
 # NODES=3: several hosts, one of which is killed.
 NODES ?= 1
@@ -90,7 +75,7 @@ demo:
 # Several hosts, left up: target/debug/jaco-lab says what can be done with them.
 HOSTS ?= 3
 lab:
-	@.ci/install test
+	@.ci/install lab
 	$(CARGO) build --locked --workspace --bins
 	@target/debug/jaco-lab up $(HOSTS)
 
@@ -102,19 +87,14 @@ sim:
 	$(CARGO) build --locked --workspace --bins
 	@target/debug/jaco-sim --seeds $(SEEDS) --seed $(SEED)
 
-# Exclusive services under cuts (JACO_SOAK_SEED: the order of an earlier run), then load that must elect nobody.
+# One suite at a time, as an hour of load would disturb the others. Clusters are upgraded from the real programs of the last release.
 CUTS ?= 50
 MINUTES ?= 60
 PULLS ?= 50
-soak: kernel
+soak:
 	@.ci/install test
-	$(CARGO) build --locked --workspace --bins
-	JACO_REQUIRE_ENGINE=1 JACO_SOAK_CUTS=$(CUTS) JACO_SOAK_MINUTES=$(MINUTES) $(CARGO) test --locked --workspace --test soak -- --nocapture
-	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PULLS=$(PULLS) JACO_SOAK_PULL_SECONDS=30 JACO_SOAK_SCOPES=200 \
-		$(CARGO) test --locked --workspace --test network -- --nocapture
-	JACO_REQUIRE_ENGINE=1 JACO_SOAK_PROJECTS=1 $(CARGO) test --locked --workspace --test projects -- --nocapture
-	JACO_REQUIRE_ENGINE=1 JACO_SOAK_LOSS_MINUTES=10 $(CARGO) test --locked --workspace --test rollouts -- --nocapture packet_loss
-	JACO_SOAK=1 tests/systemd/run
+	previous=$$(tests/released/build) && JACO_PREVIOUS_JACOD=$$previous/jacod JACO_SOAK=1 JACO_LANES=1 JACO_SIM_SEEDS=300 \
+		JACO_SOAK_CUTS=$(CUTS) JACO_SOAK_MINUTES=$(MINUTES) JACO_SOAK_PULLS=$(PULLS) tests/run
 
 kernel:
 	@.ci/install kernel
@@ -125,10 +105,7 @@ bench:
 	@tests/bench/run
 
 # Below PREFIX=/usr everything is where a package has it. Any other prefix has its units in /usr/local/lib, as systemd looks nowhere else.
-# PROGRAMS: a folder with jacod and jaco that are built already. Nothing is put into /lib or /bin: a tree below DESTDIR can be unpacked over a
-# host, whose own /etc/jaco/jacod.yaml stays as it is.
-PROGRAMS ?=
-FOLDER = $(or $(PROGRAMS),target/release)
+# Nothing is put into /lib or /bin: a tree below DESTDIR can be unpacked over a host, whose own /etc/jaco/jacod.yaml stays as it is.
 LIB = $(if $(filter /usr,$(PREFIX)),/usr/lib,/usr/local/lib)
 install: $(if $(PROGRAMS),,optimised)
 	install -D -m 0755 $(FOLDER)/jacod $(DESTDIR)$(PREFIX)/bin/jacod
@@ -139,6 +116,7 @@ install: $(if $(PROGRAMS),,optimised)
 	done
 	install -D -m 0644 systemd/sysusers.conf $(DESTDIR)$(LIB)/sysusers.d/jaco.conf
 	[ -n "$(DESTDIR)" ] || [ -e /etc/jaco/jacod.yaml ] || install -D -m 0644 packaging/jacod.yaml /etc/jaco/jacod.yaml
+	@[ -n "$(DESTDIR)" ] || packaging/activate $(LIB)
 
 clean:
 	$(CARGO) clean

@@ -1,6 +1,8 @@
 # Makes the releases, the image and the project of the tests, in $shared. Every host sees that folder as /shared.
 
 releases=https://$net.254
+# The cases pack unoptimised programs over a dozen times.
+export GZIP_LEVEL=1
 
 # release NAME VERSION FEATURE_LEVEL FORMATS [SCRIPT]: this build, passing for another version. SCRIPT runs before the daemon starts.
 release() {

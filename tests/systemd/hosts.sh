@@ -1,24 +1,10 @@
-# Boots Debian hosts with systemd as process 1, each in namespaces of its own. Needs root and $work, a folder for their disks.
+# Boots Debian hosts with systemd as process 1, each in namespaces of its own. Needs root, $roots from make-roots, and $work, a folder
+# for their disks.
 # Host N is `nodeN` at $net.N. The switch between them has its own network, in which the clients and servers of the tests run.
 
 net=10.96.0
 switch=jaco-systemd-$$
-roots=/var/cache/jaco-lab/roots
 host_environment=(env -i PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin HOME=/root LANG=C.UTF-8)
-
-# make_root SUITE: a bare server with an engine, made once.
-make_root() {
-    local mirror programs=systemd,systemd-sysv,dbus,docker.io,apparmor,iptables,nftables,iproute2,procps,ca-certificates,curl,jq,rpm
-    [ ! -d "$roots/$1" ] || return 0
-    [ "$1" = bookworm ] || programs+=,docker-cli
-    # shellcheck disable=SC2016
-    mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep '/debian/$' | sed -n 1p)
-    echo "making the root of Debian $1 in $roots"
-    rm -rf "$roots/$1.new"
-    mkdir -p "$roots"
-    mmdebstrap --quiet --variant=minbase --include="$programs" --aptopt='Acquire::Check-Valid-Until "false"' "$1" "$roots/$1.new" "deb $mirror $1 main"
-    mv "$roots/$1.new" "$roots/$1"
-}
 
 start_switch() {
     ip netns add $switch
