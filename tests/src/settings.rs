@@ -19,6 +19,17 @@ pub fn seed() -> u64 {
     setting("JACO_SEED", 1).unwrap_or(1)
 }
 
+/// The variables with which a case runs as it does now, for a command line.
+pub(crate) fn variables() -> String {
+    let mut words = vec![format!("JACO_SEED={}", seed())];
+    for name in ["JACO_SOAK", "JACO_SOAK_CUTS", "JACO_SOAK_MINUTES", "JACO_SOAK_PULLS", "JACO_PREVIOUS_JACOD"] {
+        if let Ok(value) = std::env::var(name) {
+            words.push(format!("{name}={value}"));
+        }
+    }
+    words.join(" ")
+}
+
 /// A number from the environment, or its default.
 pub fn setting<T: FromStr>(name: &str, default: T) -> anyhow::Result<T>
 where

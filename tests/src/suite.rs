@@ -12,7 +12,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use crate::announce;
-use crate::settings::seed;
+use crate::settings::variables;
 pub use selection::Kind;
 use selection::Selection;
 
@@ -115,7 +115,7 @@ impl Run {
             return ExitCode::SUCCESS;
         }
         for name in &run.failed {
-            announce(&format!("FAILED {name}; to repeat it: make case CASE={name} JACO_SEED={}", seed()));
+            announce(&format!("FAILED {name}; to repeat it: make case CASE={name} {}", variables()));
         }
         announce(&format!("cases: {} passed, {} failed, {} skipped", run.passed, run.failed.len(), run.skipped));
         if run.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

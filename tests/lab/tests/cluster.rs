@@ -136,6 +136,8 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     certificates::the_authority_is_replaced_under_writes,
     #[Timed]
     upgrade::members_are_upgraded_one_after_the_other,
+    #[Soak]
+    upgrade::members_are_upgraded_from_the_last_release,
     #[Timed]
     guarded::an_exclusive_service_outlives_an_upgrade_and_a_crash,
     upgrade::a_cluster_from_before_the_mesh_gets_it,

@@ -65,6 +65,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     network::an_isolated_host_reaches_nobody,
     network::loss_drops_some_frames_and_not_all,
     network::delay_holds_frames_back,
+    #[Timed]
     faults::a_killed_host_is_dead_at_once_and_keeps_its_disks,
     faults::a_frozen_host_stands_still,
     programs::two_engines_run_containers_of_the_same_name,

@@ -1,7 +1,6 @@
 //! Tests the upgrade of a cluster, one node after the other.
 //!
-//! `JACO_PREVIOUS_JACOD` names the `jacod` of the release before. Without it, this version stands in for that one. The next version is
-//! always this version with a higher feature level.
+//! The next version is always this version with a higher feature level.
 
 use std::time::Duration;
 
@@ -18,29 +17,24 @@ use crate::support::writers::{time_passes, while_writing};
 /// The longest time that the restart of one node may delay writes.
 const BAR: Duration = Duration::from_secs(5);
 
-/// The daemon before the upgrade.
-fn previous() -> JacodOptions {
-    match std::env::var("JACO_PREVIOUS_JACOD") {
-        Ok(path) if !path.is_empty() => {
-            announce(&format!("upgrade from {path}"));
-            JacodOptions::default().set("node_down_after", "5s").program(&path)
-        }
-        Ok(_) | Err(_) => {
-            announce("this version stands in for the release before");
-            options()
-        }
-    }
-}
-
 fn level(status: &Value) -> u64 {
     status["feature_level"].as_u64().unwrap_or(1)
 }
 
+pub(crate) fn members_are_upgraded_one_after_the_other(rig: &mut Rig) -> anyhow::Result<()> {
+    upgrade_members(rig, &options())
+}
+
+/// `make soak` builds that release, and names its daemon in `JACO_PREVIOUS_JACOD`.
+pub(crate) fn members_are_upgraded_from_the_last_release(rig: &mut Rig) -> anyhow::Result<()> {
+    let program = std::env::var("JACO_PREVIOUS_JACOD").context("JACO_PREVIOUS_JACOD")?;
+    upgrade_members(rig, &JacodOptions::default().set("node_down_after", "5s").program(&program))
+}
+
 /// Nodes are upgraded under writes. The cluster's feature level rises only when the last one is upgraded. From then on the old version is
 /// refused when it joins, and a downgraded node stops.
-pub(crate) fn members_are_upgraded_one_after_the_other(rig: &mut Rig) -> anyhow::Result<()> {
-    let old = previous();
-    let cluster = Cluster::form_of(rig.lab(), 3, &old)?;
+fn upgrade_members(rig: &Rig, old: &JacodOptions) -> anyhow::Result<()> {
+    let cluster = Cluster::form_of(rig.lab(), 3, old)?;
     let before = level(&cluster_status(cluster.host(1))?);
     let next = options().argument("--feature-level").argument(&(before + 1).to_string());
     let leader = cluster.leader(&[1, 2, 3])?;
@@ -67,7 +61,7 @@ pub(crate) fn members_are_upgraded_one_after_the_other(rig: &mut Rig) -> anyhow:
     ensure!(events.as_array().is_some_and(|events| events.len() == 1), "{events}");
 
     let joiner = rig.lab().host(4);
-    joiner.start_jacod(&old)?;
+    joiner.start_jacod(old)?;
     let token = cluster.token(1, &[])?;
     refusal(&join(joiner, cluster.host(1), &token)?, 7, &["version_incompatible"])?;
     joiner.jacod().stop()?;
@@ -76,7 +70,7 @@ pub(crate) fn members_are_upgraded_one_after_the_other(rig: &mut Rig) -> anyhow:
     cluster.settled(&[1, 2, 3, 4])?;
     // A downgraded node stops and logs the reason. After another upgrade it works again.
     joiner.jacod().stop()?;
-    joiner.spawn_jacod(&old)?;
+    joiner.spawn_jacod(old)?;
     eventually(Duration::from_secs(30), "the old version stops by itself", || {
         if joiner.jacod().is_running() { Err("it runs".to_owned()) } else { Ok(()) }
     })?;
@@ -88,7 +82,7 @@ pub(crate) fn members_are_upgraded_one_after_the_other(rig: &mut Rig) -> anyhow:
 
 /// Before the mesh, the subnets of all nodes lie side by side in one block. They are replaced while their containers keep running.
 pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::Result<()> {
-    let cluster = Cluster::form_of(rig.lab(), 3, &previous().argument("--feature-level").argument("2"))?;
+    let cluster = Cluster::form_of(rig.lab(), 3, &options().argument("--feature-level").argument("2"))?;
     let hosts = cluster.hosts(&[1, 2, 3]);
     deploy(cluster.host(1), "old", 2)?;
     let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();

@@ -40,16 +40,18 @@ pub(crate) fn a_node_loses_power_during_an_upload_and_a_move(fixture: &mut Fixtu
     fixture.write_project("moving", "volumes: [./data:/data], deploy: {placement: {constraints: ['node.hostname != ${NOT}', node.hostname != host2]}}", "")?;
     fixture.write_project("free", "volumes: [./compose.yml:/file], deploy: {replicas: 3}", "")?;
     fixture.script(1, "free", "apply; says host3 replicas web host")?;
-    let megabytes = repeats(100, 400);
+    let megabytes = repeats(50, 400);
     let fill = format!("head -c {megabytes}000000 /dev/urandom >/data/file; md5sum /data/file >/data/sum");
     fixture.script(1, "moving", &format!("apply -e NOT=host3; apply -e NOT=none; inside web '{fill}'"))?;
     // The client is stopped as soon as a part of its upload has arrived.
     fixture.script(3, "upload", "head -c 60M /dev/urandom >large.bin; jaco apply >/dev/null 2>&1 & until [ -s /var/lib/jaco/blobs/*.part ]; do kill -0 $!; done; kill -9 $!")?;
     let moving = fixture.lab.host(1).spawn(&["jaco", "volume", "move", "moving/data", "host3"])?;
+    // The receiver is stopped as soon as it has a part, so that the move cannot end before the power does.
     fixture.script(
         3,
         "moving",
-        "until [ -s /var/lib/docker/volumes/jaco_moving_*/_data/file ]; do ((SECONDS < 60)); sleep 0.01; done",
+        "until [ -s /var/lib/docker/volumes/jaco_moving_*/_data/file ]; do ((SECONDS < 60)); sleep 0.01; done; \
+         pkill -STOP -x jacod",
     )?;
     fixture.lab.host(3).kill()?;
 
