@@ -37,8 +37,7 @@ FOLDER = $(or $(PROGRAMS),target/release)
 package: $(if $(PROGRAMS),,optimised)
 	@rm -rf target/package
 	@FORMATS=$${FORMATS:-deb} packaging/pack $$(uname -m) $(FOLDER) target/package
-	@echo "Made" target/package/*
-	@echo "Copy it to each server, and install it there: apt-get install ./jaco_*.deb"
+	@echo "Copy this to each server, and install it there:" target/package/*
 
 # A key pair of minisign; these are the files that `minisign -G` writes.
 KEY ?= $(HOME)/.minisign/minisign.key
