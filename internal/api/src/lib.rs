@@ -25,6 +25,7 @@ mod membership;
 mod networks;
 mod node;
 mod node_progress;
+mod peer_port;
 mod peer_service;
 mod read;
 mod redact;
@@ -64,7 +65,8 @@ pub use daemon::{
     OtherNodes, ReplicaLogLine, Subject,
 };
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
-pub use peer_service::{InternalApi, InternalParts, serve_nodes};
+pub use peer_port::serve_nodes;
+pub use peer_service::{InternalApi, InternalParts};
 pub use scrape::OPENMETRICS;
 pub use serve::{ServeError, serve_tls, serve_unix};
 

@@ -6,36 +6,22 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::StreamExt;
 use jaco_consensus::PeerService;
 use jaco_controlplane::{KnownNodes, SessionTable};
-use jaco_identity::{Acceptor, PeerIdentity};
-use jaco_proto::v1::internal_server::{Internal, InternalServer};
-use jaco_proto::{MAX_MESSAGE_BYTES, to_status, v1};
+use jaco_identity::PeerIdentity;
+use jaco_proto::v1::internal_server::Internal;
+use jaco_proto::{to_status, v1};
 use jaco_state::{Store, View};
 use jaco_types::{ErrorCode, NodeId, UserError};
-use tokio::net::TcpListener;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::CancellationToken;
-use tonic::transport::Server;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
 use crate::access::judge_node;
-use crate::access::node_gate::NodeGate;
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::blobs::blob_ids;
-use crate::connections::closing::ClosingConnection;
-use crate::connections::tls_listener::{PortLimits, TlsConnection, TlsPeer, accept};
-use crate::serve::ServeError;
-
-/// Maximum number of calls at once on one connection, streams included. Another node reads all logs of this node over one connection.
-const CALLS_PER_CONNECTION: u32 = 1024;
-/// Connections that wait to be served.
-const WAITING: usize = 16;
+use crate::connections::tls_listener::TlsPeer;
 
 /// The node that calls, as the certificate of its connection names it. Calls are served only for nodes of the cluster; a session may also
 /// come from a node that was removed.
@@ -345,50 +331,5 @@ impl Internal for InternalApi {
     ) -> Result<Response<Self::ExecStream>, Status> {
         self.caller(&request)?;
         self.daemon()?.api.exec_for_node(request.into_inner()).await.map(Response::new)
-    }
-}
-
-/// Serves the port for nodes until `stop`.
-///
-/// # Errors
-/// The listener or the HTTP/2 server failed.
-pub async fn serve_nodes(
-    api: InternalApi,
-    listener: TcpListener,
-    acceptor: Acceptor,
-    limits: PortLimits,
-    stop: CancellationToken,
-) -> Result<(), ServeError> {
-    let (connections, incoming) = mpsc::channel(WAITING);
-    let closed = CancellationToken::new();
-    let _closes = closed.clone().drop_guard();
-    let accept = accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
-    let closing = |session: std::io::Result<TlsConnection>| {
-        session.map(|session| {
-            let end = session.usage.permit().end.clone();
-            ClosingConnection::new(session, &end)
-        })
-    };
-    let incoming = ReceiverStream::new(incoming).map(closing);
-    let gate = NodeGate(api.clone());
-    let service = InternalServer::new(api)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let server = Server::builder()
-        .http2_keepalive_interval(Some(Duration::from_secs(2)))
-        .http2_keepalive_timeout(Some(Duration::from_secs(3)))
-        .initial_stream_window_size(Some(1 << 20))
-        .initial_connection_window_size(Some(4 << 20))
-        .max_concurrent_streams(CALLS_PER_CONNECTION)
-        .layer(gate)
-        .add_service(service)
-        .serve_with_incoming(incoming);
-    tokio::select! {
-        result = async { tokio::try_join!(
-            async { server.await.map_err(ServeError::Transport) },
-            async { accept.await.map_err(ServeError::Accept) },
-        ) } => result.map(|_| ()),
-        // Streams between nodes never end by themselves, and need no orderly end.
-        () = stop.cancelled() => Ok(()),
     }
 }

@@ -9,11 +9,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{Node, NodeId};
+use jaco_types::{Node, NodeId, NodeState, NodeStatus};
 use tokio::time::Instant;
 
 use crate::Api;
-use crate::render::is_lost;
 
 /// How long a report is used again, so that many clients cost a node no more than one.
 const FRESH: Duration = Duration::from_secs(1);
@@ -49,6 +48,13 @@ impl Reports {
     pub(crate) fn of(&self, node: NodeId, replica: &str) -> v1::ReplicaReport {
         self.0.get(&node).and_then(|report| report.get(replica)).cloned().unwrap_or_default()
     }
+}
+
+/// Whether a node is down or was removed. Its last reports then say nothing about the present.
+pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
+    let key = node.to_string();
+    view.get::<Node>(&key).is_none()
+        || view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Down)
 }
 
 fn by_id(reports: Vec<v1::ReplicaReport>) -> Report {

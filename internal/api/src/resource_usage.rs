@@ -6,7 +6,7 @@ use jaco_state::View;
 use jaco_types::{Node, ReplicaObserved};
 
 use crate::Api;
-use crate::render::is_lost;
+use crate::replica_reports::is_lost;
 
 impl Api {
     /// The usage of all nodes and of the selected containers. A node that does not answer is listed without usage.

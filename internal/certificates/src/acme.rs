@@ -7,7 +7,8 @@ use jaco_identity::WebFacts;
 use jaco_state::View;
 use jaco_types::{AcmeAccount, AcmeSettings, Claim, ClaimKind, IssuedCertificate, UserError, is_email_address};
 
-use crate::job::{Job, key_error};
+use crate::errors::key_error;
+use crate::job::Job;
 use crate::plan;
 use crate::settings::decode_hmac_key;
 use failure::OrderError;

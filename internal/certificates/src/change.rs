@@ -10,8 +10,9 @@ use jaco_types::{
     CLUSTER_KEY, ClusterMeta, CustomCertificate, Domain, ErrorCode, InternalAuthority, ManagedCertificate, UserError,
 };
 
-use crate::job::{key_error, seal_certificate};
+use crate::errors::{invalid, key_error};
 use crate::plan::{MINUTE_MS, list};
+use crate::seal::seal_certificate;
 use crate::settings;
 use crate::status::date;
 
@@ -38,10 +39,6 @@ pub enum Change {
     },
     /// Changes settings of the cluster.
     Set(BTreeMap<String, SecretText>),
-}
-
-pub(crate) fn invalid(text: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, text.to_string())
 }
 
 impl Change {

@@ -11,15 +11,20 @@
 
 mod acme;
 mod change;
+mod errors;
 mod issuer;
+mod issuer_loop;
 mod job;
 mod plan;
+mod seal;
 mod settings;
 mod status;
+mod work;
 
 pub use acme::hook::DnsHook;
 pub use change::Change;
-pub use issuer::{ISSUER, Issuer, Surroundings};
+pub use issuer::{Issuer, Surroundings};
+pub use issuer_loop::ISSUER;
 pub use plan::{LETS_ENCRYPT, Staging};
 pub use settings::{check_setting, settings_of};
 pub use status::{CertificateStatus, obstacle, statuses};

@@ -9,8 +9,7 @@ use jaco_state::{Transaction, View};
 use jaco_types::secret::{HIDDEN, SecretText};
 use jaco_types::{AcmeSettings, CLUSTER_KEY, ClusterMeta, UserError, is_email_address};
 
-use crate::change::invalid;
-use crate::job::key_error;
+use crate::errors::{invalid, key_error};
 use crate::plan::LETS_ENCRYPT;
 
 const MAX_VALUE_BYTES: usize = 1024;

@@ -18,6 +18,7 @@ mod confirm;
 mod dial;
 #[cfg(test)]
 mod golden;
+mod handover;
 mod lease_holdback;
 mod machine_load;
 mod node;
@@ -29,7 +30,7 @@ mod tests;
 
 pub use clock::BootClock;
 pub use dial::{DialError, SessionDialer, SessionStream};
-pub(crate) use lease_holdback::{Handover, handovers};
+pub(crate) use handover::{Handover, handovers};
 pub use machine_load::{HostSampler, SyncMeter};
 pub use node::{Lease, NodeSample, SessionClient, SessionEvents, SessionIdentity, SessionSource};
 pub(crate) use publish::{is_heard, publish};

@@ -38,7 +38,6 @@ pub use refusal::Refusal;
 pub use stream::TlsStream;
 pub use tickets::SessionTickets;
 pub use verify::{EXPIRED_NODE_GRACE, ExpectedNode};
-pub(crate) use web::certified_key;
 pub use web::{ClientHello, HelloReader, WebAcceptor, WebConnector, WebStream};
 
 use std::fmt;

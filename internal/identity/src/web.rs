@@ -1,6 +1,7 @@
 //! Reads, requests and issues the certificates of web sites. Their roots are separate from the authority that signs for nodes.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,8 +12,10 @@ use rcgen::{
     BasicConstraints, CertificateParams, CidrSubnet, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
     GeneralSubtree, IsCa, Issuer, KeyPair, KeyUsagePurpose, NameConstraints,
 };
-use rustls::pki_types::CertificateDer;
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::CertifiedKey;
 use serde::{Deserialize, Serialize};
 use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
 
@@ -72,6 +75,22 @@ pub(crate) fn read_chain(text: &str) -> Result<Vec<CertificateDer<'static>>, Web
     chain.ok().filter(|chain| !chain.is_empty()).ok_or_else(no_certificate)
 }
 
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}
+
+pub(crate) fn certified_key(certificate: &WebCertificate) -> Result<CertifiedKey, WebError> {
+    let chain = read_chain(&certificate.chain)?;
+    let key = PrivateKeyDer::from_pem_slice(certificate.key.reveal().as_bytes())
+        .map_err(|_| WebError::of("there is no private key in PEM form; name its file after that of the certificate; `openssl pkey` removes a passphrase"))?;
+    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
+        rustls::Error::InconsistentKeys(_) => {
+            WebError::of("the key does not belong to the first certificate of the chain")
+        }
+        other => WebError::of(other),
+    })
+}
+
 fn no_certificate() -> WebError {
     WebError::of(
         "there is no certificate in PEM form (-----BEGIN CERTIFICATE-----); its file comes before that of the key",
@@ -110,7 +129,7 @@ impl WebFacts {
 impl WebCertificate {
     /// Checks that the key belongs to the certificate, and that intermediates, if there are any, include its issuer.
     pub fn check(&self) -> Result<WebFacts, WebError> {
-        crate::tls::certified_key(self)?;
+        certified_key(self)?;
         if let [first, rest @ ..] = parse(&read_chain(&self.chain)?)?.as_slice()
             && !rest.is_empty()
             && !rest.iter().any(|other| other.subject().to_string() == first.issuer().to_string())

@@ -35,6 +35,7 @@ mod proxy_protocol;
 mod routes;
 mod server;
 mod shared;
+mod short_hash;
 mod stats;
 mod upstream;
 mod worker;

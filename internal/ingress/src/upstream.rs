@@ -17,8 +17,8 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::routes::live_route::short_hash;
 use crate::routes::table::UpstreamProtocol;
+use crate::short_hash::short_hash;
 use body::RequestBody;
 
 pub(crate) mod body;

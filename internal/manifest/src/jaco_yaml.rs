@@ -5,6 +5,7 @@
 mod autoscale;
 mod jobs;
 mod route_options;
+mod route_target;
 mod routes;
 mod services;
 #[cfg(test)]

@@ -9,6 +9,7 @@ mod build;
 mod emit;
 mod load;
 mod node;
+mod position;
 mod scalar;
 
 #[cfg(test)]
@@ -17,5 +18,6 @@ mod tests;
 pub use budget::Budget;
 pub use emit::{emit, same};
 pub use load::load;
-pub use node::{Entry, MergeTag, Node, Position, Scalar, Value};
+pub use node::{Entry, MergeTag, Node, Scalar, Value};
+pub use position::Position;
 pub use scalar::quote;

@@ -16,9 +16,13 @@
 //! - an exclusive container that may not be up is stopped before any other step for its replica, also without a leader.
 
 mod completion;
+mod facts;
+mod interruption;
 mod memory;
 mod observe;
+mod pauses;
 mod records;
+mod serving;
 mod start_order;
 #[cfg(test)]
 mod tests;
@@ -34,12 +38,15 @@ use crate::container::{DEFAULT_GRACE, container_name};
 use crate::engine::{Container, ProcessState};
 
 pub use completion::{FinalState, RestartPolicy};
-pub use memory::{Ending, ImageState, Memory, Problem, Run, backoff, restart_pause};
-pub use observe::{is_serving, observe};
+pub use facts::Facts;
+pub use memory::{Ending, ImageState, Memory, Problem, Run};
+pub use observe::observe;
+pub use pauses::{backoff, restart_pause};
 pub use records::{Records, Wanted};
+pub use serving::is_serving;
 use world::must_restart;
 pub(crate) use world::split;
-pub use world::{Facts, World, by_replica};
+pub use world::{World, by_replica};
 
 /// A process without a health check counts as running this long after its start, by the engine's clock.
 pub const UP_AFTER_MS: u64 = 1_000;

@@ -4,16 +4,16 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use jaco_state::{Transaction, View};
+use jaco_state::Transaction;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentSpec, DeploymentStatus, ErrorCode, FailureAction, ReplicaDesired,
     ReplicaRole, RevisionCounter, Rollout, RolloutState, ServiceName, Stored,
 };
 
 use crate::cluster::Cluster;
-use crate::facts::Facts;
 use crate::jobs::pre_deploy::PreDeploy;
 use crate::jobs::{JobsInput, plan_jobs};
+use crate::pass::Pass;
 use crate::release::{Release, new_rollout};
 use crate::resources::Need;
 use crate::service::{ServiceInput, observed, plan_service};
@@ -24,22 +24,15 @@ use crate::{data, dependencies, draft, failure, intent, status};
 /// The newest revisions of a deployment, which are kept whether or not anything refers to them.
 const REVISIONS_KEPT: usize = 10;
 
-/// The input that all deployments of a pass share.
-pub(crate) struct Pass<'a> {
-    pub(crate) view: &'a View,
-    pub(crate) term: u64,
-    pub(crate) facts: &'a Facts,
-}
-
 /// The result for one deployment.
 #[derive(Default)]
 pub(crate) struct Planned {
     pub(crate) transactions: Vec<Transaction>,
     /// Something is left to do that a change of another deployment or node may make possible.
     pub(crate) open: bool,
-    /// When a lease will have ended, on the clock of [`Facts::now`].
+    /// When a lease will have ended, on the clock of [`crate::Facts::now`].
     pub(crate) again_at: Option<Duration>,
-    /// The earliest timer, on the clock of [`Facts::wall_ms`].
+    /// The earliest timer, on the clock of [`crate::Facts::wall_ms`].
     pub(crate) wake_at_ms: Option<u64>,
     /// For a preview: why the nodes refuse replicas, by service.
     pub(crate) unplaced: BTreeMap<ServiceName, String>,

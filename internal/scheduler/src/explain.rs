@@ -11,10 +11,10 @@ use jaco_types::{
 
 use crate::cluster::{Cluster, may_move};
 use crate::dependencies::{companions, planning_order};
-use crate::deployment::{Pass, plan_deployment};
+use crate::deployment::plan_deployment;
 use crate::facts::Facts;
-use crate::placement::BoundBy;
-use crate::refusal::{PlacementRequest, Refusal};
+use crate::pass::Pass;
+use crate::refusal::{BoundBy, PlacementRequest, Refusal};
 use crate::ties::Ties;
 
 /// The replicas of one deployment with their ties.

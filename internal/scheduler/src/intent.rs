@@ -19,6 +19,7 @@ mod host_access;
 mod init;
 mod membership;
 mod networks;
+mod pending;
 mod projects;
 mod rollback;
 mod rollouts;
@@ -43,11 +44,7 @@ pub use rollouts::{RolloutCommand, command_rollouts, run_job};
 pub use volumes::{VolumeMove, data_nodes, one_off_node};
 
 use jaco_state::View;
-use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, DeploymentStatus, ErrorCode, RevisionKind, RevisionOutcomes, UserError,
-};
-
-use crate::status;
+use jaco_types::{Deployment, DeploymentName, ErrorCode, UserError};
 
 /// The deployment of this name.
 ///
@@ -60,39 +57,4 @@ pub fn find_deployment<'a>(view: &'a View, name: &DeploymentName) -> Result<&'a 
         )
         .with("deployment", name)
     })
-}
-
-/// A deployment that has just been given a revision: pending until the scheduler has planned it.
-fn pending_deployment(
-    before: Option<&Deployment>,
-    spec: &DeploymentSpec,
-    revision: u64,
-    kind: RevisionKind,
-) -> Deployment {
-    let (_, status_details) = status::pending(status::WAITING);
-    let outcomes = before.map(|before| before.outcomes.clone()).unwrap_or_default();
-    let is_returning = match kind {
-        RevisionKind::Apply => false,
-        // A revision that never ran is no way back: its migration may be the very thing that is missing.
-        RevisionKind::Rollback => outcomes.baseline == Some(revision) || outcomes.ran.contains(&revision),
-        RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
-    };
-    let mut autoscaled = before.map(|before| before.autoscaled.clone()).unwrap_or_default();
-    // A sleeping service wakes up, so that a broken release is noticed now and not by the next visitor.
-    // A service that loses `autoscale` keeps its number, for an abort.
-    autoscaled.retain(|name, replicas| *replicas > 0 && spec.services.contains_key(name));
-    Deployment {
-        name: spec.name.clone(),
-        active_revision: revision,
-        // A rollback to the active revision is only a new attempt, so the previous revision stays.
-        previous_revision: before.and_then(|before| {
-            if before.active_revision == revision { before.previous_revision } else { Some(before.active_revision) }
-        }),
-        // Attempts may start anew with a new deployment: observations of an earlier one are of another generation.
-        attempt: before.map_or(revision, |before| before.attempt + 1),
-        status: DeploymentStatus::Pending,
-        status_details,
-        outcomes: RevisionOutcomes { last_abort: None, is_returning, ..outcomes },
-        autoscaled,
-    }
 }

@@ -16,7 +16,7 @@ use jaco_types::{
 
 use crate::cluster::Cluster;
 use crate::data::DataNodes;
-use crate::deployment::Pass;
+use crate::pass::Pass;
 use crate::resources::Need;
 use crate::service_plan::{Change, ServicePlan};
 use pre_deploy::PreDeploy;

@@ -9,24 +9,6 @@ use crate::cluster::{Cluster, ClusterNode};
 use crate::refusal::PlacementRequest;
 use crate::resources::{Lack, Need};
 
-/// Why replicas may go to one node only.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum BoundBy {
-    /// Their data is on that node.
-    Data,
-    /// Their service only works on one node with other services, and these are on that node.
-    Services,
-}
-
-impl BoundBy {
-    pub(crate) fn described(self) -> &'static str {
-        match self {
-            BoundBy::Data => "where its data is",
-            BoundBy::Services => "where the services run that it shares a network or a volume with",
-        }
-    }
-}
-
 /// Why replicas of a service have no node, for the status of the deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Shortage {

@@ -11,9 +11,10 @@ use jaco_types::{
 
 use crate::cluster::Cluster;
 use crate::counters::OrphanedCounters;
-use crate::deployment::{Pass, Planned, plan_deployment};
+use crate::deployment::{Planned, plan_deployment};
 use crate::draft::remove_orphans;
 use crate::facts::Facts;
+use crate::pass::Pass;
 use crate::resources::{Load, Need};
 use crate::unused_slots::UnusedSlots;
 

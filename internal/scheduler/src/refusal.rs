@@ -6,7 +6,6 @@ use jaco_types::{CPUS, MEMORY, NodeId, Placement, ServiceSpec};
 
 use crate::admission::{Excluded, Exclusion};
 use crate::cluster::{Availability, Cluster, ClusterNode};
-use crate::placement::BoundBy;
 use crate::resources::Need;
 
 /// Maximum number of nodes whose refusal the status of a deployment names.
@@ -23,6 +22,24 @@ pub struct Refusal {
 
 fn refused(reason: impl Into<String>, remedy: impl Into<String>) -> Option<Refusal> {
     Some(Refusal { reason: reason.into(), remedy: remedy.into() })
+}
+
+/// Why replicas may go to one node only.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BoundBy {
+    /// Their data is on that node.
+    Data,
+    /// Their service only works on one node with other services, and these are on that node.
+    Services,
+}
+
+impl BoundBy {
+    pub(crate) fn described(self) -> &'static str {
+        match self {
+            BoundBy::Data => "where its data is",
+            BoundBy::Services => "where the services run that it shares a network or a volume with",
+        }
+    }
 }
 
 /// A replica that looks for a node.

@@ -12,7 +12,7 @@ use crate::affinity::{SharedNodes, is_placed_freely};
 use crate::cluster::Cluster;
 use crate::data::{self, ReplicaData};
 use crate::dependencies::companions;
-use crate::placement::BoundBy;
+use crate::refusal::BoundBy;
 
 /// The ties of one service.
 #[derive(Debug, Default)]

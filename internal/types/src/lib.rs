@@ -11,6 +11,7 @@ mod host_access;
 mod name;
 mod naming;
 mod node_text;
+mod pool_usage;
 pub mod ranges;
 mod release;
 mod role;
@@ -36,6 +37,7 @@ pub use naming::{
     volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
+pub use pool_usage::PoolUsage;
 pub use release::{check_release_url, parse_version};
 pub use role::{Requester, Rights, Role};
 pub use scope::Scope;

@@ -1,10 +1,10 @@
-//! Compares address ranges: those of a cluster with the routes of a host, and the used part of the pool with the whole.
+//! Compares address ranges, such as those of a cluster with the routes of a host.
 
 use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 
-use crate::{AddressBlock, ClusterMeta, ErrorCode, MeshPeer, UserError};
+use crate::{ClusterMeta, ErrorCode, UserError};
 
 /// Whether two ranges have an address in common.
 pub fn overlap(a: Ipv4Net, b: Ipv4Net) -> bool {
@@ -39,59 +39,4 @@ pub fn check_host_routes(cluster: &ClusterMeta, routes: &[Ipv4Net]) -> Result<()
         return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", field).with("route", route));
     }
     Ok(())
-}
-
-/// How much of the pool is in use, in blocks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct PoolUsage {
-    /// The pool.
-    pub pool: Ipv4Net,
-    /// Blocks that a node owns, or that host routes cover.
-    pub used: u32,
-    /// All blocks.
-    pub total: u32,
-}
-
-impl PoolUsage {
-    /// Counts the blocks of all nodes, and those that their hosts route elsewhere.
-    pub fn of<'a>(
-        pool: Ipv4Net,
-        blocks: impl Iterator<Item = &'a AddressBlock>,
-        peers: impl Iterator<Item = &'a MeshPeer>,
-    ) -> Self {
-        PoolUsage::covered(
-            pool,
-            blocks.map(|block| block.cidr).chain(peers.flat_map(|peer| peer.host_routes.iter().copied())),
-        )
-    }
-
-    fn covered(pool: Ipv4Net, ranges: impl IntoIterator<Item = Ipv4Net>) -> Self {
-        let blocks = |range: &Ipv4Net| AddressBlock::PREFIX.checked_sub(range.prefix_len()).map_or(0, |bits| 1 << bits);
-        let parts = ranges.into_iter().filter(|range| is_part_of(*range, pool)).collect();
-        PoolUsage { pool, used: Ipv4Net::aggregate(&parts).iter().map(blocks).sum(), total: blocks(&pool) }
-    }
-
-    /// The warning from 75 % on. Its text changes once more, at 90 %.
-    pub fn warning(&self) -> Option<String> {
-        let percent = [90, 75].into_iter().find(|percent| self.used * 100 >= self.total * percent)?;
-        Some(format!(
-            "{percent} % or more of the address pool {} are in use; when it is full, no node can add a network: delete unused deployments",
-            self.pool
-        ))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_pool_warns_at_75_and_90_percent() {
-        let pool: Ipv4Net = "10.244.0.0/16".parse().unwrap();
-        let warning = |blocks| PoolUsage::covered(pool, pool.subnets(24).unwrap().take(blocks)).warning();
-        let percent = [191, 192, 230, 231, 256].map(|blocks| warning(blocks).map(|text| text[..2].parse().unwrap()));
-        assert_eq!(percent, [None, Some(75), Some(75), Some(90), Some(90)]);
-        let routes = ["10.244.0.0/17", "10.244.1.0/24", "10.0.0.0/8", "192.168.0.0/16"];
-        assert_eq!(PoolUsage::covered(pool, routes.map(|route| route.parse().unwrap())).used, 128);
-    }
 }

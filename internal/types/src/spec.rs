@@ -11,8 +11,10 @@ mod hash;
 mod job;
 mod lifecycle;
 mod mount;
+mod needs;
 mod network;
 mod node_rules;
+mod replace_order;
 mod rollout;
 mod route;
 pub(crate) mod serde_help;
@@ -26,7 +28,7 @@ pub use container::{
 };
 pub use deployment::{
     Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, JoinedNetwork, Placement, Protocol,
-    PublishedPort, PullPolicy, Reschedule, ServiceSpec, StoppedService, is_ingress_port,
+    PublishedPort, PullPolicy, Reschedule, ServiceSpec, StoppedService, Templates, is_ingress_port,
 };
 pub use files::{
     MAX_SECRET_BYTES, OnSecretChange, ProjectContent, ProjectMount, ProjectVolume, SECRETS_DIRECTORY, SecretMount,
@@ -40,5 +42,5 @@ pub use network::{FixedSubnet, NetworkSpec, VolumeSpec};
 pub use node_rules::{Constraint, NodeRules};
 pub use rollout::{FailureAction, RolloutPolicy};
 pub use route::{Encoding, ForwardAuth, HeaderChanges, RateLimit, Redirect, RouteOptions, RouteSpec, RouteTls};
-pub use template::{Placeholder, Templates};
+pub use template::Placeholder;
 pub use texts::ContainerTexts;

@@ -5,11 +5,10 @@ use std::net::IpAddr;
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::ranges::PoolUsage;
 use jaco_types::{
     Deployment, DeploymentName, DeploymentRevision, ErrorCode, ExternalNetwork, JoinedNetwork, MESH_DETAIL,
-    MESH_PEERS_DETAIL, NetworkMode, Node, NodeId, NodeStatus, ReplicaDesired, ReplicaObserved, Scope, Subnet,
-    UserError, rule,
+    MESH_PEERS_DETAIL, NetworkMode, Node, NodeId, NodeStatus, PoolUsage, ReplicaDesired, ReplicaObserved, Scope,
+    Subnet, UserError, rule,
 };
 
 /// All networks, or the one with this name together with its replicas.

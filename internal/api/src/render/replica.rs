@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, ErrorCode, Node, NodeId, NodeState, NodeStatus, Protocol,
-    PublishedPort, ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaState, ServiceName, ServiceSpec, StateChange,
+    Deployment, DeploymentName, DeploymentRevision, ErrorCode, Node, NodeId, Protocol, PublishedPort, ReplicaDesired,
+    ReplicaId, ReplicaObserved, ReplicaState, ServiceName, ServiceSpec, StateChange,
 };
 
-use crate::replica_reports::Reports;
+use crate::replica_reports::{Reports, is_lost};
 
 /// Selects replicas; `None` means any.
 #[derive(Debug, Clone, Copy, Default)]
@@ -67,13 +67,6 @@ fn spec_of<'a>(view: &'a View, desired: &ReplicaDesired) -> Option<&'a ServiceSp
         .spec
         .services
         .get(&desired.service)
-}
-
-/// Whether a node is down or was removed. Its last reports then say nothing about the present.
-pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
-    let key = node.to_string();
-    view.get::<Node>(&key).is_none()
-        || view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Down)
 }
 
 /// Whether the observation describes the container that is desired now.

@@ -10,7 +10,7 @@ use jaco_types::{
     DeploymentSpec, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteOptions, UserError,
 };
 
-use super::replica::is_lost;
+use crate::replica_reports::is_lost;
 
 /// The routes of a domain or of all, in match order within each domain: longest path first, the catch-all last.
 pub(crate) fn routes(view: &View, domain: Option<&str>) -> Vec<v1::Route> {

@@ -10,7 +10,8 @@ use jaco_types::{AcmeAccount, AcmeOrder, AcmeSettings, FailureClass, ManagedCert
 use super::failure::{Failure, OrderError, Remedy};
 use super::https::Https;
 use super::{Session, renewal_id};
-use crate::job::{Edit, Job, key_error};
+use crate::errors::key_error;
+use crate::job::{Edit, Job};
 use crate::plan::{self, ORDER_WINDOW_MS};
 
 /// How the CA is polled while it validates or signs.

@@ -15,7 +15,7 @@ use jaco_types::{ErrorCode, Node, NodeId};
 use tokio::sync::{Notify, mpsc};
 
 use super::dial::SessionStream;
-use super::lease_holdback::{Handover, is_withheld};
+use super::handover::{Handover, is_withheld};
 use super::refusal::{refusal, refused};
 use super::{HEARTBEAT, millis, response};
 

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use jaco_state::{Transaction, View, commit};
 use jaco_task::{LoopBody, TaskContext};
-use jaco_types::ranges::PoolUsage;
-use jaco_types::{Actor, ClusterMeta, Node, UserError};
+use jaco_types::{Actor, ClusterMeta, Node, PoolUsage, UserError};
 
 use crate::addresses::Addresses;
 use crate::host::Host;

@@ -5,40 +5,22 @@
 use std::io;
 use std::sync::Arc;
 
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::server::{Accepted, Acceptor, NoServerSessionStorage};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::SingleCertAndKey;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{StartHandshake, TlsConnector, client, server};
 
 use super::tickets::SessionTickets;
-use crate::web::{WebCertificate, WebError, read_chain};
+use crate::web::{WebCertificate, WebError, certified_key, provider, read_chain};
 
 /// Bytes that a connection buffers for a client that reads slowly.
 const SEND_BUFFER: usize = 32 * 1024;
 
 /// A connection of a browser after its handshake.
 pub type WebStream<S> = server::TlsStream<S>;
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
-}
-
-pub(crate) fn certified_key(certificate: &WebCertificate) -> Result<CertifiedKey, WebError> {
-    let chain = read_chain(&certificate.chain)?;
-    let key = PrivateKeyDer::from_pem_slice(certificate.key.reveal().as_bytes())
-        .map_err(|_| WebError::of("there is no private key in PEM form; name its file after that of the certificate; `openssl pkey` removes a passphrase"))?;
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            WebError::of("the key does not belong to the first certificate of the chain")
-        }
-        other => WebError::of(other),
-    })
-}
 
 /// Collects the first bytes of a connection until they are a whole ClientHello.
 #[derive(Default)]

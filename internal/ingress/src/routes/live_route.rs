@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use jaco_types::secret::SecretText;
 use jaco_types::{HeaderChanges, RouteOptions, RouteTls};
-use sha2::{Digest, Sha256};
 
 use crate::routes::table::{RouteRule, Table};
+use crate::short_hash::short_hash;
 use crate::stats::RouteCounters;
 use crate::upstream::UpstreamSet;
 
@@ -52,11 +52,6 @@ impl RouteState {
             password_queue: tokio::sync::Mutex::default(),
         }
     }
-}
-
-/// A number for a text that is the same on every node.
-pub(crate) fn short_hash(text: &str) -> u64 {
-    Sha256::digest(text).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }
 
 impl LiveRoute {

@@ -8,7 +8,7 @@ use jaco_types::secret::{HIDDEN, SecretText};
 use jaco_types::{Encoding, ForwardAuth, HeaderChanges, RateLimit, Redirect, RouteOptions};
 
 use super::key;
-use super::routes::{port, service};
+use super::route_target::{port, service};
 use crate::reading::keys::Table;
 use crate::reading::read;
 use crate::reading::report::{Field, Report, shorten};

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use jaco_types::{Domain, ErrorCode, RouteOptions, RouteSpec, RouteTls, ServiceName};
+use jaco_types::{Domain, ErrorCode, RouteOptions, RouteSpec, RouteTls};
 
+use super::route_target::{port, service};
 use super::{key, route_options};
 use crate::reading::keys::Table;
 use crate::reading::read;
@@ -91,14 +92,6 @@ fn route(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> Option<Route
 
 fn domain(report: &mut Report<'_>, field: &Field<'_>, text: &str) -> Option<Domain> {
     Domain::new(text).map_err(|problem| report.invalid(field, problem.to_string())).ok()
-}
-
-pub(super) fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceName> {
-    ServiceName::new(read::text(report, field)?).map_err(|problem| report.invalid(field, problem.to_string())).ok()
-}
-
-pub(super) fn port(report: &mut Report<'_>, field: &Field<'_>) -> Option<u16> {
-    u16::try_from(read::integer(report, field, 1, 65_535)?).ok()
 }
 
 /// `/api`, `/api/` and `/api/*` are one prefix; `/` and nothing are the catch-all.

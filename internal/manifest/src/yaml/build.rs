@@ -9,7 +9,8 @@ use jaco_types::ErrorCode;
 use saphyr_parser::Tag;
 
 use super::budget::Budget;
-use super::node::{Entry, MergeTag, Node, Position, Scalar, Value};
+use super::node::{Entry, MergeTag, Node, Scalar, Value};
+use super::position::Position;
 use crate::diagnostic::{Diagnostic, MAX_PROBLEMS, Severity};
 
 /// The position, anchor and tag of an event.

@@ -9,7 +9,8 @@ use saphyr_parser::{Event, Marker, Parser, ScalarStyle};
 
 use super::budget::Budget;
 use super::build::{Builder, Tagged};
-use super::node::{Node, Position};
+use super::node::Node;
+use super::position::Position;
 use crate::diagnostic::{Diagnostic, Severity};
 
 /// Reads one YAML 1.2 document. `file` is the name that positions carry.

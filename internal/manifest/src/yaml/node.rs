@@ -1,21 +1,9 @@
 //! Defines the tree of a YAML document, with the position of every key and value.
 
-use std::sync::Arc;
-
 use jaco_types::ErrorCode;
 
+use super::Position;
 use crate::diagnostic::{Diagnostic, Severity};
-
-/// A position in a file.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Position {
-    /// File name as the user gave it.
-    pub file: Arc<str>,
-    /// Line, from 1.
-    pub line: usize,
-    /// Column in characters, from 1.
-    pub column: usize,
-}
 
 /// A value and its position.
 #[derive(Debug, Clone, PartialEq)]

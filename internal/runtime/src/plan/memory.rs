@@ -6,14 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{ErrorCode, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName, StateChange};
 
-use super::{FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, is_serving};
+use super::interruption::Interruption;
+use super::{FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, backoff, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::now::Now;
 
-/// Longest wait before a pull, a creation or another step is tried again, milliseconds.
-const MAX_BACKOFF_MS: u64 = 60_000;
-/// Longest wait before a container that failed is started again, milliseconds.
-const MAX_PAUSE_MS: u64 = 300_000;
 /// Window in which restarts are counted as flapping, milliseconds.
 const FLAP_WINDOW_MS: u64 = 60_000;
 /// Failures in the window that make a replica flapping.
@@ -21,20 +18,6 @@ const FLAPS: usize = 3;
 /// A failure in this time before the engine went away does not count: an engine that shuts down first stops its containers, and gives each
 /// up to 15 s.
 const ENGINE_STOP_MS: u64 = 20_000;
-
-/// The wait after this many failed steps in a row, milliseconds: 1, 2, 4 … 60 s.
-pub fn backoff(failures: u32) -> u64 {
-    doubled(failures, MAX_BACKOFF_MS)
-}
-
-/// The wait after this many failures of a container in a row, milliseconds: 1, 2, 4 … 300 s.
-pub fn restart_pause(failures: u32) -> u64 {
-    doubled(failures, MAX_PAUSE_MS)
-}
-
-fn doubled(failures: u32, longest: u64) -> u64 {
-    1_000_u64.checked_shl(failures.saturating_sub(1).min(16)).unwrap_or(longest).min(longest)
-}
 
 /// One run of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -166,7 +149,7 @@ pub struct Memory {
     /// Monotonic times of recent failures.
     pub recent: Vec<u64>,
     /// Present from a reboot or a restart of the engine until the container is up again.
-    pub(super) interruption: Option<super::start_order::Interruption>,
+    pub(super) interruption: Option<Interruption>,
     /// The last ten states.
     pub history: Vec<StateChange>,
     /// Monotonic time of the last failure, and the failure counter before it: restored when the engine's shutdown caused the failure.

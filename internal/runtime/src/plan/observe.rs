@@ -10,24 +10,10 @@ use jaco_types::{
 };
 
 use super::{
-    Ending, FinalState, ImageState, Memory, SUSTAINED_MS, UP_AFTER_MS, Wanted, World, split, start_order, trial,
+    Ending, FinalState, ImageState, Memory, SUSTAINED_MS, Wanted, World, is_serving, split, start_order, trial,
 };
 use crate::engine::{Container, Health, ProcessState};
 use crate::lease::ExclusivePermits;
-use crate::now::Now;
-
-/// Whether a container can serve: its health check passes, or it has none and its process was started at least a second ago.
-pub fn is_serving(container: &Container, now: Now) -> bool {
-    container.state == ProcessState::Running
-        && match container.health {
-            Some(Health::Healthy) => true,
-            Some(Health::Starting | Health::Unhealthy) => false,
-            // A start in the future means that the clock was set back since then. The process counts as serving: its true age is not known.
-            None => container.started_at_ms.is_some_and(|started| {
-                started.saturating_add(UP_AFTER_MS) <= now.wall_ms || started > now.wall_ms.saturating_add(UP_AFTER_MS)
-            }),
-        }
-}
 
 /// The observation of a replica, without its history; `None` when the store should have none.
 pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {

@@ -5,8 +5,7 @@
 
 use jaco_types::{DependencyCondition, NodeStatus, ReplicaDesired, ReplicaObserved, ServiceName};
 
-use super::{Facts, FinalState, Memory, Wanted, World, is_serving, split};
-use crate::engine::Container;
+use super::{FinalState, Memory, Wanted, World, is_serving, split};
 
 /// Longest wait for any dependency.
 const LIMIT_MS: u64 = 120_000;
@@ -16,24 +15,6 @@ const LEADER_LIMIT_MS: u64 = 20_000;
 const STALE_REPORTS_MS: u64 = 6_000;
 /// How often a waiting replica checks these limits.
 pub(super) const CHECK_MS: u64 = 500;
-
-/// A container that was found stopped when the daemon or the engine came back. Times are monotonic.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Interruption {
-    found_at: u64,
-    /// When the store had caught up with a leader.
-    caught_up_at: Option<u64>,
-}
-
-impl Interruption {
-    /// The interruption of a replica with this container, given the one of the last plan.
-    pub(super) fn follow(before: Option<Self>, container: Option<&Container>, facts: &Facts<'_>) -> Option<Self> {
-        container.filter(|container| !container.is_up() && container.started_at_ms.is_some())?;
-        let now = facts.now.mono_ms;
-        let found = if facts.watched { before? } else { Interruption { found_at: now, caught_up_at: None } };
-        Some(Interruption { caught_up_at: found.caught_up_at.or(facts.caught_up.then_some(now)), ..found })
-    }
-}
 
 /// The dependencies that an interrupted replica still waits for.
 pub(super) fn awaited(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -> Vec<ServiceName> {

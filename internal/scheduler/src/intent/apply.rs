@@ -8,7 +8,8 @@ use jaco_types::{
     RevisionKind, UserError,
 };
 
-use super::{AllowedBinds, claims, growth, host_access, judge_host_access, networks, pending_deployment, routes};
+use super::pending::{keep_counts, pending_deployment};
+use super::{AllowedBinds, claims, growth, host_access, judge_host_access, networks, routes};
 
 /// A request to apply a spec, after the manifests were read and checked.
 #[derive(Debug, Clone)]
@@ -101,19 +102,6 @@ fn with_restarts(view: &View, before: Option<&Deployment>, request: &ApplyReques
         }
     }
     spec
-}
-
-/// A service that gets `autoscale` begins with the replicas that it has, and not with its minimum.
-pub(super) fn keep_counts(view: &View, mut deployment: Deployment, spec: &DeploymentSpec) -> Deployment {
-    let fixed = view
-        .active_spec(&spec.name)
-        .into_iter()
-        .flat_map(|active| &active.services)
-        .filter(|(_, service)| service.autoscale.is_none() && service.replicas > 0);
-    let newly_scaled =
-        fixed.filter(|(name, _)| spec.services.get(*name).is_some_and(|service| service.autoscale.is_some()));
-    deployment.autoscaled.extend(newly_scaled.map(|(name, service)| (name.clone(), service.replicas)));
-    deployment
 }
 
 /// Refuses a pinned host that is not in the cluster. It need not be ready.

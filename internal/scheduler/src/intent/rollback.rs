@@ -5,9 +5,8 @@ use jaco_types::{
     Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode, Requester, RevisionKind, UserError,
 };
 
-use super::{
-    AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, networks, pending_deployment, routes,
-};
+use super::pending::{keep_counts, pending_deployment};
+use super::{AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, networks, routes};
 
 /// A rollback that can be proposed. The caller may set its request id and reply.
 #[derive(Debug, Clone)]
@@ -69,7 +68,7 @@ pub fn rollback(
         ..revision.clone()
     });
     let returned = pending_deployment(Some(deployment), &revision.spec, target, RevisionKind::Rollback);
-    transaction.put(super::apply::keep_counts(view, returned, &revision.spec));
+    transaction.put(keep_counts(view, returned, &revision.spec));
     transaction.audit("rollback", [("deployment", name.to_string()), ("revision", target.to_string())]);
     host_access::audit(&mut transaction, name, by, admitted);
     Ok(RolledBack { transaction, revision: target, previous_revision: active })

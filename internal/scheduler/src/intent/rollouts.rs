@@ -6,7 +6,8 @@ use jaco_types::{
     RunTrigger, ServiceName, Stored, Templates, UserError,
 };
 
-use super::{AllowedBinds, find_deployment, judge_host_access, pending_deployment, rollback};
+use super::pending::pending_deployment;
+use super::{AllowedBinds, find_deployment, judge_host_access, rollback};
 use crate::jobs;
 
 /// An operator's command for the open rollouts of a deployment.

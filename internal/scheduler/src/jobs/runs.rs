@@ -4,8 +4,7 @@ use jaco_types::{NodeId, ReplaceOrder, ReplicaIndex, ReplicaRole, ReplicaState, 
 
 use super::*;
 use crate::cluster::Availability;
-use crate::placement::BoundBy;
-use crate::refusal::PlacementRequest;
+use crate::refusal::{BoundBy, PlacementRequest};
 use crate::service::observed;
 use crate::service_plan::Put;
 use crate::{admission, data, dependencies, failure};

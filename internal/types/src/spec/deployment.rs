@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::serde_help::is_default;
 use super::{
     Autoscale, ContainerSpec, JobSpec, NetworkAttachment, NetworkMode, NetworkSpec, NodeRules, OnSecretChange,
-    RestartLimits, RestartMode, RolloutPolicy, RouteSpec, SecretSpec, SpecHash, Templates, VolumeSpec,
+    RestartLimits, RestartMode, RolloutPolicy, RouteSpec, SecretSpec, SpecHash, VolumeSpec,
 };
 use crate::name::{DeploymentName, Hostname, NetworkName, ServiceName, VolumeName};
 use crate::scope::Scope;
@@ -195,6 +195,23 @@ impl ServiceSpec {
     pub fn container_hash(&self) -> SpecHash {
         self.sealed_hash.clone().unwrap_or_else(|| SpecHash::of(&self.container))
     }
+}
+
+/// The placeholders that a service uses. The texts themselves are sealed, so the scheduler needs this summary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Templates {
+    /// Only values of the replica itself.
+    Identity,
+    /// Also the names of its peers, which change with the number of replicas.
+    Peers,
+}
+
+impl Templates {
+    /// Maximum number of replicas of a service that lists its peers.
+    pub const MAX_PEERS: u32 = 100;
+    /// Maximum number of placeholders of a service, which limits the size of the filled texts.
+    pub const MAX_PLACEHOLDERS: usize = 128;
 }
 
 /// Replicas and placement of a stopped service, for its next start. While it is stopped, the service itself has no replicas.

@@ -1,11 +1,8 @@
 //! Defines the files that a deployment brings along: project files, the seeds of volumes, secrets and configs.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::is_default;
-use super::{ContainerSpec, DeploymentSpec, Mount, RestartMode, ServiceSpec};
 use crate::name::{BlobId, SecretName};
 use crate::secret::SecretText;
 
@@ -92,7 +89,7 @@ pub enum SecretSource {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SecretMount {
-    /// Key in [`DeploymentSpec::secrets`].
+    /// Key in [`crate::DeploymentSpec::secrets`].
     pub source: String,
     /// Path in the container.
     pub target: String,
@@ -117,73 +114,4 @@ pub enum OnSecretChange {
     Signal(String),
     /// The file changes in place.
     None,
-}
-
-impl ContainerSpec {
-    /// Its mounts of project files.
-    pub fn project_mounts(&self) -> impl Iterator<Item = &ProjectMount> {
-        self.mounts.iter().filter_map(|mount| if let Mount::Project(mount) = mount { Some(mount) } else { None })
-    }
-
-    /// The keys of the named volumes that it mounts.
-    pub fn volumes(&self) -> impl Iterator<Item = &crate::VolumeName> {
-        self.mounts
-            .iter()
-            .filter_map(|mount| if let Mount::Volume { source, .. } = mount { Some(source) } else { None })
-    }
-}
-
-impl DeploymentSpec {
-    /// The blobs that its containers need.
-    pub fn blobs(&self) -> BTreeSet<&BlobId> {
-        let containers = || self.services.values().map(|service| &service.container);
-        let mounted = containers()
-            .flat_map(ContainerSpec::project_mounts)
-            .filter_map(|mount| Some(mount.content.as_ref()?.blob()));
-        let copied = self.volumes.values().filter_map(|volume| volume.project.as_ref()?.copied_data.as_ref());
-        mounted.chain(containers().flat_map(|container| container.seeds.values())).chain(copied).collect()
-    }
-
-    /// The secrets of the cluster that it uses.
-    pub fn external_secrets(&self) -> impl Iterator<Item = &SecretName> {
-        self.secrets
-            .values()
-            .filter_map(|secret| if let SecretSource::External(name) = &secret.source { Some(name) } else { None })
-    }
-
-    /// The engine's name of one of its volumes.
-    pub fn engine_volume(&self, key: &crate::VolumeName) -> String {
-        crate::volume_name(&self.name, key, self.volumes.get(key).unwrap_or(&super::VolumeSpec::default()))
-    }
-
-    /// Whether a service mounts the volume with this name in the engine.
-    pub fn mounts_volume(&self, service: &ServiceSpec, volume: &str) -> bool {
-        service.container.volumes().any(|key| self.is_volume_of(key, volume))
-    }
-
-    /// The paths that must exist on the node of a service.
-    pub fn host_paths<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = &'a String> {
-        service.container.mounts.iter().filter_map(|mount| match mount {
-            Mount::Bind { source, create_host_path, .. } => {
-                (!create_host_path && !super::Placeholder::is_in(source)).then_some(source)
-            }
-            Mount::Volume { source, .. } => self.volumes.get(source)?.bound_path.as_ref(),
-            Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
-        })
-    }
-
-    /// Whether it uses anything that came with [`crate::ClusterMeta::PROJECTS_LEVEL`].
-    pub fn needs_projects_level(&self) -> bool {
-        let is_new = |service: &ServiceSpec| {
-            service.restart != RestartMode::Always
-                || !is_default(&service.restart_limits)
-                || !is_default(&service.node_rules)
-                || !is_default(&service.container.hooks)
-                || !service.deploy_labels.is_empty()
-                || service.container.project_mounts().next().is_some()
-        };
-        !self.secrets.is_empty()
-            || self.services.values().any(is_new)
-            || self.volumes.values().any(|volume| volume.project.is_some() || !volume.driver_opts.is_empty())
-    }
 }

@@ -2,27 +2,8 @@
 
 use std::ops::Range;
 
-use serde::{Deserialize, Serialize};
-
-use super::{ContainerSpec, DeploymentSpec, Mount};
+use super::{ContainerSpec, DeploymentSpec, Mount, Templates};
 use crate::{ReplicaDesired, ReplicaIndex, VolumeName};
-
-/// The placeholders that a service uses. The texts themselves are sealed, so the scheduler needs this summary.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Templates {
-    /// Only values of the replica itself.
-    Identity,
-    /// Also the names of its peers, which change with the number of replicas.
-    Peers,
-}
-
-impl Templates {
-    /// Maximum number of replicas of a service that lists its peers.
-    pub const MAX_PEERS: u32 = 100;
-    /// Maximum number of placeholders of a service, which limits the size of the filled texts.
-    pub const MAX_PLACEHOLDERS: usize = 128;
-}
 
 /// A value that a text can refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,69 @@
+//! Listens on the port for nodes, and passes the calls that its gate admits to [`InternalApi`].
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use jaco_identity::Acceptor;
+use jaco_proto::MAX_MESSAGE_BYTES;
+use jaco_proto::v1::internal_server::InternalServer;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Server;
+
+use crate::access::node_gate::NodeGate;
+use crate::connections::closing::ClosingConnection;
+use crate::connections::tls_listener::{PortLimits, TlsConnection, accept};
+use crate::peer_service::InternalApi;
+use crate::serve::ServeError;
+
+/// Maximum number of calls at once on one connection, streams included. Another node reads all logs of this node over one connection.
+const CALLS_PER_CONNECTION: u32 = 1024;
+/// Connections that wait to be served.
+const WAITING: usize = 16;
+
+/// Serves the port for nodes until `stop`.
+///
+/// # Errors
+/// The listener or the HTTP/2 server failed.
+pub async fn serve_nodes(
+    api: InternalApi,
+    listener: TcpListener,
+    acceptor: Acceptor,
+    limits: PortLimits,
+    stop: CancellationToken,
+) -> Result<(), ServeError> {
+    let (connections, incoming) = mpsc::channel(WAITING);
+    let closed = CancellationToken::new();
+    let _closes = closed.clone().drop_guard();
+    let accept = accept(listener, (acceptor, limits), connections, (stop.clone(), closed));
+    let closing = |session: std::io::Result<TlsConnection>| {
+        session.map(|session| {
+            let end = session.usage.permit().end.clone();
+            ClosingConnection::new(session, &end)
+        })
+    };
+    let incoming = ReceiverStream::new(incoming).map(closing);
+    let gate = NodeGate(api.clone());
+    let service = InternalServer::new(api)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let server = Server::builder()
+        .http2_keepalive_interval(Some(Duration::from_secs(2)))
+        .http2_keepalive_timeout(Some(Duration::from_secs(3)))
+        .initial_stream_window_size(Some(1 << 20))
+        .initial_connection_window_size(Some(4 << 20))
+        .max_concurrent_streams(CALLS_PER_CONNECTION)
+        .layer(gate)
+        .add_service(service)
+        .serve_with_incoming(incoming);
+    tokio::select! {
+        result = async { tokio::try_join!(
+            async { server.await.map_err(ServeError::Transport) },
+            async { accept.await.map_err(ServeError::Accept) },
+        ) } => result.map(|_| ()),
+        // Streams between nodes never end by themselves, and need no orderly end.
+        () = stop.cancelled() => Ok(()),
+    }
+}

@@ -1,0 +1,206 @@
+//! Runs the leader's loop: starts a job for each domain that is due, drops unused certificates, and replaces the ticket secret.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_controlplane::wake_on_changes;
+use jaco_identity::SessionTickets;
+use jaco_state::{Leadership, Transaction, View, commit};
+use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
+use jaco_types::{
+    AcmeSettings, Actor, CLUSTER_KEY, CertificateSource, ClusterMeta, Domain, ManagedCertificate, Part, TicketSecrets,
+    UserError,
+};
+use tokio::task::{AbortHandle, JoinSet};
+
+use crate::errors::key_error;
+use crate::issuer::Issuer;
+use crate::job::{Goal, Job};
+use crate::plan::{self, DAY_MS, Supply};
+use crate::status::statuses;
+use crate::work::Work;
+
+/// Name of the loop.
+pub const ISSUER: &str = "domain-certificates";
+/// Maximum number of jobs at once. Half of them are kept for domains that have a certificate, so new domains cannot delay a renewal.
+const MAX_JOBS: usize = 8;
+/// How soon the end of a job is noticed.
+const JOB_POLL: Duration = Duration::from_millis(100);
+/// Pause after a job that could not store its result.
+const ERROR_PAUSE: Duration = Duration::from_secs(60);
+const WARN_EVERY: Duration = Duration::from_hours(1);
+const DELETES_AT_ONCE: usize = 500;
+
+impl Issuer {
+    /// Starts the loop. It looks at the clock and at the leadership once in each `tick`.
+    pub fn spawn(self, supervisor: &Supervisor, tick: Duration) {
+        let store = Arc::clone(&self.store);
+        let body = IssuerLoop {
+            issuer: Arc::new(self),
+            tasks: JoinSet::new(),
+            jobs: BTreeMap::new(),
+            creating_account: Arc::default(),
+            warn_at: Duration::ZERO,
+        };
+        supervisor.spawn_woken_loop(LoopSpec::new(ISSUER, tick), body, move |wake| {
+            wake_on_changes(Arc::clone(&store), wake, Part::Issuer)
+        });
+    }
+
+    /// The writes that belong to no job.
+    fn upkeep(&self, view: &View) -> Result<Transaction, UserError> {
+        let (domains, now_ms) = (plan::domains(view), self.clock.now_ms());
+        let mut transaction = Transaction::new(Actor::System);
+        if view.version::<AcmeSettings>(CLUSTER_KEY).is_none() {
+            transaction.check_absent::<AcmeSettings>(CLUSTER_KEY).put(self.first_settings.clone());
+        }
+        for unused in view
+            .list::<ManagedCertificate>()
+            .filter(|record| !domains.contains_key(&record.domain))
+            .take(DELETES_AT_ONCE)
+        {
+            transaction.delete::<ManagedCertificate>(unused.domain.as_str());
+        }
+        let tickets = view.get::<TicketSecrets>(CLUSTER_KEY);
+        if !domains.is_empty() && tickets.is_none_or(|tickets| now_ms.abs_diff(tickets.made_at_ms) >= DAY_MS) {
+            let secret = SessionTickets::new_secret().map_err(key_error)?;
+            let sealed = self
+                .sealing
+                .keyring_for(&mut transaction, view)?
+                .seal_text::<TicketSecrets>(CLUSTER_KEY, &secret)
+                .map_err(key_error)?;
+            let secrets =
+                [sealed].into_iter().chain(tickets.and_then(|tickets| tickets.secrets.first().cloned())).collect();
+            transaction.check_unchanged::<TicketSecrets>(CLUSTER_KEY, view.version::<TicketSecrets>(CLUSTER_KEY));
+            transaction.put(TicketSecrets { secrets, made_at_ms: now_ms });
+        }
+        Ok(transaction)
+    }
+}
+
+/// The present or the last job of a domain. A new leader begins without this knowledge.
+struct JobState {
+    goal: Goal,
+    work: Work,
+    /// `None` once it has ended.
+    task: Option<AbortHandle>,
+    /// The monotonic time before which the same work is not done again.
+    rests_until: Duration,
+}
+
+struct IssuerLoop {
+    issuer: Arc<Issuer>,
+    tasks: JoinSet<Result<Duration, UserError>>,
+    jobs: BTreeMap<Domain, JobState>,
+    creating_account: Arc<tokio::sync::Mutex<()>>,
+    warn_at: Duration,
+}
+
+impl LoopBody for IssuerLoop {
+    type Error = UserError;
+
+    async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
+        let issuer = Arc::clone(&self.issuer);
+        // The view is taken afterwards, so that it has the results of these jobs.
+        self.collect_ended_jobs();
+        let view = issuer.store.view();
+        let (Leadership::Leader { term }, true) =
+            (issuer.store.leadership(), view.cluster().is_some_and(ClusterMeta::has_https))
+        else {
+            self.stop_jobs_except(&BTreeMap::new());
+            return Ok(());
+        };
+        let goals = goals(&view, term, self.issuer.clock.now_ms());
+        self.stop_jobs_except(&goals);
+        self.start_jobs(&view, goals);
+        self.warn_of_expiry(&view);
+        if !self.tasks.is_empty() {
+            context.run_again_at(tokio::time::Instant::now() + JOB_POLL);
+        }
+        let mut upkeep = issuer.upkeep(&view)?;
+        if !upkeep.is_empty() {
+            upkeep.check_term(term);
+            commit(&issuer.store, upkeep).await.map_err(|error| error.user_error())?;
+        }
+        Ok(())
+    }
+}
+
+fn goals(view: &View, term: u64, now_ms: u64) -> BTreeMap<&Domain, Goal> {
+    let goal = |(domain, tls)| match plan::supply(view, domain, tls, now_ms) {
+        Supply::Managed(source) => {
+            Some((domain, Goal { source, term, settings_version: plan::settings_version(view) }))
+        }
+        Supply::Custom(_) | Supply::Blocked { .. } => None,
+    };
+    plan::domains(view).into_iter().filter_map(goal).collect()
+}
+
+impl IssuerLoop {
+    fn collect_ended_jobs(&mut self) {
+        while let Some(ended) = self.tasks.try_join_next_with_id() {
+            let (id, result) =
+                ended.unwrap_or_else(|error| (error.id(), Err(UserError::internal("the job broke off", error))));
+            let mut jobs = self.jobs.iter_mut();
+            let Some((domain, job)) = jobs.find(|(_, job)| job.task.as_ref().is_some_and(|task| task.id() == id))
+            else {
+                continue;
+            };
+            let result = result.inspect_err(|error| tracing::warn!(%domain, %error, details = ?error.details, "work on a certificate was interrupted"));
+            (job.task, job.rests_until) = (None, self.issuer.clock.monotonic() + result.unwrap_or(ERROR_PAUSE));
+        }
+    }
+
+    fn stop_jobs_except(&mut self, goals: &BTreeMap<&Domain, Goal>) {
+        let outdated = self.jobs.extract_if(.., |domain, job| goals.get(domain) != Some(&job.goal));
+        outdated.filter_map(|(_, job)| job.task).for_each(|task| task.abort());
+    }
+
+    fn start_jobs(&mut self, view: &View, goals: BTreeMap<&Domain, Goal>) {
+        let mut due: Vec<_> = goals
+            .into_iter()
+            .filter_map(|(domain, goal)| Some((self.due_work(view, domain, &goal)?, domain, goal)))
+            .collect();
+        due.sort_by_key(|(work, domain, _)| (*work, self.jobs.get(domain).map(|job| job.rests_until)));
+        for (work, domain, goal) in due {
+            if self.tasks.len() >= if work == Work::Renew { MAX_JOBS } else { MAX_JOBS / 2 } {
+                break;
+            }
+            let job = Job {
+                issuer: Arc::clone(&self.issuer),
+                domain: domain.clone(),
+                goal: goal.clone(),
+                creating_account: Arc::clone(&self.creating_account),
+            };
+            let task = Some(self.tasks.spawn(job.run(work)));
+            self.jobs.insert(domain.clone(), JobState { goal, work, task, rests_until: Duration::ZERO });
+        }
+    }
+
+    fn due_work(&self, view: &View, domain: &Domain, goal: &Goal) -> Option<Work> {
+        let clock = &self.issuer.clock;
+        let (record, now_ms) = (view.get::<ManagedCertificate>(domain.as_str()), clock.now_ms());
+        let is_due = record
+            .is_none_or(|record| plan::next_attempt_ms(record, &goal.source, goal.settings_version, now_ms) <= now_ms);
+        let is_issued = record.is_some_and(|record| record.source.as_ref() == Some(&goal.source));
+        let work = match (is_due, is_issued) {
+            (true, true) => Work::Renew,
+            (true, false) => Work::Issue,
+            (false, true) if matches!(goal.source, CertificateSource::Acme { .. }) => Work::AskRenewalTime,
+            (false, _) => return None,
+        };
+        let is_busy = |job: &JobState| job.task.is_some() || (job.work == work && clock.monotonic() < job.rests_until);
+        (!self.jobs.get(domain).is_some_and(is_busy)).then_some(work)
+    }
+
+    fn warn_of_expiry(&mut self, view: &View) {
+        let clock = &self.issuer.clock;
+        if clock.monotonic() >= self.warn_at {
+            for warning in statuses(view, clock.now_ms()).into_iter().filter_map(|status| status.warning) {
+                tracing::warn!("{warning}");
+                self.warn_at = clock.monotonic() + WARN_EVERY;
+            }
+        }
+    }
+}

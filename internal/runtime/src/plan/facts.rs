@@ -1,0 +1,42 @@
+//! Defines what a plan knows about this node beside the records of the store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_types::ReplicaId;
+
+use crate::engine::Container;
+use crate::lease::ExclusivePermits;
+use crate::now::Now;
+
+/// State of this node that is not in the store.
+#[derive(Debug, Clone, Copy)]
+pub struct Facts<'a> {
+    /// Time.
+    pub now: Now,
+    /// Whether the store has caught up with the leader since this process started.
+    pub caught_up: bool,
+    /// Whether the containers were watched since the last plan. Otherwise a container that has ended counts as no failure.
+    pub watched: bool,
+    /// Whether observations are being written: the committed ones may be about to change.
+    pub reporting: bool,
+    /// The node's right to run exclusive replicas.
+    pub permits: &'a ExclusivePermits,
+    /// Our cluster's containers on this node, by engine id.
+    pub containers: &'a BTreeMap<String, Container>,
+    /// Replicas with a step under way.
+    pub busy: &'a BTreeSet<ReplicaId>,
+    /// Engine ids of containers that are being stopped and removed, and so cannot serve a replica again.
+    pub retiring: &'a BTreeSet<String>,
+    /// Volumes that are being copied. No container may run on them.
+    pub held_volumes: &'a BTreeSet<String>,
+    /// Wall time of the boot, or of the engine's return. A container that ended before may have been stopped by a shutdown.
+    pub engine_since_ms: u64,
+    /// The length of a trial without a health check and without a `monitor`.
+    pub default_monitor: std::time::Duration,
+}
+
+impl Facts<'_> {
+    pub(super) fn is_on_held_volume(&self, container: &Container) -> bool {
+        !container.sources.is_disjoint(self.held_volumes)
+    }
+}

@@ -1,0 +1,54 @@
+//! Makes the record of a deployment that gets another active revision.
+
+use jaco_state::View;
+use jaco_types::{Deployment, DeploymentSpec, DeploymentStatus, RevisionKind, RevisionOutcomes};
+
+use crate::status;
+
+/// A deployment that has just been given a revision: pending until the scheduler has planned it.
+pub(super) fn pending_deployment(
+    before: Option<&Deployment>,
+    spec: &DeploymentSpec,
+    revision: u64,
+    kind: RevisionKind,
+) -> Deployment {
+    let (_, status_details) = status::pending(status::WAITING);
+    let outcomes = before.map(|before| before.outcomes.clone()).unwrap_or_default();
+    let is_returning = match kind {
+        RevisionKind::Apply => false,
+        // A revision that never ran is no way back: its migration may be the very thing that is missing.
+        RevisionKind::Rollback => outcomes.baseline == Some(revision) || outcomes.ran.contains(&revision),
+        RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
+    };
+    let mut autoscaled = before.map(|before| before.autoscaled.clone()).unwrap_or_default();
+    // A sleeping service wakes up, so that a broken release is noticed now and not by the next visitor.
+    // A service that loses `autoscale` keeps its number, for an abort.
+    autoscaled.retain(|name, replicas| *replicas > 0 && spec.services.contains_key(name));
+    Deployment {
+        name: spec.name.clone(),
+        active_revision: revision,
+        // A rollback to the active revision is only a new attempt, so the previous revision stays.
+        previous_revision: before.and_then(|before| {
+            if before.active_revision == revision { before.previous_revision } else { Some(before.active_revision) }
+        }),
+        // Attempts may start anew with a new deployment: observations of an earlier one are of another generation.
+        attempt: before.map_or(revision, |before| before.attempt + 1),
+        status: DeploymentStatus::Pending,
+        status_details,
+        outcomes: RevisionOutcomes { last_abort: None, is_returning, ..outcomes },
+        autoscaled,
+    }
+}
+
+/// A service that gets `autoscale` begins with the replicas that it has, and not with its minimum.
+pub(super) fn keep_counts(view: &View, mut deployment: Deployment, spec: &DeploymentSpec) -> Deployment {
+    let fixed = view
+        .active_spec(&spec.name)
+        .into_iter()
+        .flat_map(|active| &active.services)
+        .filter(|(_, service)| service.autoscale.is_none() && service.replicas > 0);
+    let newly_scaled =
+        fixed.filter(|(name, _)| spec.services.get(*name).is_some_and(|service| service.autoscale.is_some()));
+    deployment.autoscaled.extend(newly_scaled.map(|(name, service)| (name.clone(), service.replicas)));
+    deployment
+}

@@ -1,0 +1,42 @@
+//! Decides whether the new container of a replica may start before the old one stops.
+
+use super::{NetworkMode, RestartMode, ServiceSpec};
+use crate::ReplaceOrder;
+
+impl ServiceSpec {
+    /// Why two containers of one replica can never run side by side.
+    pub fn overlap_obstacle(&self) -> Option<&'static str> {
+        let container = &self.container;
+        let has_fixed_address =
+            container.networks.values().any(|network| network.ipv4_address.is_some() || network.ipv6_address.is_some());
+        [
+            (self.exclusive, "it is exclusive"),
+            // Two runs of a migration must not overlap.
+            (self.restart == RestartMode::No, "it runs only once"),
+            (
+                matches!(container.network_mode, NetworkMode::Host | NetworkMode::Service(_)),
+                "both containers would bind the same ports",
+            ),
+            (has_fixed_address, "it has a fixed address"),
+            (!container.devices.is_empty() || !container.device_requests.is_empty(), "it uses a device"),
+        ]
+        .into_iter()
+        .find_map(|(applies, reason)| applies.then_some(reason))
+    }
+
+    /// The order in which a container is replaced on its node. Two containers share data only if the manifest asks for that.
+    pub fn replace_order(&self, requested: Option<ReplaceOrder>) -> ReplaceOrder {
+        let has_data = self.is_stateful() || self.container.volumes_from.iter().any(|volumes| !volumes.read_only);
+        match requested {
+            _ if self.overlap_obstacle().is_some() => ReplaceOrder::StopFirst,
+            Some(order) => order,
+            None if has_data => ReplaceOrder::StopFirst,
+            None => ReplaceOrder::StartFirst,
+        }
+    }
+
+    /// The order in which a replica moves to another node. Data does not move along, so `order: start-first` has no say here.
+    pub fn move_order(&self) -> ReplaceOrder {
+        self.replace_order(self.update_config.order.filter(|order| *order == ReplaceOrder::StopFirst))
+    }
+}
