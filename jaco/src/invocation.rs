@@ -137,7 +137,8 @@ impl<'a> Invocation<'a> {
     pub fn join_token(&self) -> Result<String, Failure> {
         let given = self.token.as_ref().map(|token| token.reveal().to_owned());
         given.or_else(|| (self.environment)("JACO_JOIN_TOKEN")).ok_or_else(|| {
-            let text = "the join token is missing: give it with --token-file, JACO_JOIN_TOKEN or --token; `jaco node issue-join-token` on a member makes one";
+            let text = "the join token is missing: give it with --token-file, JACO_JOIN_TOKEN or --token; \
+                        `jaco node issue-join-token` on a member makes one";
             UserError::new(ErrorCode::Usage, text).into()
         })
     }

@@ -55,9 +55,19 @@ pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) 
         input.take(jaco_types::MAX_SECRET_BYTES as u64 + 1).read_to_end(&mut value).map(|_| value)
     };
     match crate::blocking::in_thread(read).await? {
-Ok(value) if value.is_empty() => Err(UserError::new(ErrorCode::Usage, "the value is empty, so nothing was stored")),
-read => read.map_err(|error| UserError::new(ErrorCode::Usage, format!("the value cannot be read: {error}; it comes from a file, a pipe or a prompt, never from an argument"))),
-}
+        Ok(value) if value.is_empty() => {
+            Err(UserError::new(ErrorCode::Usage, "the value is empty, so nothing was stored"))
+        }
+        read => read.map_err(|error| {
+            UserError::new(
+                ErrorCode::Usage,
+                format!(
+                    "the value cannot be read: {error}; it comes from a file, a pipe or a prompt, never from an \
+                     argument"
+                ),
+            )
+        }),
+    }
 }
 
 /// Keeps the terminal from showing what is typed, until it is dropped.

@@ -244,7 +244,10 @@ fn judge_certificate(
     if now_ms > not_after_ms {
         return Err(UserError::new(
             ErrorCode::TokenInvalid,
-            format!("the client certificate of {identity} has expired; have a new one issued with `jaco token issue --certificate`"),
+            format!(
+                "the client certificate of {identity} has expired; have a new one issued with \
+                 `jaco token issue --certificate`"
+            ),
         )
         .with("identity", identity));
     }

@@ -147,7 +147,9 @@ impl IssuerLoop {
             else {
                 continue;
             };
-            let result = result.inspect_err(|error| tracing::warn!(%domain, %error, details = ?error.details, "work on a certificate was interrupted"));
+            if let Err(error) = &result {
+                tracing::warn!(%domain, %error, details = ?error.details, "work on a certificate was interrupted");
+            }
             (job.task, job.rests_until) = (None, self.issuer.clock.monotonic() + result.unwrap_or(ERROR_PAUSE));
         }
     }

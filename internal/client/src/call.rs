@@ -72,7 +72,8 @@ impl Client {
             (Repeat::Deduplicated | Repeat::NotIdempotent, ErrorCode::Unreachable) => UserError::new(
                 ErrorCode::OutcomeUnknown,
                 format!(
-                    "the connection to {} broke before the answer: the change may or may not have been made; look with jaco status or jaco history",
+                    "the connection to {} broke before the answer: the change may or may not have been made; look \
+                     with jaco status or jaco history",
                     self.endpoint
                 ),
             )

@@ -61,7 +61,10 @@ pub async fn join(
     let lost = |reason: String| {
         UserError::new(
             ErrorCode::OutcomeUnknown,
-            format!("no answer from {peer}: joining again with the same token is safe until it expires; --peer needs the port of the API, 7000 by default"),
+            format!(
+                "no answer from {peer}: joining again with the same token is safe until it expires; --peer needs the \
+                 port of the API, 7000 by default"
+            ),
         )
         .with("reason", reason)
     };

@@ -153,7 +153,8 @@ async fn trust(trust: &RemoteTrust) -> Result<(Trust, Option<Certificate>), User
         UserError::new(
             ErrorCode::Usage,
             format!(
-                "the cluster's CA certificate cannot be read from {:?} ({reason}): name its file with --ca-cert or JACO_CA_CERT, or its fingerprint with --ca-fingerprint; no connection is made unverified",
+                "the cluster's CA certificate cannot be read from {:?} ({reason}): name its file with --ca-cert or \
+                 JACO_CA_CERT, or its fingerprint with --ca-fingerprint; no connection is made unverified",
                 path.display().to_string()
             ),
         )

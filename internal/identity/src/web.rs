@@ -81,8 +81,12 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 
 pub(crate) fn certified_key(certificate: &WebCertificate) -> Result<CertifiedKey, WebError> {
     let chain = read_chain(&certificate.chain)?;
-    let key = PrivateKeyDer::from_pem_slice(certificate.key.reveal().as_bytes())
-        .map_err(|_| WebError::of("there is no private key in PEM form; name its file after that of the certificate; `openssl pkey` removes a passphrase"))?;
+    let key = PrivateKeyDer::from_pem_slice(certificate.key.reveal().as_bytes()).map_err(|_| {
+        WebError::of(
+            "there is no private key in PEM form; name its file after that of the certificate; `openssl pkey` removes \
+             a passphrase",
+        )
+    })?;
     CertifiedKey::from_der(chain, key, &provider()).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             WebError::of("the key does not belong to the first certificate of the chain")

@@ -230,7 +230,8 @@ impl<'a> Parts<'a> {
                     report.note(
                         "replicas.global",
                         &placed.draft.spot,
-                        "the count of the compose file has no effect: `placement: global` runs one replica on each node",
+                        "the count of the compose file has no effect: `placement: global` runs one replica on each \
+                         node",
                     );
                 }
             }

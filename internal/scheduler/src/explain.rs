@@ -134,9 +134,16 @@ fn why_there(record: &ReplicaDesired, request: &PlacementRequest<'_>) -> String 
     match (record.role, &request.service.placement) {
         (ReplicaRole::OldCopy, _) => "It serves there until the replica runs on its new node.",
         (ReplicaRole::Spare, _) => "It stands in for a replica whose node is silent, or has often been lately.",
-        (ReplicaRole::Run | ReplicaRole::EndedRun, _) => "A run goes to the node with its job's data, or else to the least loaded one.",
-        (ReplicaRole::Current, Placement::Spread) => "Of the nodes that could take it, that one had the fewest replicas of the service, and then the fewest of all.",
-        (ReplicaRole::Current, Placement::Pack) => "Of the nodes that could take it, that one had the most replicas of the service (`placement: pack`).",
+        (ReplicaRole::Run | ReplicaRole::EndedRun, _) => {
+            "A run goes to the node with its job's data, or else to the least loaded one."
+        }
+        (ReplicaRole::Current, Placement::Spread) => {
+            "Of the nodes that could take it, that one had the fewest replicas of the service, and then the fewest of \
+             all."
+        }
+        (ReplicaRole::Current, Placement::Pack) => {
+            "Of the nodes that could take it, that one had the most replicas of the service (`placement: pack`)."
+        }
         (ReplicaRole::Current, Placement::Hosts(_)) => "The service's `hosts` name that node.",
         (ReplicaRole::Current, Placement::Global) => "The service runs on every node.",
     }

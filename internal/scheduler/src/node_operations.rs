@@ -52,8 +52,8 @@ pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserErro
     }
     if !with_data.is_empty() {
         reasons.push(format!(
-            "data or `reschedule: never` keeps {with_data} there. `jaco volume move` brings data along; \
-             `reschedule: always`, or for all `jaco node remove --force`, lets a replica start elsewhere without its data"
+            "data or `reschedule: never` keeps {with_data} there. `jaco volume move` brings data along; `reschedule: \
+             always`, or for all `jaco node remove --force`, lets a replica start elsewhere without its data"
         ));
     }
     Err(UserError::new(
@@ -76,8 +76,8 @@ pub(crate) fn check_stopped_data(view: &View, node: &Node) -> Result<(), UserErr
     Err(UserError::new(
         ErrorCode::DrainNoPlacement,
         format!(
-            "these services are stopped, and their data is on {}: {names}. Copy it first; or accept with `jaco node remove --force` that \
-             they start elsewhere with empty volumes",
+            "these services are stopped, and their data is on {}: {names}. Copy it first; or accept with \
+             `jaco node remove --force` that they start elsewhere with empty volumes",
             node.hostname
         ),
     )

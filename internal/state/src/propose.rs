@@ -87,13 +87,15 @@ impl ProposeError {
             .with("index", index),
             ProposeError::RequestTooOld => UserError::new(
                 ErrorCode::Conflict,
-                "the request was first sent too long ago to tell whether it was carried out; nothing was written now: look at the \
-                 state, and send it as a new request if it is still wanted",
+                "the request was first sent too long ago to tell whether it was carried out; nothing was written now: \
+                 look at the state, and send it as a new request if it is still wanted",
             )
             .with("reason", "request_too_old"),
             ProposeError::TooLarge { unit, size, limit } => UserError::new(
                 ErrorCode::RequestTooLarge,
-                format!("the change needs {size} {unit} in one step and the limit is {limit}; split it into smaller ones"),
+                format!(
+                    "the change needs {size} {unit} in one step and the limit is {limit}; split it into smaller ones"
+                ),
             )
             .with("limit", limit)
             .with("size", size)
@@ -101,9 +103,9 @@ impl ProposeError {
             ProposeError::QuotaExceeded { used, added, quota } => UserError::new(
                 ErrorCode::RequestTooLarge,
                 format!(
-                    "the cluster's store has no room for this: {} are in use, and the change with its replicas needs {added} bytes more; \
-                     nothing was written: delete deployments that are not needed any more (`jaco delete`), or raise store_quota in \
-                     jacod.yaml on every node",
+                    "the cluster's store has no room for this: {} are in use, and the change with its replicas needs \
+                     {added} bytes more; nothing was written: delete deployments that are not needed any more \
+                     (`jaco delete`), or raise store_quota in jacod.yaml on every node",
                     StoreUsage { bytes: *used, quota: *quota },
                 ),
             )
@@ -124,7 +126,8 @@ impl ProposeError {
             ),
             ProposeError::DiskFull => UserError::new(
                 ErrorCode::DiskFull,
-                "the leader's disk has no room for the log; nothing was written: free space in its data directory and try again",
+                "the leader's disk has no room for the log; nothing was written: free space in its data directory and \
+                 try again",
             ),
             ProposeError::NotPermitted { reason } => UserError::new(
                 ErrorCode::PermissionDenied,
@@ -137,7 +140,8 @@ impl ProposeError {
             ),
             ProposeError::OutcomeUnknown => UserError::new(
                 ErrorCode::OutcomeUnknown,
-                "no answer came in time, so the change may or may not have been made; look at the state, or send the same request again",
+                "no answer came in time, so the change may or may not have been made; look at the state, or send the \
+                 same request again",
             ),
             ProposeError::Stopped => {
                 UserError::new(ErrorCode::Unreachable, "this node is stopping; try again, or another node")

@@ -48,9 +48,9 @@ pub fn is_secret_name(name: &str) -> bool {
     let marks = ["PASSWORD", "PASSWD", "PASSPHRASE", "SECRET", "TOKEN", "CREDENTIAL", "PRIVATE", "APIKEY"];
     marks.iter().any(|mark| name.contains(mark))
         || name.split('_').any(|word| {
-            matches!(word, "KEY" | "KEYS" | "PWD" | "DSN" | "SALT" | "AUTHORIZATION")
-                // The end of the word is enough, for `requirepass` and `masterauth`.
-                || ["PASS", "AUTH"].iter().any(|mark| word.ends_with(mark))
+            // The end of the word is enough, for `requirepass` and `masterauth`.
+            let ends_with_mark = ["PASS", "AUTH"].iter().any(|mark| word.ends_with(mark));
+            ends_with_mark || matches!(word, "KEY" | "KEYS" | "PWD" | "DSN" | "SALT" | "AUTHORIZATION")
         })
 }
 

@@ -140,7 +140,10 @@ impl Target {
             }
         }
         invocation.printer().show(&Debug { path: self.path.display().to_string(), bytes: bytes.len(), nodes })?;
-        invocation.note("Note: manifests, environment variables and secrets are left out; hosts, images and domains are in it, so look through it before you give it away.");
+        invocation.note(
+            "Note: manifests, environment variables and secrets are left out; hosts, images and domains are in it, so \
+             look through it before you give it away.",
+        );
         Ok(())
     }
 }

@@ -282,7 +282,8 @@ async fn remove(hostname: &str, force: bool, no_wait: bool, invocation: &Invocat
     };
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress?))?;
     invocation.note(&format!(
-        "{hostname} had a copy of the cluster's keys. If its disk may be in other hands, replace the certificate authority: jaco cluster rotate-ca"
+        "{hostname} had a copy of the cluster's keys. If its disk may be in other hands, replace the certificate \
+         authority: jaco cluster rotate-ca"
     ));
     Ok(())
 }

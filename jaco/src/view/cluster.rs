@@ -132,7 +132,9 @@ fn suffrage(value: i32) -> Result<&'static str, UserError> {
 impl Printable for Cluster {
     fn table(&self) -> String {
         if !self.initialized {
-            return "Status:    uninitialized\n\nThis node belongs to no cluster yet. Make one with it:\n  sudo jaco cluster init\nor have it join one, with the line that `jaco node issue-join-token` prints on a member.\n"
+            return "Status:    uninitialized\n\nThis node belongs to no cluster yet. Make one with it:\n  sudo jaco \
+                    cluster init\nor have it join one, with the line that `jaco node issue-join-token` prints on a \
+                    member.\n"
                 .to_owned();
         }
         let leader = match (&self.leader, &self.leader_addr) {

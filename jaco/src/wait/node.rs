@@ -50,7 +50,8 @@ fn judge(goal: Goal, progress: &NodeProgressResponse) -> Result<bool, UserError>
         return Err(UserError::new(
             ErrorCode::DrainTimeout,
             format!(
-                "{hostname} was not emptied in time, and stays a member: {left} did not move; run the command again to go on, or jaco node uncordon {hostname} to call it off"
+                "{hostname} was not emptied in time, and stays a member: {left} did not move; run the command again \
+                 to go on, or jaco node uncordon {hostname} to call it off"
             ),
         )
         .with("hostname", hostname)

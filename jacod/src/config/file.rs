@@ -406,11 +406,13 @@ fn resolve(
 /// The advice for a machine without a private address. If there is a public one, it has the lines that use it.
 fn no_private_address(surroundings: &Surroundings, listen: u16, cluster: u16) -> String {
     let Some(Interface { name, address }) = public_address(&surroundings.interfaces) else {
-        return "no private address found on this machine to bind and advertise; set listen_addr and cluster_addr to one"
+        return "no private address found on this machine to bind and advertise; \
+                set listen_addr and cluster_addr to one"
             .to_owned();
     };
     format!(
-        "this machine has no private address for the other nodes, only the public one {address} ({name}). To use it, write these two lines into the file:\nlisten_addr: {address}:{listen}\ncluster_addr: {address}:{cluster}"
+        "this machine has no private address for the other nodes, only the public one {address} ({name}). To use it, \
+         write these two lines into the file:\nlisten_addr: {address}:{listen}\ncluster_addr: {address}:{cluster}"
     )
 }
 

@@ -86,9 +86,9 @@ fn add_figures(report: &mut Report, ours: &[f64], started: &[f64], floor: &[f64]
             )),
             ratio: Some(paired_ratio(values, floor)),
             bar,
-            note: "a replica without a health check counts as running when its process has been up for 1 s, so the first figure holds \
-                   one second that is no work; the floor waits for nothing after the last start; both make one bridge network, \
-                   8 containers at a time, same image and settings"
+            note: "a replica without a health check counts as running when its process has been up for 1 s, so the \
+                   first figure holds one second that is no work; the floor waits for nothing after the last start; \
+                   both make one bridge network, 8 containers at a time, same image and settings"
                 .to_owned(),
         });
     }

@@ -172,7 +172,8 @@ fn add_figures(report: &mut Report, joins: &[Join], killed: &[(Victim, Vec<f64>)
             replaced,
             quantile(replaced, 1.0),
             Some(Bar::AtMost(DOWN_AFTER + 5.0)),
-            "the longest; node_down_after is 10 s, of which nothing can be saved; to about 0.2 s, as a client is started for each look",
+            "the longest; node_down_after is 10 s, of which nothing can be saved; to about 0.2 s, as a client is \
+             started for each look",
         ));
     }
 }

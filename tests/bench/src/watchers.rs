@@ -50,9 +50,10 @@ impl Times {
 
     fn measure(&self) -> Measure {
         let (p99, most) = (quantile(&self.spread, 0.99), quantile(&self.spread, 1.0));
+        let with_write = median(&self.whole);
         Measure::of(median(&self.spread))
-            .detail(format!("p99 {p99:.2}, worst {most:.2}; with its write {:.2}", median(&self.whole)))
-            .numbers(json!({ "p99": p99, "worst": most, "with_write_p50": median(&self.whole), "commits": self.spread.len() }))
+            .detail(format!("p99 {p99:.2}, worst {most:.2}; with its write {with_write:.2}"))
+            .numbers(json!({ "p99": p99, "worst": most, "with_write_p50": with_write, "commits": self.spread.len() }))
     }
 }
 
@@ -175,8 +176,8 @@ async fn in_process(settings: &Settings, report: &mut Report) -> anyhow::Result<
         floor: Some(("1,000 bare wake-ups".to_owned(), Measure::of(median(&floor.spread)))),
         ratio: Some(measure.value / median(&floor.spread).max(f64::MIN_POSITIVE)),
         bar: Some(Bar::AtMost(5.0)),
-        note: "from the moment the commit is known to its proposer or to the first watcher, whichever is earlier, until the last \
-               watcher has it; median over commits"
+        note: "from the moment the commit is known to its proposer or to the first watcher, whichever is earlier, \
+               until the last watcher has it; median over commits"
             .to_owned(),
     });
     Ok(measure)
@@ -253,8 +254,8 @@ async fn over_the_socket(settings: &Settings, report: &mut Report, in_process: &
         floor: Some(("in process".to_owned(), in_process.clone())),
         bar: None,
         note: format!(
-            "{WATCHERS} Subscribe streams over {CONNECTIONS} connections, all received by this one program, which shares the cores \
-             with the daemon"
+            "{WATCHERS} Subscribe streams over {CONNECTIONS} connections, all received by this one program, which \
+             shares the cores with the daemon"
         ),
     });
     Ok(())

@@ -168,8 +168,9 @@ fn add_figures(report: &mut Report, row: &Row) {
         ratio: has_peer.then(|| paired_ratio(&per_second(&row.ours), &per_second(&row.etcd))),
         bar: Some(Bar::RatioAtLeast(1.5)),
         note: format!(
-            "{MEMBERS} members and their clients on this machine, {VALUE} bytes a write, client and peer TLS, one connection per \
-             client, data on one disk; cpu: processor time per write of the members, and of the clients"
+            "{MEMBERS} members and their clients on this machine, {VALUE} bytes a write, client and peer TLS, one \
+             connection per client, data on one disk; cpu: processor time per write of the members, and of the \
+             clients"
         ),
     });
     report.add(Figure {

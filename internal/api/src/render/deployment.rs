@@ -88,10 +88,19 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
     let before = view.active_spec(&spec.name).into_iter().flat_map(|active| &active.volumes);
     let dropped =
         before.filter(|(key, _)| !spec.volumes.contains_key(*key)).filter_map(|(_, volume)| volume.project.as_ref());
-    dropped.map(|volume| {
-let text = format!("no service will see what was written to {} any more; the data stays, and `jaco volume list` shows where", volume.path);
-jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::ValidationFailed, text).with("path", &volume.path))
-}).collect()
+    dropped
+        .map(|volume| {
+            let text = format!(
+                "no service will see what was written to {} any more; the data stays, and `jaco volume list` shows \
+                 where",
+                volume.path
+            );
+            jaco_proto::remark_to_wire(
+                v1::remark::Severity::Warning,
+                UserError::new(ErrorCode::ValidationFailed, text).with("path", &volume.path),
+            )
+        })
+        .collect()
 }
 
 /// The stored revisions of a deployment, newest first.

@@ -124,7 +124,8 @@ pub(crate) fn host_port_remarks(spec: &DeploymentSpec) -> impl Iterator<Item = v
         }
         let meant = ports.iter().find(|port| port.host_port == route.port)?.target;
         let text = format!(
-            "the route {}{} leads to port {} in the containers of {}, but that is their port on the host; did you mean `port: {meant}`?",
+            "the route {}{} leads to port {} in the containers of {}, but that is their port on the host; did you \
+             mean `port: {meant}`?",
             route.domain, route.path, route.port, route.service
         );
         Some(jaco_proto::remark_to_wire(v1::remark::Severity::Note, UserError::new(ErrorCode::ValidationFailed, text)))

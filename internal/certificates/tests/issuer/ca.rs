@@ -100,7 +100,8 @@ pub(crate) async fn refusing(leader: &Leader, problem: &'static str, fields: &'s
     let url = format!("https://localhost:{}/", listener.local_addr().unwrap().port());
     let certificate = leader.ca_root.issue(&domain("localhost"), SystemWallClock.now_ms()).unwrap();
     let acceptor = WebAcceptor::new(&certificate, &Arc::new(SessionTickets::new(SystemWallClock))).unwrap();
-    let body = json!({"newNonce": url, "newAccount": url, "newOrder": url, "type": format!("urn:ietf:params:acme:error:{problem}")}).to_string();
+    let problem_type = format!("urn:ietf:params:acme:error:{problem}");
+    let body = json!({"newNonce": url, "newAccount": url, "newOrder": url, "type": problem_type}).to_string();
     let serve = async move {
         let mut bytes = vec![0; 4096];
         while let Ok((mut stream, _)) = listener.accept().await {

@@ -114,7 +114,8 @@ pub fn open_with_recovery_key(view: &View, recovery: &RecoveryKey) -> Result<Key
         return Err(UserError::new(
             ErrorCode::ValidationFailed,
             format!(
-                "this is not the recovery key of cluster {:?}: give the one that `jaco cluster init` printed for it; nothing was changed on disk",
+                "this is not the recovery key of cluster {:?}: give the one that `jaco cluster init` printed for it; \
+                 nothing was changed on disk",
                 cluster.name
             ),
         )

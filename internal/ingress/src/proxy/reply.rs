@@ -119,5 +119,7 @@ pub(super) fn redirect(status: StatusCode, url: String) -> Result<Response<Respo
 }
 
 /// The answer to a client above its connection limit; its connection is then closed.
-pub(crate) const TOO_MANY_CONNECTIONS: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\nServer: jaco\r\nConnection: close\r\n\
-Content-Type: text/plain; charset=utf-8\r\nContent-Length: 62\r\n\r\ntoo_many_connections: this address has too many connections.\r\n";
+pub(crate) const TOO_MANY_CONNECTIONS: &[u8] =
+    b"HTTP/1.1 429 Too Many Requests\r\nServer: jaco\r\nConnection: close\r\n\
+      Content-Type: text/plain; charset=utf-8\r\nContent-Length: 62\r\n\r\n\
+      too_many_connections: this address has too many connections.\r\n";

@@ -109,7 +109,13 @@ fn users(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SecretT
     for (item, line) in list(report, field, MAX_ENTRIES) {
         match line.split_once(':').filter(|(user, hash)| is_word(user) && is_bcrypt(hash)) {
             Some((user, hash)) => drop(users.insert(user.to_owned(), hash.to_owned().into())),
-            None => report.invalid(&item, format!("must be `user:hash` as `htpasswd -nB user` prints it: bcrypt with a cost up to {MAX_COST}, and each `$` written once")),
+            None => report.invalid(
+                &item,
+                format!(
+                    "must be `user:hash` as `htpasswd -nB user` prints it: bcrypt with a cost up to {MAX_COST}, and \
+                     each `$` written once"
+                ),
+            ),
         }
     }
     users

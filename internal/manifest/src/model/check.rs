@@ -188,7 +188,8 @@ fn container_names(report: &mut Report<'_>, jaco: &JacoFile, services: &BTreeMap
             report.refused(
                 "container_name.replicas",
                 spot,
-                "a container name belongs to one container, and the service has several replicas; remove `container_name`",
+                "a container name belongs to one container, and the service has several replicas; remove \
+                 `container_name`",
             );
         }
         if let Some(owner) = owners.insert(container_name, name) {

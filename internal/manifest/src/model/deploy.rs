@@ -34,7 +34,8 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
         Some(_) => report.not_yet(
             "deploy.mode.job",
             field,
-            "remove it, and write `restart: on-failure`: the service then runs until it succeeds; or list it under `jobs` in jaco.yaml",
+            "remove it, and write `restart: on-failure`: the service then runs until it succeeds; or list it under \
+             `jobs` in jaco.yaml",
         ),
     }
 }

@@ -115,7 +115,10 @@ fn compare_older<T: PartialEq>(
         None => report.warn(
             "limits.overridden",
             spot,
-            format!("`{key}` has no effect, as `deploy.resources` is there and wins as a whole; write it as `deploy.resources.{path}`"),
+            format!(
+                "`{key}` has no effect, as `deploy.resources` is there and wins as a whole; write it as \
+                 `deploy.resources.{path}`"
+            ),
         ),
     }
 }

@@ -135,8 +135,8 @@ fn bind_source(report: &mut Report<'_>, field: &Field<'_>, source: &str) -> Opti
         report.warn(
             "bind.docker",
             field,
-            "the program will see the Docker containers of the node it runs on, not this cluster's; the path must exist on \
-             that node",
+            "the program will see the Docker containers of the node it runs on, not this cluster's; the path must \
+             exist on that node",
         );
     }
     Some(path)
@@ -150,7 +150,11 @@ pub(super) fn clean(path: &str) -> String {
 
 fn volume_name(report: &mut Report<'_>, place: &impl Located, name: &str) -> Option<VolumeName> {
     if jaco_types::Placeholder::is_in(name) {
-        report.invalid(place, "mount a plain key, and put the placeholder into its name: `volumes: {data: {name: \"data-{{ .Replica.Index }}\"}}`");
+        report.invalid(
+            place,
+            "mount a plain key, and put the placeholder into its name: \
+             `volumes: {data: {name: \"data-{{ .Replica.Index }}\"}}`",
+        );
         return None;
     }
     VolumeName::new(name).map_err(|problem| report.invalid(place, problem.to_string())).ok()

@@ -52,7 +52,10 @@ impl Exposed {
             report.note(
                 "expose.many",
                 place,
-                format!("more than {MAX_EXPOSED_PORTS} ports in `expose` have no effect: other services reach every port anyway"),
+                format!(
+                    "more than {MAX_EXPOSED_PORTS} ports in `expose` have no effect: other services reach every port \
+                     anyway"
+                ),
             );
         }
         let text = |(protocol, range): &(Protocol, RangeInclusive<u16>)| {
@@ -95,8 +98,8 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
         report.note(
             "ports.container_only",
             item,
-            "a port without a host port opens nothing: other services reach it anyway; for the outside use a route, or write \
-             `<host port>:<container port>`",
+            "a port without a host port opens nothing: other services reach it anyway; for the outside use a route, \
+             or write `<host port>:<container port>`",
         );
         return only_expose(expose, entry);
     };
@@ -105,8 +108,8 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
             "ports.host_ip",
             item,
             format!(
-                "a port of one address ({}) opens nothing in a cluster; use a route, or leave the address out to open the port \
-                 on every node",
+                "a port of one address ({}) opens nothing in a cluster; use a route, or leave the address out to open \
+                 the port on every node",
                 entry.address
             ),
         );

@@ -189,7 +189,12 @@ fn driver_options(report: &mut Report<'_>, field: &Field<'_>, spec: &mut VolumeS
     if options.get("o").is_some_and(|words| words.split(',').any(|word| matches!(word, "bind" | "rbind"))) {
         spec.bound_path = options.get("device").filter(|path| path.starts_with('/')).cloned();
         if spec.bound_path.is_none() {
-            report.refused("volume.relative_device", field, "`device` must be an absolute path of the node; mount a directory of the project directly, as in `./data:/data`");
+            report.refused(
+                "volume.relative_device",
+                field,
+                "`device` must be an absolute path of the node; mount a directory of the project directly, as in \
+                 `./data:/data`",
+            );
         }
     }
     spec.driver_opts = options.into_iter().map(|(name, value)| (name, value.into())).collect();

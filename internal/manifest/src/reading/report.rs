@@ -92,7 +92,8 @@ impl<'d> Report<'d> {
             feature,
             place,
             format!(
-                "`{name}` has no value and is not set: give it one in this file, in the `environment:` file, in .env or with -e"
+                "`{name}` has no value and is not set: give it one in this file, in the `environment:` file, in .env \
+                 or with -e"
             ),
         );
     }
@@ -217,7 +218,8 @@ impl<'d> Report<'d> {
                     &table.feature(key.name),
                     &child,
                     format!(
-                        "`{}` is resolved by the `jaco` client, and this text still has it; apply the file with `jaco apply`",
+                        "`{}` is resolved by the `jaco` client, and this text still has it; apply the file with \
+                         `jaco apply`",
                         key.name
                     ),
                 ),

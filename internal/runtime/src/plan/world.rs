@@ -127,13 +127,14 @@ pub(crate) fn split<'a>(world: &World<'a>, id: &ReplicaId) -> Split<'a> {
 
 fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -> bool {
     let hash: &SpecHash = &wanted.desired.spec_hash;
+    // A shared namespace is gone for good when the container that it belongs to is removed.
+    let has_its_namespaces = container.shares.iter().all(|peer| world.facts.containers.contains_key(peer));
     container.label(label::SPEC_HASH) == hash.as_str()
         && container.state != ProcessState::Dead
         && !world.facts.retiring.contains(&container.id)
         && is_of_epoch(world, wanted, container)
         && (container.is_up() || is_connected(wanted, container))
-        // A shared namespace is gone for good when the container that it belongs to is removed.
-        && container.shares.iter().all(|peer| world.facts.containers.contains_key(peer))
+        && has_its_namespaces
 }
 
 /// Whether the container was made in the epoch of the slot that this node has. Without a slot any epoch is accepted.

@@ -120,7 +120,8 @@ fn too_many_rights(identity: &str, wanted: Rights) -> UserError {
     UserError::new(
         ErrorCode::PermissionDenied,
         format!(
-            "{identity:?} may not issue a token {rights}, as its own has less; issue it by the control socket of a node, or with a token that has these rights"
+            "{identity:?} may not issue a token {rights}, as its own has less; issue it by the control socket of a \
+             node, or with a token that has these rights"
         ),
     )
     .with("identity", identity)

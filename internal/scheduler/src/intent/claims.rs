@@ -115,7 +115,8 @@ fn take_domain(
             return Err(UserError::new(
                 ErrorCode::RouteConflict,
                 format!(
-                    "deployment {owner:?} serves {domain} with `tls: {}`, and a domain has one TLS mode; use the same mode or another domain",
+                    "deployment {owner:?} serves {domain} with `tls: {}`, and a domain has one TLS mode; use the same \
+                     mode or another domain",
                     claim.detail
                 ),
             )
@@ -257,8 +258,8 @@ pub(super) fn check_within(spec: &DeploymentSpec) -> Result<(), UserError> {
                 return Err(UserError::new(
                     ErrorCode::ValidationFailed,
                     format!(
-                        "service {name:?} has `container_name` and more than one replica, and containers cannot share a name; remove \
-                         `container_name` or set `replicas: 1`"
+                        "service {name:?} has `container_name` and more than one replica, and containers cannot share \
+                         a name; remove `container_name` or set `replicas: 1`"
                     ),
                 )
                 .with("service", name)

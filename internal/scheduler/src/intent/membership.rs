@@ -104,8 +104,8 @@ pub fn admit(view: &View, joining: &Joining, now_ms: u64) -> Result<Admission, U
         return Err(UserError::new(
             ErrorCode::NodeAlreadyMember,
             format!(
-                "a member is named {hostname} already: give this node another `hostname` in jacod.yaml, or remove the other \
-                 one first with `jaco node remove {hostname}`"
+                "a member is named {hostname} already: give this node another `hostname` in jacod.yaml, or remove the \
+                 other one first with `jaco node remove {hostname}`"
             ),
         )
         .with("hostname", hostname));
@@ -245,7 +245,10 @@ fn check_node_remains(view: &View, node: &Node, transaction: &mut Transaction) -
         let hostname = &node.hostname;
         return Err(UserError::new(
             ErrorCode::Conflict,
-            format!("{hostname} is the last member: a cluster cannot lose it; to end the cluster, stop jacod and move its data directory away"),
+            format!(
+                "{hostname} is the last member: a cluster cannot lose it; to end the cluster, stop jacod and move its \
+                 data directory away"
+            ),
         )
         .with("hostname", hostname));
     };

@@ -82,9 +82,15 @@ pub(super) fn check(transaction: &mut Transaction, view: &View, spec: &Deploymen
     for (key, network) in &spec.networks {
         if let Some(name) = &network.external {
             let version = view.version::<ExternalNetwork>(name.as_str());
-            let version = version
-                .ok_or_else(|| unknown(name, &format!("an admin creates it with `jaco network create {name}`, and every deployment that shares it declares it with `external: true`: \
-                     the own networks of a deployment cannot be joined")))?;
+            let version = version.ok_or_else(|| {
+                unknown(
+                    name,
+                    &format!(
+                        "an admin creates it with `jaco network create {name}`, and every deployment that shares it \
+                         declares it with `external: true`: the own networks of a deployment cannot be joined"
+                    ),
+                )
+            })?;
             transaction.check_version::<ExternalNetwork>(name.as_str(), version);
         }
         if let Some(fixed) = network.fixed {

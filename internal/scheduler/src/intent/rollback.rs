@@ -35,13 +35,19 @@ pub fn rollback(
 ) -> Result<RolledBack, UserError> {
     let deployment = find_deployment(view, name)?;
     let knows_outcomes = view.cluster().is_some_and(|cluster| cluster.has_rollouts());
-    let target = to.or(if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision }).ok_or_else(|| {
-        UserError::new(
-            ErrorCode::NoPreviousRevision,
-            format!("deployment {name:?} has no revision before {} that is known to have run; nothing was changed. `--to` takes any of `jaco history {name}`", deployment.active_revision),
-        )
-        .with("deployment", name)
-    })?;
+    let target = to
+        .or(if knows_outcomes { deployment.last_other_that_ran() } else { deployment.previous_revision })
+        .ok_or_else(|| {
+            UserError::new(
+                ErrorCode::NoPreviousRevision,
+                format!(
+                    "deployment {name:?} has no revision before {} that is known to have run; nothing was changed. \
+                     `--to` takes any of `jaco history {name}`",
+                    deployment.active_revision
+                ),
+            )
+            .with("deployment", name)
+        })?;
     let key = DeploymentRevision::key_of(name, target);
     let revision = view.get::<DeploymentRevision>(&key).ok_or_else(|| {
         UserError::new(

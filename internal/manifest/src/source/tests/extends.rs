@@ -22,18 +22,21 @@ fn a_service_extends_one_of_another_file() {
         ("compose.yml", "services: {web: {extends: {file: sub/base.yml, service: app}, environment: {B: $V}}}"),
         (
             "sub/base.yml",
-            "services:\n  app:\n    extends: {file: deeper/root.yml, service: root}\n    image: app\n    env_file: app.env\n    \
-             volumes: ['./data:/data', 'named:/n', '/abs:/abs', '~/h:/h', {type: bind, source: ../up, target: /up}]\n    \
-             build: .\n    environment: {A: $V}\nvolumes: {named: }",
+            "services:\n  app:\n    extends: {file: deeper/root.yml, service: root}\n    image: app\n    env_file: \
+             app.env\n    volumes: ['./data:/data', 'named:/n', '/abs:/abs', '~/h:/h', {type: bind, source: ../up, \
+             target: /up}]\n    build: .\n    environment: {A: $V}\nvolumes: {named: }",
         ),
-        ("sub/deeper/root.yml", "services: {root: {user: root, build: {target: t}, volumes: ['./r:/r', '../../../out:/o']}}"),
+        (
+            "sub/deeper/root.yml",
+            "services: {root: {user: root, build: {target: t}, volumes: ['./r:/r', '../../../out:/o']}}",
+        ),
         ("sub/app.env", "FROM_FILE=1"),
         ("vars.env", "V=v"),
     ])
     .becomes(
-        "services:\n  web:\n    user: root\n    build: {target: t, context: ./sub}\n    volumes: ['./sub/deeper/r:/r', '../out:/o', \
-         './sub/data:/data', 'named:/n', '/abs:/abs', '~/h:/h', {type: bind, source: ./up, target: /up}]\n    image: app\n    \
-         environment: {FROM_FILE: '1', A: v, B: v}",
+        "services:\n  web:\n    user: root\n    build: {target: t, context: ./sub}\n    volumes: \
+         ['./sub/deeper/r:/r', '../out:/o', './sub/data:/data', 'named:/n', '/abs:/abs', '~/h:/h', {type: bind, \
+         source: ./up, target: /up}]\n    image: app\n    environment: {FROM_FILE: '1', A: v, B: v}",
     );
 }
 

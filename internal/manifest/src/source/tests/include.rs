@@ -4,12 +4,15 @@ use super::*;
 fn the_short_and_the_long_form_are_resolved() {
     Case::new(&[
         ("compose.yml", "include: [db/compose.yml]\nservices: {web: {image: a, depends_on: [db]}}"),
-        ("db/compose.yml", "services: {db: {image: b, volumes: ['./d:/d', 'v:/v'], env_file: x.env}}\nvolumes: {v: }\nname: other"),
+        (
+            "db/compose.yml",
+            "services: {db: {image: b, volumes: ['./d:/d', 'v:/v'], env_file: x.env}}\nvolumes: {v: }\nname: other",
+        ),
         ("db/x.env", "X=1"),
     ])
     .becomes(
-        "services: {web: {image: a, depends_on: [db]}, db: {image: b, volumes: ['./db/d:/d', 'v:/v'], environment: {X: '1'}}}\n\
-         volumes: {v: }",
+        "services: {web: {image: a, depends_on: [db]}, db: {image: b, volumes: ['./db/d:/d', 'v:/v'], environment: \
+         {X: '1'}}}\nvolumes: {v: }",
     );
     Case::new(&[
         ("compose.yml", "include: [{path: [db/a.yml, db/b.yml], project_directory: ., env_file: [one.env]}]"),
