@@ -68,10 +68,17 @@ fn install(prefix: &str, libraries: &str) {
         "nothing may be in /lib or /bin, which are links on a host, nor replace its configuration"
     );
 
+    let commands = [
+        ("jaco.service", "jacod"),
+        ("jaco-guard.service", "jacod guard --dir /run/jaco/guard"),
+        ("jaco-network.service", "jacod network-helper"),
+        ("jaco-upgrade.service", "jaco upgrade-helper"),
+    ];
     for unit in units.iter().filter(|unit| unit.ends_with(".service")) {
+        let (_, command) = commands.iter().find(|(name, _)| name == unit).expect("every service has its command");
         let text = fs::read_to_string(tree.join(&libraries[1..]).join("systemd/system").join(unit)).unwrap();
         let start = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
-        assert!(start.starts_with(&format!("{prefix}/bin/jaco")), "{unit}");
+        assert_eq!(start, format!("{prefix}/bin/{command}"), "{unit}");
     }
     verify(&tree, &units);
 }
