@@ -1,0 +1,152 @@
+//! Checks which crates each crate of the workspace depends on.
+
+use std::collections::BTreeMap;
+
+use serde_json::Value;
+
+use crate::workspace::{members, metadata, text};
+
+/// The allowed dependencies: a crate, and the crates of this workspace that it may use. All others are forbidden.
+const DIRECTIONS: &[(&str, &[&str])] = &[
+    // Stands in for a library below openraft (docs/adr/0006).
+    ("base2histogram", &[]),
+    ("jaco-types", &[]),
+    ("jaco-task", &[]),
+    ("jaco-archive", &[]),
+    ("jaco-blobs", &["jaco-state", "jaco-task", "jaco-types"]),
+    // The guard must work even when everything else fails, so it depends on no other crate.
+    ("jaco-guard", &[]),
+    ("jaco-state", &["jaco-types"]),
+    ("jaco-manifest", &["jaco-types"]),
+    ("jaco-proto", &["jaco-types"]),
+    ("jaco-identity", &["jaco-types"]),
+    ("jaco-scheduler", &["jaco-state", "jaco-types"]),
+    ("jaco-client", &["jaco-identity", "jaco-proto", "jaco-types"]),
+    ("jaco-consensus", &["jaco-state", "jaco-identity", "jaco-client", "jaco-types"]),
+    (
+        "jaco-controlplane",
+        &[
+            "jaco-blobs",
+            "jaco-consensus",
+            "jaco-scheduler",
+            "jaco-state",
+            "jaco-identity",
+            "jaco-client",
+            "jaco-proto",
+            "jaco-task",
+            "jaco-types",
+        ],
+    ),
+    ("jaco-runtime", &["jaco-archive", "jaco-blobs", "jaco-state", "jaco-task", "jaco-types"]),
+    ("jaco-discovery", &["jaco-runtime", "jaco-state", "jaco-task", "jaco-types"]),
+    ("jaco-ingress", &["jaco-identity", "jaco-state", "jaco-types"]),
+    ("jaco-certificates", &["jaco-controlplane", "jaco-identity", "jaco-state", "jaco-task", "jaco-types"]),
+    (
+        "jaco-api",
+        &[
+            "jaco-blobs",
+            "jaco-certificates",
+            "jaco-consensus",
+            "jaco-controlplane",
+            "jaco-state",
+            "jaco-manifest",
+            "jaco-identity",
+            "jaco-proto",
+            "jaco-types",
+        ],
+    ),
+    ("jaco", &["jaco-archive", "jaco-client", "jaco-manifest", "jaco-proto", "jaco-types"]),
+    (
+        "jacod",
+        &[
+            "jaco-api",
+            "jaco-archive",
+            "jaco-blobs",
+            "jaco-client",
+            "jaco-certificates",
+            "jaco-consensus",
+            "jaco-controlplane",
+            "jaco-discovery",
+            "jaco-guard",
+            "jaco-identity",
+            "jaco-ingress",
+            "jaco-manifest",
+            "jaco-proto",
+            "jaco-runtime",
+            "jaco-scheduler",
+            "jaco-state",
+            "jaco-task",
+            "jaco-types",
+        ],
+    ),
+];
+
+/// Crates that only the named crates of the workspace may use.
+const CONFINED: &[(&str, &[&str])] = &[
+    ("openraft", &["jaco-consensus"]),
+    ("bollard", &["jaco-runtime"]),
+    ("gotatun", &["jaco-discovery"]),
+    ("instant-acme", &["jaco-certificates"]),
+    ("hyper", &["jaco-certificates", "jaco-ingress", "jacod", "jaco-lab"]),
+    ("mimalloc", &["jacod", "jaco-bench"]),
+    ("saphyr-parser", &["jaco-manifest"]),
+];
+
+/// Crates that must build without an RPC library, a server or an engine's client.
+const PURE: &[&str] = &["jaco-types", "jaco-manifest", "jaco-scheduler"];
+const IMPURE_CRATES: &[&str] = &["tonic", "openraft", "bollard", "hyper"];
+
+#[test]
+fn crates_depend_only_in_the_allowed_directions() {
+    let members = members(&metadata());
+    let allowed: BTreeMap<&str, &[&str]> = DIRECTIONS.iter().copied().collect();
+    let mut wrong = Vec::new();
+    for (name, dependencies) in &members {
+        if ["jaco-testkit", "jaco-e2e", "jaco-bench", "jaco-lab", "jaco-sim"].contains(&name.as_str()) {
+            continue;
+        }
+        let Some(allowed) = allowed.get(name.as_str()) else {
+            wrong.push(format!("{name} has no row in DIRECTIONS: say what it may use"));
+            continue;
+        };
+        for (dependency, kind) in dependencies {
+            let ours = members.contains_key(dependency);
+            if dependency == "jaco-testkit" && kind != "dev" {
+                wrong.push(format!("{name} uses jaco-testkit outside its tests"));
+            } else if ours && kind != "dev" && !allowed.contains(&dependency.as_str()) {
+                wrong.push(format!("{name} may not depend on {dependency}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn confined_crates_stay_where_they_are() {
+    let mut wrong = Vec::new();
+    for (name, dependencies) in members(&metadata()) {
+        for (dependency, kind) in &dependencies {
+            let place = CONFINED.iter().find(|(confined, _)| confined == dependency);
+            if kind == "normal" && place.is_some_and(|(_, places)| !places.contains(&name.as_str())) {
+                wrong.push(format!("{name} uses {dependency}, which is confined to {:?}", place.unwrap().1));
+            }
+            if PURE.contains(&name.as_str()) && kind == "normal" && IMPURE_CRATES.contains(&dependency.as_str()) {
+                wrong.push(format!("{name} is pure and may not use {dependency}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn openraft_uses_the_histogram_of_this_workspace() {
+    let metadata = metadata();
+    let sources: Vec<&Value> = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|package| text(&package["name"]) == "base2histogram")
+        .map(|package| &package["source"])
+        .collect();
+    assert_eq!(sources, [&Value::Null], "docs/adr/0006: another one is linked than internal/base2histogram");
+}

@@ -1,0 +1,54 @@
+//! Checks the licences of the crates that are linked into the programs.
+
+use crate::workspace::{metadata, text};
+
+/// Licences of crates that may be linked into the programs. Where a crate offers alternatives, one allowed licence is enough.
+const LICENCES: &[&str] = &[
+    "MIT",
+    "Apache-2.0",
+    "Apache-2.0 WITH LLVM-exception",
+    "BSD-2-Clause",
+    "BSD-3-Clause",
+    "ISC",
+    "Zlib",
+    "Unicode-3.0",
+    "Unlicense",
+    "0BSD",
+    "CC0-1.0",
+    "MIT-0",
+    "BSL-1.0",
+    "MPL-2.0",
+    "MPL-2.0+",
+];
+
+/// Whether a licence expression can be met by [`LICENCES`]: every `AND` part needs one allowed `OR` alternative.
+fn licence_allowed(expression: &str) -> bool {
+    expression
+        .replace(['(', ')'], " ")
+        .replace('/', " OR ")
+        .split(" AND ")
+        .all(|part| part.split(" OR ").any(|alternative| LICENCES.contains(&alternative.trim())))
+}
+
+#[test]
+fn every_linked_crate_has_an_allowed_licence() {
+    let metadata = metadata();
+    let wrong: Vec<String> = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|package| !licence_allowed(text(&package["license"])))
+        .map(|package| format!("{} {}: {:?}", text(&package["name"]), text(&package["version"]), package["license"]))
+        .collect();
+    assert!(wrong.is_empty(), "licences outside the policy:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_licence_is_judged_by_its_alternatives() {
+    assert!(licence_allowed("MIT OR GPL-3.0"));
+    assert!(licence_allowed("(MIT OR Apache-2.0) AND Unicode-3.0"));
+    assert!(licence_allowed("MIT/Apache-2.0"));
+    assert!(!licence_allowed("GPL-3.0-or-later"));
+    assert!(!licence_allowed("MIT AND GPL-2.0"));
+    assert!(!licence_allowed(""));
+}
