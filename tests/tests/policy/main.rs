@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)] // A test ends where it fails.
 
 mod dependencies;
+mod formatting;
 mod imports;
 mod licences;
 mod texts;

@@ -59,3 +59,12 @@ pub(crate) fn git_grep(arguments: &[&str]) -> String {
     assert!(has_searched, "git grep: {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
+
+/// All Rust files, also those that are not committed yet, by their paths from the root.
+pub(crate) fn rust_files() -> Vec<PathBuf> {
+    let output = git("ls-files", &["-z", "--cached", "--others", "--exclude-standard", "*.rs"]);
+    assert!(output.status.success(), "git ls-files: {}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    let listed = String::from_utf8(output.stdout).unwrap();
+    // Git lists a deleted file until the deletion is staged.
+    listed.split_terminator('\0').map(PathBuf::from).filter(|file| workspace_root().join(file).exists()).collect()
+}

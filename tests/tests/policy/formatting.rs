@@ -1,0 +1,122 @@
+//! Refuses code that rustfmt has given up on.
+//!
+//! When rustfmt finds no layout for a statement, it keeps the statement as it is and reports nothing, so `cargo fmt --check` accepts any
+//! layout there. The usual causes are a string that is too long for its line, and a comment in the middle of an expression.
+//!
+//! The test puts a mark before every opening bracket and comma of a copy of each file, and formats the copies. The mark is white space,
+//! so it disappears wherever rustfmt lays the code out. Where it stays, rustfmt has given up, or was told to skip the code.
+//!
+//! Not checked: attributes, the bodies of other macros than [`FORMATTED_MACROS`], and statements without a bracket or comma.
+
+mod tests;
+mod tokens;
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::workspace::{rust_files, workspace_root};
+
+/// A form feed: white space to Rust, and in none of our files.
+const MARK: char = '\u{c}';
+
+/// Macros whose arguments are expressions. Others may have a syntax of their own, which rustfmt rightly leaves alone.
+const FORMATTED_MACROS: &[&str] = &[
+    "anyhow",
+    "assert",
+    "assert_eq",
+    "assert_ne",
+    "bail",
+    "ensure",
+    "eprintln",
+    "format",
+    "panic",
+    "print",
+    "println",
+    "vec",
+    "write",
+    "writeln",
+];
+
+#[test]
+fn rustfmt_gives_up_on_no_code() {
+    let files = rust_files();
+    assert!(files.contains(&PathBuf::from(file!())), "the files were not found: {files:?}");
+    let sources: Vec<String> =
+        files.iter().map(|file| fs::read_to_string(workspace_root().join(file)).unwrap()).collect();
+    let mut places = Vec::new();
+    for (file, lines) in files.iter().zip(unformatted_places(&sources)) {
+        places.extend(lines.iter().map(|line| format!("{}:{line}", file.display())));
+    }
+    assert!(
+        places.is_empty(),
+        "rustfmt leaves these statements as they are. Wrap their long strings with `\\`, or move their comments above \
+         them; then run `cargo fmt`:\n{}",
+        places.join("\n")
+    );
+}
+
+/// For each source, the first line of every run of lines that rustfmt leaves alone. Lines are counted in the formatted text, from 1.
+fn unformatted_places(sources: &[String]) -> Vec<Vec<usize>> {
+    let folder = tempfile::tempdir().unwrap();
+    let copies: Vec<PathBuf> = (0..sources.len()).map(|number| folder.path().join(format!("{number}.rs"))).collect();
+    for (copy, source) in copies.iter().zip(sources) {
+        fs::write(copy, marked(source)).unwrap();
+    }
+    // One process for all files, because rustfmt takes longer to start than to format a file.
+    let output = Command::new("rustfmt")
+        .args(["--edition", "2024", "--config-path", "rustfmt.toml"])
+        .args(&copies)
+        .current_dir(workspace_root())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "rustfmt: {}", String::from_utf8_lossy(&output.stderr));
+    copies.iter().map(|copy| first_marked_lines(&fs::read_to_string(copy).unwrap())).collect()
+}
+
+/// The source with its marks. Each `mod name;` becomes `mod name {}`, so that rustfmt looks for no other file.
+fn marked(source: &str) -> String {
+    let mut marked = String::new();
+    // The tokens so far, without white space and comments.
+    let mut code: Vec<&str> = Vec::new();
+    // The number of open brackets within an attribute or macro that gets no marks.
+    let mut unmarked_depth = 0;
+    for token in tokens::split(source) {
+        match token {
+            "(" | "[" | "{" if unmarked_depth > 0 || opens_own_syntax(&code, token) => unmarked_depth += 1,
+            ")" | "]" | "}" if unmarked_depth > 0 => unmarked_depth -= 1,
+            "(" | "[" | "{" | "," if unmarked_depth == 0 => marked.push(MARK),
+            _ => {}
+        }
+        let ends_module = token == ";" && matches!(code.as_slice(), [.., "mod", _]);
+        marked.push_str(if ends_module { " {}" } else { token });
+        if tokens::is_code(token) {
+            code.push(token);
+        }
+    }
+    marked
+}
+
+/// Whether a bracket after this code opens an attribute, or the body of a macro that rustfmt need not format.
+fn opens_own_syntax(code: &[&str], bracket: &str) -> bool {
+    match code {
+        [.., "#"] | [.., "#", "!"] | [.., "macro_rules", "!", _] => true,
+        // Here `!` negates.
+        [.., "if" | "while" | "match" | "return", "!"] => false,
+        [.., name, "!"] if tokens::is_word(name) => bracket == "{" || !FORMATTED_MACROS.contains(name),
+        _ => false,
+    }
+}
+
+fn first_marked_lines(formatted: &str) -> Vec<usize> {
+    let mut first_lines = Vec::new();
+    let mut follows_mark = false;
+    for (number, line) in (1..).zip(formatted.lines()) {
+        let has_mark = line.contains(MARK);
+        if has_mark && !follows_mark {
+            first_lines.push(number);
+        }
+        follows_mark = has_mark;
+    }
+    first_lines
+}
