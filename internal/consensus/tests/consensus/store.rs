@@ -1,8 +1,4 @@
 //! Checks the store through its public interface.
-// Test code: it may panic, and it says what it skips.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
-
-mod support;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +9,8 @@ use jaco_consensus::{
 };
 use jaco_state::{Check, Event, Leadership, ProposeError, RequestId, Store, Transaction, WatchFrom};
 use jaco_types::{ClusterMeta, ErrorCode, NodeId, Stored};
-use support::{assert_nothing_lost, commit, meta, open, options, runtime};
+
+use crate::support::{assert_nothing_lost, commit, meta, open, options, runtime};
 
 #[test]
 fn a_fresh_store_is_uninitialised_until_its_cluster_record_is_committed() {

@@ -1,8 +1,4 @@
 //! Checks the store on a full disk, and on a disk that fails.
-// Test code: it may panic, and it says what it skips.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
-
-mod support;
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -10,7 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use jaco_state::{ProposeError, Store};
-use support::{LoopDisk, Tmpfs, assert_nothing_lost, can_mount, commit, committed, open, remove, runtime};
+
+use crate::support::{LoopDisk, Tmpfs, assert_nothing_lost, can_mount, commit, committed, open, remove, runtime};
 
 /// Fills a disk to the last byte. Returns the file that takes the space.
 fn fill(directory: &Path) -> std::path::PathBuf {

@@ -1,7 +1,5 @@
 //! Checks that the compose reference lists every key with the verdict that the code has.
 
-#![allow(clippy::unwrap_used, clippy::panic)] // A test ends where it fails.
-
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -104,7 +102,7 @@ fn the_compose_reference_has_every_key_with_its_verdict() {
 
 #[test]
 fn no_table_of_keys_is_left_out_of_the_comparison() {
-    let sources = [include_str!("../src/reading/keys.rs"), include_str!("../src/reading/keys/parts.rs")];
+    let sources = [include_str!("../../src/reading/keys.rs"), include_str!("../../src/reading/keys/parts.rs")];
     let tables: usize = sources.iter().map(|source| source.matches("pub static ").count()).sum();
     assert_eq!(tables, TABLES.len(), "a table was added or removed: bring TABLES and the page up to date");
 }

@@ -1,5 +1,4 @@
 //! Checks how rollout settings, jobs, autoscaling and placeholders are read, and which mistakes are refused.
-#![allow(clippy::unwrap_used)] // A test ends where it fails.
 
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 /// Whether this process may mount file systems. Prints the name of the skipped test if not.
-pub fn can_mount(test: &str) -> bool {
+pub(crate) fn can_mount(test: &str) -> bool {
     let root = rustix::process::geteuid().is_root();
     if !root {
         println!("SKIPPED {test}: it mounts a file system, which needs root");
@@ -27,7 +27,7 @@ fn text(path: &Path) -> &str {
 }
 
 /// An ext4 file system in a file.
-pub struct LoopDisk {
+pub(crate) struct LoopDisk {
     scratch: TempDir,
     image: PathBuf,
     journal: bool,
@@ -36,14 +36,14 @@ pub struct LoopDisk {
 
 impl LoopDisk {
     /// Creates and mounts a disk of this size.
-    pub fn new(megabytes: u64) -> LoopDisk {
+    pub(crate) fn new(megabytes: u64) -> LoopDisk {
         let scratch = tempfile::Builder::new().prefix("jaco-controlplane-test-").tempdir().unwrap();
         let image = scratch.path().join("image");
         LoopDisk::make(scratch, image, megabytes, true)
     }
 
     /// Creates and mounts a disk whose image lies in this directory. It has no journal, so that only writes to files can fail.
-    pub fn within(directory: &Path, megabytes: u64) -> LoopDisk {
+    pub(crate) fn within(directory: &Path, megabytes: u64) -> LoopDisk {
         let scratch = tempfile::Builder::new().prefix("jaco-controlplane-test-").tempdir().unwrap();
         LoopDisk::make(scratch, directory.join("image"), megabytes, false)
     }
@@ -59,22 +59,22 @@ impl LoopDisk {
     }
 
     /// Gives the space of all zeros in the image back to the file system below. Later writes to them need space there, and fail without it.
-    pub fn dig_holes(&self) {
+    pub(crate) fn dig_holes(&self) {
         run("fallocate", &["--dig-holes", text(&self.image)]);
     }
 
     /// Where it is mounted.
-    pub fn path(&self) -> PathBuf {
+    pub(crate) fn path(&self) -> PathBuf {
         self.scratch.path().join("mount")
     }
 
-    pub fn mount(&mut self) {
+    pub(crate) fn mount(&mut self) {
         run("mount", &["-o", "loop", text(&self.image), text(&self.path())]);
         self.mounted = true;
     }
 
     /// Unmounts the disk. Tries again for a while, since a process that was just killed may still use it.
-    pub fn unmount(&mut self) {
+    pub(crate) fn unmount(&mut self) {
         let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
         loop {
             let output = Command::new("umount").arg(self.path()).output().unwrap();
@@ -90,7 +90,7 @@ impl LoopDisk {
 
     /// Simulates a power cut: from now on nothing reaches the disk, the part of the journal in memory is lost, and every call fails.
     #[allow(unsafe_code)] // There is no safe wrapper for this request of ext4.
-    pub fn cut_power(&self) {
+    pub(crate) fn cut_power(&self) {
         /// `EXT4_IOC_SHUTDOWN`, `_IOR('X', 125, __u32)`.
         const SHUTDOWN: libc::c_ulong = 0x8004_587d;
         /// `EXT4_GOING_FLAGS_NOLOGFLUSH`: do not write out the journal first.
@@ -104,7 +104,7 @@ impl LoopDisk {
     }
 
     /// Unmounts the disk and mounts it again, which replays the journal. A disk without a journal is repaired in between.
-    pub fn restore_power(&mut self) {
+    pub(crate) fn restore_power(&mut self) {
         self.unmount();
         if !self.journal {
             // It exits with 1 when it has repaired something.
@@ -123,18 +123,18 @@ impl Drop for LoopDisk {
 }
 
 /// A file system in memory of a fixed size.
-pub struct Tmpfs {
+pub(crate) struct Tmpfs {
     scratch: TempDir,
 }
 
 impl Tmpfs {
-    pub fn new(megabytes: u64) -> Tmpfs {
+    pub(crate) fn new(megabytes: u64) -> Tmpfs {
         let scratch = tempfile::Builder::new().prefix("jaco-controlplane-test-").tempdir().unwrap();
         run("mount", &["-t", "tmpfs", "-o", &format!("size={megabytes}m"), "none", text(scratch.path())]);
         Tmpfs { scratch }
     }
 
-    pub fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.scratch.path()
     }
 }

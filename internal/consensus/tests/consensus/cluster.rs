@@ -1,20 +1,11 @@
 //! Runs several stores as one raft group, in one process, in memory and on simulated time.
-// Test code: it may panic.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-#[path = "cluster/failure.rs"]
 mod failure;
-#[path = "cluster/forwarding.rs"]
 mod forwarding;
-#[path = "cluster/full.rs"]
 mod full;
-#[path = "cluster/membership.rs"]
 mod membership;
-#[path = "cluster/quota.rs"]
 mod quota;
-#[path = "cluster/snapshots.rs"]
 mod snapshots;
-#[path = "cluster/time.rs"]
 mod time;
 
 use std::time::Duration;

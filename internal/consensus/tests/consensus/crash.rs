@@ -1,13 +1,15 @@
 //! Kills the process at any moment, and cuts the power right after an acknowledgement.
 //!
 //! Afterwards, no acknowledged transaction may be missing, and none may be half there.
-// Test code: it may panic, and it says what it skips.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
-
-mod support;
 
 use jaco_state::Store;
-use support::{LoopDisk, WriterProcess, assert_nothing_lost, can_mount, committed, open, run_as_writer, runtime};
+
+use crate::support::{
+    LoopDisk, WriterProcess, assert_nothing_lost, can_mount, committed, open, run_as_writer, runtime,
+};
+
+/// The full name of [`writer`], by which the program runs that test alone.
+const WRITER: &str = "crash::writer";
 
 fn rounds(variable: &str, default: u64) -> u64 {
     std::env::var(variable).ok().and_then(|rounds| rounds.parse().ok()).unwrap_or(default)
@@ -25,7 +27,7 @@ fn a_store_that_is_killed_at_random_moments_loses_nothing_that_was_acknowledged(
     let rounds = rounds("JACO_KILL_ROUNDS", 40);
     let mut acknowledged = None;
     for round in 0..rounds {
-        let mut writer = WriterProcess::start("writer", directory.path());
+        let mut writer = WriterProcess::start(WRITER, directory.path());
         // The number depends only on the round, so that a failing round can be repeated; the exact moment depends on the scheduler.
         let acks = 1 + round.wrapping_mul(7919) % 150;
         acknowledged = Some(writer.wait_for_acks(acks));
@@ -41,7 +43,7 @@ fn a_store_that_is_killed_at_random_moments_loses_nothing_that_was_acknowledged(
 fn a_store_that_is_killed_while_it_starts_can_start_again() {
     let directory = tempfile::tempdir().unwrap();
     for round in 0..rounds("JACO_KILL_ROUNDS", 40) / 2 {
-        let writer = WriterProcess::start("writer", directory.path());
+        let writer = WriterProcess::start(WRITER, directory.path());
         let begun = std::time::Instant::now();
         let delay = std::time::Duration::from_micros(round * 1_700);
         while begun.elapsed() < delay {
@@ -68,7 +70,7 @@ fn power_cut_right_after_an_acknowledgement_loses_nothing() {
     let mut acknowledged = None;
     for round in 0..rounds {
         let data_dir = disk.path().join("data");
-        let mut writer = WriterProcess::start("writer", &data_dir);
+        let mut writer = WriterProcess::start(WRITER, &data_dir);
         let acks = 1 + round.wrapping_mul(7919) % 700;
         acknowledged = Some(writer.wait_for_acks(acks));
         disk.cut_power();

@@ -11,7 +11,7 @@ use super::{commit, committed, open, runtime};
 const DIRECTORY: &str = "JACO_TEST_WRITER_DIRECTORY";
 
 /// The body of the test that is started again as a writer; does nothing when it runs as a test.
-pub fn run_as_writer() {
+pub(crate) fn run_as_writer() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };
     runtime().block_on(async {
         let store = open(Path::new(&directory)).await;
@@ -38,14 +38,14 @@ fn print_message(message: &str) {
 }
 
 /// A running writer. Killed when dropped.
-pub struct WriterProcess {
+pub(crate) struct WriterProcess {
     child: Child,
     lines: BufReader<ChildStdout>,
 }
 
 impl WriterProcess {
     /// Starts the test named `test` of this binary as a writer on a directory.
-    pub fn start(test: &str, directory: &Path) -> WriterProcess {
+    pub(crate) fn start(test: &str, directory: &Path) -> WriterProcess {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args([test, "--exact", "--nocapture", "--test-threads=1"])
             .env(DIRECTORY, directory)
@@ -58,7 +58,7 @@ impl WriterProcess {
     }
 
     /// The next message of the writer; `None` at its end.
-    pub fn next(&mut self) -> Option<String> {
+    pub(crate) fn next(&mut self) -> Option<String> {
         loop {
             let mut line = String::new();
             if self.lines.read_line(&mut line).ok()? == 0 {
@@ -72,7 +72,7 @@ impl WriterProcess {
     }
 
     /// Reads messages until `count` more transactions were acknowledged. Returns the number of the last one.
-    pub fn wait_for_acks(&mut self, count: u64) -> u64 {
+    pub(crate) fn wait_for_acks(&mut self, count: u64) -> u64 {
         let mut seen = 0;
         loop {
             let message = self.next().expect("the writer ended");
@@ -87,7 +87,7 @@ impl WriterProcess {
     }
 
     /// Kills the writer (SIGKILL) and reads its remaining messages. Returns the last acknowledged transaction among them.
-    pub fn kill(mut self) -> Option<u64> {
+    pub(crate) fn kill(mut self) -> Option<u64> {
         self.child.kill().unwrap();
         let mut last = None;
         while let Some(message) = self.next() {

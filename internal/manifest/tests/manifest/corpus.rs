@@ -1,12 +1,9 @@
 //! Checks that real compose files get their reviewed verdicts.
 //!
 //! The files belong to other projects and are not part of this repository. `JACO_COMPOSE_CORPUS` names their directory; the default is
-//! `../shared/corpus/compose-dev` beside the workspace. Without the files, these tests are skipped by name. `corpus-verdicts.tsv` is the
-//! reviewed list of verdicts. After a change that is meant to alter verdicts, `JACO_BLESS=1` writes the list anew; review the difference.
+//! `../shared/corpus/compose-dev` beside the workspace. Without the files, these tests are skipped by name. `tests/corpus-verdicts.tsv` is
+//! the reviewed list of verdicts. After a change that is meant to alter verdicts, `JACO_BLESS=1` writes the list anew; review the difference.
 //! `JACO_EXPLAIN=<file>` writes every remark with its file, for that review.
-
-// Clippy does not count the helpers of a test binary as tests.
-#![allow(clippy::print_stdout, clippy::print_stderr, clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -46,7 +43,7 @@ impl Corpus {
             PathBuf::from,
         );
         let Ok(index) = std::fs::read_to_string(root.join("INDEX.tsv")) else {
-            eprintln!("SKIPPED {test}: no compose files at {} (set JACO_COMPOSE_CORPUS)", root.display());
+            println!("SKIPPED {test}: no compose files at {} (set JACO_COMPOSE_CORPUS)", root.display());
             return None;
         };
         let rows = table(&index).map(|row| Row {

@@ -1,5 +1,4 @@
 //! Provides transactions that can be checked, a writer in a process of its own, and disks that can fail.
-#![allow(dead_code, unused_imports, unreachable_pub, missing_docs)] // Every test binary uses another part.
 
 mod disk;
 mod writer;
@@ -11,17 +10,17 @@ use jaco_consensus::{Limits, Options, ReplicatedStore};
 use jaco_state::{ProposeError, Store, Transaction, View};
 use jaco_types::{Claim, ClaimKind, ClusterMeta, DeploymentName, NodeId};
 
-pub use disk::{LoopDisk, Tmpfs, can_mount};
-pub use writer::{WriterProcess, run_as_writer};
+pub(crate) use disk::{LoopDisk, Tmpfs, can_mount};
+pub(crate) use writer::{WriterProcess, run_as_writer};
 
 /// The node of these tests.
-pub const NODE: NodeId = NodeId(7);
+pub(crate) const NODE: NodeId = NodeId(7);
 
-pub fn runtime() -> tokio::runtime::Runtime {
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-pub fn options(data_dir: &Path) -> Options {
+pub(crate) fn options(data_dir: &Path) -> Options {
     let limits = Limits {
         snapshot_after_entries: 400,
         kept_entries: 50,
@@ -32,7 +31,7 @@ pub fn options(data_dir: &Path) -> Options {
     Options { limits, ..Options::new(data_dir, NODE) }
 }
 
-pub fn meta() -> ClusterMeta {
+pub(crate) fn meta() -> ClusterMeta {
     ClusterMeta {
         cluster_id: "c".to_owned(),
         name: "c".to_owned(),
@@ -46,7 +45,7 @@ pub fn meta() -> ClusterMeta {
 }
 
 /// Opens the store, initialises it if necessary, and waits until everything acknowledged is in the view.
-pub async fn open(data_dir: &Path) -> ReplicatedStore {
+pub(crate) async fn open(data_dir: &Path) -> ReplicatedStore {
     let store = ReplicatedStore::open(options(data_dir)).await.unwrap_or_else(|error| panic!("{error}: {error:?}"));
     if store.ready().await.unwrap().cluster().is_none() {
         store.initialise(meta(), Transaction::new("test")).await.unwrap();
@@ -64,14 +63,14 @@ fn claim(side: &str, sequence: u64) -> Claim {
 }
 
 /// Transaction number `sequence`: two records that must both be there or both not.
-pub async fn commit(store: &ReplicatedStore, sequence: u64) -> Result<(), ProposeError> {
+pub(crate) async fn commit(store: &ReplicatedStore, sequence: u64) -> Result<(), ProposeError> {
     let mut transaction = Transaction::new("test");
     transaction.put(claim("left", sequence)).put(claim("right", sequence));
     store.propose(transaction).await.map(|_commit| ())
 }
 
 /// Removes transaction number `sequence` again.
-pub async fn remove(store: &ReplicatedStore, sequence: u64) -> Result<(), ProposeError> {
+pub(crate) async fn remove(store: &ReplicatedStore, sequence: u64) -> Result<(), ProposeError> {
     let mut transaction = Transaction::new("test");
     for side in ["left", "right"] {
         let claim = claim(side, sequence);
@@ -81,7 +80,7 @@ pub async fn remove(store: &ReplicatedStore, sequence: u64) -> Result<(), Propos
 }
 
 /// The numbers of all transactions in the view. Panics when a transaction is half there, or not as it was written.
-pub fn committed(view: &View) -> Vec<u64> {
+pub(crate) fn committed(view: &View) -> Vec<u64> {
     let sequences = |side: &str| {
         let prefix = format!("{}{side}/", Claim::key_of(ClaimKind::Port, ""));
         view.list_prefix::<Claim>(&prefix)
@@ -98,7 +97,7 @@ pub fn committed(view: &View) -> Vec<u64> {
 }
 
 /// Everything up to `acknowledged` must be there, and nothing may be missing in between.
-pub fn assert_nothing_lost(view: &View, acknowledged: Option<u64>) {
+pub(crate) fn assert_nothing_lost(view: &View, acknowledged: Option<u64>) {
     let found = committed(view);
     let expected: Vec<u64> = (0..found.len() as u64).collect();
     assert_eq!(found, expected, "there is a hole");

@@ -1,8 +1,6 @@
 //! Runs the seeds of the fuzz targets, and mutations of them, with a stable compiler.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "the whole file is a test, its helpers included")]
-
-#[path = "../fuzz/entries.rs"]
+#[path = "../../fuzz/entries.rs"]
 mod entries;
 
 use std::path::Path;
