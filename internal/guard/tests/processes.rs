@@ -187,7 +187,7 @@ fn import() -> Option<String> {
 /// socket does not exist.
 fn end_lease_of_container(name: &str, socket: &str) {
     let Some(image) = import() else {
-        println!("skipped {name}: no container engine, or no static busybox");
+        println!("SKIPPED {name}: no container engine, or no static busybox");
         return;
     };
     let script = "trap '' TERM; while :; do sleep 1; done";

@@ -169,7 +169,7 @@ async fn a_wildcard_needs_the_hook_which_runs_without_capabilities() {
 
 #[tokio::test]
 async fn a_wildcard_is_issued_with_the_one_record_that_the_status_names() {
-    let Some(programs) = newest("DNS-PERSIST-01") else { return };
+    let Some(programs) = newest("a_wildcard_is_issued_with_the_one_record_that_the_status_names") else { return };
     let (leader, pebble) = start(programs, json!({})).await;
     leader.route(WILDCARD, Auto);
     let message = leader.result("dns_setup").await;
@@ -181,7 +181,7 @@ async fn a_wildcard_is_issued_with_the_one_record_that_the_status_names() {
 
 #[tokio::test]
 async fn a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal() {
-    let Some(programs) = newest("ARI and profiles") else { return };
+    let Some(programs) = newest("a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal") else { return };
     let profiles = json!({"default": {"validityPeriod": 7_776_000}, "short": {"validityPeriod": 518_400}});
     let (leader, pebble) = start(programs, json!({"profiles": profiles})).await;
     leader.set(&[("acme_profile", "short")]).await.unwrap();

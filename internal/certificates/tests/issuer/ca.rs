@@ -15,11 +15,11 @@ use crate::leader::{Leader, domain, until};
 
 pub(crate) const DEBIAN_12: &str = "/usr/bin";
 
-/// The folder of a Pebble with ARI, profiles and DNS-PERSIST-01.
+/// The folder of a Pebble with ARI, profiles and DNS-PERSIST-01. Without one, prints that the test is skipped.
 pub(crate) fn newest(test: &str) -> Option<&'static str> {
     let folder = Some("/var/cache/jaco-lab/sid").filter(|folder| Path::new(folder).join("pebble").exists());
     if folder.is_none() {
-        eprintln!("SKIPPED {test}: .ci/install could not get Pebble from Debian sid");
+        println!("SKIPPED {test}: .ci/install could not get Pebble from Debian sid");
     }
     folder
 }

@@ -1,7 +1,7 @@
 //! Tests the issuer against Pebble and a real ingress on loopback, with a clock that the tests move.
 
 // Helpers outside of test functions fail a test in the same way as test functions do.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stderr)]
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)]
 
 mod acme;
 mod ca;

@@ -89,7 +89,7 @@ fn other_programs_can_unpack_it() {
     let path = folder.path().join("backup.tar.gz");
     fs::write(&path, archive(&machine()).0).unwrap();
     let Ok(output) = std::process::Command::new("tar").arg("-tzf").arg(&path).output() else {
-        eprintln!("skipped: other_programs_can_unpack_it: there is no tar on this machine");
+        println!("SKIPPED other_programs_can_unpack_it: there is no tar on this machine");
         return;
     };
     assert_eq!(String::from_utf8_lossy(&output.stdout), "meta.json\nsnapshot.bin\n");

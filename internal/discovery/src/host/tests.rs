@@ -46,7 +46,8 @@ fn reaches(from: &Container, to: &Container) -> [bool; 3] {
 
 #[test]
 fn two_nodes_connect_one_scope_and_no_other() {
-    let Some((left, right)) = Namespace::new(TEST).zip(Namespace::new(TEST)) else { return };
+    let Some(left) = Namespace::new(TEST) else { return };
+    let right = Namespace::new(TEST).unwrap();
     let (cluster, folder) = (TestCluster::new(2, "10.244.0.0/16"), tempfile::tempdir().unwrap());
     left.shell(&format!("ip link add eth0 type veth peer name eth0 netns {}", right.path()));
     let start = |node| Host::new(Arc::new(Shared::new(cluster.options(node, folder.path()))));

@@ -79,7 +79,7 @@ fn files_have_their_modes() {
 fn what_root_writes_belongs_to_the_owner_of_the_data_directory() {
     let data = tempfile::tempdir().unwrap();
     if let Err(error) = std::os::unix::fs::chown(data.path(), Some(1234), Some(1235)) {
-        println!("skipped what_root_writes_belongs_to_the_owner_of_the_data_directory: not root ({error})");
+        println!("SKIPPED what_root_writes_belongs_to_the_owner_of_the_data_directory: not root ({error})");
         return;
     }
     let directory = NodeDirectory::open(data.path()).unwrap();
@@ -100,7 +100,7 @@ fn a_member_of_the_group_reads_what_is_public_and_nothing_else() {
     let entries: Vec<_> = fs::read_dir(rig.directory.path()).unwrap().map(|entry| entry.unwrap().path()).collect();
     for path in entries.iter().chain([&rig.data.path().to_owned(), &rig.directory.path().to_owned()]) {
         if let Err(error) = std::os::unix::fs::chown(path, Some(owner), Some(group)) {
-            println!("skipped a_member_of_the_group_reads_what_is_public_and_nothing_else: not root ({error})");
+            println!("SKIPPED a_member_of_the_group_reads_what_is_public_and_nothing_else: not root ({error})");
             return;
         }
     }

@@ -108,7 +108,7 @@ fn a_lock_that_root_took_belongs_to_the_owner_of_the_data_directory() {
     use std::os::unix::fs::MetadataExt;
     let folder = tempfile::tempdir().unwrap();
     if let Err(error) = std::os::unix::fs::chown(folder.path(), Some(1234), Some(1235)) {
-        println!("skipped a_lock_that_root_took_belongs_to_the_owner_of_the_data_directory: not root ({error})");
+        println!("SKIPPED a_lock_that_root_took_belongs_to_the_owner_of_the_data_directory: not root ({error})");
         return;
     }
     // A command that is refused only takes the lock.
