@@ -41,6 +41,12 @@ impl From<io::Error> for Failure {
 /// The exit code of an interrupted command: 128 + SIGINT.
 const INTERRUPTED: u8 = 130;
 
+/// An error on standard error, with `-o json`.
+#[derive(Serialize)]
+struct ErrorReport<'a> {
+    error: ErrorObject<'a>,
+}
+
 #[derive(Serialize)]
 struct ErrorObject<'a> {
     code: &'a str,
@@ -48,6 +54,24 @@ struct ErrorObject<'a> {
     details: BTreeMap<&'a str, &'a str>,
     exit_code: u8,
     retryable: bool,
+}
+
+/// A warning on standard error, with `-o json`.
+#[derive(Serialize)]
+struct WarningReport<'a> {
+    warning: WarningObject<'a>,
+}
+
+#[derive(Serialize)]
+struct WarningObject<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<&'a str>,
+    message: &'a str,
+}
+
+/// A warning as one line of JSON.
+pub fn json_warning(code: Option<&str>, message: &str) -> String {
+    serde_json::json!(WarningReport { warning: WarningObject { code, message } }).to_string()
 }
 
 /// How errors are reported.
@@ -104,7 +128,7 @@ impl Reporting {
             exit_code: self.fold(first.code.exit_code()),
             retryable: first.code.retryable(),
         };
-        serde_json::json!({ "error": object }).to_string()
+        serde_json::json!(ErrorReport { error: object }).to_string()
     }
 }
 

@@ -15,7 +15,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use crate::failure::{Failure, write_stderr};
+use crate::failure::{Failure, json_warning, write_stderr};
 use crate::global::{Environment, Global};
 use crate::printer::{Format, Printer, StdoutPrinter};
 use crate::secret::Secret;
@@ -204,7 +204,7 @@ impl<'a> Invocation<'a> {
         if self.speaks_text() {
             write_stderr(&format!("Warning: {text}"));
         } else {
-            write_stderr(&serde_json::json!({ "warning": { "message": text } }).to_string());
+            write_stderr(&json_warning(None, text));
         }
     }
 

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use jaco_client::Staleness;
 use serde::Serialize;
 
-use crate::failure::{Failure, write_stderr};
+use crate::failure::{Failure, json_warning, write_stderr};
 use crate::terminal::Screen;
 use crate::text::duration;
 
@@ -78,7 +78,7 @@ impl<W: Write> Printer<W> {
             );
             write_stderr(&match self.format {
                 Format::Table | Format::Yaml => format!("Warning: {text}"),
-                Format::Json => serde_json::json!({ "warning": { "code": "stale", "message": text } }).to_string(),
+                Format::Json => json_warning(Some("stale"), &text),
             });
         }
         self.warned = since.is_some();

@@ -13,6 +13,7 @@ pub mod debug;
 pub mod deployment;
 pub mod event;
 pub mod explain;
+pub mod facts;
 pub mod history;
 pub mod init;
 pub mod job;

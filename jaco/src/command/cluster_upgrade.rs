@@ -17,6 +17,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::transfer::Meter;
 use crate::upgrade::works;
+use crate::view::facts::{UpgradedNode, UpgradedNodes};
 use crate::view::simple::Listing;
 
 /// Default deadline for each node. The leader has ended a turn before that.
@@ -36,10 +37,11 @@ pub async fn run(source: &Source, invocation: &Invocation<'_>) -> Result<(), Fai
             UserError { message: format!("{hostname}: {}. {rest}", error.message), ..error }.with("hostname", &hostname)
         })?;
         let UpgradeOutcome { from, to, .. } = outcome;
-        rows.push((serde_json::json!({ "hostname": hostname, "from": from, "to": to }), [hostname.clone(), from, to]));
+        let cells = [hostname.clone(), from.clone(), to.clone()];
+        rows.push((UpgradedNode { hostname: hostname.clone(), from, to }, cells));
         done.insert(hostname);
     }
-    invocation.printer().show(&Listing::new("nodes", ["NODE", "FROM", "TO"], rows.into_iter()))
+    invocation.printer().show(&Listing::new(|nodes| UpgradedNodes { nodes }, ["NODE", "FROM", "TO"], rows.into_iter()))
 }
 
 /// The leader comes last, so that the cluster needs one election only.

@@ -13,6 +13,7 @@ use crate::invocation::Invocation;
 use crate::run_log::RunLog;
 use crate::status_stream::StatusStream;
 use crate::text::{one_line, only_colours};
+use crate::view::facts::StartedRun;
 use crate::view::job;
 use crate::view::log::Line;
 use crate::view::simple::Sentence;
@@ -92,9 +93,11 @@ async fn start(
     let started = client.run_job(request, invocation.deadline(NORMAL)).await?;
     let name = format!("run {} of {}/{}", started.number, job.deployment, job.service);
     if no_wait {
-        return invocation
-            .printer()
-            .show(&Sentence::new(format!("Started {name}."), "run", started.number).with("run", started.number));
+        return invocation.printer().show(&Sentence::new(
+            format!("Started {name}."),
+            started.number,
+            &StartedRun { run: started.number },
+        ));
     }
     invocation.note(&format!("Started {name}. It goes on if you stop waiting."));
     let run =

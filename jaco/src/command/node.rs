@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::systemd;
 use crate::text::parse_duration;
+use crate::view::facts::Cordoned;
 use crate::view::node::{LogLevel, Node};
 use crate::view::node_list::{Drained, JoinToken, Joined, NodeList, Removed, Uncordoned};
 use crate::view::node_state;
@@ -165,14 +166,9 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 .await?
                 .cordon(CordonRequest { hostname: hostname.clone(), request_id: None }, invocation.deadline(SHORT))
                 .await?;
-            invocation.printer().show(
-                &Sentence::new(
-                    format!("Node {hostname} gets no new replicas until `jaco node uncordon {hostname}`"),
-                    "hostname",
-                    hostname,
-                )
-                .with("schedulable", false),
-            )
+            let text = format!("Node {hostname} gets no new replicas until `jaco node uncordon {hostname}`");
+            let facts = Cordoned { hostname: hostname.clone(), schedulable: false };
+            invocation.printer().show(&Sentence::new(text, hostname, &facts))
         }
         Command::Drain { hostname, force, no_wait } => drain(hostname, *force, *no_wait, invocation).await,
         Command::Uncordon { hostname, no_wait: _ } => {

@@ -6,6 +6,7 @@ use jaco_types::{ErrorCode, UserError};
 use super::SHORT;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::view::facts::{Label, Labels};
 use crate::view::simple::Listing;
 
 pub async fn run(hostname: &str, changes: &[String], invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -32,6 +33,6 @@ pub async fn run(hostname: &str, changes: &[String], invocation: &Invocation<'_>
     let rows = answer
         .labels
         .into_iter()
-        .map(|(name, value)| (serde_json::json!({"name": name, "value": value}), [name, value]));
-    invocation.printer().show(&Listing::new("labels", ["LABEL", "VALUE"], rows))
+        .map(|(name, value)| (Label { name: name.clone(), value: value.clone() }, [name, value]));
+    invocation.printer().show(&Listing::new(|labels| Labels { labels }, ["LABEL", "VALUE"], rows))
 }

@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::transfer::{PIECE, Transfer, local};
+use crate::view::facts::Forwarding;
 use crate::view::simple::Sentence;
 
 /// The daemon allows an identity this many sessions. Further connections wait.
@@ -56,8 +57,8 @@ pub async fn run(
     let address = listener.local_addr().map_err(taken)?;
     invocation.printer().show(&Sentence::new(
         format!("Forwarding {address} to {target}:{there}; Ctrl-C ends it."),
-        "address",
         address,
+        &Forwarding { address: address.to_string() },
     ))?;
     let mut connections = FuturesUnordered::new();
     loop {

@@ -12,6 +12,7 @@ use crate::invocation::Invocation;
 use crate::secret::read_value;
 use crate::text::timestamp;
 use crate::view::credentials;
+use crate::view::facts::{Login, Logout};
 use crate::view::simple::Sentence;
 
 /// The commands below `registry`.
@@ -54,14 +55,10 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let request =
                 LoginRequest { registry: registry.clone(), username: username.clone(), password, request_id: None };
             let login = client.registry_login(request, invocation.deadline(SHORT)).await?;
-            let said = Sentence::new(
-                format!("Stored credential for {} (user {username})", login.registry),
-                "registry",
-                &login.registry,
-            );
-            invocation
-                .printer()
-                .show(&said.with("username", login.username).with("updated_at", timestamp(login.updated_at_ms)))
+            let text = format!("Stored credential for {} (user {username})", login.registry);
+            let updated_at = timestamp(login.updated_at_ms);
+            let facts = Login { registry: login.registry, username: login.username, updated_at };
+            invocation.printer().show(&Sentence::new(text, &facts.registry, &facts))
         }
         Command::Logout { registry } => {
             let answer = client
@@ -69,7 +66,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 .await?;
             let text =
                 format!("{} credential for {}", if answer.removed { "Removed" } else { "There is no" }, answer.name);
-            invocation.printer().show(&Sentence::new(text, "registry", &answer.name).with("removed", answer.removed))
+            let facts = Logout { registry: answer.name, removed: answer.removed };
+            invocation.printer().show(&Sentence::new(text, &facts.registry, &facts))
         }
         Command::List => invocation
             .printer()

@@ -7,6 +7,7 @@ use super::{NORMAL, ServiceReference, WAIT, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::progress::Progress;
+use crate::view::facts::RolloutChanged;
 use crate::view::rollout::Rollouts;
 use crate::view::simple::Sentence;
 use crate::wait::{Target, until_running};
@@ -51,7 +52,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         CommandRolloutRequest { deployment: deployment.clone(), service, command: command.into(), request_id: None };
     invocation.connect().await?.command_rollout(request, invocation.deadline(NORMAL)).await?;
     let text = format!("{done} the rollout; see `jaco rollout status {deployment}`.");
-    invocation.printer().show(&Sentence::new(text, "deployment", deployment).with("state", state))
+    let facts = RolloutChanged { deployment, state };
+    invocation.printer().show(&Sentence::new(text, &facts.deployment, &facts))
 }
 
 async fn status(

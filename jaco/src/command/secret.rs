@@ -10,6 +10,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::secret::read_value;
 use crate::view::credentials;
+use crate::view::facts::{SecretRemoved, SecretStored};
 use crate::view::simple::Sentence;
 
 /// The commands below `secret`.
@@ -57,9 +58,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             } else {
                 format!(" Replacing its containers in {}.", restarted.join(", "))
             };
-            invocation.printer().show(
-                &Sentence::new(format!("Stored the secret {name}.{more}"), "secret", name).with("restarted", restarted),
-            )
+            let facts = SecretStored { secret: name.clone(), restarted };
+            invocation.printer().show(&Sentence::new(format!("Stored the secret {name}.{more}"), name, &facts))
         }
         Command::List => invocation.printer().show(&credentials::secrets(
             client.secret_list(ListRequest {}, invocation.deadline(NORMAL)).await?.secrets,
@@ -68,7 +68,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             client
                 .secret_remove(RemoveRequest { name: name.clone(), request_id: None }, invocation.deadline(NORMAL))
                 .await?;
-            invocation.printer().show(&Sentence::new(format!("Removed the secret {name}."), "secret", name))
+            let facts = SecretRemoved { secret: name.clone() };
+            invocation.printer().show(&Sentence::new(format!("Removed the secret {name}."), name, &facts))
         }
     }
 }

@@ -20,6 +20,7 @@ use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::transfer::{Transfer, local};
+use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
 use crate::view::volume::{self, name};
 
@@ -130,7 +131,11 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         ))
     };
     let done = |text: String, name: &str, host: &str| {
-        invocation.printer().show(&Sentence::new(text, "volume", name).with("host", host))
+        invocation.printer().show(&Sentence::new(
+            text,
+            name,
+            &VolumeDone { volume: name.to_owned(), host: host.to_owned() },
+        ))
     };
     match command {
         Command::List => invocation.printer().show(&volume::list(&listed.volumes)),

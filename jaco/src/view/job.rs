@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use jaco_proto::v1::{Job, JobRun};
-use serde_json::{Value, json};
 
+use super::facts::{JobFacts, Jobs, RunFacts, Runs};
 use super::simple::Listing;
 use super::upper;
 use crate::table::or_dash;
@@ -12,10 +12,15 @@ use crate::text::{age, timestamp, timestamp_seconds};
 
 pub fn list(jobs: &[Job]) -> Listing {
     let row = |job: &Job| {
-        let object = json!({
-            "deployment": job.deployment, "name": job.name, "pre_deploy": job.pre_deploy, "schedule": job.schedule, "time_zone": job.time_zone,
-            "next_run_at": job.next_run_at_ms.map(timestamp), "runs": job.runs.iter().map(run_object).collect::<Value>(),
-        });
+        let object = JobFacts {
+            deployment: job.deployment.clone(),
+            name: job.name.clone(),
+            pre_deploy: job.pre_deploy,
+            schedule: job.schedule.clone(),
+            time_zone: job.time_zone.clone(),
+            next_run_at: job.next_run_at_ms.map(timestamp),
+            runs: job.runs.iter().map(run_object).collect(),
+        };
         let when = job.schedule.as_deref().unwrap_or(if job.pre_deploy { "pre_deploy" } else { "manual" });
         let last = job.runs.last().map(|run| upper(&run.state));
         (
@@ -29,7 +34,8 @@ pub fn list(jobs: &[Job]) -> Listing {
         )
     };
     let reasons = jobs.iter().filter_map(|job| reason(job, job.runs.last()?));
-    Listing::new("jobs", ["JOB", "WHEN", "NEXT_RUN", "LAST_RUN"], jobs.iter().map(row)).with_notes(reasons)
+    Listing::new(|jobs| Jobs { jobs }, ["JOB", "WHEN", "NEXT_RUN", "LAST_RUN"], jobs.iter().map(row))
+        .with_notes(reasons)
 }
 
 pub fn runs(job: &Job) -> Listing {
@@ -48,7 +54,7 @@ pub fn runs(job: &Job) -> Listing {
         )
     };
     let newest_first = || job.runs.iter().rev();
-    Listing::new("runs", ["RUN", "STATE", "TRIGGER", "CREATED", "TOOK", "NODE"], newest_first().map(row))
+    Listing::new(|runs| Runs { runs }, ["RUN", "STATE", "TRIGGER", "CREATED", "TOOK", "NODE"], newest_first().map(row))
         .with_notes(newest_first().filter_map(|run| reason(job, run)))
 }
 
@@ -59,9 +65,16 @@ pub fn reason(job: &Job, run: &JobRun) -> Option<(bool, String)> {
     })
 }
 
-fn run_object(run: &JobRun) -> Value {
-    json!({
-        "number": run.number, "state": run.state, "trigger": run.trigger, "revision": run.revision, "reason": run.reason, "host": run.host,
-        "replica_id": run.replica_id, "created_at": timestamp(run.created_at_ms), "ended_at": run.ended_at_ms.map(timestamp),
-    })
+fn run_object(run: &JobRun) -> RunFacts {
+    RunFacts {
+        number: run.number,
+        state: run.state.clone(),
+        trigger: run.trigger.clone(),
+        revision: run.revision,
+        reason: run.reason.clone(),
+        host: run.host.clone(),
+        replica_id: run.replica_id.clone(),
+        created_at: timestamp(run.created_at_ms),
+        ended_at: run.ended_at_ms.map(timestamp),
+    }
 }

@@ -1,9 +1,9 @@
 //! Formats the output of `explain` for a replica.
 
 use jaco_proto::v1::{ExplainResponse, NodeVerdict};
-use serde_json::{Value, json};
 
 use super::explain::lines;
+use super::facts::{NodeFit, Placement};
 use super::simple::Sentence;
 use crate::terminal::Screen;
 use crate::text::one_line;
@@ -20,9 +20,7 @@ pub fn explanation(answer: ExplainResponse, screen: Option<&Screen>) -> Sentence
         // A remedy may be a command, which must stay on one line.
         text.extend(remedy.as_ref().map(|remedy| format!("  to make it fit: {}\n", one_line(remedy))));
     }
-    let node = |node: &NodeVerdict| json!({"hostname": node.hostname, "fits": node.reason.is_none(), "reason": node.reason, "remedy": node.remedy});
-    Sentence::new(text.trim_end().to_owned(), "replica_id", replica_id)
-        .with("host", host)
-        .with("reasons", reasons)
-        .with("nodes", others.iter().map(node).collect::<Value>())
+    let fit = |NodeVerdict { hostname, reason, remedy }| NodeFit { hostname, fits: reason.is_none(), reason, remedy };
+    let facts = Placement { replica_id, host, reasons, nodes: others.into_iter().map(fit).collect() };
+    Sentence::new(text.trim_end().to_owned(), &facts.replica_id, &facts)
 }

@@ -1,7 +1,7 @@
 //! Formats results that are one sentence or one table.
 
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Value, json};
 
 use crate::printer::Printable;
 use crate::table::Table;
@@ -15,18 +15,13 @@ pub struct Sentence {
     #[serde(skip)]
     subject: String,
     #[serde(flatten)]
-    facts: Map<String, Value>,
+    facts: Value,
 }
 
 impl Sentence {
-    /// `subject` is the first fact, and all that `--quiet` prints.
-    pub fn new(text: String, key: &str, subject: impl std::fmt::Display) -> Self {
-        Sentence { text, subject: subject.to_string(), facts: Map::new() }.with(key, subject.to_string())
-    }
-
-    pub fn with(mut self, key: &str, value: impl Into<Value>) -> Self {
-        self.facts.insert(key.to_owned(), value.into());
-        self
+    /// `subject` is all that `--quiet` prints. `facts` is a struct of `view::facts`; its keys are printed sorted.
+    pub fn new(text: String, subject: impl std::fmt::Display, facts: &impl Serialize) -> Self {
+        Sentence { text, subject: subject.to_string(), facts: json!(facts) }
     }
 }
 
@@ -50,15 +45,15 @@ pub struct Listing {
     #[serde(skip)]
     notes: Vec<(bool, String)>,
     #[serde(flatten)]
-    objects: Map<String, Value>,
+    objects: Value,
 }
 
 impl Listing {
-    /// `--quiet` prints the first column.
-    pub fn new<const N: usize>(
-        key: &str,
+    /// `--quiet` prints the first column. `facts` puts the objects of the rows into a struct of `view::facts`.
+    pub fn new<Object, Facts: Serialize, const N: usize>(
+        facts: impl FnOnce(Vec<Object>) -> Facts,
         headings: [&str; N],
-        rows: impl Iterator<Item = (Value, [String; N])>,
+        rows: impl Iterator<Item = (Object, [String; N])>,
     ) -> Self {
         let (mut table, mut names, mut objects) = (Table::new(&headings), String::new(), Vec::new());
         for (object, cells) in rows {
@@ -66,7 +61,7 @@ impl Listing {
             table.row(cells);
             objects.push(object);
         }
-        Listing { table, names, notes: Vec::new(), objects: Map::from_iter([(key.to_owned(), objects.into())]) }
+        Listing { table, names, notes: Vec::new(), objects: json!(facts(objects)) }
     }
 
     /// Adds paragraphs below the table, each with whether it tells of a failure.

@@ -2,6 +2,7 @@
 
 use jaco_proto::v1::Volume;
 
+use super::facts::{VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
 use crate::text::one_line;
 
@@ -11,10 +12,8 @@ pub fn name(volume: &Volume) -> String {
 }
 
 pub fn list(volumes: &[Volume]) -> Listing {
-    let row = |volume: &Volume| {
-        (serde_json::json!(detail(volume)), [name(volume), volume.host.clone(), listed(&volume.services)])
-    };
-    Listing::new("volumes", ["VOLUME", "NODE", "USED_BY"], volumes.iter().map(row))
+    let row = |volume: &Volume| (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services)]);
+    Listing::new(|volumes| Volumes { volumes }, ["VOLUME", "NODE", "USED_BY"], volumes.iter().map(row))
 }
 
 pub fn detail(volume: &Volume) -> Sentence {
@@ -31,12 +30,12 @@ pub fn detail(volume: &Volume) -> Sentence {
         text += "\nChanged by a container, so not updated from the project:";
         text.extend(kept_files.iter().map(|file| format!("\n  {}", one_line(file))));
     }
-    Sentence::new(text, "volume", name(volume))
-        .with("host", host)
-        .with("services", services)
-        .with("engine_name", engine_name)
-        .with("mountpoint", mountpoint)
-        .with("kept_files", kept_files)
+    Sentence::new(text, name(volume), &facts(volume))
+}
+
+fn facts(volume: &Volume) -> VolumeFacts {
+    let Volume { engine_name, host, mountpoint, services, kept_files, .. } = volume.clone();
+    VolumeFacts { volume: name(volume), host, services, engine_name, mountpoint, kept_files }
 }
 
 /// Each path with what it becomes.

@@ -15,6 +15,7 @@ use super::set::{self, Settings};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::systemd::{property, systemctl};
+use crate::view::facts::{BackupSchedule, NoBackupSchedule};
 use crate::view::simple::Sentence;
 use crate::{private_file, programs};
 
@@ -142,7 +143,7 @@ fn installed() -> Option<Schedule> {
 async fn describe() -> Sentence {
     let Some(Schedule { at, directory, flags }) = installed() else {
         let text = "This node makes no backups by itself. To begin:\n  jaco backup schedule --dir /var/backups/jaco";
-        return Sentence::new(text.to_owned(), "at", "").with("scheduled", false);
+        return Sentence::new(text.to_owned(), "", &NoBackupSchedule::default());
     };
     let newest = set::newest(Path::new(&directory)).ok().and_then(|set| Some(set?.file_name()?.to_str()?.to_owned()));
     let next = Some(property(TIMER, "NextElapseUSecRealtime").await).filter(|next| !next.is_empty());
@@ -157,10 +158,6 @@ async fn describe() -> Sentence {
             "To make one now: systemctl start jaco-backup"
         },
     );
-    Sentence::new(text, "at", at)
-        .with("scheduled", true)
-        .with("directory", directory)
-        .with("next", next)
-        .with("newest", newest)
-        .with("failed", has_failed)
+    let facts = BackupSchedule { at, scheduled: true, directory, next, newest, failed: has_failed };
+    Sentence::new(text, &facts.at, &facts)
 }

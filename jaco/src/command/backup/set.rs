@@ -23,6 +23,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::private_file;
 use crate::transfer::local;
+use crate::view::facts::BackupSet;
 use crate::view::simple::Sentence;
 
 pub(super) const STATE: &str = "cluster.tar.gz";
@@ -102,9 +103,8 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
     }
     let volumes = index.volumes.len();
     let text = format!("Wrote {}\nVolumes in it: {volumes}. Old backups removed: {removed}.", set.display());
-    invocation
-        .printer()
-        .show(&Sentence::new(text, "path", set.display()).with("volumes", volumes).with("removed", removed))
+    let facts = BackupSet { path: set.display().to_string(), volumes, removed };
+    invocation.printer().show(&Sentence::new(text, &facts.path, &facts))
 }
 
 /// Refuses a path that another user could replace or fill, since root works on it each night.

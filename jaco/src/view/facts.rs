@@ -1,0 +1,204 @@
+//! Defines the JSON and YAML output of the commands whose text is one sentence or one table. Times are RFC 3339.
+
+use serde::Serialize;
+
+/// Of `backup --dir`.
+#[derive(Serialize)]
+pub struct BackupSet {
+    pub path: String,
+    pub volumes: usize,
+    pub removed: usize,
+}
+
+/// Of `backup schedule`, on a node that has one.
+#[derive(Serialize)]
+pub struct BackupSchedule {
+    pub at: String,
+    pub scheduled: bool,
+    pub directory: String,
+    pub next: Option<String>,
+    pub newest: Option<String>,
+    pub failed: bool,
+}
+
+/// Of `backup schedule`, on a node that has none.
+#[derive(Default, Serialize)]
+pub struct NoBackupSchedule {
+    pub at: String,
+    pub scheduled: bool,
+}
+
+/// Of `cluster upgrade`.
+#[derive(Serialize)]
+pub struct UpgradedNodes {
+    pub nodes: Vec<UpgradedNode>,
+}
+
+#[derive(Serialize)]
+pub struct UpgradedNode {
+    pub hostname: String,
+    pub from: String,
+    pub to: String,
+}
+
+/// Of `explain` for a replica.
+#[derive(Serialize)]
+pub struct Placement {
+    pub replica_id: String,
+    pub host: Option<String>,
+    pub reasons: Vec<String>,
+    pub nodes: Vec<NodeFit>,
+}
+
+#[derive(Serialize)]
+pub struct NodeFit {
+    pub hostname: String,
+    pub fits: bool,
+    pub reason: Option<String>,
+    pub remedy: Option<String>,
+}
+
+/// Of `job list` for deployments.
+#[derive(Serialize)]
+pub struct Jobs {
+    pub jobs: Vec<JobFacts>,
+}
+
+#[derive(Serialize)]
+pub struct JobFacts {
+    pub deployment: String,
+    pub name: String,
+    pub pre_deploy: bool,
+    pub schedule: Option<String>,
+    pub time_zone: Option<String>,
+    pub next_run_at: Option<String>,
+    pub runs: Vec<RunFacts>,
+}
+
+/// Of `job list` for one job.
+#[derive(Serialize)]
+pub struct Runs {
+    pub runs: Vec<RunFacts>,
+}
+
+#[derive(Serialize)]
+pub struct RunFacts {
+    pub number: u32,
+    pub state: String,
+    pub trigger: String,
+    pub revision: u64,
+    pub reason: String,
+    pub host: Option<String>,
+    pub replica_id: String,
+    pub created_at: String,
+    pub ended_at: Option<String>,
+}
+
+/// Of `job run --no-wait`.
+#[derive(Serialize)]
+pub struct StartedRun {
+    pub run: u32,
+}
+
+/// Of `node cordon`.
+#[derive(Serialize)]
+pub struct Cordoned {
+    pub hostname: String,
+    pub schedulable: bool,
+}
+
+/// Of `node label`.
+#[derive(Serialize)]
+pub struct Labels {
+    pub labels: Vec<Label>,
+}
+
+#[derive(Serialize)]
+pub struct Label {
+    pub name: String,
+    pub value: String,
+}
+
+/// Of `port-forward`.
+#[derive(Serialize)]
+pub struct Forwarding {
+    pub address: String,
+}
+
+/// Of `registry list`.
+#[derive(Serialize)]
+pub struct Logins {
+    pub credentials: Vec<Login>,
+}
+
+/// Of `registry login`.
+#[derive(Serialize)]
+pub struct Login {
+    pub registry: String,
+    pub username: String,
+    pub updated_at: String,
+}
+
+/// Of `registry logout`.
+#[derive(Serialize)]
+pub struct Logout {
+    pub registry: String,
+    pub removed: bool,
+}
+
+/// Of `rollout pause`, `resume` and `abort`.
+#[derive(Serialize)]
+pub struct RolloutChanged {
+    pub deployment: String,
+    pub state: &'static str,
+}
+
+/// Of `secret list`.
+#[derive(Serialize)]
+pub struct Secrets {
+    pub secrets: Vec<SecretFacts>,
+}
+
+#[derive(Serialize)]
+pub struct SecretFacts {
+    pub name: String,
+    pub updated_at: String,
+    pub deployments: Vec<String>,
+}
+
+/// Of `secret set` and `rotate`.
+#[derive(Serialize)]
+pub struct SecretStored {
+    pub secret: String,
+    pub restarted: Vec<String>,
+}
+
+/// Of `secret remove`.
+#[derive(Serialize)]
+pub struct SecretRemoved {
+    pub secret: String,
+}
+
+/// Of `volume list`.
+#[derive(Serialize)]
+pub struct Volumes {
+    pub volumes: Vec<VolumeFacts>,
+}
+
+/// Of `volume inspect`.
+#[derive(Serialize)]
+pub struct VolumeFacts {
+    pub volume: String,
+    pub host: String,
+    pub services: Vec<String>,
+    pub engine_name: String,
+    pub mountpoint: String,
+    pub kept_files: Vec<String>,
+}
+
+/// Of `volume backup`, `restore`, `move` and `remove`.
+#[derive(Serialize)]
+pub struct VolumeDone {
+    pub volume: String,
+    pub host: String,
+}
