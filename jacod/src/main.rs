@@ -19,6 +19,8 @@ mod network;
 mod other_nodes;
 mod own_node;
 mod recover;
+#[cfg(test)]
+mod released;
 mod restore;
 mod runtime;
 mod sessions;

@@ -30,6 +30,8 @@ use tokio::task::JoinSet;
 
 mod cluster;
 mod ingress;
+#[cfg(test)]
+mod released;
 mod replicas;
 mod revocations;
 #[cfg(test)]

@@ -1,0 +1,154 @@
+//! Tests that the released metrics are still there, with their types and labels.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_consensus::{Options as StoreOptions, ReplicatedStore};
+use jaco_controlplane::Scheduling;
+use jaco_discovery::Discovery;
+use jaco_ingress::{Ingress, RouteStats, Stats};
+use jaco_runtime::{DockerEngine, NodeUsage, Runtime, Usage};
+use jaco_state::{Store, Transaction};
+use jaco_task::{OnExit, Supervisor, TaskContext};
+use jaco_testkit::{cluster_meta, deployed, deployment_spec, ready_node, replica_desired, replica_observed, service};
+use jaco_types::{
+    Actor, CustomCertificate, Domain, IssuedCertificate, NodeId, ReplicaObserved, ReplicaState, SealedValue,
+};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::registry::Registry;
+
+use super::usage::Measured;
+use super::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources};
+use crate::released::record::Interface;
+
+const NODE: NodeId = NodeId(1);
+
+#[tokio::test]
+async fn names_types_and_labels() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ReplicatedStore::open(StoreOptions::new(folder.path(), NODE)).await.unwrap();
+    store.initialise(cluster_meta(), one_of_each_record()).await.unwrap();
+    let ingress = Arc::new(Ingress::start(jaco_ingress::Options::new(Vec::new())).unwrap());
+    let supervisor = Supervisor::new();
+    supervisor.spawn_service("idle", OnExit::StopNode, |context: TaskContext| async move {
+        context.shutdown.cancelled().await;
+        Ok::<_, Infallible>(())
+    });
+    let metrics = Metrics::new(Sources {
+        replicated_store: store.clone(),
+        scheduling: Scheduling::new(Arc::new(store.clone())),
+        runtime: Arc::new(runtime_without_engine(folder.path(), &store, &ingress)),
+        ingress: Arc::clone(&ingress),
+        supervisor: supervisor.clone(),
+        commits: CommitLatency::new(),
+        applies: ApplyDuration::new(),
+        revocations: Revocations::new(),
+        ready: Arc::default(),
+        version: crate::VERSION.to_owned(),
+    });
+    let served = metrics.text().await.unwrap();
+    let under_load = text_under_load(&store);
+    supervisor.stop(&[], Duration::from_secs(5)).await;
+    ingress.stop(Duration::from_secs(5)).await;
+    store.shutdown().await;
+    interface(&served, &under_load).check("metrics.txt");
+}
+
+/// A node, a deployment with a replica, a certificate and a backup.
+fn one_of_each_record() -> Transaction {
+    let mut transaction = Transaction::new(Actor::System);
+    let node = ready_node(NODE.0, "node-a");
+    node.put_into(&mut transaction);
+    let shop = deployed(deployment_spec("shop", [("web", service("web:1", 1))]));
+    shop.put_into(&mut transaction);
+    let replica = replica_desired(&shop.revision, "web", 0, &node.node);
+    transaction.put(replica_observed(&replica, ReplicaState::Running));
+    let name = Domain::new("example.org").unwrap();
+    let issued = IssuedCertificate {
+        chain: String::new(),
+        key: SealedValue { epoch: 1, bytes: String::new() },
+        issuer: String::new(),
+        serial: String::new(),
+        not_before_ms: 0,
+        not_after_ms: 1,
+        stored_at_ms: 0,
+    };
+    transaction.put(CustomCertificate { name: name.clone(), domains: vec![name], issued });
+    transaction.audit("backup_taken", [("bytes", "1")]);
+    transaction
+}
+
+/// No loop is started, and nothing listens on the sockets in `folder`.
+fn runtime_without_engine(folder: &Path, store: &ReplicatedStore, ingress: &Ingress) -> Runtime {
+    let engine = Arc::new(DockerEngine::new(folder.join("docker.sock").display().to_string()));
+    let discovery = Discovery::new(jaco_discovery::Options {
+        engine: engine.clone(),
+        store: Arc::new(store.clone()),
+        node: NODE,
+        data_dir: folder.to_owned(),
+        helper_socket: folder.join("network.sock"),
+        mesh_port: 0,
+        mesh_offload: false,
+        dns_port: 0,
+        dns_sockets: Box::new(|| unreachable!("the resolver is not started")),
+        dns_forwarders: Vec::new(),
+        dns_forwarder_timeout: Duration::ZERO,
+        unavailable_ports: ingress.unavailable_ports(),
+    });
+    Runtime::new(jaco_runtime::Options::new(engine, Arc::new(store.clone()), Arc::new(discovery), NODE))
+}
+
+#[derive(Debug)]
+struct OneRoute;
+
+impl Collector for OneRoute {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        let routes = [("example.org".to_owned(), RouteStats::default())].into();
+        super::ingress::ingress(&mut encoder, &Stats { routes, ..Stats::default() })
+    }
+}
+
+/// The series that exist only with a served route and a running container.
+fn text_under_load(store: &ReplicatedStore) -> String {
+    let view = store.view();
+    let replicas = view.list::<ReplicaObserved>().map(|replica| (replica.id.clone(), Usage::default())).collect();
+    let usage = NodeUsage { machine: Some(Usage::default()), replicas };
+    let mut registry = Registry::with_prefix("jaco");
+    registry.register_collector(Box::new(OneRoute));
+    registry.register_collector(Box::new(Measured::new(&usage, &view, NODE)));
+    let mut text = String::new();
+    encode(&mut text, &registry).unwrap();
+    text
+}
+
+/// The series of both texts, but only of the metrics that the daemon serves: it declares each, even without a series.
+fn interface(served: &str, under_load: &str) -> Interface {
+    let declared: BTreeSet<&str> = served.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
+    let mut without_series = declared.clone();
+    let mut interface = Interface::default();
+    let mut metric = "";
+    for line in served.lines().chain(under_load.lines()) {
+        metric = line.strip_prefix("# TYPE ").unwrap_or(metric);
+        if line.starts_with('#') || !declared.contains(metric) {
+            continue;
+        }
+        without_series.remove(metric);
+        let (series, _value) = line.rsplit_once(' ').unwrap();
+        let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+        interface.offer(name, metric.split_once(' ').unwrap().1);
+        for (label, _value) in labels.split("\",").filter_map(|label| label.split_once('=')) {
+            interface.offer(name, &format!("label {label}"));
+        }
+    }
+    assert!(
+        without_series.is_empty(),
+        "the labels of {without_series:?} are unknown; give each a series, by a record or a figure in {}",
+        file!()
+    );
+    interface
+}

@@ -1,0 +1,13 @@
+//! Tests that the released command line is still there; `tests/released/README.md` explains the record.
+
+#[path = "../../tests/released/code/command_line.rs"]
+mod command_line;
+#[path = "../../tests/released/code/record.rs"]
+pub(crate) mod record;
+
+use clap::CommandFactory;
+
+#[test]
+fn commands_and_flags() {
+    command_line::interface(&crate::Arguments::command()).check("jacod-command-line.txt");
+}
