@@ -25,6 +25,8 @@ mod private_file;
 mod programs;
 mod progress;
 mod raw_terminal;
+#[cfg(test)]
+mod released;
 mod resumable_stream;
 mod run_log;
 mod secret;

@@ -1,0 +1,80 @@
+//! Tests that the released interface is still there; `tests/released/README.md` explains the record.
+//!
+//! The flags and metrics of `jacod` are tested in that program. Everything else is here.
+
+#[path = "../../tests/released/code/command_line.rs"]
+mod command_line;
+mod jaco_yaml;
+mod outputs;
+mod protobuf;
+#[path = "../../tests/released/code/record.rs"]
+mod record;
+mod serde_keys;
+mod source;
+
+use jaco_types::ErrorCode;
+
+use record::Interface;
+use source::Source;
+
+#[test]
+fn commands_and_flags() {
+    command_line::interface(&crate::cli::definition()).check("jaco-command-line.txt");
+}
+
+#[test]
+fn environment_variables() {
+    let is_variable = |text: &&String| {
+        text.starts_with("JACO_") && text.chars().all(|letter| letter.is_ascii_uppercase() || letter == '_')
+    };
+    let mut interface = Interface::default();
+    for program in ["jaco", "jacod"] {
+        for variable in Source::read(&format!("{program}/src/main.rs")).texts.iter().filter(is_variable) {
+            interface.offer(variable, &format!("known to {program}"));
+        }
+    }
+    interface.check("environment.txt");
+}
+
+#[test]
+fn error_and_exit_codes() {
+    let mut interface = Interface::default();
+    for code in ErrorCode::ALL {
+        interface.offer(code.as_str(), &format!("exit code {}", code.exit_code()));
+    }
+    interface.check("errors.txt");
+}
+
+#[test]
+fn json_keys() {
+    outputs::printed(&Source::read("jaco/src/main.rs")).check("json.txt");
+}
+
+#[test]
+fn every_command_and_view_is_in_the_table_of_outputs() {
+    let problems = outputs::gaps(&Source::read("jaco/src/main.rs"), &crate::cli::definition());
+    assert!(problems.is_empty(), "some output cannot be recorded:\n  {}", problems.join("\n  "));
+}
+
+#[test]
+fn keys_of_the_clients_files() {
+    outputs::files(&Source::read("jaco/src/main.rs")).check("jaco-files.txt");
+}
+
+#[test]
+fn keys_of_jaco_yaml() {
+    jaco_yaml::interface().check("jaco-yaml.txt");
+}
+
+#[test]
+fn keys_of_jacod_yaml() {
+    let source = Source::read("jacod/src/config.rs");
+    let mut keys = serde_keys::Keys::new(&source, serde_keys::Direction::Read);
+    keys.add("jacod.yaml", "File");
+    keys.interface.check("jacod-yaml.txt");
+}
+
+#[test]
+fn calls_and_messages() {
+    protobuf::interface().check("protobuf.txt");
+}
