@@ -144,9 +144,14 @@ async fn passthrough_and_the_services_that_publish_80_and_443() {
         let answer = ca.curl(address, arguments).await;
         assert!(answer.contains(expected), "{arguments}: {answer}");
     }
-    // The ingress refuses the first line, and may close before curl has sent the request behind it.
-    let answer = ca.curl(http, "--haproxy-protocol http://rest.example").await;
-    assert!(answer.contains(" 400 ") || answer.contains("curl: (55)"), "{answer}");
+    // Only a trusted proxy may name the client. Header and request go in one write, because the ingress closes the
+    // connection as soon as it has refused the header, and a second write would fail.
+    let proxied = b"PROXY TCP4 192.0.2.1 192.0.2.2 50000 80\r\n\
+                    GET / HTTP/1.1\r\nHost: rest.example\r\nConnection: close\r\n\r\n";
+    let trusted = raw(service_http, proxied).await;
+    assert!(trusted.contains("x-real-ip: 192.0.2.1"), "{trusted:?}");
+    let untrusted = raw(http, proxied).await;
+    assert!(untrusted.starts_with("HTTP/1.1 400 "), "{untrusted:?}");
     assert!(ingress.stats().routes["own.example"].sent_bytes > 0);
 }
 
