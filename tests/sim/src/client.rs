@@ -12,6 +12,7 @@ use jaco_types::{
     RouteTls, ServiceSpec, Stored, UserError,
 };
 
+use crate::invariant::{Failure, Invariant};
 use crate::linearizable::{Action, Operation, Value};
 use crate::random::Random;
 use crate::sabotage::Sabotage;
@@ -124,7 +125,7 @@ impl Client {
             Outcome::NotWritten => None,
             Outcome::Refused => {
                 if refused.is_none() {
-                    self.world.fail("a transaction without checks was refused by one");
+                    self.world.fail(Failure::unexpected("a transaction without checks was refused by one"));
                 }
                 refused.map(|action| Operation { action, returned, ..begun })
             }
@@ -177,7 +178,7 @@ impl Client {
                     | ProposeError::QuotaExceeded { .. }
                     | ProposeError::Unencodable { .. }),
                 ) => {
-                    self.world.fail(format!("a client was told: {error}"));
+                    self.world.fail(Failure::unexpected(format!("a client was told: {error}")));
                 }
             }
         }
@@ -186,7 +187,10 @@ impl Client {
 
     fn acknowledged(&self, token: [u8; 16], commit: &Commit) {
         if commit.reply.as_ref() != token {
-            self.world.fail(format!("a request got the answer of another one, index {}", commit.index));
+            self.world.fail(
+                Invariant::CommittedOnce
+                    .violated(format!("a request got the answer of another one, index {}", commit.index)),
+            );
         }
         self.world.acknowledge(token, commit.index);
     }

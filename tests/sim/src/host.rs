@@ -21,6 +21,7 @@ use tokio::time::Instant;
 use crate::agent::Agent;
 use crate::certificates::{self, Certified};
 use crate::forged::WithoutTerms;
+use crate::invariant::Failure;
 use crate::random::Random;
 use crate::sabotage::Sabotage;
 use crate::world::{Member, World};
@@ -163,7 +164,7 @@ impl Host {
     /// The disk cannot be read, which must never happen.
     pub(crate) async fn start(&mut self, world: &Arc<World>) -> Result<(), OpenError> {
         if let Err(error) = self.log.power_on() {
-            world.fail(format!("node {}: {error}", self.id));
+            world.fail(Failure::unexpected(format!("node {}: {error}", self.id)));
         }
         if world.is_broken(Sabotage::EarlySync) {
             self.log.lie();

@@ -4,15 +4,8 @@
 //! [`jaco_testkit`], and the nodes' engines are simulated. [`run`] makes one run. Its choices follow from the seed alone, so the same seed
 //! gives the same trace.
 //!
-//! These rules are checked after each step:
-//!
-//! - No term has two leaders.
-//! - All nodes have the same committed history, and the same state at the same index. Cluster time and versions only grow.
-//! - Every acknowledged transaction is in the history exactly once, and watchers miss no change.
-//! - No join token admits two nodes, no port or route has two owners, and no exclusive replica runs twice.
-//! - No node leaves unless it was removed.
-//!
-//! At the end the cluster must have recovered, and the histories of concurrent clients must be linearizable.
+//! [`Invariant`] lists what is checked. Availability and linearizability are checked at the end of a run, the others
+//! after each step.
 
 mod agent;
 mod certificates;
@@ -20,6 +13,7 @@ mod client;
 mod entropy;
 mod forged;
 mod host;
+mod invariant;
 pub mod linearizable;
 mod membership;
 mod model;
@@ -31,6 +25,7 @@ mod trace;
 mod watching;
 mod world;
 
+pub use invariant::{Failure, Invariant};
 pub use outcome::{Failed, Passed};
 pub use run::{elapsed, faults, run, run_broken};
 pub use sabotage::Sabotage;

@@ -1,5 +1,6 @@
 //! Runs `jaco-sim`: simulates clusters from many seeds on several threads, and stops at the first seed that fails.
 
+use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -54,7 +55,8 @@ struct Totals {
     undecided: u64,
     watched: u64,
     exclusive_starts: u64,
-    failed: Option<String>,
+    /// The report of each seed that failed, by its position in the order of the seeds.
+    failed: BTreeMap<u64, String>,
 }
 
 impl Totals {
@@ -107,15 +109,25 @@ fn here(seed: u64, sabotage: Option<Sabotage>) -> ExitCode {
 /// Runs one seed in a process of its own. Returns its output, or how it failed.
 fn apart(seed: u64, sabotage: Option<Sabotage>) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("seed {seed} cannot be run: {error}");
-    let mut command = std::process::Command::new(std::env::current_exe().map_err(failed)?);
+    let program = std::env::current_exe().map_err(failed)?;
+    let mut command = std::process::Command::new(&program);
+    let mut again = format!("make sim SEEDS=1 SEED={seed}");
     command.args(["--here", "--seed", &seed.to_string()]);
     if let Some(sabotage) = sabotage.and_then(|sabotage| sabotage.to_possible_value()) {
         command.args(["--sabotage", sabotage.get_name()]);
+        again = format!("{} --seeds 1 --seed {seed} --sabotage {}", program.display(), sabotage.get_name());
     }
     let output = command.output().map_err(failed)?;
     let text = String::from_utf8_lossy(&output.stdout).trim_end().to_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    if output.status.success() { Ok(text) } else { Err(format!("{errors}{text}\nseed {seed}: {}", output.status)) }
+    // tokio catches the panic of a task, and the run goes on. Only the message on standard error shows it.
+    if !errors.is_empty() {
+        return Err(format!("{text}\n{errors}seed {seed} crashed; again: {again}"));
+    }
+    if !output.status.success() {
+        return Err(format!("{text}\nseed {seed} ended with {}; again: {again}", output.status));
+    }
+    Ok(text)
 }
 
 fn main() -> ExitCode {
@@ -155,7 +167,7 @@ fn main() -> ExitCode {
                         }
                         Err(failed) => {
                             stop.store(true, Ordering::Relaxed);
-                            totals.failed.get_or_insert(failed);
+                            totals.failed.insert(count, failed);
                         }
                     }
                     if is_terminal {
@@ -169,7 +181,8 @@ fn main() -> ExitCode {
         say("\n");
     }
     let totals = totals.into_inner().unwrap_or_else(PoisonError::into_inner);
-    if let Some(failed) = totals.failed {
+    // Every earlier seed has run to its end, so the first failure does not depend on which thread was faster.
+    if let Some(failed) = totals.failed.values().next() {
         say(&format!("{failed}\n"));
         return ExitCode::FAILURE;
     }

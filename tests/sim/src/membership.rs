@@ -8,6 +8,7 @@ use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{DataKey, ErrorCode, NodeId, NodeOperationKind, UserError};
 
 use crate::host::{hostname, node_record};
+use crate::invariant::Failure;
 use crate::random::Random;
 use crate::world::World;
 
@@ -76,14 +77,14 @@ where
             Err(UpdateError::Plan(refused)) => {
                 world.trace.note(format_args!("an operator {what}: {}", refused.code));
                 if refused.code == ErrorCode::Internal {
-                    world.fail(refused.message);
+                    world.fail(Failure::unexpected(refused.message));
                 }
                 return false;
             }
             Err(UpdateError::Propose(error)) => {
                 world.trace.note(format_args!("an operator {what}: {error}"));
                 if matches!(error, jaco_state::ProposeError::NotPermitted { .. }) {
-                    world.fail(format!("an operator {what}: {error}"));
+                    world.fail(Failure::unexpected(format!("an operator {what}: {error}")));
                 }
                 tokio::time::sleep(random.millis(100, 800)).await;
             }

@@ -10,6 +10,7 @@ use jaco_consensus::{LogEntry, LogStorage, Payload, Vote};
 use jaco_state::{Batch, Check, Entry, EntryMeta, Outcome, StateMachine, View};
 use jaco_types::{Deployment, DeploymentRevision, JoinToken, Kind, NodeId, Protocol, ReplicaDesired};
 
+use crate::invariant::{Failure, Invariant};
 use crate::world::Acknowledged;
 
 /// The committed history.
@@ -30,9 +31,6 @@ pub(crate) struct Model {
     joined: BTreeMap<String, BTreeSet<NodeId>>,
     time_ms: u64,
 }
-
-/// A description of a broken rule.
-pub(crate) type Broken = String;
 
 impl Default for Model {
     fn default() -> Self {
@@ -78,10 +76,11 @@ impl Model {
     ///
     /// # Errors
     /// Another node was elected in the same term.
-    pub(crate) fn elected(&mut self, vote: Vote) -> Result<(), Broken> {
+    pub(crate) fn elected(&mut self, vote: Vote) -> Result<(), Failure> {
         match *self.leaders.entry(vote.term).or_insert(vote.node_id) {
             first if first == vote.node_id => Ok(()),
-            first => Err(format!("term {} has two leaders, node {first} and node {}", vote.term, vote.node_id)),
+            first => Err(Invariant::OneLeaderPerTerm
+                .violated(format!("term {} has two leaders, node {first} and node {}", vote.term, vote.node_id))),
         }
     }
 
@@ -94,18 +93,20 @@ impl Model {
     ///
     /// # Errors
     /// The node differs from the history, or a new entry breaks a rule.
-    pub(crate) fn follow(&mut self, node: NodeId, log: &dyn LogStorage, view: &View) -> Result<(), Broken> {
+    pub(crate) fn follow(&mut self, node: NodeId, log: &dyn LogStorage, view: &View) -> Result<(), Failure> {
         let from = self.compared.get(&node).copied().unwrap_or(0) + 1;
         if view.index() < from {
             return Ok(());
         }
-        let entries = log.read(from..view.index() + 1, u64::MAX).map_err(|error| error.to_string())?;
+        let entries = log.read(from..view.index() + 1, u64::MAX).map_err(Failure::unexpected)?;
         for entry in entries {
             let index = entry.id.index;
             match self.entries.get(&index) {
                 Some(known) if *known == entry => {}
                 Some(known) => {
-                    return Err(format!("index {index} was committed as {known:?}, and node {node} applied {entry:?}"));
+                    return Err(Invariant::OneHistory.violated(format!(
+                        "index {index} was committed as {known:?}, and node {node} applied {entry:?}"
+                    )));
                 }
                 // This node has dropped the entries before this one. They come from another node.
                 None if index != self.tip() + 1 => break,
@@ -114,26 +115,30 @@ impl Model {
         }
         if let Some(expected) = self.views.get(&view.index()) {
             if let Some(change) = view.changes_since(expected).first() {
-                return Err(format!("node {node} at index {} has another state: {change:?}", view.index()));
+                return Err(Invariant::OneHistory
+                    .violated(format!("node {node} at index {} has another state: {change:?}", view.index())));
             }
             self.compared.insert(node, view.index());
         }
         Ok(())
     }
 
-    fn commit(&mut self, entry: LogEntry) -> Result<(), Broken> {
+    fn commit(&mut self, entry: LogEntry) -> Result<(), Failure> {
         let id = entry.id;
         let before = std::mem::replace(&mut self.term, id.term);
         if id.term < before {
-            return Err(format!("index {} of term {} follows one of term {before}", id.index, id.term));
+            return Err(Invariant::OneHistory
+                .violated(format!("index {} of term {} follows one of term {before}", id.index, id.term)));
         }
         // The very first entry belongs to no leader.
         if id.index > 0 && !self.leaders.contains_key(&id.term) {
-            return Err(format!("index {} is of term {}, which nobody was elected in", id.index, id.term));
+            return Err(Invariant::OneLeaderPerTerm
+                .violated(format!("index {} is of term {}, which nobody was elected in", id.index, id.term)));
         }
         match &entry.payload {
             Some(Payload::Command(bytes)) => {
-                let read = Entry::decode(bytes.clone()).map_err(|error| format!("index {}: {error}", id.index))?;
+                let read = Entry::decode(bytes.clone())
+                    .map_err(|error| Failure::unexpected(format!("index {}: {error}", id.index)))?;
                 let time_ms = read.stamp.time_ms;
                 let meta = EntryMeta { index: id.index, term: id.term, time_ms };
                 let outcome = self.machine.apply(meta, &read.command);
@@ -143,7 +148,8 @@ impl Model {
                     }
                     self.committed(&read, commit.index)?;
                     if commit.time_ms < self.time_ms {
-                        return Err(format!("cluster time goes back at index {}", id.index));
+                        return Err(Invariant::TimeAndVersionsGrow
+                            .violated(format!("cluster time goes back at index {}", id.index)));
                     }
                     self.time_ms = commit.time_ms;
                     batch.map_or(Ok(()), |batch| self.changed(&batch))?;
@@ -156,15 +162,16 @@ impl Model {
         Ok(())
     }
 
-    fn committed(&mut self, entry: &Entry, index: u64) -> Result<(), Broken> {
+    fn committed(&mut self, entry: &Entry, index: u64) -> Result<(), Failure> {
         let Some(request) = entry.command.request_id() else { return Ok(()) };
         match self.requests.insert(request.token, index) {
             None => Ok(()),
-            Some(first) => Err(format!("one request was committed at index {first} and again at index {index}")),
+            Some(first) => Err(Invariant::CommittedOnce
+                .violated(format!("one request was committed at index {first} and again at index {index}"))),
         }
     }
 
-    fn changed(&mut self, batch: &Batch) -> Result<(), Broken> {
+    fn changed(&mut self, batch: &Batch) -> Result<(), Failure> {
         for change in &batch.changes {
             let versions = (change.before.as_ref(), change.after.as_ref());
             let is_later = match versions {
@@ -173,7 +180,8 @@ impl Model {
                 (_, None) => true,
             };
             if !is_later {
-                return Err(format!("the version of {} does not grow: {versions:?}", change.key));
+                return Err(Invariant::TimeAndVersionsGrow
+                    .violated(format!("the version of {} does not grow: {versions:?}", change.key)));
             }
             if let Some(token) = change.after::<JoinToken>()
                 && let Some(joiner) = &token.used_by
@@ -181,7 +189,9 @@ impl Model {
                 let joined = self.joined.entry(token.hash.clone()).or_default();
                 joined.insert(joiner.node);
                 if joined.len() > 1 {
-                    return Err(format!("join token {} was used twice: {joined:?}", token.hash));
+                    return Err(
+                        Invariant::OneOwner.violated(format!("join token {} was used twice: {joined:?}", token.hash))
+                    );
                 }
             }
         }
@@ -195,7 +205,7 @@ impl Model {
     ///
     /// # Errors
     /// A transaction is not at the index that was acknowledged.
-    pub(crate) fn acknowledged(&mut self, new: Vec<Acknowledged>) -> Result<(), Broken> {
+    pub(crate) fn acknowledged(&mut self, new: Vec<Acknowledged>) -> Result<(), Failure> {
         self.acknowledged.extend(new);
         let tip = self.tip();
         let (due, waiting) = std::mem::take(&mut self.acknowledged).into_iter().partition(|ack| ack.index <= tip);
@@ -203,11 +213,11 @@ impl Model {
         let due: Vec<Acknowledged> = due;
         match due.iter().find(|ack| self.requests.get(&ack.token) != Some(&ack.index)) {
             None => Ok(()),
-            Some(ack) => Err(format!(
+            Some(ack) => Err(Invariant::CommittedOnce.violated(format!(
                 "a transaction was acknowledged at index {}, and the history has it at {:?}",
                 ack.index,
                 self.requests.get(&ack.token)
-            )),
+            ))),
         }
     }
 
@@ -215,20 +225,20 @@ impl Model {
     ///
     /// # Errors
     /// A transaction is missing.
-    pub(crate) fn complete(&self) -> Result<(), Broken> {
+    pub(crate) fn complete(&self) -> Result<(), Failure> {
         match self.acknowledged.first() {
             None => Ok(()),
-            Some(ack) => Err(format!(
+            Some(ack) => Err(Invariant::CommittedOnce.violated(format!(
                 "a transaction was acknowledged at index {}, and the history ends at {}",
                 ack.index,
                 self.tip()
-            )),
+            ))),
         }
     }
 }
 
 /// Checks that the decisions of a leader name the term in which they were made, and are committed in it.
-fn leader_only(entry: &Entry, term: u64, batch: &Batch) -> Result<(), Broken> {
+fn leader_only(entry: &Entry, term: u64, batch: &Batch) -> Result<(), Failure> {
     let checked_terms = entry.command.checks().filter_map(|check| match check {
         Check::Term(term) => Some(term),
         Check::Absent { .. } | Check::Version { .. } => None,
@@ -237,29 +247,31 @@ fn leader_only(entry: &Entry, term: u64, batch: &Batch) -> Result<(), Broken> {
     // Clients may delete such a record, too, so a deletion is no decision.
     let is_decision = batch.changes.iter().any(|change| change.after::<ReplicaDesired>().is_some());
     if checked_terms.iter().any(|checked| *checked != term) || (is_decision && checked_terms.is_empty()) {
-        return Err(format!(
+        return Err(Invariant::DecidedInTerm.violated(format!(
             "index {} of term {term} holds a decision of the leader of term {checked_terms:?}",
             batch.index
-        ));
+        )));
     }
     Ok(())
 }
 
 /// Checks that no two active revisions have the same port or route.
-fn exclusive_claims(view: &View) -> Result<(), Broken> {
+fn exclusive_claims(view: &View) -> Result<(), Failure> {
     let mut ports: BTreeMap<(Protocol, u16), Arc<str>> = BTreeMap::new();
     let mut routes: BTreeMap<String, Arc<str>> = BTreeMap::new();
     for deployment in view.list::<Deployment>() {
         let name: Arc<str> = deployment.name.as_str().into();
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
         let Some(revision) = view.get::<DeploymentRevision>(&key) else {
-            return Err(format!("the active revision of {name} is not there"));
+            return Err(Failure::unexpected(format!("the active revision of {name} is not there")));
         };
         for port in revision.spec.services.values().flat_map(|service| &service.ports) {
             if let Some(other) = ports.insert((port.protocol, port.host_port), name.clone())
                 && other != name
             {
-                return Err(format!("port {} belongs to {other} and {name}", port.host_port));
+                return Err(
+                    Invariant::OneOwner.violated(format!("port {} belongs to {other} and {name}", port.host_port))
+                );
             }
         }
         for route in &revision.spec.routes {
@@ -267,7 +279,7 @@ fn exclusive_claims(view: &View) -> Result<(), Broken> {
             if let Some(other) = routes.insert(path.clone(), name.clone())
                 && other != name
             {
-                return Err(format!("route {path} belongs to {other} and {name}"));
+                return Err(Invariant::OneOwner.violated(format!("route {path} belongs to {other} and {name}")));
             }
         }
     }

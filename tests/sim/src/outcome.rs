@@ -1,5 +1,7 @@
 //! Describes how a run ended.
 
+use crate::invariant::Failure;
+
 /// A run without a failure.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Passed {
@@ -41,7 +43,7 @@ pub struct Failed {
     /// The seed, which repeats the run.
     pub seed: u64,
     /// The first fault that was found.
-    pub what: String,
+    pub failure: Failure,
     /// A hash of everything that happened.
     pub trace_hash: u64,
     /// The last events, oldest first.
@@ -53,7 +55,7 @@ impl std::fmt::Display for Failed {
         for event in &self.trace {
             writeln!(f, "{event}")?;
         }
-        writeln!(f, "seed {} failed: {}", self.seed, self.what)?;
-        write!(f, "trace {:016x}; again: make sim SEEDS=1 SEED={}", self.trace_hash, self.seed)
+        writeln!(f, "seed {} {}", self.seed, self.failure)?;
+        write!(f, "trace {:016x}", self.trace_hash)
     }
 }

@@ -20,6 +20,7 @@ pub use self::faults::faults;
 use crate::client::Client;
 use crate::forged;
 use crate::host::{End, Host, node_record};
+use crate::invariant::{Failure, Invariant};
 use crate::linearizable::{self, Verdict};
 use crate::membership;
 use crate::model::Model;
@@ -72,32 +73,33 @@ fn run_with(seed: u64, sabotage: Option<Sabotage>) -> Result<Passed, Box<Failed>
         let builder = std::thread::Builder::new().stack_size(8 << 20).name(format!("seed-{seed}"));
         builder.spawn_scoped(scope, move || on_this_thread(seed, sabotage)).map(std::thread::ScopedJoinHandle::join)
     });
-    let broken = |what: String| Box::new(Failed { seed, what, trace_hash: 0, trace: Vec::new() });
     match ended {
         Ok(Ok(ended)) => ended,
         Ok(Err(panic)) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            Err(broken(format!("a panic: {}", text.unwrap_or_default())))
+            Err(without_trace(seed, &format!("a panic: {}", text.unwrap_or_default())))
         }
-        Err(error) => Err(broken(format!("no thread: {error}"))),
+        Err(error) => Err(without_trace(seed, &format!("no thread: {error}"))),
     }
+}
+
+fn without_trace(seed: u64, what: &str) -> Box<Failed> {
+    Box::new(Failed { seed, failure: Failure::unexpected(what), trace_hash: 0, trace: Vec::new() })
 }
 
 fn on_this_thread(seed: u64, sabotage: Option<Sabotage>) -> Result<Passed, Box<Failed>> {
     crate::entropy::seed(seed);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
-    let runtime = runtime.map_err(|error| {
-        Box::new(Failed { seed, what: format!("no runtime: {error}"), trace_hash: 0, trace: Vec::new() })
-    })?;
+    let runtime = runtime.map_err(|error| without_trace(seed, &format!("no runtime: {error}")))?;
     runtime.block_on(async {
         BEGUN.set(Some(Instant::now()));
         let random = Random::new(seed);
         let world = Arc::new(World::new(&random, sabotage));
         let mut run = Run::new(world.clone(), random);
         let ended = run.all().await;
-        let failed = |what| Failed { seed, what, trace_hash: world.trace.hash(), trace: world.trace.last() };
-        let ended = ended.map_err(|what| Box::new(failed(world.failure().unwrap_or(what))));
+        let failed = |failure| Failed { seed, failure, trace_hash: world.trace.hash(), trace: world.trace.last() };
+        let ended = ended.map_err(|failure| Box::new(failed(world.failure().unwrap_or(failure))));
         run.end().await;
         ended
     })
@@ -135,7 +137,7 @@ impl Run {
         }
     }
 
-    async fn all(&mut self) -> Result<Passed, String> {
+    async fn all(&mut self) -> Result<Passed, Failure> {
         self.found().await?;
         self.trouble().await?;
         self.recover().await?;
@@ -161,15 +163,15 @@ impl Run {
     }
 
     /// Forms a cluster of one node, and lets others join before the first fault.
-    async fn found(&mut self) -> Result<(), String> {
+    async fn found(&mut self) -> Result<(), Failure> {
         let first = self.new_host();
         self.step().await?;
-        let store = self.store(first).ok_or("the first node does not run")?;
+        let store = self.store(first).ok_or_else(|| Failure::unexpected("the first node does not run"))?;
         let meta = ClusterMeta { node_down_after_ms: 5_000, ..cluster_meta() };
         let init = intent::init(&View::empty(), meta.clone(), node_record(first), "local");
-        let mut transaction = init.map_err(|refused| refused.to_string())?;
+        let mut transaction = init.map_err(Failure::unexpected)?;
         transaction.put(data_key([first]));
-        store.initialise(meta, transaction).await.map_err(|error| error.to_string())?;
+        store.initialise(meta, transaction).await.map_err(Failure::unexpected)?;
         let size = 3 + self.random.below(2);
         for _ in 1..size {
             let node = self.new_host();
@@ -180,7 +182,7 @@ impl Run {
     }
 
     /// Makes steps until this work is done.
-    async fn meanwhile(&mut self, what: impl Future<Output = ()> + Send + 'static) -> Result<(), String> {
+    async fn meanwhile(&mut self, what: impl Future<Output = ()> + Send + 'static) -> Result<(), Failure> {
         let mut tasks = JoinSet::new();
         tasks.spawn(what);
         while tasks.try_join_next().is_none() {
@@ -189,11 +191,15 @@ impl Run {
         Ok(())
     }
 
-    async fn until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<(), String> {
+    async fn until(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<(), Failure> {
         let deadline = Instant::now() + SETTLED;
         while !holds(self) {
             if Instant::now() >= deadline {
-                return Err(format!("in {} s this did not happen: {what}; {}", SETTLED.as_secs(), self.describe()));
+                return Err(Invariant::Available.violated(format!(
+                    "in {} s this did not happen: {what}; {}",
+                    SETTLED.as_secs(),
+                    self.describe()
+                )));
             }
             self.step().await?;
         }
@@ -223,11 +229,13 @@ impl Run {
         id
     }
 
-    async fn start(&mut self, node: NodeId) -> Result<(), String> {
+    async fn start(&mut self, node: NodeId) -> Result<(), Failure> {
         let Some(host) = self.hosts.get_mut(&node) else { return Ok(()) };
         self.world.trace.note(format_args!("node {node} starts"));
         self.model.forget(node);
-        host.start(&self.world).await.map_err(|error| format!("node {node} does not start: {error}"))
+        host.start(&self.world)
+            .await
+            .map_err(|error| Failure::unexpected(format!("node {node} does not start: {error}")))
     }
 
     async fn stop(&mut self, node: NodeId, how: End) {
@@ -241,7 +249,7 @@ impl Run {
     }
 
     /// Lets a little time pass, and checks everything.
-    async fn step(&mut self) -> Result<(), String> {
+    async fn step(&mut self) -> Result<(), Failure> {
         tokio::time::sleep(STEP).await;
         self.world.end_containers(Instant::now());
         for host in self.hosts.values() {
@@ -250,7 +258,8 @@ impl Run {
         self.check()?;
         for node in self.world.take_removed() {
             if self.model.view().get::<Tombstone>(&node.to_string()).is_none() {
-                return Err(format!("node {node} leaves the cluster, and nobody has removed it"));
+                return Err(Invariant::NoUnaskedLeave
+                    .violated(format!("node {node} leaves the cluster, and nobody has removed it")));
             }
             if self.hosts.contains_key(&node) {
                 self.world.trace.note(format_args!("node {node} learns that it was removed"));
@@ -268,7 +277,7 @@ impl Run {
         self.world.failure().map_or(Ok(()), Err)
     }
 
-    fn check(&mut self) -> Result<(), String> {
+    fn check(&mut self) -> Result<(), Failure> {
         let before = self.model.tip();
         for vote in self.hosts.values().flat_map(|host| host.log.take_elected()) {
             self.model.elected(vote)?;
@@ -292,7 +301,7 @@ impl Run {
     }
 
     /// Runs clients and operators while faults happen.
-    async fn trouble(&mut self) -> Result<(), String> {
+    async fn trouble(&mut self) -> Result<(), Failure> {
         if self.world.is_broken(Sabotage::MinorityCommits) {
             self.forge(forged::all_written);
         }
@@ -330,7 +339,7 @@ impl Run {
     }
 
     /// Ends all faults. The remaining nodes must form a cluster again and accept writes.
-    async fn recover(&mut self) -> Result<(), String> {
+    async fn recover(&mut self) -> Result<(), Failure> {
         self.world.trace.note("the trouble is over");
         self.world.network.heal();
         self.world.certificates.correct_calendars();
@@ -352,7 +361,7 @@ impl Run {
             while let Err(error) = store.propose(transaction.clone()).await {
                 if Instant::now() >= deadline {
                     let what = format!("node {node} takes no write after all was well again: {error}");
-                    return Err(format!("{what}; {}", self.describe()));
+                    return Err(Invariant::Available.violated(format!("{what}; {}", self.describe())));
                 }
                 self.step().await?;
                 // A removal that began during the faults may end only now.
@@ -383,7 +392,7 @@ impl Run {
             && view.index() == self.model.tip()
     }
 
-    fn judge(&self) -> Result<(u64, u64), String> {
+    fn judge(&self) -> Result<(u64, u64), Failure> {
         let (mut operations, mut undecided) = (0, 0);
         for (register, history) in self.world.registers() {
             operations += history.len() as u64;
@@ -397,7 +406,8 @@ impl Run {
                         self.world.trace.note(format_args!("register {register}: {operation:?}"));
                     }
                     self.world.trace.note(format_args!("stuck at {stuck:?}, where it holds {value:?}"));
-                    return Err(format!("the history of register {register} cannot have happened in any order"));
+                    return Err(Invariant::Linearizable
+                        .violated(format!("the history of register {register} cannot have happened in any order")));
                 }
             }
         }

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use jaco_state::{Cursor, Event, Store, View, WatchFrom, Watcher};
 use jaco_types::NodeId;
 
-use crate::model::{Broken, Model};
+use crate::invariant::{Failure, Invariant};
+use crate::model::Model;
 use crate::random::Random;
 use crate::sabotage::Sabotage;
 use crate::world::World;
@@ -58,7 +59,7 @@ impl Watch {
     ///
     /// # Errors
     /// A change is missing, or the state differs.
-    pub(crate) fn follow(&mut self, world: &World, model: &Model, random: &Random) -> Result<(), Broken> {
+    pub(crate) fn follow(&mut self, world: &World, model: &Model, random: &Random) -> Result<(), Failure> {
         if self.on.is_none() {
             let Some((node, member)) = random.pick(&world.members()) else { return Ok(()) };
             let from = self.place.filter(|place| place.index > 0).map_or(WatchFrom::Now, WatchFrom::After);
@@ -79,10 +80,11 @@ impl Watch {
                         let had = self.known.get(&key).map(|(version, _)| *version);
                         let expected = change.before.as_ref().map(|record| record.version);
                         if had != expected {
-                            return Err(format!(
-                                "watcher {} misses a change of {} before index {}: it knows {had:?}, and it was {expected:?}",
+                            return Err(Invariant::NoMissedChange.violated(format!(
+                                "watcher {} misses a change of {} before index {}: \
+                                 it knows {had:?}, and it was {expected:?}",
                                 self.number, change.key, batch.index
-                            ));
+                            )));
                         }
                         match &change.after {
                             Some(record) => self.known.insert(key, (record.version, record.body.clone())),
@@ -96,7 +98,8 @@ impl Watch {
         let Some(view) = model.view_at(index).filter(|_| index != self.compared) else { return Ok(()) };
         self.compared = index;
         if contents(view) != self.known {
-            return Err(format!("watcher {} does not know the state at its place {index}", self.number));
+            return Err(Invariant::NoMissedChange
+                .violated(format!("watcher {} does not know the state at its place {index}", self.number)));
         }
         Ok(())
     }

@@ -8,6 +8,7 @@ use jaco_testkit::{MemoryNetwork, SeededStore};
 use jaco_types::{NodeId, ReplicaId};
 
 use crate::certificates::Certificates;
+use crate::invariant::{Failure, Invariant};
 use crate::linearizable::Operation;
 use crate::random::Random;
 use crate::sabotage::Sabotage;
@@ -64,7 +65,7 @@ struct Inner {
     acknowledged: Vec<Acknowledged>,
     registers: BTreeMap<u64, Vec<Option<Operation>>>,
     moment: u64,
-    failure: Option<String>,
+    failure: Option<Failure>,
     starts: u64,
 }
 
@@ -90,14 +91,13 @@ impl World {
     }
 
     /// Records a fault. Only the first one is kept.
-    pub(crate) fn fail(&self, what: impl Into<String>) {
-        let what = what.into();
-        self.trace.note(format_args!("WRONG: {what}"));
-        self.lock().failure.get_or_insert(what);
+    pub(crate) fn fail(&self, failure: Failure) {
+        self.trace.note(format_args!("WRONG: {}", failure.what));
+        self.lock().failure.get_or_insert(failure);
     }
 
     /// The first fault.
-    pub(crate) fn failure(&self) -> Option<String> {
+    pub(crate) fn failure(&self) -> Option<Failure> {
         self.lock().failure.clone()
     }
 
@@ -201,7 +201,9 @@ impl World {
             other
         };
         if let Some(other) = other {
-            self.fail(format!("exclusive replica {replica} is started on node {node} while it runs on node {other}"));
+            self.fail(Invariant::ExclusiveRunsOnce.violated(format!(
+                "exclusive replica {replica} is started on node {node} while it runs on node {other}"
+            )));
         }
     }
 

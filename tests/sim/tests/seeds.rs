@@ -1,17 +1,18 @@
 //! Tests some seeds of the simulation, that a seed repeats its run, and that every sabotage is noticed.
 //!
-//! `JACO_SIM_SEEDS` sets how many seeds are run, `JACO_SIM_SEED` the first of them. By default they are few; `make sim` runs any number.
+//! `JACO_SIM_SEEDS` sets how many seeds are run (60). The first of them is `JACO_SIM_SEED`, or else `JACO_SEED`, or
+//! else 1. CI derives `JACO_SEED` from the commit's hash, so that every commit meets other seeds.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)] // A test ends where it fails.
 
 use std::process::{Command, Output};
 
 use clap::ValueEnum;
-use jaco_sim::Sabotage;
+use jaco_sim::{Invariant, Sabotage};
 
 /// Number of seeds within which every sabotage must be noticed. Most are noticed in the first seeds. An exclusive container without a lease
 /// is noticed only when another node gets its slot meanwhile.
-const NOTICED_WITHIN: &str = "120";
+const NOTICED_WITHIN: u64 = 120;
 
 fn jaco_sim(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_jaco-sim")).args(arguments).output().unwrap()
@@ -24,8 +25,8 @@ fn passed(arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn setting(name: &str, otherwise: &str) -> String {
-    std::env::var(name).unwrap_or_else(|_| otherwise.to_owned())
+fn setting(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 #[test]
@@ -37,8 +38,9 @@ fn the_faults_are_listed_with_their_conditions() {
 
 #[test]
 fn seeds_pass() {
-    let (seeds, first) = (setting("JACO_SIM_SEEDS", "24"), setting("JACO_SIM_SEED", "1"));
-    print!("{}", passed(&["--seeds", &seeds, "--seed", &first]));
+    let seeds = setting("JACO_SIM_SEEDS").unwrap_or_else(|| "60".to_owned());
+    let first = setting("JACO_SIM_SEED").or_else(|| setting("JACO_SEED")).unwrap_or_else(|| "1".to_owned());
+    print!("from seed {first}: {}", passed(&["--seeds", &seeds, "--seed", &first]));
 }
 
 /// Each of these seeds has found a bug. A change of the code changes what happens in a seed, so every bug also has a test of its own.
@@ -57,13 +59,51 @@ fn the_same_seed_gives_the_same_trace_and_another_one_another() {
     assert_ne!(first, run("4"), "the seed decides nothing");
 }
 
+/// The invariant that a sabotage must violate.
+fn violated_by(sabotage: Sabotage) -> Invariant {
+    match sabotage {
+        Sabotage::EarlySync | Sabotage::MinorityCommits => Invariant::OneHistory,
+        Sabotage::UncastVotes => Invariant::OneLeaderPerTerm,
+        Sabotage::NoTerms => Invariant::DecidedInTerm,
+        Sabotage::StaleReads | Sabotage::NewRequestIds => Invariant::Linearizable,
+        Sabotage::LostChanges => Invariant::NoMissedChange,
+        Sabotage::NoGuard | Sabotage::NoLease => Invariant::ExclusiveRunsOnce,
+        Sabotage::NewKeys => Invariant::Available,
+    }
+}
+
+/// Runs one seed with a sabotage. Returns the line that names the violated invariant, if the seed shows one.
+fn violation(seed: u64, sabotage: Sabotage) -> Option<String> {
+    let name = sabotage.to_possible_value().unwrap().get_name().to_owned();
+    let output = jaco_sim(&["--seeds", "1", "--seed", &seed.to_string(), "--sabotage", &name]);
+    if output.status.success() {
+        return None;
+    }
+    let report = String::from_utf8_lossy(&output.stderr);
+    let panics: Vec<&str> = report.lines().filter(|line| line.contains(" panicked at ")).collect();
+    if !panics.is_empty() {
+        // These sabotages break what raft assumes, so openraft's own assertions may stop a node first. Such a seed
+        // says nothing about the checks of the simulation.
+        let breaks_raft = matches!(sabotage, Sabotage::EarlySync | Sabotage::UncastVotes | Sabotage::MinorityCommits);
+        let is_in_raft = panics.iter().all(|line| line.contains("/openraft-"));
+        assert!(breaks_raft && is_in_raft, "{name} causes a panic:\n{report}");
+        return None;
+    }
+    let verdict = report.lines().find(|line| line.starts_with(&format!("seed {seed} violates ")));
+    assert!(verdict.is_some(), "{name} fails without violating an invariant:\n{report}");
+    verdict.map(str::to_owned)
+}
+
 #[test]
-fn every_sabotage_is_noticed() {
-    for sabotage in Sabotage::value_variants() {
-        let name = sabotage.to_possible_value().unwrap().get_name().to_owned();
-        let output = jaco_sim(&["--seeds", NOTICED_WITHIN, "--sabotage", &name]);
-        assert!(!output.status.success(), "{name} was not noticed within {NOTICED_WITHIN} seeds");
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        println!("{name}: {}", errors.lines().find(|line| line.starts_with("seed ")).unwrap_or(&errors));
+fn every_sabotage_violates_its_invariant() {
+    for &sabotage in Sabotage::value_variants() {
+        let invariant = violated_by(sabotage);
+        // In some seeds another check sees the damage first.
+        let mut violations = (1..=NOTICED_WITHIN).filter_map(|seed| violation(seed, sabotage));
+        let found = violations.find(|verdict| verdict.contains(&format!(" violates {invariant}: ")));
+        let Some(verdict) = found else {
+            panic!("{sabotage:?} does not violate {invariant} in {NOTICED_WITHIN} seeds")
+        };
+        println!("{sabotage:?}: {verdict}");
     }
 }
