@@ -354,7 +354,8 @@ pub trait Engine: EngineData + Send + Sync + 'static {
     fn exec<'a>(&'a self, container: &'a str, command: ExecCommand) -> BoxFuture<'a, Result<StartedExec, EngineError>>;
     /// Gives the terminal of a command another size.
     fn resize_exec<'a>(&'a self, exec: &'a str, size: TerminalSize) -> BoxFuture<'a, Result<(), EngineError>>;
-    /// Process id of a command on this machine; `None` when the command has ended, or when the engine does not report it.
+    /// Waits until a command has a process, and returns its id on this machine; `None` when the command has ended, or
+    /// when the engine reports no process ids. A start that hangs fails with [`EngineError::Timeout`].
     fn exec_process<'a>(&'a self, exec: &'a str) -> BoxFuture<'a, Result<Option<i32>, EngineError>>;
     /// Waits until a command ends.
     fn exec_exit_code<'a>(&'a self, exec: &'a str) -> BoxFuture<'a, Result<i64, EngineError>>;

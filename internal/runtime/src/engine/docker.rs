@@ -3,6 +3,7 @@
 mod convert;
 mod data;
 mod exec;
+mod exec_process;
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;

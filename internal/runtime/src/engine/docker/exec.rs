@@ -15,7 +15,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::OwnedReadHalf;
 
 use super::{DockerEngine, SHORT, convert};
-use crate::engine::{EngineError, ExecCommand, OutputStream, StartedExec, TerminalSize};
+use crate::engine::{EngineError, ExecCommand, OutputStream, StartedExec};
 
 /// Bytes that are read at a time.
 const PIECE: usize = 32 * 1024;
@@ -26,10 +26,6 @@ const FRAME_HEAD: usize = 8;
 /// First and longest pause between two checks whether a command has ended.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Attempts to resize the terminal of a command that has just been started: the terminal appears a little later.
-const START_TRIES: u32 = 20;
-/// Attempts to learn the process of such a command. A busy machine needs seconds, and a command with an unknown process outlives its caller.
-const PROCESS_TRIES: u32 = 500;
 
 impl DockerEngine {
     pub(super) async fn start_exec(&self, container: &str, command: ExecCommand) -> Result<StartedExec, EngineError> {
@@ -69,36 +65,6 @@ impl DockerEngine {
         let (read, write) = connection.into_split();
         let output = Output { read, buffer: rest, framed: !has_terminal, frame: None, socket: self.socket.clone() };
         Ok(StartedExec { id, input: Box::pin(write), output: output.pieces() })
-    }
-
-    pub(super) async fn resize(&self, exec: &str, size: TerminalSize) -> Result<(), EngineError> {
-        let docker = self.client().await?;
-        let options = || bollard::exec::ResizeExecOptions { height: size.rows, width: size.columns };
-        let mut tries = 1;
-        loop {
-            match self.bounded("resize", SHORT, docker.resize_exec(exec, options())).await {
-                // The engine answers the start before the terminal exists.
-                Err(error) if tries < START_TRIES && !error.is_unreachable() => {
-                    tries += 1;
-                    tokio::time::sleep(FIRST_PAUSE).await;
-                }
-                result => return result,
-            }
-        }
-    }
-
-    pub(super) async fn process_of(&self, exec: &str) -> Result<Option<i32>, EngineError> {
-        let docker = self.client().await?;
-        for _ in 0..PROCESS_TRIES {
-            let found = self.bounded("inspect exec", SHORT, docker.inspect_exec(exec)).await?;
-            match (found.running, found.pid) {
-                (Some(true), Some(process)) if process > 0 => return Ok(i32::try_from(process).ok()),
-                _ if found.exit_code.is_some() && found.running == Some(false) => return Ok(None),
-                // The engine answers the start before the process exists.
-                _ => tokio::time::sleep(FIRST_PAUSE).await,
-            }
-        }
-        Ok(None)
     }
 
     /// Waits until a command has ended. Asks the engine again and again, because the `exec_*` events are not followed.

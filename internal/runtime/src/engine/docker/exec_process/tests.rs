@@ -1,0 +1,122 @@
+//! Tests the wait for a command's process against an engine that needs a given time to start it.
+//!
+//! The engine is a small server on a socket of the test, and the time is tokio's paused clock.
+
+use serde_json::json;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::task::JoinSet;
+
+use super::*;
+
+const PROCESS: i32 = 4711;
+const SIZE: TerminalSize = TerminalSize { columns: 80, rows: 24 };
+/// The time that an idle, a busy and an overloaded machine need to start a process.
+const DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(1), Duration::from_secs(15)];
+
+/// What the engine knows of the command.
+#[derive(Clone, Copy)]
+enum State {
+    Starting,
+    Running,
+    Ended,
+}
+
+/// An engine with one command, whose start it has just confirmed.
+struct SlowEngine {
+    engine: DockerEngine,
+    begun: Instant,
+    _tasks: JoinSet<()>,
+    _folder: tempfile::TempDir,
+}
+
+impl SlowEngine {
+    /// The command is starting for `delay`, and is in the state `then` afterwards.
+    fn new(delay: Duration, then: State) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine.sock");
+        let listener = UnixListener::bind(&socket).unwrap();
+        let begun = Instant::now();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move {
+            loop {
+                let (connection, _) = listener.accept().await.unwrap();
+                answer(connection, if begun.elapsed() < delay { State::Starting } else { then }).await;
+            }
+        });
+        // The paused clock jumps to the next timer whenever all tasks wait, also for a socket. Without a near timer
+        // it would jump to the time limit of the call.
+        tasks.spawn(async {
+            loop {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+        SlowEngine { engine: DockerEngine::new(socket.to_str().unwrap()), begun, _tasks: tasks, _folder: folder }
+    }
+
+    fn assert_waited_for(&self, delay: Duration) {
+        let waited = self.begun.elapsed();
+        assert!((delay..delay + Duration::from_millis(100)).contains(&waited), "{waited:?} instead of {delay:?}");
+    }
+}
+
+async fn answer(connection: UnixStream, state: State) {
+    let mut connection = BufReader::new(connection);
+    let mut head = String::new();
+    while !head.ends_with("\r\n\r\n") {
+        assert_ne!(connection.read_line(&mut head).await.unwrap(), 0, "the request ends early: {head}");
+    }
+    let (status, body) = if head.contains("/version") {
+        (200, json!({"ApiVersion": "1.41"}))
+    } else if head.contains("/resize") {
+        match state {
+            State::Running => (200, json!({})),
+            State::Starting | State::Ended => (500, json!({"message": "the command has no terminal"})),
+        }
+    } else {
+        match state {
+            State::Starting => (200, json!({"Running": true, "Pid": 0})),
+            State::Running => (200, json!({"Running": true, "Pid": PROCESS})),
+            State::Ended => (200, json!({"Running": false, "Pid": 0, "ExitCode": 126})),
+        }
+    };
+    let body = body.to_string();
+    let answer = format!("HTTP/1.1 {status} -\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+    connection.write_all(answer.as_bytes()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_process_is_known_as_soon_as_it_exists() {
+    for delay in DELAYS {
+        let slow = SlowEngine::new(delay, State::Running);
+        assert_eq!(slow.engine.process_of("exec").await, Ok(Some(PROCESS)), "a start that takes {delay:?}");
+        slow.assert_waited_for(delay);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_terminal_is_resized_as_soon_as_it_exists() {
+    for delay in DELAYS {
+        let slow = SlowEngine::new(delay, State::Running);
+        assert_eq!(slow.engine.resize("exec", SIZE).await, Ok(()), "a start that takes {delay:?}");
+        slow.assert_waited_for(delay);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_ends_with_the_command() {
+    let delay = Duration::from_secs(1);
+    let slow = SlowEngine::new(delay, State::Ended);
+    let (process, resized) = tokio::join!(slow.engine.process_of("exec"), slow.engine.resize("exec", SIZE));
+    assert_eq!(process, Ok(None));
+    assert!(matches!(resized, Err(EngineError::Refused { .. })), "{resized:?}");
+    slow.assert_waited_for(delay);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_that_hangs_is_not_taken_for_an_ended_command() {
+    let slow = SlowEngine::new(Duration::ZERO, State::Starting);
+    let process = slow.engine.process_of("exec").await;
+    assert!(matches!(process, Err(EngineError::Timeout { .. })), "{process:?}");
+    slow.assert_waited_for(SHORT);
+}
