@@ -137,10 +137,6 @@ impl Blobs {
                 Err(error) if error.code == ErrorCode::DigestMismatch => drop(self.fetch_from(node, blob, quota).await),
                 result => result?,
             }
-            // The connection to a node that has just rebooted may be the dead one from before. The next call dials again.
-            if Some(node.id) == first && !self.disk.has(blob) {
-                self.fetch_from(node, blob, quota).await?;
-            }
         }
         if self.disk.has(blob) { Ok(()) } else { Err(missing(blob)) }
     }

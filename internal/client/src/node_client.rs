@@ -1,6 +1,7 @@
 //! Calls other nodes of the cluster, with this node's certificate.
 //!
-//! Each node has one connection for consensus and short calls, and one for its logs. Each command in a container has its own.
+//! Each node has one connection for consensus and short calls, one for its logs, and one for blobs. Each command in a
+//! container has its own. A connection whose node is silent for 3 s is closed, in use or not, and the next call dials.
 
 mod files;
 mod questions;
@@ -37,22 +38,19 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of logs that may be read from one node at once. The node accepts a few more calls on one connection.
 const LOGS: usize = 1000;
 
-/// Flow control and keepalive of a connection.
+/// Flow control of a connection.
 #[derive(Debug, Clone, Copy)]
 struct Flow {
     /// Bytes of one stream that the other node may send before this node has read them.
     stream_window: u32,
     /// The same for all streams together.
     connection_window: u32,
-    /// Whether keepalive pings are sent while no call is under way.
-    pinged_when_idle: bool,
 }
 
 impl Flow {
-    const CONTROL: Flow = Flow { stream_window: 1 << 20, connection_window: 4 << 20, pinged_when_idle: true };
+    const CONTROL: Flow = Flow { stream_window: 1 << 20, connection_window: 4 << 20 };
     /// The connection has room for the windows of all logs, so that logs whose readers pause do not stop the others.
-    const LOGS: Flow =
-        Flow { stream_window: 32 << 10, connection_window: (32 << 10) * (LOGS as u32 + 1), pinged_when_idle: false };
+    const LOGS: Flow = Flow { stream_window: 32 << 10, connection_window: (32 << 10) * (LOGS as u32 + 1) };
 }
 
 /// Why a call to another node failed.
@@ -238,9 +236,8 @@ impl NodeClient {
             return Ok(known.clone());
         }
         let flow = match purpose {
-            Purpose::Control => Flow::CONTROL,
+            Purpose::Control | Purpose::Blobs => Flow::CONTROL,
             Purpose::Logs => Flow::LOGS,
-            Purpose::Blobs => Flow { pinged_when_idle: false, ..Flow::CONTROL },
         };
         let channel = self.channel(node, address, flow, CancellationToken::new())?;
         let shared = Shared { address: address.to_owned(), channel, logs: Arc::new(Semaphore::new(LOGS)) };
@@ -275,7 +272,9 @@ impl NodeClient {
         Ok(endpoint
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-            .keep_alive_while_idle(flow.pinged_when_idle)
+            // A node that loses power closes nothing. Without pings an idle connection to it would stay, and the first
+            // call after its reboot would fail, however much later it comes.
+            .keep_alive_while_idle(true)
             .initial_stream_window_size(flow.stream_window)
             .initial_connection_window_size(flow.connection_window)
             .connect_with_connector_lazy(open))
@@ -368,3 +367,6 @@ fn failure(address: &str, status: &Status) -> NodeCallError {
     }
     NodeCallError::Answered(jaco_proto::from_status(status))
 }
+
+#[cfg(test)]
+mod tests;

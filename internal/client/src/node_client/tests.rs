@@ -1,0 +1,123 @@
+//! Tests that calls reach a node again after it has lost power, with real TLS and HTTP/2 on loopback.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::pin::pin;
+
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use jaco_identity::{Acceptor, ClientOptions, Trust};
+use jaco_types::{BlobId, Hostname, Node};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tonic::body::Body;
+use tonic::transport::Server;
+
+use super::*;
+use crate::testing::TestNode;
+
+/// Longest time that the node is without power. No machine boots much faster.
+const REBOOT: Duration = Duration::from_secs(10);
+const DEADLINE: Duration = Duration::from_secs(20);
+/// The node refuses every call with this text, which shows that the call has reached it.
+const ANSWER: &str = "the node has answered";
+
+/// Answers the calls on one connection.
+async fn answer_calls(mut connection: impl AsyncRead + AsyncWrite + Unpin) {
+    let refusal = tower::service_fn(|_request| async {
+        Ok::<_, Infallible>(jaco_proto::to_status(&UserError::new(ErrorCode::Internal, ANSWER)).into_http::<Body>())
+    });
+    // The server accepts only some kinds of connections, and a pipe is one of them.
+    let (mut near, far) = tokio::io::duplex(1 << 16);
+    let incoming = futures_util::stream::iter([Ok::<_, Infallible>(far)]).chain(futures_util::stream::pending());
+    tokio::select! {
+        _ = Server::builder().serve_with_incoming(refusal, incoming) => {}
+        _ = tokio::io::copy_bidirectional(&mut connection, &mut near) => {}
+    }
+}
+
+/// Serves the node's port until `calls` are done, and then cuts its power. Returns a second handle of each of its
+/// sockets. These keep the sockets from closing, as a machine without power tells its peers nothing.
+async fn run_until_power_cut(node: &TestNode, calls: impl Future<Output = ()>) -> Vec<TcpStream> {
+    let acceptor = &Acceptor::nodes(node.options.clone()).unwrap();
+    let mut calls = pin!(calls);
+    let mut connections = FuturesUnordered::new();
+    let mut sockets = Vec::new();
+    loop {
+        tokio::select! {
+            () = &mut calls => return sockets,
+            Some(()) = connections.next() => {}
+            accepted = node.listener.accept() => {
+                let socket = accepted.unwrap().0.into_std().unwrap();
+                sockets.push(TcpStream::from_std(socket.try_clone().unwrap()).unwrap());
+                let socket = TcpStream::from_std(socket).unwrap();
+                connections.push(Box::pin(async move { answer_calls(acceptor.accept(socket).await.unwrap()).await }));
+            }
+        }
+    }
+}
+
+/// Drops everything that arrives, until the caller has given up all connections or the reboot is over.
+async fn stay_off(sockets: &mut [TcpStream]) {
+    let closed = sockets.iter_mut().map(|socket| async move { tokio::io::copy(socket, &mut tokio::io::sink()).await });
+    let _still_open = tokio::time::timeout(REBOOT, join_all(closed)).await;
+}
+
+/// Resets a connection from before the reboot when something arrives on it, as a kernel that does not know it does.
+async fn reset_when_used(socket: TcpStream) {
+    // A socket that is closed with unread bytes sends a reset.
+    let _arrived = socket.peek(&mut [0]).await;
+}
+
+fn record(node: &TestNode) -> Node {
+    Node {
+        id: NodeId(1),
+        hostname: Hostname::new("n1").unwrap(),
+        address: String::new(),
+        grpc_address: String::new(),
+        cluster_address: node.address(),
+        public_keys: Vec::new(),
+        seal_key: String::new(),
+        version: String::new(),
+        joined_at_ms: 0,
+        labels: BTreeMap::new(),
+        public_names: Vec::new(),
+        allowed_binds: BTreeSet::new(),
+        resources: BTreeMap::new(),
+        cordoned: false,
+    }
+}
+
+/// Makes one call on each of the shared connections to a node.
+async fn every_call_is_answered(client: &NodeClient, node: &Node, when: &str) {
+    let address = &node.cluster_address;
+    let errors = [
+        ("status", client.node_status(node.id, address, DEADLINE).await.err()),
+        ("blob", client.read_blob(node, &BlobId::of([0; 32], 1), 0).await.err()),
+        ("logs", client.logs(node.id, address, v1::NodeLogsRequest::default()).await.err()),
+    ];
+    let is_answer = |error: &NodeCallError| matches!(error, NodeCallError::Answered(error) if error.message == ANSWER);
+    let unanswered: Vec<_> = errors.iter().filter(|(_, error)| !error.as_ref().is_some_and(is_answer)).collect();
+    assert!(unanswered.is_empty(), "{when}: {unanswered:?}");
+}
+
+#[tokio::test]
+async fn the_first_calls_after_a_power_cut_reach_the_node() {
+    let node = TestNode::start("n1", "127.0.0.1").await;
+    let record = record(&node);
+    let connector = Connector::new(ClientOptions {
+        trust: Trust::Authorities(Arc::clone(&node.options.authorities)),
+        credential: Some(Arc::clone(&node.options.credential)),
+        clock: Arc::clone(&node.options.clock),
+        handshake_timeout: DEADLINE,
+    });
+    let client = NodeClient::new(connector.unwrap());
+
+    let mut old_sockets = run_until_power_cut(&node, every_call_is_answered(&client, &record, "at first")).await;
+    stay_off(&mut old_sockets).await;
+
+    let mut resets = tokio::task::JoinSet::new();
+    for socket in old_sockets {
+        resets.spawn(reset_when_used(socket));
+    }
+    run_until_power_cut(&node, every_call_is_answered(&client, &record, "after the reboot")).await;
+}
