@@ -156,7 +156,8 @@ async fn idle_connections_are_reused_and_dead_ones_cost_no_request() {
                     tokio::select! {
                         _ = closed.changed() => return,
                         read = stream.read(&mut buffer) => match read {
-                            Ok(1..) => stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await.unwrap(),
+                            Ok(1..) => stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n\
+                                 ok").await.unwrap(),
                             Ok(0) | Err(_) => return,
                         }
                     }

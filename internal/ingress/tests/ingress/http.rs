@@ -139,7 +139,8 @@ async fn malformed_requests_are_refused() {
         ("GET / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\nab", "400"),
         ("POST / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked, gzip\r\n\r\n", "400"),
         (
-            "POST / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: gzip, chunked\r\nConnection: close\r\n\r\n0\r\n\r\n",
+            "POST / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: gzip, chunked\r\n\
+             Connection: close\r\n\r\n0\r\n\r\n",
             "501",
         ),
         ("GET /x/../../y HTTP/1.1\r\nHost: a.example\r\nConnection: close\r\n\r\n", "400"),
@@ -160,7 +161,8 @@ async fn a_request_with_two_framings_is_forwarded_with_one_and_its_connection_en
     let (_ingress, address) = start(&table(&[replica.address]));
     let answer = raw(
         address,
-        b"POST / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: a.example\r\n\r\n",
+        b"POST / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n\
+          0\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: a.example\r\n\r\n",
     )
     .await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
@@ -257,7 +259,8 @@ async fn a_chunked_body_of_a_get_is_not_lost() {
     let (_ingress, address) = start(&table(&[replica.address]));
     let answer = raw(
         address,
-        b"GET / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n5\r\nhello\r\n0\r\n\r\n",
+        b"GET / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\n5\r\n\
+          hello\r\n0\r\n\r\n",
     )
     .await;
     assert!(answer.contains("\n\nhello"), "{answer}");
@@ -286,7 +289,10 @@ async fn expect_continue_is_answered_by_the_ingress() {
     let (_ingress, address) = start(&table(&[replica.address]));
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream
-        .write_all(b"POST / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 2\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n")
+        .write_all(
+            b"POST / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\
+             Connection: close\r\n\r\n",
+        )
         .await
         .unwrap();
     let mut interim = [0; 25];
@@ -320,7 +326,8 @@ async fn trailers_pass_both_ways() {
     let (_ingress, address) = start(&table(&[replica.address]));
     let answer = raw(
         address,
-        b"POST / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\nTrailer: x-sum\r\nTE: trailers\r\nConnection: close\r\n\r\n2\r\nhi\r\n0\r\nx-sum: 42\r\n\r\n",
+        b"POST / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\nTrailer: x-sum\r\n\
+          TE: trailers\r\nConnection: close\r\n\r\n2\r\nhi\r\n0\r\nx-sum: 42\r\n\r\n",
     )
     .await;
     assert!(answer.contains("x-seen: 42"), "{answer}");
@@ -353,7 +360,10 @@ async fn websockets_pass_and_other_switches_do_not() {
     let mut stream = TcpStream::connect(address).await.unwrap();
     // The first frame follows the request at once.
     stream
-        .write_all(b"GET /chat HTTP/1.1\r\nHost: a.example\r\nConnection: keep-alive, Upgrade\r\nUpgrade: websocket\r\n\r\nfirst")
+        .write_all(
+            b"GET /chat HTTP/1.1\r\nHost: a.example\r\nConnection: keep-alive, Upgrade\r\n\
+             Upgrade: websocket\r\n\r\nfirst",
+        )
         .await
         .unwrap();
     let mut head = Vec::new();
@@ -493,7 +503,8 @@ async fn an_answer_with_two_framings_is_passed_on_with_one() {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut buffer = [0; 4096];
             while let Ok(1..) = stream.read(&mut buffer).await {
-                let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n0\r\n\r\n";
+                let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n\
+                     hello\r\n0\r\n\r\n";
                 stream.write_all(answer).await.unwrap();
             }
         }

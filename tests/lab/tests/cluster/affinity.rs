@@ -14,7 +14,8 @@ const LONG: Duration = Duration::from_secs(60);
 
 /// Three replicas of `web`, and a `db` with a volume that they read.
 fn shop(name: &str) -> anyhow::Result<Project> {
-    let db = "    volumes: ['data:/data:ro']\n  db:\n    image: jaco.test/web:1\n    pull_policy: never\n    tmpfs: [/tmp]\n    volumes: [data:/data]\nvolumes:\n  data: {}\n";
+    let db = "    volumes: ['data:/data:ro']\n  db:\n    image: jaco.test/web:1\n    pull_policy: never\n    \
+         tmpfs: [/tmp]\n    volumes: [data:/data]\nvolumes:\n  data: {}\n";
     Project::new(&web_jaco(name, 3), &format!("{}{db}", web_compose(name)))
 }
 

@@ -43,7 +43,8 @@ fn secretive_project() -> anyhow::Result<Project> {
         "      DB_PASSWORD: planted-password\n      FROM_FILE: ${FROM_FILE}\n    labels: {note: planted-label}\n";
     let value = "      VALUE: planted-plain\n";
     let compose = web_compose("planted-plain").replacen(value, &format!("{value}{more}"), 1)
-        + "  job:\n    image: jaco.test/web:1\n    pull_policy: never\n    command: [sh, -c, \"exec sleep 3600\", planted-argument]\n";
+        + "  job:\n    image: jaco.test/web:1\n    pull_policy: never\n    command: [sh, -c, \
+             \"exec sleep 3600\", planted-argument]\n";
     let project = Project::new(&web_jaco("secretive", 3), &compose)?;
     project.write(".env", "FROM_FILE=planted-file\n")?;
     Ok(project)

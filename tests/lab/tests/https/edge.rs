@@ -51,7 +51,8 @@ pub(crate) fn the_only_replica_is_replaced_without_a_failed_request(fixture: &mu
     for place in ["host1", "host2"] {
         let domain = format!("{place}.test");
         let jaco = format!(
-            "routes: [{{domain: {domain}, service: web, port: 8080, tls: off}}]\nservices: [{{name: web, placement: hosts, hosts: [{place}]}}]"
+            "routes: [{{domain: {domain}, service: web, port: 8080, tls: off}}]\n\
+             services: [{{name: web, placement: hosts, hosts: [{place}]}}]"
         );
         let deploy = |value: &str| {
             let web = format!(

@@ -41,7 +41,8 @@ impl Shared for Fixture {
         })?;
         Cluster::form_of(&lab, 3, &options())?;
         let (outside, address) = (lab.host(4), lab.host(4).address());
-        let request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -addext basicConstraints=CA:FALSE -keyout /run/key -out /run/tls";
+        let request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -addext \
+             basicConstraints=CA:FALSE -keyout /run/key -out /run/tls";
         shell(
             outside,
             &format!("{request} -addext subjectAltName=IP:{address}; ip route add {SHARED_ADDRESS} dev eth0"),

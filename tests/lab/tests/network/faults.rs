@@ -83,7 +83,8 @@ pub(crate) fn rules_and_device_come_back_when_they_are_deleted(fixture: &mut Fix
 pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut Fixture) -> anyhow::Result<()> {
     let host = fixture.host(2);
     // No other program can change a table while its owner runs.
-    let script = "(echo 'delete table inet jaco; add table inet jaco { flags owner; }'; until [ -e /run/free ]; do sleep 0.1; done) | nft -i";
+    let script = "(echo 'delete table inet jaco; add table inet jaco { flags owner; }'; \
+         until [ -e /run/free ]; do sleep 0.1; done) | nft -i";
     let _owner = host.spawn(&["sh", "-c", script])?;
     let held = condition_becomes(fixture.host(1), 2, "isolation", true).and_then(|_| {
         ensure!(cluster_status(host)?.to_string().contains("isolation_unavailable"));
@@ -193,7 +194,8 @@ pub(crate) fn a_host_reboots(fixture: &mut Fixture) -> anyhow::Result<()> {
 pub(crate) fn ufw_is_switched_on(fixture: &mut Fixture) -> anyhow::Result<()> {
     let ufw = "sed -i 's/^IPV6=.*/IPV6=no/; /^IPT_SYSCTL/d' /etc/default/ufw; ufw logging off
         ufw allow 7000:7001/tcp; ufw allow 51820/udp; ufw --force enable";
-    let by_hand = "for match in '-i lo' '-i eth0' '-m conntrack --ctstate ESTABLISHED'; do iptables -w -A INPUT $match -j ACCEPT; done
+    let by_hand = "for match in '-i lo' '-i eth0' '-m conntrack --ctstate ESTABLISHED'; \
+         do iptables -w -A INPUT $match -j ACCEPT; done
         iptables -w -P INPUT DROP";
     fixture.lab.each(|host| {
         shell(host, if host.number() == 3 { by_hand } else { ufw })?;

@@ -67,7 +67,8 @@ volumes: {data: {}}";
 pub(crate) fn a_rollout_fails_no_request_on_any_node(fixture: &mut Fixture) -> anyhow::Result<()> {
     let deploy = |value| {
         let compose = format!(
-            "services: {{web: {{$, environment: [VALUE={value}], networks: [a, b]}}}}\nnetworks: {{a: {{internal: true}}, b: {{}}}}"
+            "services: {{web: {{$, environment: [VALUE={value}], networks: [a, b]}}}}\n\
+             networks: {{a: {{internal: true}}, b: {{}}}}"
         );
         fixture.deploy("roll", &route("roll", "web"), &compose)
     };

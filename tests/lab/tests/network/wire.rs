@@ -100,7 +100,8 @@ pub(crate) fn the_mtu_follows_a_path_that_drops_large_packets(fixture: &mut Fixt
     };
     shell(
         to.host,
-        "nft 'table ip narrow { chain input { type filter hook input priority 0; udp dport 51820 meta length > 1400 drop; }; }'",
+        "nft 'table ip narrow { chain input { type filter hook input priority 0; \
+         udp dport 51820 meta length > 1400 drop; }; }'",
     )?;
     restart(from.host, "false")?;
     let narrow = within(20, "the route has the measured MTU", || {

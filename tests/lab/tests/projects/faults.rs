@@ -32,19 +32,34 @@ pub(crate) fn files_need_a_majority_of_disks_and_are_made_up_later(fixture: &mut
     let large = "find /var/lib/jaco/blobs -size 13M ! -name '*.part'";
     fixture.script(3, "full", &format!("soon says blobs {large}; echo rot | dd conv=notrunc seek=9 of=$({large})"))?;
     fixture.write_project("full", "volumes: [./large.bin:/large:ro], deploy: {mode: global}", "")?;
-    fixture.script(3, "full", "apply; jaco exec full-web-host3 cat /large | cmp - large.bin; jaco delete full --wait; soon exits 1 '' compgen -G '/var/lib/jaco/files/full@*'")
+    fixture.script(
+        3,
+        "full",
+        "apply; jaco exec full-web-host3 cat /large | cmp - large.bin; \
+         jaco delete full --wait; soon exits 1 '' compgen -G '/var/lib/jaco/files/full@*'",
+    )
 }
 
 pub(crate) fn a_node_loses_power_during_an_upload_and_a_move(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.write_project("upload", "volumes: [./large.bin:/large:ro]", "")?;
-    fixture.write_project("moving", "volumes: [./data:/data], deploy: {placement: {constraints: ['node.hostname != ${NOT}', node.hostname != host2]}}", "")?;
+    fixture.write_project(
+        "moving",
+        "volumes: [./data:/data], \
+         deploy: {placement: {constraints: ['node.hostname != ${NOT}', node.hostname != host2]}}",
+        "",
+    )?;
     fixture.write_project("free", "volumes: [./compose.yml:/file], deploy: {replicas: 3}", "")?;
     fixture.script(1, "free", "apply; says host3 replicas web host")?;
     let megabytes = repeats(50, 400);
     let fill = format!("head -c {megabytes}000000 /dev/urandom >/data/file; md5sum /data/file >/data/sum");
     fixture.script(1, "moving", &format!("apply -e NOT=host3; apply -e NOT=none; inside web '{fill}'"))?;
     // The client is stopped as soon as a part of its upload has arrived.
-    fixture.script(3, "upload", "head -c 60M /dev/urandom >large.bin; jaco apply >/dev/null 2>&1 & until [ -s /var/lib/jaco/blobs/*.part ]; do kill -0 $!; done; kill -9 $!")?;
+    fixture.script(
+        3,
+        "upload",
+        "head -c 60M /dev/urandom >large.bin; \
+         jaco apply >/dev/null 2>&1 & until [ -s /var/lib/jaco/blobs/*.part ]; do kill -0 $!; done; kill -9 $!",
+    )?;
     let moving = fixture.lab.host(1).spawn(&["jaco", "volume", "move", "moving/data", "host3"])?;
     // The receiver is stopped as soon as it has a part, so that the move cannot end before the power does.
     fixture.script(
@@ -64,7 +79,12 @@ pub(crate) fn a_node_loses_power_during_an_upload_and_a_move(fixture: &mut Fixtu
     survived?;
     ensure!(moving.output().contains("nothing was moved"), "{}", moving.output());
     fixture.settled()?;
-    fixture.script(3, "upload", "apply; says \"$(md5sum <large.bin)\" inside web 'md5sum </large'; jaco delete upload; jaco delete moving; jaco delete free")?;
+    fixture.script(
+        3,
+        "upload",
+        "apply; says \"$(md5sum <large.bin)\" inside web 'md5sum </large'; \
+         jaco delete upload; jaco delete moving; jaco delete free",
+    )?;
     fixture.script(3, "moving", "soon exits 1 '' compgen -G '/var/lib/docker/volumes/jaco_moving_*/_data/file'")?;
     fixture.script(1, "", "for name in *; do [ ! -e $name/.has-data.sh ] || . $name/.has-data.sh; done")
 }
@@ -75,7 +95,12 @@ pub(crate) fn secrets_are_on_no_disk_and_come_back_without_a_leader(fixture: &mu
         "secrets: [key], volumes: ['.:/project:ro'], deploy: {mode: global}",
         "secrets: {key: {file: key}}",
     )?;
-    fixture.script(1, "vault", "echo classified >key; apply; jaco backup --file ../vault.tar.gz; exits 1 '' zgrep -a -e classified -e Y2xhc3NpZmll ../vault.tar.gz")?;
+    fixture.script(
+        1,
+        "vault",
+        "echo classified >key; apply; jaco backup --file ../vault.tar.gz; \
+         exits 1 '' zgrep -a -e classified -e Y2xhc3NpZmll ../vault.tar.gz",
+    )?;
     // No file may vanish under the search, as that is an error for grep.
     fixture.lab.each(Host::freeze)?;
     let searched = fixture.lab.each(has_no_secret);
@@ -103,7 +128,12 @@ fn has_no_secret(host: &Host) -> anyhow::Result<()> {
 pub(crate) fn a_restored_cluster_has_the_files(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.write_project("saved", "volumes: [./note.txt:/note:ro], deploy: {replicas: 0}", "")?;
     std::fs::write(fixture.folder("saved/key"), fixture.founded["recovery_key"].as_str().context("no recovery key")?)?;
-    fixture.script(1, "saved", "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; echo remembered >note.txt; apply; jaco backup --file all.gz; exits 1 '' zgrep -a remembered all.gz")?;
+    fixture.script(
+        1,
+        "saved",
+        "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; \
+         echo remembered >note.txt; apply; jaco backup --file all.gz; exits 1 '' zgrep -a remembered all.gz",
+    )?;
     fixture.lab.each(erase)?;
     fixture.script(
         1,

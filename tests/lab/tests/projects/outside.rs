@@ -12,10 +12,17 @@ const REPOSITORY: &str = "https://github.com/vegasbrianc/prometheus";
 pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> anyhow::Result<()> {
     let (address, folder) = (fixture.lab.host(1).address(), fixture.folder("private").display().to_string());
     let (registry, image) = (format!("{address}:5000"), format!("{address}:5000/team/web:1"));
-    fixture.script(1, "private", &format!("
-        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:{address} -keyout key -out ca.crt
+    fixture.script(
+        1,
+        "private",
+        &format!(
+            "
+        openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:{address} \
+            -keyout key -out ca.crt
         echo '{HTPASSWD}' >users
-        echo 'services: {{web: {{image: \"{image}\", deploy: {{mode: global}}}}}}' >compose.yml"))?;
+        echo 'services: {{web: {{image: \"{image}\", deploy: {{mode: global}}}}}}' >compose.yml"
+        ),
+    )?;
     let config = serde_json::json!({
         "version": "0.1",
         "storage": {"inmemory": {}},
@@ -27,16 +34,23 @@ pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> a
     (1..=3).try_for_each(|host| {
         fixture.script(host, "private", &format!("install -D ca.crt /etc/docker/certs.d/{registry}/ca.crt"))
     })?;
-    fixture.script(1, "private", &format!("
+    fixture.script(
+        1,
+        "private",
+        &format!(
+            "
         soon docker --config . login -u ci -p classified {registry}
         docker tag jaco.test/web:1 {image}; docker --config . push {image}; docker rmi {image}
         jaco apply; soon says 'no basic auth credentials' jaco status private -o json
         echo wrong | jaco registry login {registry} -u ci --password-stdin
-        echo classified | says 'for {registry}/team (user ci)' jaco registry login https://{registry}/team/ -u ci --password-stdin
+        echo classified | says 'for {registry}/team (user ci)' jaco registry login https://{registry}/team/ \
+            -u ci --password-stdin
         soon says 'running running running' replicas web state
         says Removed jaco registry logout {registry}; jaco registry logout unknown.test
         test \"$(jaco registry list -q)\" = {registry}/team
-        jaco delete private"))
+        jaco delete private"
+        ),
+    )
 }
 
 pub(crate) fn a_real_repository_starts_with_one_apply(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -51,13 +65,18 @@ pub(crate) fn a_real_repository_starts_with_one_apply(fixture: &mut Fixture) -> 
     // The project mounts `/`, which systemd would have made a shared mount.
     (1..=3).try_for_each(|host| fixture.script(host, "real", "mount --make-shared /"))?;
     // An override file replaces the images. The repository's own files stay as they are.
-    fixture.script(1, "real", "
+    fixture.script(
+        1,
+        "real",
+        "
         echo services: >docker-compose.override.yml
         for service in prometheus node-exporter alertmanager cadvisor grafana; do
-            echo \"  $service: {image: 'jaco.test/web:1', pull_policy: never, entrypoint: start}\" >>docker-compose.override.yml
+            echo \"  $service: {image: 'jaco.test/web:1', pull_policy: never, \
+            entrypoint: start}\" >>docker-compose.override.yml
         done
         apply
         inside prometheus 'cat /etc/prometheus/prometheus.yml' | cmp - prometheus/prometheus.yml
         says 'hello from jaco' inside grafana 'wget -qO- prometheus:8080'
-        jaco delete real")
+        jaco delete real",
+    )
 }

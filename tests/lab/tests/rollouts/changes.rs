@@ -64,8 +64,10 @@ pub(crate) fn a_power_cut_brings_a_spare_and_keeps_the_start_order(fixture: &mut
     let pinned = format!("$image, deploy: {{placement: {{constraints: [node.hostname == host{victim}]}}}}");
     let services = format!(
         "web: {{$image, deploy: {{replicas: 3}}}}, worker: {{$image, deploy: {{replicas: 3}}}}, \
-         db: {{{pinned}, command: [sh, -c, 'sleep 3; start'], healthcheck: {{test: 'wget -qO- localhost:8080', interval: 1s, retries: 30}}}}, \
-         app: {{{pinned}, command: [sh, -c, 'wget -qO- db:8080 || echo early; start'], depends_on: {{db: {{condition: service_healthy}}}}}}"
+         db: {{{pinned}, command: [sh, -c, 'sleep 3; start'], \
+              healthcheck: {{test: 'wget -qO- localhost:8080', interval: 1s, retries: 30}}}}, \
+         app: {{{pinned}, command: [sh, -c, 'wget -qO- db:8080 || echo early; start'], \
+               depends_on: {{db: {{condition: service_healthy}}}}}}"
     );
     fixture.script(
         leader,
@@ -82,7 +84,12 @@ pub(crate) fn a_power_cut_brings_a_spare_and_keeps_the_start_order(fixture: &mut
     host.boot()?;
     host.start_jacod(&JacodOptions::default())?;
     spared?;
-    fixture.script(victim, "cut", "soon prints $'hello from jaco\\nhello from jaco' docker logs cut-app-0; soon prints 'running running running' replicas web state")
+    fixture.script(
+        victim,
+        "cut",
+        "soon prints $'hello from jaco\\nhello from jaco' docker logs cut-app-0; \
+         soon prints 'running running running' replicas web state",
+    )
 }
 
 #[allow(clippy::disallowed_methods)] // The fault lasts a fixed time.

@@ -34,7 +34,12 @@ impl Shared for Fixture {
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
-        self.script(1, "all", "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; for n in 1 2 3; do jaco node uncordon host$n; done")?;
+        self.script(
+            1,
+            "all",
+            "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; \
+             for n in 1 2 3; do jaco node uncordon host$n; done",
+        )?;
         self.cluster().settled(&[1, 2, 3])
     }
 }

@@ -44,7 +44,8 @@ impl<'a> Trial<'a> {
             return Ok(());
         }
         let jaco = format!(
-            "deployment: {NAME}\nservices:\n  - name: {NAME}\n    replicas: 1\n    exclusive: true\n    reschedule: always\n"
+            "deployment: {NAME}\nservices:\n  - name: {NAME}\n    replicas: 1\n    exclusive: true\n    \
+             reschedule: always\n"
         );
         let project = Project::new(&jaco, &self.beats.compose(grace, obeys))?;
         apply(self.cluster.host(1), &project)?;
@@ -141,7 +142,8 @@ impl<'a> Trial<'a> {
         let placed = self.owner()?;
         let finding = self.beats.finding()?;
         announce(&format!(
-            "cut {number}, {fault:?}: from host{owner} to host{placed} (host{leader} led): ended after {:.2} s, replaced after {:.2} s \
+            "cut {number}, {fault:?}: from host{owner} to host{placed} (host{leader} led): ended after {:.2} \
+             s, replaced after {:.2} s \
              (bar {} s{}); {} starts so far, overlap {} ms",
             last.saturating_sub(struck).as_secs_f64(),
             took.as_secs_f64(),
@@ -170,7 +172,8 @@ pub(crate) fn an_exclusive_service_never_runs_twice(rig: &mut Rig) -> anyhow::Re
     }
     let finding = trial.beats.finding()?;
     announce(&format!(
-        "{count} cuts in {:.0} s: {} starts, overlap {} ms, at least {:.2} s between two owners, longest replacement {:.2} s",
+        "{count} cuts in {:.0} s: {} starts, overlap {} ms, at least {:.2} s between two owners, \
+         longest replacement {:.2} s",
         begin.elapsed().as_secs_f64(),
         finding.instances,
         finding.overlap.as_millis(),

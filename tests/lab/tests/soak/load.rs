@@ -75,7 +75,8 @@ pub(crate) fn load_elects_nobody(rig: &mut Rig) -> anyhow::Result<()> {
     }
     let made: Vec<usize> = snapshots.iter().map(std::collections::BTreeSet::len).collect();
     announce(&format!(
-        "{:.0} s of load: no election (term {}), {} writes acknowledged ({:.1}/s while writing), {} not, longest {:.2} s, {} log entries, \
+        "{:.0} s of load: no election (term {}), {} writes acknowledged ({:.1}/s while writing), {} not, \
+         longest {:.2} s, {} log entries, \
          snapshots on the hosts {made:?}",
         begin.elapsed().as_secs_f64(),
         first.term,

@@ -234,7 +234,9 @@ pub(crate) fn erase(host: &Host) -> anyhow::Result<()> {
                   for attempt in $(seq 100); do containers=$(docker ps --all --quiet)\n\
                   if [ -z \"$containers\" ] || docker rm --force --volumes $containers; then break; fi\n\
                   [ $attempt -lt 100 ]; sleep 0.1; done\n\
-                  networks=$(docker network ls --quiet --filter type=custom)\n[ -z \"$networks\" ] || docker network rm $networks\n\
-                  done\njacod --config /dev/null clean-network\nip address flush dev eth0 secondary\nfind /var/lib/jaco -mindepth 1 -delete";
+                  networks=$(docker network ls --quiet --filter type=custom)\n\
+                  [ -z \"$networks\" ] || docker network rm $networks\n\
+                  done\njacod --config /dev/null clean-network\nip address flush dev eth0 secondary\n\
+                  find /var/lib/jaco -mindepth 1 -delete";
     host.run(&["sh", "-ec", script])?.ok().map(|_| ()).context("clearing a host")
 }
