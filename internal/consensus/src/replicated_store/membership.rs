@@ -133,6 +133,11 @@ impl<R: Runtime> Inner<R> {
 
     async fn change(self: &Arc<Self>, change: ChangeMembers<u64, RaftNode>) -> Result<u64, MembershipError> {
         self.leading()?;
+        // A leader that has removed itself from the group steps down only a moment later. Until then openraft accepts
+        // another change from it, and trips over its own assertion that only a leader appends one.
+        if !self.members().contains_key(&self.node_id) {
+            return Err(MembershipError::NotLeader { leader: None });
+        }
         let deadline = Instant::now() + self.limits.deadline;
         let written = tokio::time::timeout_at(deadline, self.raft.change_membership(change, true));
         outcome::<R>(written.await.map_err(|_elapsed| MembershipError::OutcomeUnknown)?)
