@@ -1,7 +1,8 @@
 # Only host3 has a gpu.
 gpu='resources: {reservations: {generic_resources: [{discrete_resource_spec: {kind: gpu, value: 1}}]}}'
 web "deploy: {replicas: 2, $gpu}"
-says "places replica/$name-web-0 on host3*finds no node" jaco apply --dry-run
+# Its daemon has just restarted with that setting. The node counts as ready all along, also before the leader has stored the gpu.
+soon says "places replica/$name-web-0 on host3*finds no node" jaco apply --dry-run
 jaco apply
 soon says 'has no node*host1*resources: {gpu: 1}*host3*0 of 1 is free' jaco explain "$name-web-1"
 jaco delete "$name" --wait
