@@ -57,6 +57,19 @@ bare_programs_run_a_project_and_doctor_names_what_they_lack() {
     wait $daemon 2>/dev/null || true
 }
 
+# The hosts have no make, so they get its files, and run its last step.
+make_install_leaves_a_service_that_is_ready_for_init() {
+    make --silent install DESTDIR="$work/installed" PROGRAMS="$shared/built"
+    new_host 5 trixie
+    tar -C "$work/installed" -c usr | on 5 tar -C / -x --no-overwrite-dir
+    says 'Next: jaco doctor' on 5 sh -s /usr/local/lib <packaging/activate
+    says 'the units and the user jaco are there' on 5 jaco doctor
+    on 5 jaco cluster init >/dev/null 2>&1
+    on 5 jaco apply /shared/shop --wait -q >/dev/null
+    says 'systemctl restart jaco' on 5 sh -s /usr/local/lib <packaging/activate
+    power_cut 5
+}
+
 # The scripts of the .rpm run here under Debian's rpm, which knows none of the packages that it needs.
 the_rpm_installs_upgrades_and_removes() {
     says 'jaco cluster init' on 3 sh -c 'rpm --install --nodeps /shared/this/*.rpm'
