@@ -14,6 +14,8 @@ def serve(folder, certificate, key):
 def load(flag, *addresses):
     """Sends 20 requests a second to each address, each on a new connection, while the file `flag` exists; for 10 minutes at most."""
     sent, failures, end = [], [], time.monotonic() + 600
+    # A daemon that is killed takes the request that it has accepted with it. Each client has one request under way at most.
+    killed = os.environ.get("KILLED", "").split()
 
     def keep_sending(address):
         while os.path.exists(flag) and time.monotonic() < end:
@@ -26,7 +28,10 @@ def load(flag, *addresses):
                     failures.append(f"{time.strftime('%T')} {address}: {answer.status}")
                 connection.close()
             except (OSError, http.client.HTTPException) as error:
-                failures.append(f"{time.strftime('%T')} {address}: {error!r}")
+                if address in killed and isinstance(error, (ConnectionResetError, http.client.IncompleteRead)):
+                    killed.remove(address)
+                else:
+                    failures.append(f"{time.strftime('%T')} {address}: {error!r}")
             sent.append(time.monotonic() - begun)
             time.sleep(0.05)
 
@@ -35,7 +40,7 @@ def load(flag, *addresses):
         client.start()
     for client in clients:
         client.join()
-    print(f"  {len(failures)} of {len(sent)} requests failed; the slowest took {max(sent):.1f} s", *failures[:10], sep="\n  ")
+    print(f"  {len(failures)} of {len(sent)} requests failed; the slowest took {max(sent):.1f} s", *failures[:10], sep="\n  ", file=sys.stderr)
     sys.exit(bool(failures))
 
 

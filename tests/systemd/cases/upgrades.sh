@@ -37,7 +37,7 @@ bad_releases() {
 }
 
 a_release_that_does_not_work_goes_back() {
-    under_load bad_releases
+    KILLED=$net.3 under_load bad_releases
     soon prints "$VERSION $VERSION $VERSION" versions
     says 'does not work*node3*does not work' on 1 jaco audit --type upgrade_failed
     soon all_ready 1
@@ -128,6 +128,6 @@ the_last_release_is_upgraded_and_comes_back() {
     done
     form_cluster
     deploy
-    under_load there_and_back
+    KILLED=$net.3 under_load there_and_back
     soon prints "$FEATURE_LEVEL" level
 }
