@@ -86,13 +86,14 @@ sim:
 	$(CARGO) build --locked --workspace --bins
 	@target/debug/jaco-sim --seeds $(SEEDS) --seed $(SEED)
 
-# One suite at a time, as an hour of load would disturb the others. Clusters are upgraded from the real programs of the last release.
+# One suite at a time, as an hour of load would disturb the others. The releases are built first, not beside a lab.
 CUTS ?= 50
 MINUTES ?= 60
 PULLS ?= 50
 soak:
 	@.ci/install test
-	previous=$$(tests/released/build) && JACO_PREVIOUS_JACOD=$$previous/jacod JACO_SOAK=1 JACO_LANES=1 JACO_SIM_SEEDS=300 \
+	awk '!/^#/ { print $$1 }' tests/released/commits | xargs -n 1 tests/released/build
+	JACO_SOAK=1 JACO_LANES=1 JACO_SIM_SEEDS=300 \
 		JACO_SOAK_CUTS=$(CUTS) JACO_SOAK_MINUTES=$(MINUTES) JACO_SOAK_PULLS=$(PULLS) tests/run
 
 kernel:

@@ -22,7 +22,7 @@ pub fn seed() -> u64 {
 /// The variables with which a case runs as it does now, for a command line.
 pub(crate) fn variables() -> String {
     let mut words = vec![format!("JACO_SEED={}", seed())];
-    for name in ["JACO_SOAK", "JACO_SOAK_CUTS", "JACO_SOAK_MINUTES", "JACO_SOAK_PULLS", "JACO_PREVIOUS_JACOD"] {
+    for name in ["JACO_SOAK", "JACO_SOAK_CUTS", "JACO_SOAK_MINUTES", "JACO_SOAK_PULLS", "JACO_RELEASE"] {
         if let Ok(value) = std::env::var(name) {
             words.push(format!("{name}={value}"));
         }

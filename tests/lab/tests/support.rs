@@ -2,5 +2,6 @@
 
 pub(crate) mod cluster;
 pub(crate) mod hosts;
+pub(crate) mod releases;
 pub(crate) mod workload;
 pub(crate) mod writers;

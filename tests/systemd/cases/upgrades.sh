@@ -117,7 +117,7 @@ there_and_back() {
 the_last_release_is_upgraded_and_comes_back() {
     local host last programs
     programs=$(tests/released/build)
-    last=${programs##*/}
+    last=$("$programs/jacod" --version)
     release this-short-lived "$VERSION" "$FEATURE_LEVEL" tar '(sleep 4; kill -9 $$) & :'
     for host in 1 2 3; do power_cut $host && rm -rf "$work/node$host"; done
     for host in 1 2 3; do

@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, join, options, refusal};
+use crate::support::releases::Release;
 use crate::support::workload::{answers, deploy};
 use crate::support::writers::{time_passes, while_writing};
 
@@ -25,9 +26,8 @@ pub(crate) fn members_are_upgraded_one_after_the_other(rig: &mut Rig) -> anyhow:
     upgrade_members(rig, &options())
 }
 
-/// `make soak` builds that release, and names its daemon in `JACO_PREVIOUS_JACOD`.
 pub(crate) fn members_are_upgraded_from_the_last_release(rig: &mut Rig) -> anyhow::Result<()> {
-    let program = std::env::var("JACO_PREVIOUS_JACOD").context("JACO_PREVIOUS_JACOD")?;
+    let program = Release::last()?.programs()?.join("jacod").display().to_string();
     upgrade_members(rig, &JacodOptions::default().set("node_down_after", "5s").program(&program))
 }
 
