@@ -55,7 +55,7 @@ pub struct JacodOptions {
     environment: Vec<(String, String)>,
     program: Option<String>,
     arguments: Vec<String>,
-    clock: bool,
+    clock_shift: Option<i64>,
 }
 
 impl JacodOptions {
@@ -89,8 +89,14 @@ impl JacodOptions {
 
     /// Gives the daemon a wall clock that [`crate::Host::shift_clock`] can shift; needs libfaketime.
     #[must_use]
-    pub fn with_own_clock(mut self) -> Self {
-        self.clock = true;
+    pub fn with_own_clock(self) -> Self {
+        self.with_clock_shifted_by(0)
+    }
+
+    /// The same with a clock that is this many seconds ahead from the start, or behind when negative.
+    #[must_use]
+    pub fn with_clock_shifted_by(mut self, seconds: i64) -> Self {
+        self.clock_shift = Some(seconds);
         self
     }
 
@@ -110,8 +116,8 @@ impl JacodOptions {
         &self.environment
     }
 
-    /// Whether the daemon has a clock of its own.
-    pub(crate) fn has_own_clock(&self) -> bool {
-        self.clock
+    /// The shift at the start, if the daemon has a clock of its own.
+    pub(crate) fn clock_shift(&self) -> Option<i64> {
+        self.clock_shift
     }
 }

@@ -7,6 +7,7 @@ mod https;
 mod network;
 mod programs;
 mod projects;
+mod released;
 mod rollouts;
 mod soak;
 mod support;
@@ -19,11 +20,15 @@ fn main() -> ExitCode {
     if std::env::args().any(|argument| argument == harness::OWNER) {
         return harness::own();
     }
+    if let Some(commit) = std::env::args().skip_while(|argument| argument != released::MAKE_FIXTURE).nth(1) {
+        return released::make_fixture(&commit);
+    }
     // The longest come first, as `tests/run` starts them in this order whenever a lane is free.
     Run::main(|run| {
         run.suite("cluster", cluster::CASES);
         run.suite("projects", projects::CASES);
         run.suite("network", network::CASES);
+        run.suite("released", released::CASES);
         run.suite("rollouts", rollouts::CASES);
         run.suite("programs", programs::CASES);
         run.suite("https", https::CASES);

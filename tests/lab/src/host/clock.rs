@@ -27,9 +27,9 @@ impl Host {
         std::fs::rename(&fresh, &path).context(FILE)
     }
 
-    pub(super) fn prepare_clock(&self, daemon: &mut Command) -> anyhow::Result<()> {
+    pub(super) fn prepare_clock(&self, daemon: &mut Command, shift: i64) -> anyhow::Result<()> {
         let library = available()?;
-        self.shift_clock(0)?;
+        self.shift_clock(shift)?;
         // Only the daemon loads it. It leaves files named by process id in /dev/shm, and fails on those that exist already.
         daemon
             .env("JACO_LAB_PRELOAD", library)

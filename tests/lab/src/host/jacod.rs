@@ -44,8 +44,8 @@ impl Host {
         for (name, value) in options.environment() {
             command.env(name, value);
         }
-        if options.has_own_clock() {
-            self.prepare_clock(&mut command)?;
+        if let Some(seconds) = options.clock_shift() {
+            self.prepare_clock(&mut command, seconds)?;
         }
         let mut process = Process::start(command, "jacod", self.log_folder().join("jacod.log"))?;
         // The daemon runs as long as the host, even if this process ends before.

@@ -1,12 +1,13 @@
 //! Runs clients that write all the time, and checks that no acknowledged write is lost.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use jaco_e2e::eventually;
-use jaco_lab::Host;
+use jaco_lab::{Host, program};
 
 use crate::support::workload::idle_project;
 
@@ -102,13 +103,22 @@ pub(crate) fn while_writing<T>(
     hosts: &[&Host],
     work: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Report)> {
+    while_writing_with(&program("jaco"), hosts, work)
+}
+
+/// The same with another `jaco` as the client.
+pub(crate) fn while_writing_with<T>(
+    client: &Path,
+    hosts: &[&Host],
+    work: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<(T, Report)> {
     let stop = AtomicBool::new(false);
     let begin = Instant::now();
     std::thread::scope(|scope| {
         let writers: Vec<_> = (0..hosts.len())
             .map(|number| {
                 let stop = &stop;
-                scope.spawn(move || write(hosts, number, stop))
+                scope.spawn(move || write(client, hosts, number, stop))
             })
             .collect();
         let done = work();
@@ -132,8 +142,9 @@ pub(crate) fn while_writing<T>(
     })
 }
 
-fn write(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<(Vec<Ack>, Vec<String>)> {
+fn write(client: &Path, hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<(Vec<Ack>, Vec<String>)> {
     let (mut acknowledged, mut failures) = (Vec::new(), Vec::new());
+    let client = client.display().to_string();
     let mut at = number;
     for count in 0.. {
         if stop.load(Ordering::Acquire) {
@@ -143,7 +154,7 @@ fn write(hosts: &[&Host], number: usize, stop: &AtomicBool) -> anyhow::Result<(V
         let project = idle_project(&deployment)?;
         let host = hosts.get(at % hosts.len()).context("no host")?;
         // As long as a user would wait for one command during an election.
-        let output = host.jaco_within(Duration::from_secs(30), &["apply", &project.jaco(), "--timeout", "20s"]);
+        let output = host.run_within(Duration::from_secs(30), &[&client, "apply", &project.jaco(), "--timeout", "20s"]);
         match output {
             Ok(output) if output.is_success() => acknowledged.push(Ack { deployment, at: Instant::now() }),
             Ok(output) => {

@@ -1,0 +1,17 @@
+//! Tests today's programs with what each release has stored. `tests/released/README.md` describes the fixtures.
+
+mod fixtures;
+mod stage;
+mod upgrade;
+
+use jaco_e2e::{Case, cases};
+
+pub(crate) use fixtures::{MAKE_FIXTURE, make_fixture};
+
+pub(crate) const CASES: &[Case<stage::Hosts>] = cases![
+    fixtures::the_data_directories_of_each_release_open_whole,
+    fixtures::the_snapshot_of_each_release_opens_whole,
+    fixtures::the_backup_of_each_release_is_restored_whole,
+    #[Soak]
+    upgrade::a_cluster_of_each_release_is_upgraded_under_load,
+];

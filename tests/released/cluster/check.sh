@@ -1,0 +1,79 @@
+# shellcheck shell=bash
+# Checks that what use.sh has stored still works. No command shows sealed values or keys, so these checks use them.
+
+# Runs a program with the clock of the daemons.
+shifted() {
+    if [ ! -e shift ]; then "$@"; return; fi
+    LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1) FAKETIME=$(cat shift) DONT_FAKE_MONOTONIC=1 "$@"
+}
+
+fetch() { curl -fsS --noproxy '*' -m 10 "$@"; }
+
+# visit_securely DOMAIN ROOT
+visit_securely() { shifted curl -fsS --noproxy '*' -m 10 --cacert "$2" --resolve "$1:443:127.0.0.1" "https://$1/cgi-bin/show"; }
+
+serves() {
+    soon says ' second' fetch -H 'Host: shop.test' 127.0.0.1/cgi-bin/show
+    soon says ' second' fetch 127.0.0.1:9080/cgi-bin/show
+    soon says hello fetch -H 'Host: shop.test' 127.0.0.1/db/index.html
+    says 'DB_PASSWORD=sësame and spaces' jaco exec shop/db env
+    ((LEVEL >= 5)) || return 0
+    says 'page second*second token*key of the project*workers = 2' \
+        jaco exec shop/web cat /www/page.html /run/secrets/api_token /run/secrets/key /site
+    refuses 401 fetch -H 'Host: staff.test' 127.0.0.1
+    says hello fetch -H 'Host: staff.test' -u ops:sesame 127.0.0.1
+    # The CA of the first is gone, so this can only be the stored certificate.
+    says ' second' visit_securely acme.shop.test acme.crt
+    says ' second' visit_securely own.shop.test own.crt
+    soon says ' second' visit_securely shop.lan internal.crt
+}
+
+# as OPERATOR ARGUMENT…
+as() { JACO_TOKEN=$(cat "$1.token") shifted jaco --server "$(node_address "$HOSTNAME"):7000" --ca-cert admin/ca.crt "${@:2}"; }
+
+admits_operators() {
+    says viewer as admin token list
+    says shop as viewer get deployments
+    exits 5 permission_denied as viewer delete archive
+    exits 5 permission_denied as deployer token revoke viewer
+    exits 5 token_revoked as former get deployments
+    mkdir -p /run/config/jaco
+    jq -n --arg server "$(node_address "$HOSTNAME"):7000" --arg keys "$PWD/admin" '{contexts: [{name: "old", server_addrs: [$server],
+        ca_cert_path: "\($keys)/ca.crt", client_cert_path: "\($keys)/client.crt", client_key_path: "\($keys)/client.key"}]}' |
+        install -m 600 /dev/stdin /run/config/jaco/clusters.yaml
+    XDG_CONFIG_HOME=/run/config says viewer shifted jaco --context old token list
+}
+
+# The first revision was stored under an earlier data key. Numbers of revisions go on where they were.
+has_a_way_back() {
+    jaco rollback shop --to 1 --wait --timeout 120s
+    says ' first' fetch -H 'Host: shop.test' 127.0.0.1/cgi-bin/show
+    if ((LEVEL >= 5)); then says 'page first' fetch -H 'Host: shop.test' 127.0.0.1/page.html; fi
+    says "revision: $((LEVEL >= 5 ? 5 : 4))" apply_idle archive four
+}
+
+has_its_orders() { soon says 'three orders' jaco exec shop/db cat /data/orders; }
+
+every_web_reaches_the_database() {
+    local replica
+    for replica in shop-web-host{1,2,3}; do soon says hello jaco exec "$replica" timeout 3 wget -qO- db:8080; done
+}
+
+has_todays_level() {
+    local todays
+    todays=$(sed -n 's/^pub const FEATURE_LEVEL: u32 = \(.*\);$/\1/p' "${BASH_SOURCE[0]%/*}/../../../internal/consensus/src/options.rs")
+    soon prints "$todays" sh -c 'jaco cluster status -o json | jq .feature_level'
+}
+
+verify_backups() {
+    says 'can be restored' shifted jaco backup verify backup.tar.gz --recovery-key-file recovery.key
+    if ((LEVEL >= 6)); then says 'shop/orders*can be restored' shifted jaco backup verify sets --recovery-key-file recovery.key; fi
+}
+
+restore() { shifted jaco restore --input backup.tar.gz --name "$HOSTNAME" --recovery-key-file recovery.key --old-nodes-are-off; }
+
+restores_the_volume() {
+    ((LEVEL >= 5)) || return 0
+    jaco volume restore shop/orders orders.tar.gz
+    has_its_orders
+}

@@ -1,0 +1,84 @@
+# shellcheck shell=bash
+# Records what a release shows of its cluster, and compares today's answers with that.
+
+# shown ARGUMENT…: records the answer of a command.
+shown() { jaco -o json "$@" | jq -c --arg command "$*" '{$command, answer: .}' >>shown.jsonl; }
+
+record() {
+    local deployment revision
+    shown cluster status
+    shown node list
+    shown token list
+    shown audit
+    shown get routes
+    shown get replicas
+    shown get deployments
+    for deployment in shop archive; do
+        shown history $deployment
+        for revision in $(jaco history $deployment -q); do shown get deployment $deployment --revision "$revision"; done
+    done
+    if ((LEVEL >= 5)); then
+        shown cluster settings
+        shown secret list
+        shown registry list
+        shown network list
+        shown certificate list
+        shown certificate authority
+        shown node label host2
+    fi
+    if ((LEVEL >= 6)); then
+        shown job list shop
+        shown job list shop/report
+        shown rollout status shop
+    fi
+}
+
+# stored_part COMMAND: a program of jq that takes from an answer what was stored, and leaves out what is observed or counted from the clock.
+stored_part() {
+    case $1 in
+        'cluster status') echo '{cluster_id, cluster_name}' ;;
+        'node list') echo '.nodes | map({hostname, address, grpc_address, suffrage})' ;;
+        'get replicas') echo 'map({id, deployment, service, index, host, image, revision})' ;;
+        *) echo . ;;
+    esac
+}
+
+# The same for a cluster that was restored 100 days later. A restore leaves the nodes with their subnets behind, and the certificates of
+# the internal authority last 30 days. It prints nothing for a command that is all about nodes.
+restored_part() {
+    case $1 in
+        'node '* | 'get replicas') ;;
+        'get routes') echo 'map(del(.hosts))' ;;
+        'job list '*) echo 'del(.runs[]?.host, .jobs[]?.runs[].host)' ;;
+        'network list') echo 'del(.used_blocks, .networks[].subnets)' ;;
+        'certificate list') echo 'map(if .domain == "shop.lan" then del(.not_after, .last_renewal_at, .next_attempt_at, .serial) else . end)' ;;
+        *) stored_part "$1" ;;
+    esac
+}
+
+# differences PART RECORD: prints each value of a recorded answer that today's lacks or has changed. More keys, and longer lists, are fine.
+differences() {
+    local command part
+    read -ra command < <(jq -r .command <<<"$2")
+    part=$("$1" "${command[*]}")
+    [ -n "$part" ] || return 0
+    jaco -o json "${command[@]}" | jq -r --argjson record "$2" "def part: $part;"'
+        part as $today | ($record.answer | part) as $recorded
+        | [$recorded | paths(type != "object" and type != "array")]
+        | if . == [] then error("nothing is recorded for \($record.command)") else .[] end
+        | . as $path | ($recorded | getpath($path)) as $was | ($today | getpath($path)) as $is | select($was != $is)
+        | "jaco \($record.command): \($path | map(tostring) | join(".")) was \($was | tojson), and is \($is | tojson)"'
+}
+
+# has_no_differences PART: PART is one of the two functions above.
+has_no_differences() {
+    local records record
+    mapfile -t records <shown.jsonl
+    ((${#records[@]} > 0)) || return
+    for record in "${records[@]}"; do differences "$1" "$record" || return; done >/run/differences
+    [ ! -s /run/differences ] || { cat /run/differences >&2; return 1; }
+}
+
+# The states of deployments follow their containers, which may still be starting.
+shows_the_same() { soon has_no_differences stored_part; }
+shows_the_same_on_other_nodes() { soon has_no_differences restored_part; }
