@@ -72,6 +72,8 @@ pub struct State {
     pub calls: Vec<String>,
     /// Exit codes of the commands that were run in containers, by id.
     pub execs: BTreeMap<String, i64>,
+    /// Whether commands never get a process.
+    pub execs_hang: bool,
     /// Returns what containers have used.
     pub counters: Option<CountersOf>,
     next: u64,
@@ -583,7 +585,8 @@ impl Engine for FakeEngine {
     }
 
     fn exec_process<'a>(&'a self, _exec: &'a str) -> BoxFuture<'a, Result<Option<i32>, EngineError>> {
-        ready(Ok(None))
+        let timeout = EngineError::Timeout { operation: "start exec".to_owned(), seconds: 20 };
+        ready(if self.state().execs_hang { Err(timeout) } else { Ok(None) })
     }
 
     fn exec_exit_code<'a>(&'a self, exec: &'a str) -> BoxFuture<'a, Result<i64, EngineError>> {

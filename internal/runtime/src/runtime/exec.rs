@@ -42,7 +42,7 @@ impl ExecHandle {
 
 impl Runtime {
     /// Starts a command in a container of this cluster, given by its engine id; any other container is not found. The command gets SIGHUP
-    /// when the [`Execution`] is dropped.
+    /// when the [`Execution`] is dropped. That needs its process, so a start that hangs is an [`EngineError::Timeout`].
     pub async fn exec(&self, container: &str, command: ExecCommand) -> Result<Execution, EngineError> {
         if !self.shared.is_of_cluster(container).await? {
             let message = format!("this node has no container {container} of this cluster");
@@ -52,16 +52,23 @@ impl Runtime {
         let terminal = command.terminal;
         let started = engine.exec(container, command).await?;
         let handle = ExecHandle { engine, id: started.id };
-        if let Some(size) = terminal
-            && let Err(error) = handle.resize(size).await
-        {
-            // Not an error: the command may have ended by now, and it also works with another size.
-            tracing::debug!(%error, "the terminal of a command keeps its first size");
+        if let Some(size) = terminal {
+            match handle.resize(size).await {
+                Ok(()) => {}
+                Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
+                // Not an error: the command may have ended by now, and it also works with another size.
+                Err(error) => tracing::debug!(%error, "the terminal of a command keeps its first size"),
+            }
         }
-        let process = handle.engine.exec_process(&handle.id).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "a command will go on when its caller goes");
-            None
-        });
+        let process = match handle.engine.exec_process(&handle.id).await {
+            Ok(process) => process,
+            Err(hung @ EngineError::Timeout { .. }) => return Err(hung),
+            // The container may have gone by now. The command's output and exit code then say so.
+            Err(error) => {
+                tracing::debug!(%error, "the process of a command is not known");
+                None
+            }
+        };
         let hang_up = HangUp::new(process, container);
         Ok(Execution { input: started.input, output: started.output, handle, hang_up })
     }

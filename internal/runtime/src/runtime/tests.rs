@@ -360,6 +360,18 @@ async fn commands_run_only_in_containers_of_this_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_command_whose_start_hangs_is_not_reported_as_running() {
+    let fixture = Fixture::new();
+    fixture.want("image", 1);
+    fixture.running().await;
+    let own = fixture.engine.state().containers.keys().next().unwrap().clone();
+    fixture.engine.state().execs_hang = true;
+    let command = crate::ExecCommand { command: vec!["cat".to_owned()], ..Default::default() };
+    let started = fixture.runtime.exec(&own, command).await.map(drop);
+    assert!(matches!(started, Err(crate::engine::EngineError::Timeout { .. })), "{started:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn waiting_for_a_turn_is_no_failure() {
     let fixture = Fixture::new();
     fixture.engine.state().start_takes = Duration::from_secs(100);
