@@ -58,6 +58,17 @@ async fn a_step_that_is_wrong_changes_nothing_and_says_why() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_has_removed_itself_changes_the_group_no_further() {
+    let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
+    let leader = cluster.store(node(1)).unwrap().clone();
+    leader.change_voters(set([2, 3])).await.unwrap();
+    leader.remove_member(node(1)).await.unwrap();
+    let refused = leader.add_learner(target(node(4))).await;
+    assert!(matches!(refused, Err(MembershipError::NotLeader { .. })), "{refused:?}");
+    shutdown(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn leadership_goes_to_the_chosen_voter() {
     let mut cluster = MemoryCluster::start(SEED, 3).await.unwrap();
     let first = cluster.store(node(1)).unwrap().clone();
