@@ -18,7 +18,8 @@ fn daemon(installation: &Installation) -> Check {
     if installation.has_daemon {
         return check("jacod", Severity::Ok, "jacod is there", None);
     }
-    check("jacod", Severity::Missing, "jacod is neither beside jaco nor in PATH", Some(INSTALL))
+    // Only a warning, as a machine may be checked before the daemon is installed.
+    check("jacod", Severity::Warning, "jacod is neither beside jaco nor in PATH", Some(INSTALL))
 }
 
 fn service(installation: &Installation) -> Check {

@@ -61,7 +61,7 @@ fn a_healthy_machine_is_all_ok() {
 
 #[test]
 fn an_install_of_the_programs_alone_is_told_what_it_lacks() {
-    assert_eq!(verdict("jacod", |facts| facts.installation.has_daemon = false), Severity::Missing);
+    assert_eq!(verdict("jacod", |facts| facts.installation.has_daemon = false), Severity::Warning);
     assert_eq!(verdict("service", |facts| facts.installation.has_systemd = false), Severity::Warning);
     assert_eq!(verdict("service", |facts| facts.installation.has_user = false), Severity::Warning);
 
