@@ -39,7 +39,7 @@ impl From<io::Error> for Failure {
 }
 
 /// The exit code of an interrupted command: 128 + SIGINT.
-const INTERRUPTED: u8 = 130;
+pub const INTERRUPTED: u8 = 130;
 
 /// An error on standard error, with `-o json`.
 #[derive(Serialize)]

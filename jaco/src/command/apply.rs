@@ -48,7 +48,7 @@ pub struct Arguments {
 }
 
 /// The exit code of `--dry-run --exit-code` when there are differences.
-const DIFFERENCES: u8 = 10;
+pub const DIFFERENCES: u8 = 10;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let reading = read(&arguments.files, invocation.environment());
