@@ -134,6 +134,6 @@ back_up() {
     jaco backup --file backup.tar.gz
     if ((LEVEL >= 5)); then jaco volume backup shop/orders orders.tar.gz; fi
     # A set lies where only root can write.
-    if ((LEVEL >= 6)); then jaco backup --dir /run/sets && cp -r /run/sets sets; fi
+    if ((LEVEL >= 6)); then jaco backup --dir /run/sets; cp -r /run/sets sets; fi
     soon prints 'shop active' jaco status shop -q
 }

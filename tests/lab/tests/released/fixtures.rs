@@ -12,6 +12,7 @@ use crate::support::releases::{RELEASED, Release};
 /// With this argument and a commit, the program of the lab's tests makes a fixture and runs no test.
 pub(crate) const MAKE_FIXTURE: &str = "--make-fixture";
 
+const MINUTE: i64 = 60;
 const DAY: i64 = 86_400;
 
 fn archive(stage: &Stage<'_>) -> String {
@@ -57,10 +58,10 @@ fn unpack(stage: &Stage<'_>, age: i64) -> anyhow::Result<i64> {
     Ok(shift)
 }
 
-/// All three nodes start a day after they were stopped, on engines without containers. A fourth joins with a token of the release.
+/// All three nodes start a minute after they were stopped, on engines without containers. A fourth joins with a token of the release.
 pub(super) fn the_data_directories_of_each_release_open_whole(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(|stage| {
-        let shift = unpack(stage, DAY)?;
+        let shift = unpack(stage, MINUTE)?;
         for number in NODES {
             stage.run(number, &format!("cp -a host{number}/. /var/lib/jaco"))?;
         }

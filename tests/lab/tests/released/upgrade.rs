@@ -16,6 +16,8 @@ use crate::support::writers::{time_passes, while_writing_with};
 const WRITES_BAR: Duration = Duration::from_secs(5);
 /// The feature level that brings the mesh. With it the bridges are replaced, which ends open connections.
 const MESH_LEVEL: u64 = 3;
+/// The one stretch of time in which requests may fail for that reason.
+const NEW_BRIDGES: Duration = Duration::from_secs(5);
 
 pub(super) fn a_cluster_of_each_release_is_upgraded_under_load(hosts: &mut Hosts) -> anyhow::Result<()> {
     hosts.for_each_release(upgrade)
@@ -34,7 +36,9 @@ fn upgrade(stage: &Stage<'_>) -> anyhow::Result<()> {
     writes.check(&nodes)?;
     ensure!(writes.longest_gap() <= WRITES_BAR, "no write was accepted for {:.2?}", writes.longest_gap());
     let gets_the_mesh = stage.release.level < MESH_LEVEL;
-    let unexpected = Vec::from_iter(visits.failures.iter().filter(|(at, _)| !gets_the_mesh || *at < last_started));
+    let first = visits.failures.first().map_or(last_started, |(at, _)| *at);
+    let is_expected = |at: Instant| gets_the_mesh && at >= last_started && at <= first + NEW_BRIDGES;
+    let unexpected = Vec::from_iter(visits.failures.iter().filter(|(at, _)| !is_expected(*at)));
     ensure!(visits.sent > 100 && unexpected.is_empty(), "of {} visits these failed: {unexpected:#?}", visits.sent);
     ensure!(
         containers(&nodes)? == before,
