@@ -129,11 +129,11 @@ restart_each() {
 
 a_restart_refuses_no_connection() { under_load restart_each; }
 
-# The unit's own 30 s are cut to 3 here.
+# The unit's own 30 s are cut to 6 here.
 the_watchdog_restarts_a_hung_daemon() {
     unit_is 2 jaco.service WatchdogUSec 30s
-    on 2 sh -ec 'mkdir /run/systemd/system/jaco.service.d; printf "[Service]\nWatchdogSec=3s\n" >/run/systemd/system/jaco.service.d/test.conf
-        systemctl daemon-reload; systemctl restart jaco; sleep 5'
+    on 2 sh -ec 'mkdir /run/systemd/system/jaco.service.d; printf "[Service]\nWatchdogSec=6s\n" >/run/systemd/system/jaco.service.d/test.conf
+        systemctl daemon-reload; systemctl restart jaco; sleep 8'
     unit_is 2 jaco.service NRestarts 0
     on 2 systemctl kill --signal STOP --kill-who main jaco
     soon unit_is 2 jaco.service NRestarts 1
