@@ -55,7 +55,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         way("direct", upstream),
     ];
     for way in &ways {
-        answers(way)?;
+        answers(way.name, way.address)?;
     }
     let length = settings.seconds(6.0, 2.0);
     // The first round opens connections and fills caches, and is not counted.
@@ -99,9 +99,9 @@ pub(crate) fn publish(node: &Node, engine: &Engine, tls: &str) -> anyhow::Result
 }
 
 /// Waits until requests reach the upstream this way, and checks the answer.
-fn answers(way: &Way) -> anyhow::Result<()> {
-    let reply = eventually(Duration::from_secs(15), way.name, || try_get(way.address, DOMAIN, "/", 200))?;
-    ensure!(reply.body.len() == ANSWER, "{} answers with {} bytes", way.name, reply.body.len());
+pub(crate) fn answers(name: &str, address: SocketAddr) -> anyhow::Result<()> {
+    let reply = eventually(Duration::from_secs(15), name, || try_get(address, DOMAIN, "/", 200))?;
+    ensure!(reply.body.len() == ANSWER, "{name} answers with {} bytes", reply.body.len());
     Ok(())
 }
 

@@ -36,21 +36,31 @@ impl Node {
             engine_socket.display(),
         );
         std::fs::write(path("jacod.yaml"), config)?;
-        let mut command = Command::new(program("jacod"));
-        command.arg("--config").arg(path("jacod.yaml")).env_remove("JACO_LOG");
-        let process = Process::start(command, &path("jacod.log"))?;
+        let process = start_daemon(&program("jacod"), folder.path())?;
         let mut node = Node { process, http, https, folder };
-        let cli = node.cli();
+        node.wait_until_up()?;
+        node.cli().run(&["cluster", "init", "--no-systemd-enable"])?;
+        Ok(node)
+    }
+
+    /// Ends the daemon, and starts this `jacod` on its data.
+    pub(crate) fn restart_as(&mut self, jacod: &Path) -> anyhow::Result<()> {
+        self.process.kill()?;
+        self.process = start_daemon(jacod, self.folder.path())?;
+        self.wait_until_up()
+    }
+
+    fn wait_until_up(&mut self) -> anyhow::Result<()> {
+        let cli = self.cli();
         let answered = eventually(Duration::from_secs(20), "jacod answers", || {
             let answer = cli.try_run(&["cluster", "status"]);
             if answer.code == 0 { Ok(()) } else { Err(answer.stderr) }
         });
         if let Err(error) = answered {
-            let ended = if node.process.has_ended() { "it has ended" } else { "it runs" };
-            bail!("{error:#}; {ended}; {}", node.log_tail());
+            let ended = if self.process.has_ended() { "it has ended" } else { "it runs" };
+            bail!("{error:#}; {ended}; {}", self.log_tail());
         }
-        node.cli().run(&["cluster", "init", "--no-systemd-enable"])?;
-        Ok(node)
+        Ok(())
     }
 
     /// Starts the daemon without an engine, for measurements without containers.
@@ -102,6 +112,12 @@ impl Node {
         let lines: Vec<&str> = text.lines().rev().take(10).collect();
         format!("jacod's log ends with: {}", lines.into_iter().rev().collect::<Vec<_>>().join(" | "))
     }
+}
+
+fn start_daemon(jacod: &Path, folder: &Path) -> anyhow::Result<Process> {
+    let mut command = Command::new(jacod);
+    command.arg("--config").arg(folder.join("jacod.yaml")).env_remove("JACO_LOG");
+    Process::start(command, &folder.join("jacod.log"))
 }
 
 /// Loopback addresses that were free a moment ago.

@@ -45,7 +45,7 @@ impl Process {
     }
 
     /// Kills it with SIGKILL, and returns when it has ended.
-    pub(crate) fn kill(mut self) -> anyhow::Result<()> {
+    pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
         self.child.kill()?;
         self.child.wait()?;
         Ok(())

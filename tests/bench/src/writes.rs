@@ -35,8 +35,8 @@ impl At {
 
 /// One round of one cluster.
 #[derive(Clone, Copy)]
-struct Round {
-    load: Load,
+pub(crate) struct Round {
+    pub(crate) load: Load,
     /// Processor time that the three members took per write, microseconds.
     members_micros: f64,
     /// The same for the clients, which run on the same machine.
@@ -44,11 +44,25 @@ struct Round {
 }
 
 /// All rounds of one row.
-struct Row {
+pub(crate) struct Row {
     at: At,
     clients: usize,
     ours: Vec<Round>,
     etcd: Vec<Round>,
+}
+
+impl Row {
+    pub(crate) fn name(&self) -> String {
+        format!("{} client{} {}", self.clients, if self.clients == 1 { "" } else { "s" }, self.at.name())
+    }
+}
+
+/// All rows, without rounds yet.
+pub(crate) fn rows() -> Vec<Row> {
+    [At::Leader, At::Follower]
+        .into_iter()
+        .flat_map(|at| CLIENTS.map(|clients| Row { at, clients, ours: Vec::new(), etcd: Vec::new() }))
+        .collect()
 }
 
 pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
@@ -59,10 +73,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         report.skip("(g) etcd's writes", "etcd is not installed");
     }
     let length = settings.seconds(4.0, 1.5);
-    let mut rows: Vec<Row> = [At::Leader, At::Follower]
-        .into_iter()
-        .flat_map(|at| CLIENTS.map(|clients| Row { at, clients, ours: Vec::new(), etcd: Vec::new() }))
-        .collect();
+    let mut rows = rows();
     for round in 0..settings.rounds(5, 1) {
         for row in &mut rows {
             row.ours.push(measure(&runtime, &ours, row, length)?);
@@ -85,7 +96,7 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     Ok(())
 }
 
-fn measure(runtime: &Runtime, cluster: &dyn Cluster, row: &Row, length: Duration) -> anyhow::Result<Round> {
+pub(crate) fn measure(runtime: &Runtime, cluster: &dyn Cluster, row: &Row, length: Duration) -> anyhow::Result<Round> {
     let leader = cluster.leader()?;
     let which = match row.at {
         At::Leader => leader,
@@ -157,7 +168,7 @@ fn throughput(rounds: &[Round]) -> Measure {
 }
 
 fn add_figures(report: &mut Report, row: &Row) {
-    let clients = format!("{} client{} {}", row.clients, if row.clients == 1 { "" } else { "s" }, row.at.name());
+    let clients = row.name();
     let has_peer = !row.etcd.is_empty();
     report.add(Figure {
         part: 'g',

@@ -184,7 +184,7 @@ impl Cluster for Etcd {
 
     fn kill(&mut self, which: usize) -> anyhow::Result<()> {
         let member = self.members.get_mut(which).context("no such member")?;
-        member.process.take().map_or(Ok(()), Process::kill)
+        member.process.take().map_or(Ok(()), |mut process| process.kill())
     }
 
     fn restart(&mut self, which: usize) -> anyhow::Result<()> {

@@ -33,23 +33,35 @@ struct Member {
     number: u64,
     address: SocketAddr,
     folder: PathBuf,
+    /// A build of `jaco-bench`.
+    program: PathBuf,
     process: Option<Process>,
 }
 
 impl Member {
     fn start(trust: &Trust, identity: &Identity, address: SocketAddr, parent: &Path) -> anyhow::Result<Member> {
+        Member::start_with(&std::env::current_exe()?, trust, identity, address, parent)
+    }
+
+    fn start_with(
+        program: &Path,
+        trust: &Trust,
+        identity: &Identity,
+        address: SocketAddr,
+        parent: &Path,
+    ) -> anyhow::Result<Member> {
         let number = identity.node.id.0;
         let folder = parent.join(format!("m{number}"));
         std::fs::create_dir(&folder)?;
         trust.write(identity, &folder)?;
         std::fs::write(folder.join("node.json"), serde_json::to_string(&identity.node)?)?;
-        let mut member = Member { number, address, folder, process: None };
+        let mut member = Member { number, address, folder, program: program.to_owned(), process: None };
         member.run()?;
         Ok(member)
     }
 
     fn run(&mut self) -> anyhow::Result<()> {
-        let mut command = Command::new(std::env::current_exe()?);
+        let mut command = Command::new(&self.program);
         command.arg("member").arg(&self.folder);
         self.process = Some(Process::start(command, &self.folder.join("log"))?);
         eventually(STARTED, "our member answers", || {
@@ -90,13 +102,18 @@ pub(crate) struct Ours {
 impl Ours {
     /// Starts the members, and makes them one cluster with three voters.
     pub(crate) fn start() -> anyhow::Result<Ours> {
+        Ours::start_with(&std::env::current_exe()?)
+    }
+
+    /// The same with members that another build of `jaco-bench` runs.
+    pub(crate) fn start_with(program: &Path) -> anyhow::Result<Ours> {
         let folder = tempfile::Builder::new().prefix("ours-").tempdir()?;
         let trust = Trust::new()?;
         let addresses = free_addresses::<MEMBERS>()?;
         let (mut members, mut nodes) = (Vec::new(), Vec::new());
         for (number, address) in (1..).zip(addresses) {
             let identity = trust.node(number, address)?;
-            members.push(Member::start(&trust, &identity, address, folder.path())?);
+            members.push(Member::start_with(program, &trust, &identity, address, folder.path())?);
             nodes.push(identity.node);
         }
         let [first, others @ ..] = members.as_slice() else { bail!("no members") };
@@ -146,7 +163,7 @@ impl Cluster for Ours {
 
     fn kill(&mut self, which: usize) -> anyhow::Result<()> {
         let member = self.members.get_mut(which).context("no such member")?;
-        member.process.take().map_or(Ok(()), Process::kill)
+        member.process.take().map_or(Ok(()), |mut process| process.kill())
     }
 
     fn restart(&mut self, which: usize) -> anyhow::Result<()> {
