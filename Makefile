@@ -108,14 +108,14 @@ bench:
 # Nothing is put into /lib or /bin: a tree below DESTDIR can be unpacked over a host, whose own /etc/jaco/jacod.yaml stays as it is.
 LIB = $(if $(filter /usr,$(PREFIX)),/usr/lib,/usr/local/lib)
 install: $(if $(PROGRAMS),,optimised)
-	install -D -m 0755 $(FOLDER)/jacod $(DESTDIR)$(PREFIX)/bin/jacod
-	install -D -m 0755 $(FOLDER)/jaco $(DESTDIR)$(PREFIX)/bin/jaco
-	install -d $(DESTDIR)$(LIB)/systemd/system
-	set -e; for unit in systemd/*.service systemd/*.socket; do \
+	@install -D -m 0755 $(FOLDER)/jacod $(DESTDIR)$(PREFIX)/bin/jacod
+	@install -D -m 0755 $(FOLDER)/jaco $(DESTDIR)$(PREFIX)/bin/jaco
+	@install -d $(DESTDIR)$(LIB)/systemd/system
+	@set -e; for unit in systemd/*.service systemd/*.socket; do \
 		sed 's|/usr/local/bin/|$(PREFIX)/bin/|' $$unit | install -m 0644 /dev/stdin $(DESTDIR)$(LIB)/systemd/system/$${unit##*/}; \
 	done
-	install -D -m 0644 systemd/sysusers.conf $(DESTDIR)$(LIB)/sysusers.d/jaco.conf
-	[ -n "$(DESTDIR)" ] || [ -e /etc/jaco/jacod.yaml ] || install -D -m 0644 packaging/jacod.yaml /etc/jaco/jacod.yaml
+	@install -D -m 0644 systemd/sysusers.conf $(DESTDIR)$(LIB)/sysusers.d/jaco.conf
+	@[ -n "$(DESTDIR)" ] || [ -e /etc/jaco/jacod.yaml ] || install -D -m 0644 packaging/jacod.yaml /etc/jaco/jacod.yaml
 	@[ -n "$(DESTDIR)" ] || packaging/activate $(LIB)
 
 clean:

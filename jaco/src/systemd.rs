@@ -31,7 +31,7 @@ impl Enabled {
 
 /// Enables the unit without starting it. A failure is only part of the result: the node belongs to its cluster already.
 pub async fn enable() -> Enabled {
-    let by_hand = format!("start jacod at boot yourself, or run: systemctl enable {UNIT}");
+    let by_hand = "jacod does not start at boot; `jaco doctor` says what is missing";
     let text = match systemctl(&["enable", UNIT]).await {
         Ok(_) => return Enabled { enabled: true, text: format!("{UNIT} is enabled: systemd starts jacod at boot.") },
         Err(error) if error.kind() == io::ErrorKind::NotFound => {

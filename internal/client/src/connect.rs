@@ -99,7 +99,8 @@ fn explain(path: &Path, error: &tonic::transport::Error) -> UserError {
 
 pub(crate) fn explain_io(path: &Path, error: &io::Error) -> UserError {
     let shown = path.display();
-    let start = "start jacod (systemctl start jaco), or name another socket with --socket or JACO_SOCKET, or a remote node with --server or JACO_SERVER";
+    let start = "start jacod (systemctl start jaco; without that unit, run jacod as root), or name another socket \
+                 with --socket or JACO_SOCKET, or a remote node with --server or JACO_SERVER";
     let (code, message) = match error.kind() {
         io::ErrorKind::NotFound => (ErrorCode::Unreachable, format!("there is no control socket at {shown}: {start}")),
         io::ErrorKind::ConnectionRefused => {

@@ -34,6 +34,10 @@ pub struct Installation {
     pub missing_units: Vec<&'static str>,
     /// Whether the user exists as whom the units run the daemon.
     pub has_user: bool,
+    /// Whether systemd starts the daemon at boot.
+    pub is_enabled: bool,
+    /// Whether the data directory is that of a cluster's node.
+    pub is_member: bool,
 }
 
 /// The state of the container engine.

@@ -15,6 +15,7 @@ use super::listeners::holders;
 use super::routes::routes;
 use super::{config, engine};
 use crate::command::restore::program;
+use crate::systemd;
 
 /// Number of samples of the sync measurement, and the time after which it ends with fewer.
 const SAMPLES: usize = 32;
@@ -53,7 +54,8 @@ pub struct Paths {
 /// Collects all facts.
 pub async fn gather(paths: &Paths) -> Facts {
     let configured = config::read(&paths.config, &program()).await;
-    let directory = nearest(paths.data_dir.as_ref().unwrap_or(&configured.data_dir));
+    let data_dir = paths.data_dir.as_ref().unwrap_or(&configured.data_dir);
+    let directory = nearest(data_dir);
     let (engine, mut taken) = engine::ask(paths.docker_socket.as_ref().unwrap_or(&configured.docker_socket));
     taken.extend(routes());
     Facts {
@@ -72,11 +74,11 @@ pub async fn gather(paths: &Paths) -> Facts {
         space: space(&directory),
         tun: fs::metadata("/dev/net/tun").is_ok_and(|metadata| metadata.file_type().is_char_device()),
         nft: has_program("nft"),
-        installation: installation(),
+        installation: installation(data_dir).await,
     }
 }
 
-fn installation() -> Installation {
+async fn installation(data_dir: &Path) -> Installation {
     let is_installed = |unit: &str| UNIT_DIRECTORIES.iter().any(|directory| Path::new(directory).join(unit).exists());
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     Installation {
@@ -84,6 +86,8 @@ fn installation() -> Installation {
         has_systemd: Path::new("/run/systemd/system").is_dir(),
         missing_units: UNITS.into_iter().filter(|unit| !is_installed(unit)).collect(),
         has_user: users.lines().any(|line| line.starts_with("jaco:")),
+        is_enabled: systemd::property(systemd::UNIT, "UnitFileState").await == "enabled",
+        is_member: data_dir.join("node/join.json").exists(),
     }
 }
 

@@ -32,6 +32,10 @@ fn service(installation: &Installation) -> Check {
     if !installation.has_user {
         lacking.push("the user jaco");
     }
+    if lacking.is_empty() && installation.is_member && !installation.is_enabled {
+        let details = "this node of a cluster does not start at boot";
+        return check(name, Severity::Warning, details, Some("systemctl enable jaco"));
+    }
     if lacking.is_empty() {
         return check(name, Severity::Ok, "the units and the user jaco are there", None);
     }

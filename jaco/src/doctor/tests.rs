@@ -32,7 +32,14 @@ fn healthy() -> Facts {
         space: Ok(Space { directory: "/var/lib".into(), available: 50_000_000_000, total: 100_000_000_000 }),
         tun: true,
         nft: true,
-        installation: Installation { has_daemon: true, has_systemd: true, missing_units: Vec::new(), has_user: true },
+        installation: Installation {
+            has_daemon: true,
+            has_systemd: true,
+            missing_units: Vec::new(),
+            has_user: true,
+            is_enabled: false,
+            is_member: false,
+        },
     }
 }
 
@@ -64,6 +71,7 @@ fn an_install_of_the_programs_alone_is_told_what_it_lacks() {
     assert_eq!(verdict("jacod", |facts| facts.installation.has_daemon = false), Severity::Warning);
     assert_eq!(verdict("service", |facts| facts.installation.has_systemd = false), Severity::Warning);
     assert_eq!(verdict("service", |facts| facts.installation.has_user = false), Severity::Warning);
+    assert_eq!(verdict("service", |facts| facts.installation.is_member = true), Severity::Warning);
 
     let mut facts = healthy();
     facts.installation.missing_units = vec!["jaco.service", "jaco.socket"];

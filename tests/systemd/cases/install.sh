@@ -54,15 +54,28 @@ bare_programs_run_a_project_and_doctor_names_what_they_lack() {
     on 4 /root/.cargo/bin/jaco cluster init >/dev/null 2>&1
     on 4 /root/.cargo/bin/jaco apply /shared/shop --wait -q >/dev/null
     soon says hello outside curl -fsS -H 'Host: shop.test' $net.4
+
+    # Whoever follows that advice gets a node that comes back by itself.
+    copy_what_make_installs 4
+    on 4 systemd-sysusers 2>/dev/null
+    says 'service*WARNING*systemctl enable jaco' on 4 jaco doctor
+    says 'belongs to a cluster' on 4 sh -s /usr/local/lib <packaging/activate
     power_cut 4
     wait $daemon 2>/dev/null || true
+    boot 4
+    soon says hello outside curl -fsS -H 'Host: shop.test' $net.4
+    power_cut 4
 }
 
-# The hosts have no make, so they get its files, and run its last step.
-make_install_leaves_a_service_that_is_ready_for_init() {
+# The hosts have no make, so they get its files, and the cases run its last step.
+copy_what_make_installs() {
     make --silent install DESTDIR="$work/installed" PROGRAMS="$shared/built"
+    tar -C "$work/installed" -c usr | on "$1" tar -C / -x --no-overwrite-dir
+}
+
+make_install_leaves_a_service_that_is_ready_for_init() {
     new_host 5 trixie
-    tar -C "$work/installed" -c usr | on 5 tar -C / -x --no-overwrite-dir
+    copy_what_make_installs 5
     says 'Next: jaco doctor' on 5 sh -s /usr/local/lib <packaging/activate
     says 'the units and the user jaco are there' on 5 jaco doctor
     on 5 jaco cluster init >/dev/null 2>&1
