@@ -108,13 +108,14 @@ pub(crate) async fn keep(world: Arc<World>, node: NodeId, store: SeededStore, ra
         // A join is repeated with the same token until its answer arrives.
         let key = node.to_string();
         let views = || world.members().into_iter().map(|(_, member)| member.store.view());
-        if certificates.of(node).is_none()
+        if (certificates.of(node).is_none() || store.view().get::<Node>(&key).is_none())
             && let Some(answering) = views().find(|view| view.get::<Node>(&key).is_some())
         {
-            let named = nodes_for_joiner(&answering, node);
-            certificates.named.lock().unwrap_or_else(PoisonError::into_inner).insert(node, named);
-            // Signed by the right date. A joining node with an expired certificate would be removed only after ten minutes, which is longer
-            // than a run.
+            let mut named = certificates.named.lock().unwrap_or_else(PoisonError::into_inner);
+            named.entry(node).or_insert_with(|| nodes_for_joiner(&answering, node));
+            drop(named);
+            // A node cannot renew before its store has its record. A real one has it within ten minutes or is removed, but here its 90
+            // days pass in 23 seconds. So until then its certificate stays fresh, by the right date.
             certificates.sign(node, key_of(node), certificates.date_ms());
         }
         let held = certificates.of(node);

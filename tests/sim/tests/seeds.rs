@@ -46,7 +46,7 @@ fn seeds_pass() {
 /// Each of these seeds has found a bug. A change of the code changes what happens in a seed, so every bug also has a test of its own.
 #[test]
 fn seeds_that_failed_before_pass() {
-    for seed in ["8", "65", "90", "127", "20123", "320895904"] {
+    for seed in ["8", "65", "90", "127", "20123", "320895904", "785834117"] {
         passed(&["--seeds", "1", "--seed", seed]);
     }
 }
