@@ -2,8 +2,8 @@
 services:
   extract:
     <<: &busybox { image: "jaco.test/web:1", pull_policy: never }
-    command: sh -c 'echo try >>/spool/tries; test $$(wc -l </spool/tries) -ge $${NEEDED:-3}'
-    environment: [NEEDED]
+    command: sh -c 'sleep $${SLOW:-0}; echo try >>/spool/tries; test $$(wc -l </spool/tries) -ge $${NEEDED:-3}'
+    environment: [NEEDED, SLOW]
     volumes: [spool:/spool]
     deploy: { restart_policy: { condition: on-failure, max_attempts: 2, delay: 200ms } }
   load:
