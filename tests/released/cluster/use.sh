@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Uses a cluster as a team would, with everything that a release of feature level $LEVEL can store.
+# Uses a cluster as a team would, with the features that a release of feature level $LEVEL has.
 
 node_address() { echo "10.98.0.${1#host}"; }
 
