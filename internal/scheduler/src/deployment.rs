@@ -270,7 +270,10 @@ impl<'a> DeploymentPlanner<'a> {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
         let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
+        let has_run = services.values().flat_map(|plan| &plan.replicas).any(PlannedReplica::works)
+            || services.values().all(|plan| plan.replicas.is_empty() && plan.obstacle.is_none() && !plan.has_leftovers);
         if cluster.has_rollouts
+            && has_run
             && self.pre_deploy.awaited.is_empty()
             && !services
                 .values()

@@ -69,6 +69,15 @@ pub(crate) struct PlannedReplica<'a> {
     pub(crate) is_fresh: bool,
 }
 
+impl PlannedReplica<'_> {
+    /// Whether it has the active revision, and runs after its trial or has done its work.
+    pub(crate) fn works(&self) -> bool {
+        self.is_current
+            && !self.is_on_trial
+            && matches!(self.state, Some(ReplicaState::Running | ReplicaState::Completed))
+    }
+}
+
 /// One part of a transaction.
 #[derive(Debug)]
 pub(crate) enum Change {

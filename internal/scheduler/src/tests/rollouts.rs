@@ -272,13 +272,42 @@ fn a_failure_does_not_start_a_service_that_was_stopped_meanwhile() {
 }
 
 #[test]
-fn a_broken_service_does_not_hold_back_the_baseline() {
+fn a_broken_service_does_not_hold_back_the_baseline_of_the_others() {
+    let world = World::current(&["a"]);
+    for image in ["bad:1", "bad:2"] {
+        world.apply(spec("shop", [("cache", service(1)), ("web", with_image(service(1), image))]));
+        world.plan_all();
+        world.observe("shop-cache-0", ReplicaState::Running, None);
+        world.fail("shop-web-0");
+    }
+    assert_eq!(world.deployment("shop").outcomes.baseline, Some(2));
+}
+
+#[test]
+fn a_revision_that_never_ran_is_no_baseline() {
     let world = World::current(&["a"]);
     for image in ["bad:1", "bad:2"] {
         world.apply(release(image, RolloutPolicy::default()));
         world.fail("shop-web-0");
     }
-    assert_eq!(world.deployment("shop").outcomes.baseline, Some(2));
+    assert_eq!(world.deployment("shop").outcomes.baseline, None);
+
+    let world = World::current(&["a"]);
+    let apply = |image, failure_action| {
+        let update_config = RolloutPolicy { failure_action, ..RolloutPolicy::default() };
+        world.apply(spec(
+            "shop",
+            [("cache", service(1)), ("web", ServiceSpec { update_config, ..with_image(service(1), image) })],
+        ));
+    };
+    apply("web:1", FailureAction::Rollback);
+    world.settle();
+    apply("bad:1", FailureAction::Continue);
+    world.fail("shop-web-0");
+    assert_eq!(world.deployment("shop").active_revision, 2);
+    apply("bad:2", FailureAction::Rollback);
+    world.fail("shop-web-0");
+    assert_eq!(world.deployment("shop").active_revision, 1);
 }
 
 #[test]

@@ -60,7 +60,7 @@ impl Rollout {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RevisionOutcomes {
-    /// The last revision whose rollouts all completed. An abort returns to it.
+    /// The last revision whose rollouts all completed, and of which a replica has worked. An abort returns to it.
     ///
     /// It need not be in `ran`: a broken service must not make an abort undo earlier releases of the others.
     pub baseline: Option<u64>,
