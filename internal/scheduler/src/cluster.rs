@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    Amounts, CPUS, Hostname, MEMORY, Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus,
-    ReplicaDesired, ReplicaObserved, Reschedule, ServiceSpec,
+    Amounts, CPUS, Hostname, MEMORY, Node, NodeId, NodeOperation, NodeOperationKind, NodeSchedulability, NodeState,
+    NodeStatus, ReplicaDesired, ReplicaObserved, Reschedule, ServiceSpec,
 };
 
 use crate::facts::Facts;
@@ -50,6 +50,8 @@ pub(crate) struct ClusterNode<'a> {
     pub(crate) is_cordoned: bool,
     /// An operator has it drained or removed.
     pub(crate) has_operation: bool,
+    /// An operator has it removed, or drained with `--force`. Work that is under way there is not waited for.
+    pub(crate) is_abandoned: bool,
     /// It is heard and has caught up, so its observations describe the present.
     pub(crate) is_reporting: bool,
     /// See [`jaco_types::ShortSilences`].
@@ -170,6 +172,16 @@ impl<'a> Cluster<'a> {
         self.get(id).is_some_and(|node| node.forced)
     }
 
+    /// Whether a node is down, and no operator has abandoned it. Its containers may well be running.
+    pub(crate) fn is_missed(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|node| node.availability == Availability::Down && !node.is_abandoned)
+    }
+
+    /// Whether an operator has said that the containers of a silent node do not count any more.
+    pub(crate) fn is_given_up(&self, id: NodeId) -> bool {
+        self.get(id).is_none_or(|node| node.is_abandoned && node.availability == Availability::Down)
+    }
+
     /// Counts one more replica on a node.
     pub(crate) fn add_load(&mut self, id: NodeId, need: &Need) {
         if let Some(node) = self.get_mut(id) {
@@ -222,6 +234,8 @@ fn read_node<'a>(view: &'a View, node: &'a Node, facts: &Facts) -> ClusterNode<'
         state,
         is_cordoned: node.cordoned,
         has_operation: operation.is_some(),
+        is_abandoned: is_drained
+            && operation.is_some_and(|operation| operation.force || operation.kind == NodeOperationKind::Remove),
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
         unsteady_until_ms: status.and_then(|status| status.short_silences.unsteady_until_ms(facts.wall_ms)),
         capacity: match facts.capacity.get(&node.id).filter(|_| node.resources.is_empty()) {

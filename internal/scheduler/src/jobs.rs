@@ -3,6 +3,7 @@
 //! A run is an entry of its job's record. While it has a container it also has a desired replica, and both change in one transaction.
 //! A run is never repeated on another node, because its first container may still work.
 
+mod overlap;
 pub(crate) mod pre_deploy;
 mod runs;
 
@@ -147,7 +148,7 @@ impl JobPlanner<'_> {
         if self.input.pre_deploy.needs_run(&self.job.name) {
             add_run(self.input.pass.view, &mut self.job, self.spec, RunTrigger::PreDeploy, self.now_ms);
         }
-        self.forget_old_runs();
+        self.forget_old_runs(cluster);
     }
 
     /// Adds a run when the timer is due. After an outage one run makes up for all that were missed.
@@ -170,12 +171,13 @@ impl JobPlanner<'_> {
         }
     }
 
-    fn forget_old_runs(&mut self) {
+    fn forget_old_runs(&mut self, cluster: &Cluster<'_>) {
         let ended = self.job.runs.iter().rev().filter(|run| !run.is_active());
         // The last `pre_deploy` run is the proof that the job need not run again.
         let proof = pre_deploy::last_run(&self.job).map(|run| run.number);
         let old: Vec<u32> = ended
             .skip(self.spec.history as usize)
+            .filter(|run| overlap::of_run(self.input.pass.view, cluster, run).is_none())
             .map(|run| run.number)
             .filter(|number| Some(*number) != proof)
             .collect();

@@ -321,8 +321,8 @@ impl World {
         any
     }
 
-    /// Starts every replica that may start, on live nodes, after [`World::stop_all`]. Returns whether there was
-    /// anything to do.
+    /// Starts every replica that may start, and stops the runs that are over, on live nodes, after [`World::stop_all`].
+    /// Returns whether there was anything to do.
     pub(crate) fn start_all(&self) -> bool {
         let stopped = self.stop_all();
         let view = self.view();
@@ -332,7 +332,13 @@ impl World {
             let current =
                 observed.filter(|observed| observed.generation == desired.generation && observed.node == desired.node);
             let runs = current.is_some_and(|observed| observed.state == ReplicaState::Running);
-            if !runs && desired.waiting_on.is_empty() && desired.role != ReplicaRole::EndedRun {
+            if desired.role == ReplicaRole::EndedRun {
+                if !current
+                    .is_some_and(|observed| matches!(observed.state, ReplicaState::Completed | ReplicaState::Stopped))
+                {
+                    started.push(observation(desired, ReplicaState::Stopped, None));
+                }
+            } else if !runs && desired.waiting_on.is_empty() {
                 started.push(observation(desired, ReplicaState::Running, None));
             }
         }

@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use jaco_types::{ErrorCode, ReplicaObserved, ReplicaState, RestartLimits, RestartMode, ServiceSpec};
+use jaco_types::{ReplicaObserved, ReplicaState, RestartLimits, RestartMode, ServiceSpec};
 
 use super::{Facts, SUSTAINED_MS, restart_pause};
 use crate::engine::Container;
 
-/// The detail of a replica that has failed for good.
-pub(super) const FINAL_DETAIL: &str = "final";
 /// Exit codes from this one on stand for a signal, or for an engine that has lost the process.
 const KILLED: i64 = 128;
 /// A `delay` of 0 must not keep the engine busy.
@@ -25,11 +23,8 @@ pub enum FinalState {
 
 impl FinalState {
     pub(super) fn of(observed: &ReplicaObserved) -> Option<Self> {
-        let has_failed =
-            observed.code == Some(ErrorCode::RestartExhausted) && observed.details.contains_key(FINAL_DETAIL);
-        (observed.state == ReplicaState::Completed)
-            .then_some(FinalState::Completed)
-            .or(has_failed.then_some(FinalState::Failed))
+        let state = if observed.state == ReplicaState::Completed { FinalState::Completed } else { FinalState::Failed };
+        observed.has_ended().then_some(state)
     }
 }
 

@@ -146,7 +146,10 @@ fn status(
         Some(FinalState::Failed) => return given_up(memory),
         None => {}
     }
-    if wanted.desired.role == ReplicaRole::EndedRun && !current.is_some_and(Container::is_up) {
+    // The leader starts the job's next run after this report, so a start that is under way must be over.
+    let may_run = world.facts.busy.contains(&wanted.desired.id)
+        || current.is_some_and(|current| current.is_up() || current.state == ProcessState::Changing);
+    if wanted.desired.role == ReplicaRole::EndedRun && !may_run {
         return Status::plain(ReplicaState::Stopped);
     }
     if let Some(status) = waiting_for(&start_order::awaited(world, wanted, memory)) {
@@ -206,7 +209,7 @@ fn ending_details(memory: &Memory) -> BTreeMap<String, String> {
 
 fn given_up(memory: &Memory) -> Status {
     let mut details = ending_details(memory);
-    details.insert(super::completion::FINAL_DETAIL.to_owned(), "true".to_owned());
+    details.insert(jaco_types::FINAL_DETAIL.to_owned(), "true".to_owned());
     let how = memory.problem.as_ref().map_or("its process failed", |problem| &problem.message);
     Status {
         code: Some(ErrorCode::RestartExhausted),

@@ -20,8 +20,11 @@ impl JobPlanner<'_> {
         };
         let replica = self.input.pass.view.get::<ReplicaDesired>(run.replica.as_str()).filter(is_own);
         if !run.is_active() {
-            // The container is kept for its log only, and must not hold up a drain.
-            let must_go = |replica: &&ReplicaDesired| cluster.get(replica.node).is_none_or(|node| node.has_operation);
+            // A container that is kept for its log only must not hold up a drain.
+            let is_over = overlap::of_run(self.input.pass.view, cluster, &run).is_none();
+            let must_go = |replica: &&ReplicaDesired| {
+                cluster.get(replica.node).is_none_or(|node| node.is_abandoned || (node.has_operation && is_over))
+            };
             self.changes.extend(replica.filter(must_go).map(|replica| Change::Delete { id: replica.id.clone() }));
             return run;
         }
@@ -38,7 +41,13 @@ impl JobPlanner<'_> {
             };
             return JobRun { state, reason, ended_at_ms: Some(self.now_ms), ..run };
         }
-        let Some(service) = self.service.filter(|_| run.state == RunState::Pending) else { return run };
+        if run.state == RunState::Running {
+            let silent = replica.filter(|replica| cluster.is_missed(replica.node));
+            let reason =
+                silent.map(|replica| format!("it may still run on {}", overlap::silent(replica.hostname.as_str())));
+            return JobRun { reason: reason.unwrap_or_default(), ..run };
+        }
+        let Some(service) = self.service else { return run };
         match self.start(&run, service, cluster, data) {
             Ok(()) => JobRun {
                 state: RunState::Running,
@@ -66,12 +75,14 @@ impl JobPlanner<'_> {
         let is_called_off =
             run.trigger == RunTrigger::PreDeploy && !self.input.pre_deploy.awaited.contains(&&self.job.name);
         let is_newest = self.job.runs.last().is_some_and(|last| last.number == run.number);
+        // A failure would abort the release, and stop the migration halfway when its node is back.
+        let is_lost = |replica: &ReplicaDesired| {
+            let is_awaited = run.trigger == RunTrigger::PreDeploy && cluster.is_missed(replica.node);
+            !cluster.availability(replica.node).is_alive() && !is_awaited
+        };
         let reasons = [
             (!is_pending && replica.is_none(), "its container was removed"),
-            (
-                replica.is_some_and(|replica| !cluster.availability(replica.node).is_alive()),
-                "its node is down, and it may have done a part of its work",
-            ),
+            (replica.is_some_and(is_lost), "its node is down, and it may have done a part of its work"),
             (replica.is_some_and(|replica| cluster.is_forced(replica.node)), "its node was drained with --force"),
             (
                 self.deadline_of(run).is_some_and(|deadline| deadline <= self.now_ms),
@@ -137,30 +148,35 @@ impl JobPlanner<'_> {
     /// The service, job or container that must be ready or gone before a run starts.
     fn awaited(&self, run: &JobRun, service: &ServiceSpec, cluster: &Cluster<'_>) -> Option<String> {
         let JobsInput { pass: Pass { view, .. }, spec, services, pre_deploy, .. } = *self.input;
-        let still_runs = |earlier: &&JobRun| {
-            view.get::<ReplicaObserved>(earlier.replica.as_str()).is_some_and(|seen| {
-                matches!(
-                    seen.state,
-                    ReplicaState::Running | ReplicaState::Degraded | ReplicaState::Pending | ReplicaState::Pulling
-                ) && cluster.availability(seen.node).is_alive()
-            })
-        };
-        let predecessor = self
-            .job
-            .runs
-            .iter()
-            .filter(|_| self.spec.concurrency != Concurrency::Allow)
-            .find(still_runs)
-            .or_else(|| view.of_deployment::<Job>(&spec.name).find_map(Job::running_migration));
         let migration = pre_deploy.awaited.first().filter(|name| ***name != self.job.name);
         if let Some(name) = dependencies::unmet(spec, service, services).first().or(migration.copied()) {
             return Some(name.to_string());
         }
-        if let Some(earlier) = predecessor {
-            return Some(format!("the end of {}", earlier.replica));
+        if let Some(unfinished) = self.in_the_way(run, cluster) {
+            return Some(unfinished.awaited(cluster));
+        }
+        // The view lacks a run that this pass has started.
+        let is_migration = |run: &JobRun| run.trigger == RunTrigger::PreDeploy;
+        let mut running = self.job.runs.iter().filter(|other| other.state == RunState::Running);
+        if let Some(other) = running.find(|other| is_migration(run) || is_migration(other)) {
+            return Some(format!("the end of {}", other.replica));
         }
         let is_name_taken = view.version::<ReplicaDesired>(run.replica.as_str()).is_some();
         is_name_taken.then(|| format!("the name {}, which a replica has", run.replica))
+    }
+
+    /// A container beside which a run must not start: a migration of its deployment, or another run of its job.
+    fn in_the_way(&self, run: &JobRun, cluster: &Cluster<'_>) -> Option<overlap::Unfinished<'_>> {
+        let view = self.input.pass.view;
+        let all_runs = view.of_deployment::<Job>(&self.job.deployment).flat_map(|job| &job.runs);
+        let mut migrations = all_runs.filter(|other| other.trigger == RunTrigger::PreDeploy);
+        let migration = migrations.find_map(|other| overlap::of_run(view, cluster, other));
+        let runs_alone = self.spec.concurrency != Concurrency::Allow || run.trigger == RunTrigger::PreDeploy;
+        if migration.is_some() || !runs_alone {
+            return migration;
+        }
+        let earlier = self.job.runs.iter().find_map(|other| overlap::of_run(view, cluster, other));
+        earlier.or_else(|| overlap::left_over(view, cluster, &self.job))
     }
 
     /// The node of the job's data, or else that of a network with a fixed subnet.

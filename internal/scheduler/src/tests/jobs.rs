@@ -179,3 +179,68 @@ fn scaling_does_not_repeat_a_failed_migration_and_a_rollback_to_its_revision_doe
     migrating(&world, "web:2", 1);
     assert_eq!(runs(&world).len(), 3);
 }
+
+fn reason_of_last_run(world: &World) -> String {
+    world.view().get::<Job>("shop/job").unwrap().runs.last().unwrap().reason.clone()
+}
+
+#[test]
+fn a_migration_on_a_silent_node_is_waited_for_and_its_result_counts() {
+    let world = World::current(&["a", "b"]);
+    migrating(&world, "web:1", 1);
+    let host = world.replica("shop-job-1").hostname.to_string();
+    world.set_node(&host, NodeState::Down);
+    migrating(&world, "web:1", 1);
+    world.wait(86_400);
+    assert_eq!(runs(&world), [(1, RunState::Running)]);
+    assert!(reason_of_last_run(&world).contains(&format!("`jaco node remove {host}`")));
+    world.set_node(&host, NodeState::Ready);
+    complete(&world, 1);
+    assert_eq!((runs(&world), reason_of_last_run(&world)), (vec![(1, RunState::Succeeded)], String::new()));
+}
+
+#[test]
+fn no_run_starts_beside_one_whose_end_its_node_has_not_reported() {
+    let ends: [fn(&World, &str); 2] =
+        [|world, host| world.set_node(host, NodeState::Ready), |world, host| world.remove_node(host)];
+    let cases =
+        [Concurrency::Forbid, Concurrency::Replace].map(|concurrency| [(concurrency, true), (concurrency, false)]);
+    for (concurrency, has_reported_start) in cases.into_iter().flatten() {
+        for end in ends {
+            let world = World::current(&["a", "b"]);
+            let schedule = Some(Schedule { cron: "@hourly".into(), time_zone: "UTC".into() });
+            world.apply(spec(
+                "shop",
+                [("job", job(JobSpec { schedule, concurrency, history: 0, ..JobSpec::default() }))],
+            ));
+            world.settle();
+            world.wait(3600);
+            if has_reported_start {
+                world.start_all();
+            }
+            let host = world.replica("shop-job-1").hostname.to_string();
+            world.set_node(&host, NodeState::Down);
+            world.wait(3600);
+            assert_eq!(runs(&world), [(1, RunState::Failed), (2, RunState::Pending)]);
+            assert!(reason_of_last_run(&world).contains(&format!("shop-job-1 on {host}")));
+            end(&world, &host);
+            world.settle();
+            assert_eq!(runs(&world).last(), Some(&(2, RunState::Running)));
+        }
+    }
+}
+
+#[test]
+fn a_migration_waits_for_that_of_a_deleted_deployment() {
+    let world = World::current(&["a", "b"]);
+    migrating(&world, "web:1", 1);
+    let host = world.replica("shop-job-1").hostname.to_string();
+    world.set_node(&host, NodeState::Down);
+    world.commit(intent::delete(&world.view(), &deployment("shop"), "local").unwrap().transaction).unwrap();
+    world.settle();
+    migrating(&world, "web:1", 1);
+    assert_eq!(runs(&world), [(2, RunState::Pending)]);
+    world.set_node(&host, NodeState::Ready);
+    world.settle();
+    assert_eq!(runs(&world), [(2, RunState::Running)]);
+}

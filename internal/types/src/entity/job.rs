@@ -41,7 +41,7 @@ pub struct JobRun {
     pub revision: u64,
     /// State.
     pub state: RunState,
-    /// Why it is pending or has failed; otherwise empty.
+    /// Why it is pending or has failed, or why nothing is known of it while it runs; otherwise empty.
     pub reason: String,
     /// When it was due, milliseconds since the Unix epoch.
     pub created_at_ms: u64,

@@ -240,6 +240,12 @@ pub struct ReplicaObserved {
 }
 
 impl ReplicaObserved {
+    /// Whether its process has ended, and its node does not start it again: it has completed, or has no attempt left.
+    pub fn has_ended(&self) -> bool {
+        self.state == ReplicaState::Completed
+            || (self.code == Some(ErrorCode::RestartExhausted) && self.details.contains_key(crate::FINAL_DETAIL))
+    }
+
     /// The engine id and the addresses of the container that may get the replica's traffic.
     ///
     /// That is the running container of the current generation. Until a replacement has passed its trial, the old container stays in use. Otherwise the
