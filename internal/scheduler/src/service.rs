@@ -121,7 +121,7 @@ pub(crate) fn plan_service<'a>(
     let mut planner = ServicePlanner {
         input,
         hash: input.spec.hash(),
-        order: input.spec.move_order(),
+        order: if input.ties.is_awaited { ReplaceOrder::StopFirst } else { input.spec.move_order() },
         policy: input.release.policy(input.spec),
         need: Need::of(input.spec),
         bonds: Bonds::new(&input.companions),
@@ -219,6 +219,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         next_observed.max(self.input.deployment.active_revision)
     }
 
+    /// The order in which a container is replaced on its node.
+    fn replace_order(&self) -> ReplaceOrder {
+        if self.input.ties.is_awaited {
+            ReplaceOrder::StopFirst
+        } else {
+            self.input.spec.replace_order(self.policy.order)
+        }
+    }
+
     fn audit(&mut self, event: &'static str, facts: impl IntoIterator<Item = (&'static str, String)>) {
         let subject =
             [("deployment", self.input.deployment.name.to_string()), ("service", self.input.name.to_string())];
@@ -244,7 +253,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             spec_hash,
             generation: self.first_generation(&place.id),
             attempt: self.input.deployment.attempt,
-            order: self.input.spec.replace_order(self.policy.order),
+            order: self.replace_order(),
             waiting_on,
             trial,
             outgoing_revision: None,
@@ -309,7 +318,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             spec_hash: self.hash.clone(),
             generation: replica.record.generation + 1,
             attempt: self.input.deployment.attempt,
-            order: self.input.spec.replace_order(self.policy.order),
+            order: self.replace_order(),
             waiting_on: self.input.unmet.clone(),
             trial: self.trial(),
             outgoing_revision: replica.serving_revision().filter(|_| cluster.has_rollouts),
@@ -331,7 +340,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             hostname,
             revision: self.input.deployment.active_revision,
             attempt: self.input.deployment.attempt,
-            order: self.input.spec.replace_order(self.policy.order),
+            order: self.replace_order(),
             waiting_on: self.waiting_on(replica),
             trial: replica
                 .record

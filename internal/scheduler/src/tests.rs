@@ -11,6 +11,7 @@ mod intents;
 mod jobs;
 mod moves;
 mod nodes;
+mod one_shots;
 mod placement;
 mod projects;
 mod property;
@@ -332,13 +333,14 @@ impl World {
             let current =
                 observed.filter(|observed| observed.generation == desired.generation && observed.node == desired.node);
             let runs = current.is_some_and(|observed| observed.state == ReplicaState::Running);
+            let is_completed = current.is_some_and(|observed| observed.state == ReplicaState::Completed);
             if desired.role == ReplicaRole::EndedRun {
                 if !current
                     .is_some_and(|observed| matches!(observed.state, ReplicaState::Completed | ReplicaState::Stopped))
                 {
                     started.push(observation(desired, ReplicaState::Stopped, None));
                 }
-            } else if !runs && desired.waiting_on.is_empty() {
+            } else if !runs && !is_completed && desired.waiting_on.is_empty() {
                 started.push(observation(desired, ReplicaState::Running, None));
             }
         }

@@ -19,6 +19,8 @@ use crate::refusal::BoundBy;
 pub(crate) struct Ties<'a> {
     /// It is the companion of another service.
     pub(crate) is_companion: bool,
+    /// Another service waits for its end. Like a migration, it must not run twice at a time.
+    pub(crate) is_awaited: bool,
     /// The node for its new replicas, when it only works on one node with other services.
     pub(crate) shared_node: Option<NodeId>,
     /// The nodes that take none of its new replicas.
@@ -50,7 +52,8 @@ impl<'a> Ties<'a> {
         let all_companions: BTreeSet<ServiceName> = spec.services.values().flat_map(companions).collect();
         let of_service = |(name, excluded)| {
             let data = data.remove(name).unwrap_or_default();
-            (name, Ties { is_companion: all_companions.contains(name), shared_node: shared.of(name), excluded, data })
+            let (is_companion, is_awaited) = (all_companions.contains(name), spec.awaits_end_of(name));
+            (name, Ties { is_companion, is_awaited, shared_node: shared.of(name), excluded, data })
         };
         excluded.into_iter().map(of_service).collect()
     }
@@ -62,6 +65,7 @@ impl<'a> Ties<'a> {
             && service.reschedule != Reschedule::Never
             && companions(service).is_empty()
             && !self.is_companion
+            && !self.is_awaited
             && self.data.is_empty()
             && self.shared_node.is_none()
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use jaco_types::{DependencyCondition, ErrorCode, HealthTest, ReplicaState, ServiceSpec, TrialState};
+use jaco_types::{ErrorCode, HealthTest, ReplicaState, ServiceSpec, TrialState};
 
 use super::completion::milliseconds;
 use super::{FinalState, Memory, SUSTAINED_MS, Wanted, World, is_serving};
@@ -46,7 +46,8 @@ pub(super) fn judge(
     let Some(current) = current.filter(|current| current.is_up()) else {
         return Some(Verdict { state, changes_in_ms: None });
     };
-    if must_complete(wanted) {
+    // However long it has run, it may still fail.
+    if wanted.deployment.awaits_end_of(&wanted.desired.service) {
         return Some(Verdict { state, changes_in_ms: None });
     }
     if is_serving(current, now) {
@@ -65,14 +66,6 @@ pub(super) fn judge(
             changes_in_ms => Verdict { state, changes_in_ms },
         },
     )
-}
-
-/// Whether another service waits for this one to end with success. However long it has run, it may still fail.
-fn must_complete(wanted: &Wanted<'_>) -> bool {
-    let services = wanted.deployment.services.values();
-    services
-        .filter_map(|service| service.depends_on.get(&wanted.desired.service))
-        .any(|dependency| dependency.required && dependency.condition == DependencyCondition::Completed)
 }
 
 /// `None` for a health check of the image, whose times the spec does not have. The engine's own verdict ends that trial.

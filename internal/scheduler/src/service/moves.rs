@@ -27,7 +27,7 @@ enum MoveKind {
 
 impl<'a> ServicePlanner<'a, '_, '_> {
     /// Whether a replica stays on its node. An exclusive replica also stays on a lost node until its lease there has
-    /// ended.
+    /// ended, and a migration until its end is known.
     pub(super) fn may_stay(
         &mut self,
         cluster: &Cluster<'_>,
@@ -61,7 +61,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let may_go_to_data = spec.reschedule != Reschedule::Never && self.bonds.is_empty();
         let data_allows_it = !(may_go_to_data && data.is_some_and(|data| data.is_elsewhere(record.node)));
         let rules_allow_it = self.rules_allow(record) || must_stay;
+        let may_still_work = self.input.ties.is_awaited
+            && cluster.is_missed(record.node)
+            && !observed(self.input.view, record).is_some_and(ReplicaObserved::has_ended);
         (node_allows_it && placement_allows_it && data_allows_it && rules_allow_it)
+            || may_still_work
             || (!availability.is_alive() && self.may_still_run(record))
     }
 
@@ -152,8 +156,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let elsewhere = view.get::<ReplicaObserved>(id.as_str()).filter(|observed| observed.node != node);
         let still_there = self.order == ReplaceOrder::StopFirst
             && elsewhere.is_some_and(|observed| cluster.availability(observed.node).is_alive());
+        let may_still_work = self.input.ties.is_awaited
+            && elsewhere.is_some_and(|observed| {
+                cluster.is_missed(observed.node) && !observed.has_ended() && observed.state != ReplicaState::Stopped
+            });
         let slot = view.get::<ExclusiveSlot>(id.as_str()).filter(|_| self.input.spec.exclusive);
         still_there
+            || may_still_work
             || self.may_write_beside_another(node)
             || self.must_wait_for_slot(exclusive::may_start(slot, node, self.input.facts))
     }

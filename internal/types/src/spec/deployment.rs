@@ -68,6 +68,12 @@ impl DeploymentSpec {
         std::iter::successors(Some(service), target).take(self.services.len()).last().unwrap_or(service)
     }
 
+    /// Whether another service starts only after this one has ended with success, as with a migration.
+    pub fn awaits_end_of(&self, name: &ServiceName) -> bool {
+        let mut dependencies = self.services.values().filter_map(|service| service.depends_on.get(name));
+        dependencies.any(|dependency| dependency.required && dependency.condition == DependencyCondition::Completed)
+    }
+
     /// The fixed subnets of the networks that a service joins.
     pub fn fixed_subnets_of<'a>(&'a self, service: &'a ServiceSpec) -> impl Iterator<Item = ipnet::Ipv4Net> {
         service.container.networks.keys().filter_map(|key| Some(self.networks.get(key)?.fixed?.subnet))
