@@ -74,7 +74,8 @@ pub(crate) fn unmet(
                 .filter(|replica| replica.state.is_some_and(|state| dependency.condition.is_met_by(state)))
                 .count();
             let all = plan.wanted.map_or(plan.replicas.len(), |wanted| wanted as usize);
-            reached > 0 && (dependency.condition != DependencyCondition::Completed || reached >= all)
+            plan.is_skipped
+                || (reached > 0 && (dependency.condition != DependencyCondition::Completed || reached >= all))
         });
         if !has_none && !met {
             names.push(name.clone());

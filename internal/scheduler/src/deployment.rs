@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use jaco_state::Transaction;
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, DeploymentStatus, ErrorCode, FailureAction, ReplicaDesired,
-    ReplicaRole, RevisionCounter, Rollout, RolloutState, ServiceName, Stored,
+    ClusterMeta, Deployment, DeploymentRevision, DeploymentSpec, DeploymentStatus, ErrorCode, FailureAction,
+    ReplicaDesired, ReplicaRole, RevisionCounter, Rollout, RolloutState, ServiceName, Stored,
 };
 
 use crate::cluster::Cluster;
@@ -19,7 +19,7 @@ use crate::resources::Need;
 use crate::service::{ServiceInput, observed, plan_service};
 use crate::service_plan::{Change, Obstacle, PlannedReplica, ServicePlan};
 use crate::ties::{Ties, by_service};
-use crate::{data, dependencies, draft, failure, intent, status};
+use crate::{data, dependencies, draft, failure, intent, one_shots, status};
 
 /// The newest revisions of a deployment, which are kept whether or not anything refers to them.
 const REVISIONS_KEPT: usize = 10;
@@ -286,6 +286,9 @@ impl<'a> DeploymentPlanner<'a> {
             outcomes.ran.push(active);
             outcomes.aborted.remove(&active);
         }
+        if self.pass.view.cluster().is_some_and(ClusterMeta::records_one_shots) {
+            one_shots::record_completed(&mut outcomes, active, services);
+        }
         Deployment { status, status_details, outcomes, ..self.deployment.clone() }
     }
 
@@ -328,6 +331,7 @@ impl<'a> DeploymentPlanner<'a> {
             only.delete::<DeploymentRevision>(DeploymentRevision::key_of(name, expired));
             record.outcomes.ran.retain(|revision| *revision != expired);
             record.outcomes.aborted.remove(&expired);
+            record.outcomes.completed.remove(&expired);
         }
         if record != *self.deployment {
             only.put(record);

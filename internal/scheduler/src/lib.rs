@@ -52,6 +52,7 @@ pub mod intent;
 mod jobs;
 mod liveness;
 mod node_operations;
+mod one_shots;
 mod pass;
 mod placement;
 mod plan;

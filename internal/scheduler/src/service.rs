@@ -4,6 +4,7 @@ mod companion;
 mod moves;
 mod places;
 mod rolling;
+mod skipped;
 mod spares;
 
 use std::borrow::Cow;
@@ -130,6 +131,10 @@ pub(crate) fn plan_service<'a>(
         moving: BTreeSet::new(),
         staying: BTreeMap::new(),
     };
+    if input.deployment.outcomes.skipped.get(input.name) == Some(&planner.hash) {
+        planner.plan_skipped(cluster, existing);
+        return planner.plan;
+    }
     planner.plan.rollout = planner.current_rollout(cluster, existing);
     let [existing, old_copies, spares] = [ReplicaRole::Current, ReplicaRole::OldCopy, ReplicaRole::Spare]
         .map(|role| Vec::from_iter(existing.iter().copied().filter(|record| record.role == role)));

@@ -35,6 +35,8 @@ pub(crate) struct ServicePlan<'a> {
     pub(crate) wake_at_ms: Option<u64>,
     /// It is global and the release leaves it no node, so its replicas stay and the release does not complete.
     pub(crate) has_no_eligible_node: bool,
+    /// It is a one-shot service that a way back has left out, and counts as completed.
+    pub(crate) is_skipped: bool,
     /// Its rollout after the pass, if one was open.
     pub(crate) rollout: Option<Rollout>,
 }
@@ -42,6 +44,12 @@ pub(crate) struct ServicePlan<'a> {
 impl ServicePlan<'_> {
     pub(crate) fn wake_at(&mut self, time_ms: u64) {
         self.wake_at_ms = Some(self.wake_at_ms.map_or(time_ms, |earlier| earlier.min(time_ms)));
+    }
+
+    pub(crate) fn has_completed(&self) -> bool {
+        let is_completed =
+            |replica: &PlannedReplica<'_>| replica.is_current && replica.state == Some(ReplicaState::Completed);
+        self.is_skipped || (!self.replicas.is_empty() && self.replicas.iter().all(is_completed))
     }
 
     pub(crate) fn has_open_rollout(&self) -> bool {

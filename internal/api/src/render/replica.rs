@@ -183,11 +183,14 @@ fn state_change(change: &StateChange) -> v1::StateChange {
 }
 
 fn depends_on(view: &View, desired: &ReplicaDesired, spec: &ServiceSpec) -> Vec<v1::DependsOn> {
+    let skipped = view.get::<Deployment>(desired.deployment.as_str()).map(|deployment| &deployment.outcomes.skipped);
     spec.depends_on
         .iter()
         .map(|(service, dependency)| {
             let best = best_state(view, &desired.deployment, service);
-            let satisfied = !dependency.required || best.is_some_and(|state| dependency.condition.is_met_by(state));
+            let is_skipped = skipped.is_some_and(|skipped| skipped.contains_key(service));
+            let satisfied =
+                !dependency.required || is_skipped || best.is_some_and(|state| dependency.condition.is_met_by(state));
             v1::DependsOn {
                 service: service.to_string(),
                 condition: dependency.condition.as_str().to_owned(),

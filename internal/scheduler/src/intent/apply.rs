@@ -81,7 +81,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
         limited_binds: !request.by.rights.may_reach_host(),
         sealed: None,
     });
-    transaction.put(keep_counts(view, pending_deployment(before, spec, revision, request.kind), spec));
+    transaction.put(keep_counts(view, pending_deployment(view, before, spec, revision, request.kind), spec));
     transaction.audit(request.kind.as_str(), [("deployment", name.to_string()), ("revision", revision.to_string())]);
     host_access::audit(&mut transaction, name, &request.by, admitted);
     Ok(Applied { transaction, revision, previous_revision })

@@ -1,25 +1,30 @@
 //! Makes the record of a deployment that gets another active revision.
 
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentSpec, DeploymentStatus, RevisionKind, RevisionOutcomes};
+use jaco_types::{ClusterMeta, Deployment, DeploymentSpec, DeploymentStatus, RevisionKind, RevisionOutcomes};
 
-use crate::status;
+use crate::{one_shots, status};
 
 /// A deployment that has just been given a revision: pending until the scheduler has planned it.
 pub(super) fn pending_deployment(
+    view: &View,
     before: Option<&Deployment>,
     spec: &DeploymentSpec,
     revision: u64,
     kind: RevisionKind,
 ) -> Deployment {
     let (_, status_details) = status::pending(status::WAITING);
-    let outcomes = before.map(|before| before.outcomes.clone()).unwrap_or_default();
+    let mut outcomes = before.map(|before| before.outcomes.clone()).unwrap_or_default();
     let is_returning = match kind {
         RevisionKind::Apply => false,
         // A revision that never ran is no way back: its migration may be the very thing that is missing.
         RevisionKind::Rollback => outcomes.baseline == Some(revision) || outcomes.ran.contains(&revision),
         RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
     };
+    if kind == RevisionKind::Rollback && is_returning && view.cluster().is_some_and(ClusterMeta::records_one_shots) {
+        outcomes.skipped = one_shots::to_skip(&outcomes, revision, spec);
+    }
+    one_shots::forget_changed(&mut outcomes.skipped, spec);
     let mut autoscaled = before.map(|before| before.autoscaled.clone()).unwrap_or_default();
     // A sleeping service wakes up, so that a broken release is noticed now and not by the next visitor.
     // A service that loses `autoscale` keeps its number, for an abort.

@@ -73,7 +73,7 @@ pub fn rollback(
         limited_binds,
         ..revision.clone()
     });
-    let returned = pending_deployment(Some(deployment), &revision.spec, target, RevisionKind::Rollback);
+    let returned = pending_deployment(view, Some(deployment), &revision.spec, target, RevisionKind::Rollback);
     transaction.put(keep_counts(view, returned, &revision.spec));
     transaction.audit("rollback", [("deployment", name.to_string()), ("revision", target.to_string())]);
     host_access::audit(&mut transaction, name, by, admitted);

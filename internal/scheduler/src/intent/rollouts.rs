@@ -121,7 +121,7 @@ pub(crate) fn abort(
         subject(aborted).into_iter().chain([("service", cause.service.to_string()), ("reason", cause.reason.clone())]),
     );
     transaction.audit("rollback", subject(revision));
-    let mut returned = pending_deployment(Some(deployment), spec, revision, jaco_types::RevisionKind::Rollback);
+    let mut returned = pending_deployment(view, Some(deployment), spec, revision, jaco_types::RevisionKind::Rollback);
     returned.outcomes.aborted.insert(aborted);
     returned.outcomes.ran.retain(|revision| *revision != aborted);
     returned.outcomes.last_abort =

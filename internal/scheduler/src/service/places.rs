@@ -57,7 +57,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         places
     }
 
-    fn existing_replica(
+    pub(super) fn existing_replica(
         &mut self,
         cluster: &Cluster<'_>,
         number: u32,

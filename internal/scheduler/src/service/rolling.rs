@@ -20,7 +20,7 @@ enum Turn {
 }
 
 impl<'a> ServicePlanner<'a, '_, '_> {
-    fn stored_rollout(&self) -> Option<&'a Rollout> {
+    pub(super) fn stored_rollout(&self) -> Option<&'a Rollout> {
         self.input.view.get(&service_key(&self.input.deployment.name, self.input.name))
     }
 

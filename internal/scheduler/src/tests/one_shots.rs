@@ -64,3 +64,107 @@ fn a_migration_waits_for_that_of_a_deleted_deployment() {
     world.settle();
     assert_eq!(world.ids("shop"), ["shop-migrate-0", "shop-web-0"]);
 }
+
+fn assert_runs_without_migration(world: &World, image: &str) {
+    world.settle();
+    let web = world.replica("shop-web-0");
+    let runs = world.view().spec(&web.deployment, web.revision).unwrap().services[&web.service].container.image.clone();
+    assert_eq!((runs.as_str(), web.waiting_on), (image, Vec::new()));
+    assert_eq!(world.ids("shop"), ["shop-web-0"]);
+    assert_eq!(world.deployment("shop").status, DeploymentStatus::Active);
+}
+
+#[test]
+fn the_way_back_neither_runs_the_old_migration_nor_waits_for_it() {
+    let ways_back: [fn(&World); 3] = [
+        |world| world.fail("shop-migrate-0"),
+        |world| {
+            complete(world, "shop-migrate-0");
+            world.fail("shop-web-0");
+        },
+        |world| {
+            complete(world, "shop-migrate-0");
+            world.settle();
+            super::rollouts::roll_back(world);
+        },
+    ];
+    for way_back in ways_back {
+        let world = released();
+        release(&world, 2);
+        way_back(&world);
+        assert_runs_without_migration(&world, "web:1");
+        world.change(&intent::ServiceChange::Restart([service_name("web")].into()));
+        assert_runs_without_migration(&world, "web:1");
+        release(&world, 1);
+        assert_runs_without_migration(&world, "web:1");
+        release(&world, 3);
+        assert_eq!(world.ids("shop"), ["shop-migrate-0", "shop-web-0"], "a new release has its migration");
+    }
+}
+
+#[test]
+fn an_abort_lets_a_running_migration_end() {
+    let world = released();
+    release(&world, 2);
+    let abort = intent::RolloutCommand::Abort;
+    let aborted = intent::command_rollouts(&world.view(), &deployment("shop"), None, abort, &Requester::local());
+    world.commit(aborted.unwrap()).unwrap();
+    world.settle();
+    world.wait(60);
+    assert_eq!(world.replica("shop-migrate-0").revision, 2);
+    complete(&world, "shop-migrate-0");
+    assert_runs_without_migration(&world, "web:1");
+}
+
+#[test]
+fn a_restart_runs_the_migration_that_the_way_back_has_left_out() {
+    let world = released();
+    release(&world, 2);
+    world.fail("shop-migrate-0");
+    world.settle();
+    world.change(&intent::ServiceChange::Restart([service_name("migrate")].into()));
+    world.settle();
+    assert_eq!(world.ids("shop"), ["shop-migrate-0", "shop-web-0"]);
+}
+
+#[test]
+fn the_way_back_tells_a_service_that_had_ended_from_one_that_ran() {
+    let world = World::current(&["a"]);
+    for image in ["old:1", "new:1"] {
+        let mut reader = with_image(service(1), image);
+        reader.container.volumes_from.push(VolumesFrom { service: service_name("lender"), read_only: true });
+        let ending = ["lender", "seed", "server"].map(|name| (name, one_shot(image)));
+        let mut release = spec("shop", ending);
+        release.services.insert(service_name("reader"), reader);
+        world.apply(release);
+        world.settle();
+        ["shop-lender-0", "shop-seed-0"].into_iter().for_each(|id| complete(&world, id));
+        world.settle();
+    }
+    super::rollouts::roll_back(&world);
+    world.settle();
+    let replicas: Vec<_> =
+        world.replicas("shop").iter().map(|replica| format!("{} {}", replica.service, replica.revision)).collect();
+    assert_eq!(replicas, ["lender 1", "reader 1", "server 1"]);
+}
+
+#[test]
+fn a_cluster_with_older_nodes_stores_nothing_that_they_would_lose() {
+    let world = World::current(&["a"]);
+    world.put(ClusterMeta { feature_level: ClusterMeta::ROLLOUTS_LEVEL, ..cluster_meta() });
+    release(&world, 1);
+    complete(&world, "shop-migrate-0");
+    world.settle();
+    release(&world, 2);
+    world.fail("shop-migrate-0");
+    let outcomes = world.deployment("shop").outcomes;
+    assert!(outcomes.completed.is_empty() && outcomes.skipped.is_empty(), "{outcomes:?}");
+
+    // The last node is upgraded. The dependency alone tells that the migration of revision 1 had ended.
+    complete(&world, "shop-migrate-0");
+    world.settle();
+    release(&world, 3);
+    world.put(ClusterMeta { feature_level: ClusterMeta::ONE_SHOTS_LEVEL, ..cluster_meta() });
+    world.fail("shop-migrate-0");
+    assert_runs_without_migration(&world, "web:1");
+}

@@ -44,6 +44,8 @@ impl ClusterMeta {
     pub const ROLLOUTS_LEVEL: u32 = 6;
     /// First feature level at which nodes take turns for their upgrades.
     pub const UPGRADES_LEVEL: u32 = 6;
+    /// First feature level at which a deployment records its one-shot services. A leader of a lower level would lose that.
+    pub const ONE_SHOTS_LEVEL: u32 = 7;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -56,6 +58,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::ROLLOUTS_LEVEL`].
     pub fn has_rollouts(&self) -> bool {
         self.feature_level >= Self::ROLLOUTS_LEVEL
+    }
+
+    /// Whether every node supports [`Self::ONE_SHOTS_LEVEL`].
+    pub fn records_one_shots(&self) -> bool {
+        self.feature_level >= Self::ONE_SHOTS_LEVEL
     }
 
     /// Whether every node serves HTTPS.

@@ -75,6 +75,13 @@ pub struct RevisionOutcomes {
     /// The rollout whose abort made the present revision active. Its own record now describes the way back.
     #[serde(skip_serializing_if = "is_default")]
     pub last_abort: Option<Box<Rollout>>,
+    /// The one-shot services of each revision: those that had completed when it was last active. Since feature level 7.
+    #[serde(skip_serializing_if = "is_default")]
+    pub completed: BTreeMap<u64, BTreeSet<ServiceName>>,
+    /// The one-shot services that a way back has left out, with their hashes. Each counts as completed until its hash changes, or it is
+    /// stopped. Since feature level 7.
+    #[serde(skip_serializing_if = "is_default")]
+    pub skipped: BTreeMap<ServiceName, SpecHash>,
 }
 
 /// The test of a replica's new container. Its node judges it, and keeps a start-first predecessor until it has passed.

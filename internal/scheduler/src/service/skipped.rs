@@ -1,0 +1,30 @@
+//! Plans a one-shot service that the way back has left out: no container is made for it.
+
+use jaco_types::{Rollout, RolloutState};
+
+use super::*;
+
+impl<'a> ServicePlanner<'a, '_, '_> {
+    /// Keeps the replicas that have completed with these settings, lets a running migration end, and removes the others.
+    pub(super) fn plan_skipped(&mut self, cluster: &mut Cluster<'_>, records: &[&'a ReplicaDesired]) {
+        self.plan.is_skipped = true;
+        for record in records {
+            let replica = self.existing_replica(cluster, record.index.number().unwrap_or(0), record);
+            if !replica.outdated() && is_completed(replica.observed) {
+                self.refresh(cluster, &replica);
+            } else if replica.serves && self.input.ties.is_awaited {
+                self.plan.has_leftovers = true;
+            } else {
+                self.delete(cluster, record);
+            }
+        }
+        let ServiceInput { deployment, name, spec, facts, .. } = self.input;
+        if self.stored_rollout().is_some_and(Rollout::is_open) {
+            self.plan.rollout = Some(Rollout {
+                state: RolloutState::Completed,
+                reason: "the way back does not run it again".to_owned(),
+                ..crate::release::new_rollout(deployment, name, spec, facts.wall_ms)
+            });
+        }
+    }
+}
