@@ -22,6 +22,18 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let is_needed = replica.is_some_and(|replica| self.needs_spare(cluster, replica, spare));
             if !(only_answers && is_needed && cluster.availability(spare.node) == Availability::Active) {
                 self.delete(cluster, spare);
+            } else if let Some(replica) = replica.filter(|replica| replica.same_spec && spare.spec_hash == self.hash) {
+                // Clients wait until every container has reported the attempt of their change.
+                let ReplicaDesired { revision, attempt, .. } = *replica.record;
+                let record = ReplicaDesired { revision, attempt, ..spare.clone() };
+                if record != *spare {
+                    self.plan.changes.push(Change::Put(Box::new(Put {
+                        record,
+                        placed: None,
+                        old_copy: None,
+                        slot: None,
+                    })));
+                }
             }
         }
         let Some(silent) = cluster.only_unreachable.filter(|_| only_answers) else { return };
@@ -67,7 +79,8 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return true;
         }
         // The spare of an unsteady node stays, or it would start and stop with each silence.
-        let until_ms = node.unsteady_until_ms.filter(|_| spare.spec_hash == replica.record.spec_hash);
+        let can_stand_in = spare.spec_hash == replica.record.spec_hash && spare.node != replica.record.node;
+        let until_ms = node.unsteady_until_ms.filter(|_| can_stand_in);
         let Some(until_ms) = until_ms else { return false };
         self.plan.wake_at(until_ms);
         true

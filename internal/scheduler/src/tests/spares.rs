@@ -94,3 +94,39 @@ fn a_drained_node_that_is_switched_off_does_not_prevent_spares() {
     world.set_node("c", NodeState::Down);
     assert_eq!(spares_after(&world, "b", NodeState::Unreachable), 1);
 }
+
+/// The node `c` is unsteady, so the spare of its replica stays.
+fn with_lasting_spare() -> World {
+    let world = running(with_port(service(3)));
+    for _ in 0..4 {
+        for seconds in [4, 0] {
+            let silent_for = [(node_id("b"), Duration::ZERO), (node_id("c"), Duration::from_secs(seconds))].into();
+            for transaction in judge(&world.view(), TERM, node_id("a"), &Sessions { silent_for, ..Sessions::default() })
+            {
+                world.commit(transaction).unwrap();
+            }
+            world.settle();
+        }
+        world.report_ready("c");
+        world.wait(10);
+    }
+    world
+}
+
+#[test]
+fn a_spare_follows_the_revision_and_the_attempt_of_its_replica() {
+    let world = with_lasting_spare();
+    world.apply(spec("shop", [("web", with_port(service(3)))]));
+    world.settle();
+    let replicas = Vec::from_iter(world.replicas("shop").iter().map(|replica| (replica.revision, replica.attempt)));
+    assert_eq!(replicas, [(2, 2); 4]);
+}
+
+#[test]
+fn a_spare_does_not_stay_on_the_node_of_its_replica() {
+    let world = with_lasting_spare();
+    let spare = world.replica("shop-web-2.spare");
+    world.put(ReplicaDesired { node: node_id("c"), hostname: host("c"), ..spare });
+    world.settle();
+    assert_eq!(world.replicas("shop").len(), 3);
+}
