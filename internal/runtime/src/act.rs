@@ -3,6 +3,7 @@
 //! Every step ends in bounded time. Whether it succeeds, fails or is cut short, the next plan can continue from what it leaves behind.
 
 mod create;
+mod examine;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,7 +129,7 @@ pub(crate) struct Outcome {
 /// Why a step failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum StepError {
-    /// The engine is away: no failure of the replica, and tried again when the engine is back.
+    /// The engine is away, or behind the facts: no failure of the replica, and tried again when the engine is back.
     EngineAway(String),
     /// The image was removed between its pull and the creation.
     ImageGone,
@@ -186,7 +187,12 @@ impl StepRunner {
             Step::Halt { grace, .. } | Step::Retire { grace, .. } | Step::Fence { grace, .. } => {
                 STEP_LIMIT.saturating_add(*grace)
             }
-            Step::Pull | Step::Create | Step::Rename { .. } | Step::Start { .. } | Step::Withdraw { .. } => STEP_LIMIT,
+            Step::Pull
+            | Step::Create
+            | Step::Rename { .. }
+            | Step::Start { .. }
+            | Step::Examine { .. }
+            | Step::Withdraw { .. } => STEP_LIMIT,
         };
         let provided = Box::pin(self.provide_files(&job)).await;
         // The limit does not include the wait for a turn, which is long when many replicas start on a slow engine.
@@ -194,6 +200,7 @@ impl StepRunner {
             Step::Create | Step::Start { .. } => self.starts.acquire().await.ok(),
             Step::Pull
             | Step::Rename { .. }
+            | Step::Examine { .. }
             | Step::Withdraw { .. }
             | Step::Halt { .. }
             | Step::Retire { .. }
@@ -214,7 +221,9 @@ impl StepRunner {
         for container in touched {
             match self.inspect(&container).await {
                 Ok(inspection) => inspections.push(inspection),
-                Err(error) if error.is_unreachable() => result = Err(StepError::EngineAway(error.to_string())),
+                Err(error) if error.is_unreachable() || matches!(job.step, Step::Examine { .. }) => {
+                    result = Err(StepError::EngineAway(error.to_string()));
+                }
                 // The next event or the next full listing inspects it again.
                 Err(error) => tracing::debug!(%container, %error, "the container cannot be inspected"),
             }
@@ -232,6 +241,7 @@ impl StepRunner {
             Step::Start { .. } => Moment::Start,
             Step::Pull
             | Step::Rename { .. }
+            | Step::Examine { .. }
             | Step::Withdraw { .. }
             | Step::Halt { .. }
             | Step::Fence { .. }
@@ -285,6 +295,7 @@ impl StepRunner {
                 count(&self.stats.container_starts);
                 Ok(())
             }
+            Step::Examine { run } => self.examine(&run.container, touched).await,
             Step::Halt { container, grace } => {
                 touched.push(container.clone());
                 self.prepare_stop(job, container).await;

@@ -307,6 +307,8 @@ pub trait Engine: EngineData + Send + Sync + 'static {
     fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
     /// The container with this id or name.
     fn inspect<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<Option<Container>, EngineError>>;
+    /// Whether the main process of a container lives. This may be false before [`Engine::inspect`] shows the container's end.
+    fn has_process<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<bool, EngineError>>;
     /// Ids of all containers with this label value, running or not.
     fn list<'a>(&'a self, label: &'a str, value: &'a str) -> BoxFuture<'a, Result<Vec<String>, EngineError>>;
     /// Makes a network.

@@ -9,7 +9,7 @@
 //! Invariants:
 //! - a replica never has two containers without the `.old` suffix;
 //! - a container that serves stays as it is until the image of its replacement is on this node;
-//! - a start-first container is stopped only after its replacement has passed its trial;
+//! - a start-first container is stopped only after its replacement has passed its trial, and a trial passes only on a [`Step::Examine`];
 //! - a container that may get requests is stopped only after an observation without it is committed, or after [`WITHDRAW_WAIT_MS`];
 //! - until the store has caught up, only containers that have run before are started, and none is removed or renamed;
 //! - containers without our cluster's id never enter a plan;
@@ -79,6 +79,12 @@ pub enum Step {
         container: String,
         /// Whether it has run before.
         again: bool,
+    },
+    /// Make sure that a container whose trial has lasted its time still lives. What is known of it may be old: a busy engine sends its
+    /// events late.
+    Examine {
+        /// The run that is on trial.
+        run: Run,
     },
     /// Take a container out of routing, so that it can be stopped.
     Withdraw {
@@ -199,6 +205,9 @@ fn maintain(
             if let Some(left_ms) = verdict.and_then(|verdict| verdict.changes_in_ms) {
                 return Next::At(world.facts.now.mono_ms.saturating_add(left_ms));
             }
+            if verdict.is_some_and(|verdict| verdict.needs_examination) {
+                return examine(world, memory, current);
+            }
             if !is_serving(current, world.facts.now) {
                 return wait_until_up(world, current);
             }
@@ -244,6 +253,14 @@ fn maintain(
             Next::Step(Step::Start { container: current.id.clone(), again })
         }
     }
+}
+
+/// The last step of a trial.
+fn examine(world: &World<'_>, memory: &Memory, current: &Container) -> Next {
+    if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
+        return Next::At(at);
+    }
+    Next::Step(Step::Examine { run: Run::of(current) })
 }
 
 /// Whether the new container has taken over anonymous volumes of the old one: then they must not run together, because two databases on

@@ -4,6 +4,7 @@ mod convert;
 mod data;
 mod exec;
 mod exec_process;
+mod processes;
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
@@ -11,7 +12,8 @@ use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use bollard::models::{
-    ContainerCreateBody, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest, VolumeCreateRequest,
+    ContainerCreateBody, ContainerInspectResponse, EndpointSettings, NetworkConnectRequest, NetworkDisconnectRequest,
+    VolumeCreateRequest,
 };
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
@@ -31,6 +33,7 @@ use super::{
 use crate::anonymous_volumes;
 use crate::engine::Counters;
 use convert::Layers;
+use processes::Processes;
 
 /// Time limit of calls that only read or record something.
 const SHORT: Duration = Duration::from_secs(20);
@@ -61,12 +64,13 @@ pub struct DockerEngine {
     socket: String,
     /// Replaced by every [`Engine::version`]: after an upgrade of the engine the API version must be negotiated again.
     client: RwLock<Option<Docker>>,
+    processes: Processes,
 }
 
 impl DockerEngine {
     /// A driver for the engine at this socket path; connects on first use.
     pub fn new(socket: impl Into<String>) -> Self {
-        DockerEngine { socket: socket.into(), client: RwLock::new(None) }
+        DockerEngine { socket: socket.into(), client: RwLock::new(None), processes: Processes::default() }
     }
 
     fn known_client(&self) -> Option<Docker> {
@@ -105,6 +109,13 @@ impl DockerEngine {
             Ok(result) => result.map_err(|error| convert::error(&self.socket, operation, &error)),
             Err(_) => Err(EngineError::Timeout { operation: operation.to_owned(), seconds: bound.as_secs() }),
         }
+    }
+
+    async fn describe(&self, container: &str) -> Result<Option<ContainerInspectResponse>, EngineError> {
+        let docker = self.client().await?;
+        let call = docker.inspect_container(container, None::<InspectContainerOptions>);
+        let answer = present(self.bounded("inspect", SHORT, call).await)?;
+        Ok(answer.inspect(|answer| self.processes.learn(answer)))
     }
 
     async fn pull_image(
@@ -271,15 +282,11 @@ impl Engine for DockerEngine {
     }
 
     fn inspect<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<Option<Container>, EngineError>> {
-        async move {
-            let docker = self.client().await?;
-            let call = docker.inspect_container(container, None::<InspectContainerOptions>);
-            match present(self.bounded("inspect", SHORT, call).await)? {
-                Some(answer) => convert::container(answer).map(Some),
-                None => Ok(None),
-            }
-        }
-        .boxed()
+        async move { self.describe(container).await?.map(convert::container).transpose() }.boxed()
+    }
+
+    fn has_process<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<bool, EngineError>> {
+        async move { Ok(self.describe(container).await?.is_some_and(|answer| self.processes.lives(&answer))) }.boxed()
     }
 
     fn list<'a>(&'a self, label: &'a str, value: &'a str) -> BoxFuture<'a, Result<Vec<String>, EngineError>> {

@@ -64,6 +64,8 @@ pub struct State {
     pub ignores_filters: bool,
     /// Names of containers whose description cannot be read.
     pub unreadable: Vec<String>,
+    /// Ids of containers whose process has ended, while the engine still describes them as running.
+    pub ended_unnoticed: Vec<String>,
     /// How long a start takes.
     pub start_takes: Duration,
     /// Whether the engine is away.
@@ -410,6 +412,13 @@ impl Engine for FakeEngine {
                 Err(EngineError::Invalid { operation: "inspect".to_owned(), reason: "nonsense".to_owned() })
             }
             found => Ok(found),
+        }))
+    }
+
+    fn has_process<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<bool, EngineError>> {
+        ready(self.answer(|state, _| {
+            let has_ended = state.ended_unnoticed.iter().any(|ended| ended == container);
+            Ok(!has_ended && state.find(container).is_ok_and(|found| found.is_up()))
         }))
     }
 

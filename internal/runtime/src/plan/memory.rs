@@ -142,6 +142,8 @@ pub struct Memory {
     pub failed_steps: u32,
     /// The run that serves, and since when on the wall clock.
     pub running_since: Option<(Run, u64)>,
+    /// The run that was found alive after the time of its trial.
+    pub passed: Option<Run>,
     /// Containers that were taken out of routing before their stop, with the monotonic time of that.
     pub withdrawing: BTreeMap<String, u64>,
     /// Containers that the runtime or the guard stops: their next end is no failure.
@@ -168,6 +170,7 @@ impl Memory {
             attempt: observed.attempt,
             failures: observed.failures,
             restart_count: observed.restart_count,
+            passed: run.clone().filter(|_| observed.state == ReplicaState::Running && observed.trial.is_none()),
             judged: run.filter(|_| failed && observed.state != ReplicaState::Running),
             ending: failed.then(|| Ending::read(&observed.details)),
             history: observed.history.clone(),
@@ -186,6 +189,7 @@ impl Memory {
         self.final_state.take_if(|state| *state == FinalState::Failed || !stays_completed);
         if self.generation != desired.generation {
             self.restart_count = 0;
+            self.passed = None;
             self.image = ImageState::Unknown;
         } else if self.image == ImageState::Failed {
             self.image = ImageState::Unknown;
@@ -221,6 +225,7 @@ impl Memory {
         let ran = self.served_ms(container, &run, now);
         self.judged = Some(run);
         self.running_since = None;
+        self.passed = None;
         if ended && self.halted.remove(&container.id) {
             return;
         }
@@ -325,7 +330,7 @@ impl Memory {
             Step::Start { container, .. } => {
                 self.halted.remove(container);
             }
-            Step::Create | Step::Rename { .. } | Step::Retire { .. } => {}
+            Step::Create | Step::Rename { .. } | Step::Examine { .. } | Step::Retire { .. } => {}
         }
     }
 
@@ -363,6 +368,7 @@ impl Memory {
                 self.withdrawing.remove(container);
                 self.restart_count = self.restart_count.saturating_add(u32::from(*again));
             }
+            Step::Examine { run } => self.passed = Some(run.clone()),
             Step::Create
             | Step::Rename { .. }
             | Step::Withdraw { .. }

@@ -189,7 +189,7 @@ impl Sim {
                 };
                 return self.memory().pull_failed(problem, now);
             }
-            Step::Pull => {}
+            Step::Pull | Step::Examine { .. } => {}
             Step::Create => self.create(),
             Step::Rename { container, name } => {
                 assert!(self.containers.values().all(|other| other.name != *name), "{name} is taken");

@@ -5,7 +5,7 @@ use std::time::Duration;
 use jaco_types::{ErrorCode, HealthTest, ReplicaState, ServiceSpec, TrialState};
 
 use super::completion::milliseconds;
-use super::{FinalState, Memory, SUSTAINED_MS, Wanted, World, is_serving};
+use super::{FinalState, Memory, Run, SUSTAINED_MS, Wanted, World, is_serving};
 use crate::engine::Container;
 
 /// Failed pulls, creations or starts in a row that fail a trial. One may be a hiccup of the registry.
@@ -24,6 +24,14 @@ pub(super) struct Verdict {
     pub(super) state: TrialState,
     /// Milliseconds until time alone changes the verdict.
     pub(super) changes_in_ms: Option<u64>,
+    /// Its time is over, and only a [`super::Step::Examine`] is missing.
+    pub(super) needs_examination: bool,
+}
+
+impl Verdict {
+    fn new(state: TrialState, changes_in_ms: Option<u64>) -> Self {
+        Verdict { state, changes_in_ms, needs_examination: false }
+    }
 }
 
 /// `None` when the replica has no trial, or has passed it.
@@ -44,17 +52,21 @@ pub(super) fn judge(
     let has_failed = memory.failures > 0 || (is_own_problem && memory.failed_steps >= FAILED_STEPS);
     let state = if has_failed { TrialState::Failed } else { TrialState::Open };
     let Some(current) = current.filter(|current| current.is_up()) else {
-        return Some(Verdict { state, changes_in_ms: None });
+        return Some(Verdict::new(state, None));
     };
     // However long it has run, it may still fail.
     if wanted.deployment.awaits_end_of(&wanted.desired.service) {
-        return Some(Verdict { state, changes_in_ms: None });
+        return Some(Verdict::new(state, None));
     }
     if is_serving(current, now) {
         let default = if current.health.is_some() { Duration::ZERO } else { world.facts.default_monitor };
         let monitor_ms = milliseconds(trial.monitor.unwrap_or(default)).max(if has_failed { SUSTAINED_MS } else { 0 });
         let left_ms = left(memory.running_since.as_ref().map_or(now.wall_ms, |(_, since)| *since), monitor_ms);
-        return (left_ms > 0).then_some(Verdict { state, changes_in_ms: Some(left_ms) });
+        if left_ms > 0 {
+            return Some(Verdict::new(state, Some(left_ms)));
+        }
+        let has_passed = memory.passed.as_ref() == Some(&Run::of(current));
+        return (!has_passed).then_some(Verdict { needs_examination: true, ..Verdict::new(state, None) });
     }
     Some(
         match current
@@ -62,8 +74,8 @@ pub(super) fn judge(
             .zip(step_timeout(wanted.service))
             .map(|(started, timeout)| left(started, milliseconds(timeout)))
         {
-            Some(0) => Verdict { state: TrialState::Failed, changes_in_ms: None },
-            changes_in_ms => Verdict { state, changes_in_ms },
+            Some(0) => Verdict::new(TrialState::Failed, None),
+            changes_in_ms => Verdict::new(state, changes_in_ms),
         },
     )
 }

@@ -41,6 +41,7 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         | Step::Create
         | Step::Rename { .. }
         | Step::Start { .. }
+        | Step::Examine { .. }
         | Step::Withdraw { .. }
         | Step::Fence { .. } => (Vec::new(), BTreeSet::new()),
     };

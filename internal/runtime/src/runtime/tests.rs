@@ -4,6 +4,7 @@ mod data;
 mod docker;
 mod exclusive;
 mod host_access;
+mod trials;
 
 use std::time::Duration;
 

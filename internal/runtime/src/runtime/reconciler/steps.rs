@@ -24,7 +24,12 @@ impl Reconciler {
             Step::Retire { container, .. } => {
                 self.retiring.insert(container.clone());
             }
-            Step::Create | Step::Rename { .. } | Step::Start { .. } | Step::Halt { .. } | Step::Fence { .. } => {}
+            Step::Create
+            | Step::Rename { .. }
+            | Step::Start { .. }
+            | Step::Examine { .. }
+            | Step::Halt { .. }
+            | Step::Fence { .. } => {}
         }
         self.busy.insert(job.id.clone());
         let shared = Arc::clone(&self.shared);

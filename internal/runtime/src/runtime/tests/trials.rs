@@ -1,0 +1,90 @@
+//! Tests that a trial passes on facts, and not by the clock.
+
+use std::sync::Mutex;
+
+use jaco_types::{Domain, ReplicaDesired, RouteSpec, RouteTls, Trial, TrialState};
+use tokio::time::sleep;
+
+use super::*;
+use crate::engine::ProcessState;
+
+/// Revision 1 runs, and revision 2 has just begun its trial of 10 s. Routes lead to `ports`.
+async fn on_trial(fixture: Fixture, ports: &[u16], has_health_check: bool) -> Fixture {
+    fixture.want("image", 1);
+    fixture.running().await;
+    fixture.engine.state().images.push("next".to_owned());
+    fixture.engine.state().health_at_start = Some(Health::Healthy);
+    let mut service = testing::service("next");
+    service.container.healthcheck = has_health_check.then(Default::default);
+    let trial = Some(Trial { monitor: Some(Duration::from_secs(10)) });
+    let desired = ReplicaDesired { generation: 2, attempt: 2, trial, ..testing::desired("shop", "web", &service) };
+    let mut spec = testing::deployment("shop", [("web", service)]);
+    spec.routes.extend(ports.iter().map(|port| RouteSpec {
+        domain: Domain::new("shop.test").unwrap(),
+        path: format!("/{port}"),
+        service: desired.service.clone(),
+        port: *port,
+        tls: RouteTls::Off,
+        strip_path: false,
+        options: Default::default(),
+    }));
+    fixture.bench.want(spec, 2, vec![desired]);
+    fixture.until(|seen| seen.generation == 2 && seen.state == ReplicaState::Running).await;
+    fixture
+}
+
+/// The state of the trial, and whether the old container still runs.
+fn standing(fixture: &Fixture) -> (Option<TrialState>, bool) {
+    let has_old = fixture.engine.state().containers.values().any(|old| old.image == "image" && old.is_up());
+    (fixture.bench.observed("shop-web-0").unwrap().trial, has_old)
+}
+
+fn new_container(fixture: &Fixture) -> String {
+    fixture.bench.observed("shop-web-0").unwrap().container_id.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_container_that_lives_passes_also_after_a_restart_of_the_daemon() {
+    let mut fixture = on_trial(Fixture::new(), &[], false).await;
+    sleep(Duration::from_secs(8)).await;
+    assert_eq!(standing(&fixture), (Some(TrialState::Open), true));
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(standing(&fixture), (None, false));
+
+    let index = fixture.bench.store.view().index();
+    fixture.stop.cancel();
+    while fixture.tasks.join_next().await.is_some() {}
+    fixture.stop = CancellationToken::new();
+    fixture.run();
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(fixture.bench.store.view().index(), index, "the trial is not reported anew");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_whose_event_is_late_fails_the_trial() {
+    let fixture = on_trial(Fixture::new(), &[], false).await;
+    let id = new_container(&fixture);
+    fixture.engine.state().containers.get_mut(&id).unwrap().state = ProcessState::Exited;
+    sleep(Duration::from_secs(12)).await;
+    assert_eq!(standing(&fixture), (Some(TrialState::Failed), true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_that_the_engine_has_not_noticed_yet_keeps_the_trial_open() {
+    let fixture = on_trial(Fixture::new(), &[], false).await;
+    let id = new_container(&fixture);
+    fixture.engine.state().ended_unnoticed.push(id);
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(standing(&fixture), (Some(TrialState::Open), true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_engine_that_cannot_describe_the_container_keeps_the_trial_open() {
+    let fixture = on_trial(Fixture::new(), &[], false).await;
+    fixture.engine.state().unreadable.push("shop-web-0".to_owned());
+    sleep(Duration::from_secs(300)).await;
+    assert_eq!(standing(&fixture), (Some(TrialState::Open), true));
+    fixture.engine.state().unreadable.clear();
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!(standing(&fixture), (None, false));
+}
