@@ -202,7 +202,7 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
     let failed = has_failed(wire, target)?;
     let doing = match state {
         _ if failed => with_reason("failed"),
-        ReplicaState::Running if wire.spec_current && wire.on_trial => "running, and being monitored".to_owned(),
+        ReplicaState::Running if wire.spec_current && wire.on_trial => with_reason("running, and being monitored"),
         ReplicaState::Running | ReplicaState::Completed if wire.spec_current => state.to_string(),
         ReplicaState::Running | ReplicaState::Completed => "waiting to be replaced".to_owned(),
         ReplicaState::Pulling => format!("pulling {}", wire.image),

@@ -28,6 +28,7 @@ use crate::last_output;
 use crate::lease::{StartDenied, StartRight};
 use crate::network::{NetworkError, Networks};
 use crate::plan::{Problem, Step};
+use crate::port_probe::PortProbe;
 use crate::progress::{ProgressTable, Stats, count};
 use crate::specs::SpecOpener;
 use crate::traffic::Traffic;
@@ -135,6 +136,8 @@ pub(crate) enum StepError {
     ImageGone,
     /// The cluster does not let this node run the replica now, or its spec cannot be opened yet: no failure, and tried again.
     Denied(String),
+    /// A container on trial accepts no connection on this port yet.
+    PortClosed(u16),
     /// A problem that users must see.
     Problem(Problem),
 }
@@ -153,6 +156,7 @@ pub(crate) struct StepRunner {
     pub(crate) specs: Arc<dyn SpecOpener>,
     pub(crate) traffic: Arc<dyn Traffic>,
     pub(crate) withdraw_limit: Duration,
+    pub(crate) probe_port: PortProbe,
     /// Limits how many containers are created or started at a time: more would only compete for the disk.
     pub(crate) starts: Semaphore,
     pub(crate) progress: ProgressTable,
@@ -295,7 +299,7 @@ impl StepRunner {
                 count(&self.stats.container_starts);
                 Ok(())
             }
-            Step::Examine { run } => self.examine(&run.container, touched).await,
+            Step::Examine { run, ports } => self.examine(&run.container, ports, touched).await,
             Step::Halt { container, grace } => {
                 touched.push(container.clone());
                 self.prepare_stop(job, container).await;

@@ -30,6 +30,7 @@ mod trial;
 mod world;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use jaco_types::{ReplaceOrder, ReplicaId, ReplicaObserved, ReplicaRole};
@@ -85,6 +86,8 @@ pub enum Step {
     Examine {
         /// The run that is on trial.
         run: Run,
+        /// The addresses at which it must accept a connection.
+        ports: Vec<SocketAddr>,
     },
     /// Take a container out of routing, so that it can be stopped.
     Withdraw {
@@ -206,7 +209,7 @@ fn maintain(
                 return Next::At(world.facts.now.mono_ms.saturating_add(left_ms));
             }
             if verdict.is_some_and(|verdict| verdict.needs_examination) {
-                return examine(world, memory, current);
+                return examine(world, wanted, memory, current);
             }
             if !is_serving(current, world.facts.now) {
                 return wait_until_up(world, current);
@@ -256,11 +259,11 @@ fn maintain(
 }
 
 /// The last step of a trial.
-fn examine(world: &World<'_>, memory: &Memory, current: &Container) -> Next {
+fn examine(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory, current: &Container) -> Next {
     if let Some(at) = memory.retry_at.filter(|&at| at > world.facts.now.mono_ms) {
         return Next::At(at);
     }
-    Next::Step(Step::Examine { run: Run::of(current) })
+    Next::Step(Step::Examine { run: Run::of(current), ports: trial::routed_ports(wanted, current) })
 }
 
 /// Whether the new container has taken over anonymous volumes of the old one: then they must not run together, because two databases on

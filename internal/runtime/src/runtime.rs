@@ -31,6 +31,7 @@ use crate::files::{FileOptions, Files};
 use crate::lease::{Exclusive, StartRight};
 use crate::logs::{self, LogLine};
 use crate::network::Networks;
+use crate::port_probe::{self, PortProbe};
 use crate::progress::{ProgressTable, Stats};
 use crate::pull::{PullRequest, Pulls};
 use crate::specs::{NothingSealed, SpecOpener};
@@ -62,6 +63,8 @@ pub struct Options {
     pub withdraw_limit: Duration,
     /// The length of a trial without a health check and without a `monitor`.
     pub default_monitor: Duration,
+    /// Tries the ports of a container on trial.
+    pub probe_port: PortProbe,
     /// Containers that are created or started at a time.
     pub starts_at_once: usize,
     /// Time between two full listings of the engine when nothing happens.
@@ -91,6 +94,7 @@ impl Options {
             specs: Arc::new(NothingSealed),
             traffic: Arc::new(NoTraffic),
             withdraw_limit: Duration::from_secs(10),
+            probe_port: port_probe::by_connecting(),
             starts_at_once: 8,
             default_monitor: Duration::from_secs(10),
             safety_tick: Duration::from_secs(30),
@@ -168,6 +172,7 @@ impl Runtime {
             specs: options.specs,
             traffic: options.traffic,
             withdraw_limit: options.withdraw_limit,
+            probe_port: options.probe_port,
             starts: Semaphore::new(options.starts_at_once.max(1)),
             progress: ProgressTable::default(),
             stats: Arc::new(Stats::default()),

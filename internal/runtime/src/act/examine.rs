@@ -1,10 +1,23 @@
 //! Examines a container at the end of its trial.
 
+use std::net::SocketAddr;
+
 use super::{StepError, StepRunner};
 
 impl StepRunner {
-    /// Succeeds if the container's process lives. The inspection at the end of the step brings its health up to date.
-    pub(super) async fn examine(&self, container: &str, touched: &mut Vec<String>) -> Result<(), StepError> {
+    /// Succeeds if the container accepts connections at these addresses, and its process lives. The inspection at the end of the step
+    /// brings its health up to date.
+    pub(super) async fn examine(
+        &self,
+        container: &str,
+        ports: &[SocketAddr],
+        touched: &mut Vec<String>,
+    ) -> Result<(), StepError> {
+        for address in ports {
+            if !(self.probe_port)(*address).await {
+                return Err(StepError::PortClosed(address.port()));
+            }
+        }
         touched.push(container.to_owned());
         match self.engine.has_process(container).await {
             Ok(true) => Ok(()),

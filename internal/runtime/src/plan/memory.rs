@@ -18,6 +18,8 @@ const FLAPS: usize = 3;
 /// A failure in this time before the engine went away does not count: an engine that shuts down first stops its containers, and gives each
 /// up to 15 s.
 const ENGINE_STOP_MS: u64 = 20_000;
+/// Pause between two tries of a port that is closed.
+const PORT_PAUSE_MS: u64 = 500;
 
 /// One run of one container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,6 +146,8 @@ pub struct Memory {
     pub running_since: Option<(Run, u64)>,
     /// The run that was found alive after the time of its trial.
     pub passed: Option<Run>,
+    /// A run on trial, and the port of a route on which it did not accept a connection at the last try.
+    pub(super) refusal: Option<(Run, u16)>,
     /// Containers that were taken out of routing before their stop, with the monotonic time of that.
     pub withdrawing: BTreeMap<String, u64>,
     /// Containers that the runtime or the guard stops: their next end is no failure.
@@ -190,6 +194,7 @@ impl Memory {
         if self.generation != desired.generation {
             self.restart_count = 0;
             self.passed = None;
+            self.refusal = None;
             self.image = ImageState::Unknown;
         } else if self.image == ImageState::Failed {
             self.image = ImageState::Unknown;
@@ -348,6 +353,19 @@ impl Memory {
         self.next_attempt_ms = None;
     }
 
+    /// A [`Step::Examine`] found a port closed. It is tried again soon, as the old container waits for it.
+    pub fn port_refused(&mut self, step: &Step, port: u16, now: Now) {
+        if let Step::Examine { run, .. } = step {
+            self.refusal = Some((run.clone(), port));
+            self.retry_at = Some(now.mono_ms + PORT_PAUSE_MS);
+        }
+    }
+
+    /// The port of a route on which this container does not accept connections yet.
+    pub(super) fn closed_port(&self, container: &Container) -> Option<u16> {
+        self.refusal.as_ref().filter(|(run, _)| *run == Run::of(container)).map(|(_, port)| *port)
+    }
+
     /// A pull failed.
     pub fn pull_failed(&mut self, problem: Problem, now: Now) {
         self.image = ImageState::Failed;
@@ -368,7 +386,7 @@ impl Memory {
                 self.withdrawing.remove(container);
                 self.restart_count = self.restart_count.saturating_add(u32::from(*again));
             }
-            Step::Examine { run } => self.passed = Some(run.clone()),
+            Step::Examine { run, .. } => (self.passed, self.refusal) = (Some(run.clone()), None),
             Step::Create
             | Step::Rename { .. }
             | Step::Withdraw { .. }

@@ -1,5 +1,7 @@
 //! Judges the trial of a replica's new container during a rollout. Pure.
 
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use jaco_types::{ErrorCode, HealthTest, ReplicaState, ServiceSpec, TrialState};
@@ -14,6 +16,8 @@ const FAILED_STEPS: u32 = 3;
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Added to the time that a slower health check needs.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
+/// Time from a container's start until the ports of its routes must accept connections, unless its `monitor` is longer.
+const PORT_TIMEOUT_MS: u64 = 120_000;
 /// The engine's defaults for a health check.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
 const DEFAULT_RETRIES: u32 = 3;
@@ -65,6 +69,9 @@ pub(super) fn judge(
         if left_ms > 0 {
             return Some(Verdict::new(state, Some(left_ms)));
         }
+        let is_late = memory.closed_port(current).is_some()
+            && current.started_at_ms.is_some_and(|started| left(started, PORT_TIMEOUT_MS) == 0);
+        let state = if is_late { TrialState::Failed } else { state };
         let has_passed = memory.passed.as_ref() == Some(&Run::of(current));
         return (!has_passed).then_some(Verdict { needs_examination: true, ..Verdict::new(state, None) });
     }
@@ -78,6 +85,19 @@ pub(super) fn judge(
             changes_in_ms => Verdict::new(state, changes_in_ms),
         },
     )
+}
+
+/// Where the routes of its service reach a container. Empty with a health check, which tells more than a connection does.
+pub(super) fn routed_ports(wanted: &Wanted<'_>, container: &Container) -> Vec<SocketAddr> {
+    let first_network = wanted.deployment.networks_of(wanted.service).into_iter().next();
+    let address = first_network.and_then(|network| *container.networks.get(&network.scope.engine_name())?);
+    let Some(address) = address.filter(|_| container.health.is_none() && !wanted.desired.is_run()) else {
+        return Vec::new();
+    };
+    let routes = wanted.deployment.routes.iter();
+    let served = routes.filter(|route| route.service == wanted.desired.service && route.options.redirect.is_none());
+    let ports: BTreeSet<u16> = served.map(|route| route.port).collect();
+    ports.into_iter().map(|port| SocketAddr::new(address, port)).collect()
 }
 
 /// `None` for a health check of the image, whose times the spec does not have. The engine's own verdict ends that trial.

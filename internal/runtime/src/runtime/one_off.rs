@@ -18,6 +18,7 @@ fn user_error(error: StepError) -> UserError {
     match error {
         StepError::Problem(problem) => UserError::new(problem.code, problem.message),
         StepError::EngineAway(reason) | StepError::Denied(reason) => UserError::new(ErrorCode::DockerError, reason),
+        StepError::PortClosed(port) => UserError::new(ErrorCode::DockerError, format!("its port {port} is closed")),
         StepError::ImageGone => {
             UserError::new(ErrorCode::ImagePullFailed, "the image was removed meanwhile; try again")
         }

@@ -90,6 +90,7 @@ impl Reconciler {
                 tracing::debug!(replica = %outcome.id, %reason, "the step is tried again");
                 memory.step_postponed(now);
             }
+            Err(StepError::PortClosed(port)) => memory.port_refused(&outcome.step, port, now),
             Err(StepError::ImageGone) => {
                 memory.image = ImageState::Unknown;
                 memory.step_postponed(now);

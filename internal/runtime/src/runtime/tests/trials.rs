@@ -88,3 +88,43 @@ async fn an_engine_that_cannot_describe_the_container_keeps_the_trial_open() {
     sleep(Duration::from_secs(3)).await;
     assert_eq!(standing(&fixture), (None, false));
 }
+
+/// A node on whose containers only the listed ports accept connections.
+fn with_open_ports() -> (Fixture, Arc<Mutex<Vec<u16>>>) {
+    let open = Arc::new(Mutex::new(Vec::new()));
+    let listed = Arc::clone(&open);
+    let fixture = Fixture::with(|options| {
+        options.probe_port =
+            Arc::new(move |address| Box::pin(std::future::ready(listed.lock().unwrap().contains(&address.port()))));
+    });
+    (fixture, open)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_trial_lasts_until_the_port_of_every_route_accepts_a_connection() {
+    let (fixture, open) = with_open_ports();
+    let fixture = on_trial(fixture, &[80, 81], false).await;
+    for port in [80, 81] {
+        sleep(Duration::from_secs(40)).await;
+        assert_eq!(standing(&fixture), (Some(TrialState::Open), true));
+        let message = fixture.bench.observed("shop-web-0").unwrap().message.unwrap();
+        assert!(message.contains(&format!("port {port} ")), "{message}");
+        open.lock().unwrap().push(port);
+    }
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(standing(&fixture), (None, false));
+    assert_eq!(fixture.bench.observed("shop-web-0").unwrap().message, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_port_that_stays_closed_fails_the_trial_unless_a_health_check_decides() {
+    let fixture = on_trial(with_open_ports().0, &[80], false).await;
+    sleep(Duration::from_secs(115)).await;
+    assert_eq!(standing(&fixture), (Some(TrialState::Open), true));
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(standing(&fixture), (Some(TrialState::Failed), true));
+
+    let fixture = on_trial(with_open_ports().0, &[80], true).await;
+    sleep(Duration::from_secs(12)).await;
+    assert_eq!(standing(&fixture), (None, false));
+}

@@ -1,0 +1,23 @@
+//! Tries whether a container accepts connections.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::net::TcpStream;
+
+/// The container is on this node, and its kernel answers also when its program is busy.
+const CONNECT_LIMIT: Duration = Duration::from_secs(1);
+
+/// Returns whether a connection to an address is accepted.
+pub type PortProbe = Arc<dyn Fn(SocketAddr) -> BoxFuture<'static, bool> + Send + Sync>;
+
+/// Opens a TCP connection, and closes it without sending anything.
+pub(crate) fn by_connecting() -> PortProbe {
+    Arc::new(|address| {
+        Box::pin(
+            async move { matches!(tokio::time::timeout(CONNECT_LIMIT, TcpStream::connect(address)).await, Ok(Ok(_))) },
+        )
+    })
+}
