@@ -223,6 +223,26 @@ pub struct ContainerEvent {
     pub container: String,
     /// The engine's name of the event: `start`, `die`, `health_status: healthy`, …
     pub action: String,
+    /// The signal that the engine has sent to the container, if that is the event.
+    pub signal: Option<SentSignal>,
+}
+
+/// A signal that the engine has sent to a container: for `docker stop` or `docker kill`, or at its own shutdown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SentSignal {
+    /// Its number; 0 when the engine names none.
+    pub number: i32,
+    /// The engine's clock, milliseconds since the Unix epoch.
+    pub at_ms: u64,
+}
+
+/// What an engine still knows of the time before a connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct EnginePast {
+    /// Its start, milliseconds since the Unix epoch, if that can be told.
+    pub started_at_ms: Option<u64>,
+    /// Its recent events with a signal. An engine keeps its last 256 events of all kinds, in memory.
+    pub signals: Vec<ContainerEvent>,
 }
 
 /// One of a container's two output streams.
@@ -344,6 +364,8 @@ pub trait Engine: EngineData + Send + Sync + 'static {
         value: &'a str,
         since: u64,
     ) -> BoxStream<'a, Result<ContainerEvent, EngineError>>;
+    /// What the engine still knows of the past of the containers with this label value.
+    fn past<'a>(&'a self, label: &'a str, value: &'a str) -> BoxFuture<'a, Result<EnginePast, EngineError>>;
     /// A container's output.
     fn logs<'a>(
         &'a self,

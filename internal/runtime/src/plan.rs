@@ -23,6 +23,7 @@ mod observe;
 mod pauses;
 mod records;
 mod serving;
+mod signals;
 mod start_order;
 #[cfg(test)]
 mod tests;
@@ -38,13 +39,14 @@ use jaco_types::{ReplaceOrder, ReplicaId, ReplicaObserved, ReplicaRole};
 use crate::container::{DEFAULT_GRACE, container_name};
 use crate::engine::{Container, ProcessState};
 
-pub use completion::{FinalState, RestartPolicy};
+pub use completion::{EndCause, FinalState, RestartPolicy};
 pub use facts::Facts;
 pub use memory::{Ending, ImageState, Memory, Problem, Run};
 pub use observe::observe;
 pub use pauses::{backoff, restart_pause};
 pub use records::{Records, Wanted};
 pub use serving::is_serving;
+pub use signals::Signals;
 use world::must_restart;
 pub(crate) use world::split;
 pub use world::{World, by_replica};

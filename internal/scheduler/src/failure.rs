@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use jaco_state::View;
-use jaco_types::{ErrorCode, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, read_unavailable_ports};
+use jaco_types::{
+    CUT_OFF_DETAIL, ErrorCode, NodeStatus, PORTS_DETAIL, PublishedPort, ReplicaObserved, read_unavailable_ports,
+};
 
 /// Maximum number of characters that are taken from a node's message.
 const MESSAGE_CHARACTERS: usize = 400;
@@ -18,6 +20,9 @@ pub(crate) struct Failure {
 pub(crate) fn cause(observed: &ReplicaObserved) -> String {
     match (observed.details.get("exit_code"), &observed.message) {
         (Some(_), _) if observed.details.contains_key("oom_killed") => "it ran out of memory".to_owned(),
+        (Some(_), _) if observed.details.contains_key(CUT_OFF_DETAIL) => {
+            "a signal has cut it off, as `docker stop` sends one".to_owned()
+        }
         (Some(code), _) => format!("its process ended with exit code {code}"),
         (None, Some(message)) => message.chars().take(MESSAGE_CHARACTERS).collect(),
         (None, None) => "it did not become healthy in time".to_owned(),

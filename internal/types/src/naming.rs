@@ -54,6 +54,9 @@ pub mod label {
 /// The detail of a replica that names the project files which were not updated, because a container has changed them.
 pub const KEPT_FILES_DETAIL: &str = "kept_files";
 
+/// The detail of a job or a migration that a signal of the engine has ended. Its exit code means nothing.
+pub const CUT_OFF_DETAIL: &str = "cut_off";
+
 /// The detail of a replica that has failed, and has no attempt left.
 pub const FINAL_DETAIL: &str = "final";
 /// The detail of a node's status that says how far its clock is from the leader's.

@@ -4,6 +4,7 @@ mod convert;
 mod data;
 mod exec;
 mod exec_process;
+mod past;
 mod processes;
 
 use std::collections::{BTreeSet, HashMap};
@@ -27,8 +28,8 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, stream};
 
 use super::{
-    ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Image, LogOptions, Login,
-    Network, NewNetwork, OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
+    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, Image,
+    LogOptions, Login, Network, NewNetwork, OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
@@ -425,6 +426,13 @@ impl Engine for DockerEngine {
                 .boxed()
         };
         stream::once(connected).flatten().boxed()
+    }
+
+    fn past<'a>(&'a self, label: &'a str, value: &'a str) -> BoxFuture<'a, Result<EnginePast, EngineError>> {
+        async move {
+            Ok(EnginePast { started_at_ms: self.start_time().await?, signals: self.past_signals(label, value).await? })
+        }
+        .boxed()
     }
 
     fn logs<'a>(

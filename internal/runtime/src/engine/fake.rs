@@ -19,9 +19,9 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast;
 
 use super::{
-    ApiVersion, Container, ContainerEvent, Engine, EngineError, EngineVersion, ExecCommand, Health, Image, LogOptions,
-    Network, NewNetwork, OutputChunk, OutputStream, ProcessState, ProgressSink, PullProgress, StartedExec,
-    TerminalSize, Volume,
+    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, Health, Image,
+    LogOptions, Network, NewNetwork, OutputChunk, OutputStream, ProcessState, ProgressSink, PullProgress, SentSignal,
+    StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
@@ -78,6 +78,7 @@ pub struct State {
     pub execs_hang: bool,
     /// Returns what containers have used.
     pub counters: Option<CountersOf>,
+    past: EnginePast,
     next: u64,
 }
 
@@ -123,6 +124,16 @@ impl FakeEngine {
         });
     }
 
+    /// Sends a container a signal, which has no effect by itself.
+    pub fn signal(&self, name: &str, number: i32) {
+        let signal = Some(SentSignal { number, at_ms: self.clock.now_ms() });
+        let mut state = self.state();
+        let Ok(container) = state.find(name).map(|found| found.id.clone()) else { return };
+        let event = ContainerEvent { container, action: "kill".to_owned(), signal };
+        state.past.signals.push(event.clone());
+        let _nobody_listens = self.events.send(Some(event));
+    }
+
     /// Sets the result of a container's health check.
     pub fn health(&self, name: &str, health: Health) {
         self.change(name, "health_status", |container, _| container.health = Some(health));
@@ -139,14 +150,19 @@ impl FakeEngine {
         let _nobody_listens = self.events.send(None);
     }
 
-    /// The engine answers again.
+    /// The engine has started again.
     pub fn come_back(&self) {
-        self.state().down = false;
+        let mut state = self.state();
+        state.down = false;
+        state.past = EnginePast { started_at_ms: Some(self.clock.now_ms()), signals: Vec::new() };
     }
 
     fn send_event(&self, id: &str, action: &str) {
-        let _nobody_listens =
-            self.events.send(Some(ContainerEvent { container: id.to_owned(), action: action.to_owned() }));
+        let _nobody_listens = self.events.send(Some(ContainerEvent {
+            container: id.to_owned(),
+            action: action.to_owned(),
+            signal: None,
+        }));
     }
 
     fn answer<T>(&self, work: impl FnOnce(&mut State, u64) -> Result<T, EngineError>) -> Result<T, EngineError> {
@@ -541,6 +557,10 @@ impl Engine for FakeEngine {
             }
         })
         .boxed()
+    }
+
+    fn past<'a>(&'a self, _label: &'a str, _value: &'a str) -> BoxFuture<'a, Result<EnginePast, EngineError>> {
+        ready(self.answer(|state, _| Ok(state.past.clone())))
     }
 
     fn logs<'a>(

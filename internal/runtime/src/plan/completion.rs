@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jaco_types::{ReplicaObserved, ReplicaState, RestartLimits, RestartMode, ServiceSpec};
 
-use super::{Facts, SUSTAINED_MS, restart_pause};
+use super::{Facts, SUSTAINED_MS, Wanted, restart_pause};
 use crate::engine::Container;
 
 /// Exit codes from this one on stand for a signal, or for an engine that has lost the process.
@@ -28,6 +28,31 @@ impl FinalState {
     }
 }
 
+/// What has ended the process of a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum EndCause {
+    /// Its program, so the exit code counts.
+    Program,
+    /// A shutdown or a power cut may have. That says nothing about its program.
+    Shutdown,
+    /// A signal of the engine has ended a task. Either a user has asked for that, or the engine is about to shut down.
+    Signal,
+}
+
+impl EndCause {
+    /// The cause, supposing that the container has ended.
+    pub(super) fn of(wanted: &Wanted<'_>, container: &Container, facts: &Facts<'_>) -> Self {
+        let has_own_stop_signal = wanted.service.container.stop_signal.is_some();
+        if facts.signals.has_cut_off(container, has_own_stop_signal) && wanted.is_task() {
+            return if facts.watched { EndCause::Signal } else { EndCause::Shutdown };
+        }
+        let has_exited_meanwhile = wanted.service.restart != RestartMode::Always
+            && container.exit_code < KILLED
+            && container.finished_at_ms >= Some(facts.engine_since_ms);
+        if facts.watched || has_exited_meanwhile { EndCause::Program } else { EndCause::Shutdown }
+    }
+}
+
 /// The restart settings of a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RestartPolicy {
@@ -42,14 +67,6 @@ pub(super) fn milliseconds(time: Duration) -> u64 {
 impl RestartPolicy {
     pub(super) fn of(service: &ServiceSpec) -> Self {
         RestartPolicy { mode: service.restart, limits: service.restart_limits }
-    }
-
-    /// Whether the end of a container says something about its program. It does not when a shutdown or a power cut may have caused it.
-    pub(super) fn exited_by_itself(self, container: &Container, facts: &Facts<'_>) -> bool {
-        facts.watched
-            || (self.mode != RestartMode::Always
-                && container.exit_code < KILLED
-                && container.finished_at_ms >= Some(facts.engine_since_ms))
     }
 
     pub(super) fn is_success(self, exit_code: i64) -> bool {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::ReplicaId;
 
+use super::Signals;
 use crate::engine::Container;
 use crate::lease::ExclusivePermits;
 use crate::now::Now;
@@ -23,6 +24,8 @@ pub struct Facts<'a> {
     pub permits: &'a ExclusivePermits,
     /// Our cluster's containers on this node, by engine id.
     pub containers: &'a BTreeMap<String, Container>,
+    /// The signals that the engine has sent to them.
+    pub signals: &'a Signals,
     /// Replicas with a step under way.
     pub busy: &'a BTreeSet<ReplicaId>,
     /// Engine ids of containers that are being stopped and removed, and so cannot serve a replica again.

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{ErrorCode, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName, StateChange};
+use jaco_types::{CUT_OFF_DETAIL, ErrorCode, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName, StateChange};
 
 use super::interruption::Interruption;
-use super::{FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, backoff, is_serving};
+use super::{EndCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, backoff, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::now::Now;
 
@@ -71,6 +71,8 @@ pub struct Ending {
     pub exit_code: Option<i64>,
     /// Whether memory ran out.
     pub oom_killed: bool,
+    /// Whether a signal has ended a task before its time.
+    pub is_cut_off: bool,
     /// The last lines of its output.
     pub last_log: String,
     /// What the failing health check printed.
@@ -79,11 +81,12 @@ pub struct Ending {
 
 impl Ending {
     /// The ending of a container that has exited or is unhealthy.
-    fn of(container: &Container) -> Self {
+    fn of(container: &Container, cause: EndCause) -> Self {
         let ended = container.state == ProcessState::Exited;
         Ending {
             exit_code: ended.then_some(container.exit_code),
             oom_killed: ended && container.oom_killed,
+            is_cut_off: ended && cause == EndCause::Signal,
             last_log: container.last_log.clone(),
             health_output: if ended { String::new() } else { container.health_output.clone() },
         }
@@ -94,6 +97,7 @@ impl Ending {
         Ending {
             exit_code: details.get("exit_code").and_then(|code| code.parse().ok()),
             oom_killed: details.contains_key("oom_killed"),
+            is_cut_off: details.contains_key(CUT_OFF_DETAIL),
             last_log: details.get("last_log").cloned().unwrap_or_default(),
             health_output: details.get("health_output").cloned().unwrap_or_default(),
         }
@@ -105,7 +109,8 @@ impl Ending {
         let texts = texts.into_iter().filter(|(_, text)| !text.is_empty()).map(|(name, text)| (name, text.clone()));
         let code = self.exit_code.map(|code| ("exit_code", code.to_string()));
         let oom_killed = self.oom_killed.then(|| ("oom_killed", "true".to_owned()));
-        texts.chain(code).chain(oom_killed).map(|(name, value)| (name.to_owned(), value)).collect()
+        let cut_off = self.is_cut_off.then(|| (CUT_OFF_DETAIL, "true".to_owned()));
+        texts.chain(code).chain(oom_killed).chain(cut_off).map(|(name, value)| (name.to_owned(), value)).collect()
     }
 }
 
@@ -156,6 +161,8 @@ pub struct Memory {
     pub recent: Vec<u64>,
     /// Present from a reboot or a restart of the engine until the container is up again.
     pub(super) interruption: Option<Interruption>,
+    /// Since when a task that a signal has ended waits to see whether the engine shuts down; monotonic.
+    pub(super) cut_off_at: Option<u64>,
     /// The last ten states.
     pub history: Vec<StateChange>,
     /// Monotonic time of the last failure, and the failure counter before it: restored when the engine's shutdown caused the failure.
@@ -211,9 +218,10 @@ impl Memory {
         self.undo = None;
     }
 
-    /// Updates the memory from the replica's container. `watched` is false at the first plan after the daemon started or the engine came
-    /// back: a container that ended before it is started again, and that is no failure of the replica.
-    pub fn note(&mut self, container: &Container, now: Now, watched: bool) {
+    /// Updates the memory from the replica's container. One that a shutdown has ended is started again, and that is no failure of the
+    /// replica.
+    pub fn note(&mut self, container: &Container, now: Now, cause: EndCause) {
+        let cut_off_at = self.cut_off_at.take();
         if self.final_state.is_some() {
             return;
         }
@@ -227,6 +235,13 @@ impl Memory {
         if !(unhealthy || ended) || self.judged.as_ref() == Some(&run) {
             return;
         }
+        // A result cannot be taken back once the leader has acted on it.
+        let shutdown_by = cut_off_at.unwrap_or(now.mono_ms) + ENGINE_STOP_MS;
+        if ended && cause == EndCause::Signal && !self.halted.contains(&container.id) && now.mono_ms < shutdown_by {
+            self.cut_off_at = cut_off_at.or(Some(now.mono_ms));
+            self.retry_at = Some(shutdown_by);
+            return;
+        }
         let ran = self.served_ms(container, &run, now);
         self.judged = Some(run);
         self.running_since = None;
@@ -234,7 +249,7 @@ impl Memory {
         if ended && self.halted.remove(&container.id) {
             return;
         }
-        if ended && !watched {
+        if ended && cause == EndCause::Shutdown {
             self.attempt_now();
             return;
         }
@@ -242,7 +257,7 @@ impl Memory {
             self.failures = 0;
         }
         self.undo = Some((now.mono_ms, self.failures));
-        if ended && self.policy.is_success(container.exit_code) {
+        if ended && cause == EndCause::Program && self.policy.is_success(container.exit_code) {
             (self.final_state, self.failures) = (Some(FinalState::Completed), 0);
             return;
         }
@@ -250,7 +265,7 @@ impl Memory {
         self.final_state = (ended && self.policy.gives_up(self.failures)).then_some(FinalState::Failed);
         self.recent.retain(|at| at + FLAP_WINDOW_MS > now.mono_ms);
         self.recent.push(now.mono_ms);
-        self.ending = Some(Ending::of(container));
+        self.ending = Some(Ending::of(container, cause));
         let pause = self.policy.pause_ms(self.failures);
         self.retry_at = Some(now.mono_ms + pause);
         self.next_attempt_ms = Some(now.wall_ms + pause);

@@ -214,7 +214,9 @@ fn ending_details(memory: &Memory) -> BTreeMap<String, String> {
 fn given_up(memory: &Memory) -> Status {
     let mut details = ending_details(memory);
     details.insert(jaco_types::FINAL_DETAIL.to_owned(), "true".to_owned());
-    let how = memory.problem.as_ref().map_or("its process failed", |problem| &problem.message);
+    let is_cut_off = memory.ending.as_ref().is_some_and(|ending| ending.is_cut_off);
+    let how = if is_cut_off { "a signal has cut it off" } else { "its process failed" };
+    let how = memory.problem.as_ref().map_or(how, |problem| &problem.message);
     Status {
         code: Some(ErrorCode::RestartExhausted),
         details,
@@ -251,6 +253,10 @@ fn exhausted(memory: &Memory) -> Status {
 }
 
 fn ended(memory: &Memory) -> Status {
+    if memory.cut_off_at.is_some() {
+        let text = "a signal has cut it off; it runs again if the engine is shutting down, and fails otherwise";
+        return Status::because(ReplicaState::Pending, text);
+    }
     match &memory.ending {
         Some(ending) if memory.failures > 0 && ending.exit_code.is_some() => Status {
             state: ReplicaState::Failed,

@@ -24,6 +24,11 @@ pub struct Wanted<'a> {
 }
 
 impl Wanted<'_> {
+    /// Whether something depends on its result: it is the run of a job, or another service waits for its end.
+    pub fn is_task(&self) -> bool {
+        self.desired.is_run() || self.deployment.awaits_end_of(&self.desired.service)
+    }
+
     /// Whether its container mounts the volume with this name in the engine.
     pub fn mounts_volume(&self, volume: &str) -> bool {
         let name = |key| {

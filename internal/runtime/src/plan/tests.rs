@@ -139,6 +139,7 @@ impl Sim {
             reporting: false,
             permits: &ExclusivePermits::new(&view, NODE, self.lease, self.now, boot, self.guarded),
             containers: &self.containers,
+            signals: &Signals::default(),
             busy: &BTreeSet::new(),
             retiring: &self.retiring,
             held_volumes: &BTreeSet::new(),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_types::{ReplicaId, SpecHash, label};
 
 use super::interruption::Interruption;
-use super::{Facts, Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted, is_serving};
+use super::{EndCause, Facts, Memory, OLD_SUFFIX, Records, RestartPolicy, Wanted, is_serving};
 use crate::engine::{Container, Health, ProcessState};
 use crate::labels::{epoch_of, replica_of};
 
@@ -68,7 +68,7 @@ impl<'a> World<'a> {
                 if !permits.allow(current, now) {
                     memory.halted.insert(current.id.clone());
                 }
-                memory.note(current, now, memory.policy.exited_by_itself(current, &self.facts));
+                memory.note(current, now, EndCause::of(wanted, current, &self.facts));
                 // A container that need not be restarted any more returns to routing.
                 if !needs_stop {
                     memory.withdrawing.remove(&current.id);

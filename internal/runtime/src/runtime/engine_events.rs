@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::Shared;
-use crate::engine::{ContainerEvent, EngineVersion};
+use crate::engine::{ContainerEvent, EnginePast, EngineVersion};
 
 /// Pauses between attempts to reach an engine that is away.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
@@ -22,7 +22,7 @@ const STEADY: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(super) enum EngineUpdate {
     /// The engine answers, and its events are followed from now on. Earlier changes are only found by a full listing.
-    Up(EngineVersion),
+    Up(EngineVersion, EnginePast),
     /// Something happened to one of our containers.
     Event(ContainerEvent),
     /// The engine does not answer, with the reason.
@@ -39,7 +39,10 @@ pub(super) async fn follow(shared: Arc<Shared>, cluster_id: String, updates: mps
                 // From a second earlier, so that no event is lost between the connection and the full listing.
                 let since = (shared.clock.now_ms() / 1000).saturating_sub(1);
                 let mut events = engine.events(label::CLUSTER_ID, &cluster_id, since);
-                if updates.send(EngineUpdate::Up(version)).await.is_err() {
+                // An engine that cannot tell its past must still get its containers run.
+                let past = engine.past(label::CLUSTER_ID, &cluster_id).await;
+                let past = past.inspect_err(|error| tracing::debug!(%error, "the engine's past is not known"));
+                if updates.send(EngineUpdate::Up(version, past.unwrap_or_default())).await.is_err() {
                     return;
                 }
                 let followed_since = Instant::now();

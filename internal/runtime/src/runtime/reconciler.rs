@@ -25,7 +25,7 @@ use crate::act::{Inspection, Job, Outcome};
 use crate::engine::{Container, EngineError};
 use crate::network::NetworkStatus;
 use crate::now::Now;
-use crate::plan::{Facts, Memory, Records, Step, World, plan};
+use crate::plan::{Facts, Memory, Records, Signals, Step, World, plan};
 use crate::pull::PullError;
 use activity::{Activity, NEVER};
 use containers::{EngineState, Listing};
@@ -59,6 +59,7 @@ pub(super) struct Reconciler {
     inspected: BTreeMap<String, u64>,
     /// Containers that are being inspected, and whether they must be inspected again after that.
     inspecting: BTreeMap<String, bool>,
+    signals: Signals,
     network: Option<NetworkStatus>,
     /// The number of reconnections when the last full listing began.
     listed_reconnections: u64,
@@ -99,6 +100,7 @@ impl Reconciler {
             containers: BTreeMap::new(),
             inspected: BTreeMap::new(),
             inspecting: BTreeMap::new(),
+            signals: Signals::default(),
             network: None,
             listed_reconnections: 0,
             memory: BTreeMap::new(),
@@ -248,6 +250,7 @@ impl Reconciler {
             reporting: self.reporting.is_under_way(),
             permits: &permits,
             containers: &self.containers,
+            signals: &self.signals,
             busy: &self.busy,
             retiring: &self.retiring,
             held_volumes: &held_volumes,

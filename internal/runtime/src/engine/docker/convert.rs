@@ -19,7 +19,7 @@ use crate::anonymous_volumes;
 use crate::engine::Counters;
 use crate::engine::{
     Container, ContainerEvent, EngineError, Health, Network, NewNetwork, OutputChunk, OutputStream, ProcessState,
-    PullProgress,
+    PullProgress, SentSignal,
 };
 use crate::last_output;
 use crate::network::{RESOLV_CONF, RESOLV_CONF_SUFFIX};
@@ -235,12 +235,17 @@ pub(super) fn network(network: bollard::models::Network) -> Network {
 
 /// An event without a container is an error. Otherwise an engine that sends nonsense would count as working.
 pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> {
-    let container = event.actor.and_then(|actor| actor.id).filter(|id| !id.is_empty());
-    let container = container.ok_or_else(|| EngineError::Invalid {
+    let actor = event.actor.unwrap_or_default();
+    let container = actor.id.filter(|id| !id.is_empty()).ok_or_else(|| EngineError::Invalid {
         operation: "events".to_owned(),
         reason: "an event names no container".to_owned(),
     })?;
-    Ok(ContainerEvent { container, action: event.action.unwrap_or_default() })
+    let action = event.action.unwrap_or_default();
+    let signal = (action == "kill").then(|| SentSignal {
+        number: actor.attributes.unwrap_or_default().get("signal").and_then(|text| text.parse().ok()).unwrap_or(0),
+        at_ms: event.time_nano.map_or(u64::MAX, |nanos| nanos.unsigned_abs() / 1_000_000),
+    });
+    Ok(ContainerEvent { container, action, signal })
 }
 
 /// The counters of a container; `None` when it does not run. As in `docker stats`, memory does not include cached files that the kernel

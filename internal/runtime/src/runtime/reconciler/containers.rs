@@ -73,18 +73,23 @@ pub(super) struct Listing {
 impl Reconciler {
     pub(super) fn engine_updated(&mut self, update: EngineUpdate) {
         match update {
-            EngineUpdate::Up(version) => {
+            EngineUpdate::Up(version, past) => {
                 if let Some(report) = self.engine_failures.recovered(Instant::now()) {
                     tracing::info!(away = ?report.lasting, "the container engine answers again");
                 }
                 if matches!(self.engine, EngineState::Down(_)) {
                     self.engine_since_ms = self.now().wall_ms;
                 }
+                // A start in the future comes from a clock that was set back, and would make every later end look like a shutdown.
+                let started_at_ms = past.started_at_ms.filter(|started| *started <= self.now().wall_ms);
+                self.engine_since_ms = self.engine_since_ms.max(started_at_ms.unwrap_or(0));
+                past.signals.iter().for_each(|event| self.signals.note(event));
                 self.engine = EngineState::Up(EngineUp::new(version.api));
                 self.listing.not_before = 0;
                 self.node_reporting.not_before = 0;
             }
             EngineUpdate::Event(event) => {
+                self.signals.note(&event);
                 let busy = self
                     .containers
                     .get(&event.container)
@@ -177,6 +182,7 @@ impl Reconciler {
         for inspection in listing.inspections {
             self.apply_inspection(inspection, now);
         }
+        self.signals.retain(|id| self.containers.contains_key(id));
         self.listing.not_before = now.after(self.shared.safety_tick);
     }
 

@@ -1,0 +1,34 @@
+//! Reads what has happened to an engine and its containers before the runtime connected.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bollard::query_parameters::{EventsOptionsBuilder, InspectNetworkOptions};
+use futures_util::TryStreamExt;
+
+use super::{DockerEngine, SHORT, by_label, convert, present};
+use crate::engine::{ContainerEvent, EngineError};
+
+impl DockerEngine {
+    /// The API has no time of the engine's start. But the engine makes its default network anew at each start that no container has
+    /// survived. `None` when it is configured without that network.
+    pub(super) async fn start_time(&self) -> Result<Option<u64>, EngineError> {
+        let docker = self.client().await?;
+        let call = docker.inspect_network("bridge", None::<InspectNetworkOptions>);
+        let created = present(self.bounded("inspect network", SHORT, call).await)?.and_then(|network| network.created);
+        // Unlike the times of containers, this one is in the machine's time zone.
+        let time = created.and_then(|text| chrono::DateTime::parse_from_rfc3339(&text).ok());
+        Ok(time.and_then(|time| u64::try_from(time.timestamp_millis()).ok()))
+    }
+
+    pub(super) async fn past_signals(&self, label: &str, value: &str) -> Result<Vec<ContainerEvent>, EngineError> {
+        let docker = self.client().await?;
+        let mut filters = by_label(label, value);
+        filters.insert("type".to_owned(), vec!["container".to_owned()]);
+        filters.insert("event".to_owned(), vec!["kill".to_owned()]);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let until = format!("{}.{:09}", now.as_secs(), now.subsec_nanos());
+        let options = EventsOptionsBuilder::new().since("1").until(&until).filters(&filters).build();
+        let events = self.bounded("past events", SHORT, docker.events(Some(options)).try_collect::<Vec<_>>()).await?;
+        events.into_iter().map(convert::event).collect()
+    }
+}

@@ -1,0 +1,47 @@
+//! Remembers which containers the engine has told to end. Pure.
+//!
+//! Many programs exit with 0 on SIGTERM, so the exit code does not tell whether a job has done its work.
+
+use std::collections::BTreeMap;
+
+use rustix::process::Signal;
+
+use crate::engine::{Container, ContainerEvent};
+
+/// Signals by which users ask a program to reload or to report its progress.
+const HARMLESS: [Signal; 3] = [Signal::HUP, Signal::USR1, Signal::USR2];
+
+/// The last signals to the containers of this node, by engine id.
+#[derive(Debug, Clone, Default)]
+pub struct Signals(BTreeMap<String, LastSignals>);
+
+/// Times of the engine's clock.
+#[derive(Debug, Clone, Copy, Default)]
+struct LastSignals {
+    any_at_ms: Option<u64>,
+    harmful_at_ms: Option<u64>,
+}
+
+impl Signals {
+    /// Takes note of an event. Events may come twice, and in any order.
+    pub fn note(&mut self, event: &ContainerEvent) {
+        let Some(signal) = event.signal else { return };
+        let last = self.0.entry(event.container.clone()).or_default();
+        last.any_at_ms = last.any_at_ms.max(Some(signal.at_ms));
+        if !HARMLESS.iter().any(|harmless| harmless.as_raw() == signal.number) {
+            last.harmful_at_ms = last.harmful_at_ms.max(Some(signal.at_ms));
+        }
+    }
+
+    /// Forgets the containers that are gone.
+    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.0.retain(|container, _| exists(container));
+    }
+
+    /// Whether the last run of a container was told to end. With a `stop_signal` of its own, any signal may have been that one.
+    pub(super) fn has_cut_off(&self, container: &Container, has_own_stop_signal: bool) -> bool {
+        let last = self.0.get(&container.id).copied().unwrap_or_default();
+        let at_ms = if has_own_stop_signal { last.any_at_ms } else { last.harmful_at_ms };
+        at_ms.zip(container.started_at_ms).is_some_and(|(at_ms, started_at_ms)| at_ms >= started_at_ms)
+    }
+}
