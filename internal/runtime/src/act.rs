@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use bollard::models::ContainerCreateBody;
 use jaco_types::{
-    ClusterMeta, DeploymentSpec, ErrorCode, Hook, HostAccess, ReplicaDesired, ReplicaId, ReplicaState, ServiceName,
-    ServiceSpec, UserError, label,
+    ClusterMeta, DeploymentSpec, ErrorCode, Hook, HostAccess, PERMANENT_DETAIL, ReplicaDesired, ReplicaId,
+    ReplicaState, ServiceName, ServiceSpec, UserError, label,
 };
 use tokio::sync::Semaphore;
 
@@ -144,7 +144,8 @@ pub(crate) enum StepError {
 
 impl From<UserError> for StepError {
     fn from(error: UserError) -> Self {
-        StepError::Problem(problem(error.code, error.message))
+        let is_permanent = error.details.contains_key(PERMANENT_DETAIL);
+        StepError::Problem(problem(error.code, error.message).permanent_if(is_permanent))
     }
 }
 
@@ -351,6 +352,10 @@ pub(crate) fn docker_problem(message: String) -> StepError {
     StepError::Problem(problem(ErrorCode::DockerError, message))
 }
 
+fn permanent_problem(message: String) -> StepError {
+    StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(true))
+}
+
 pub(crate) fn problem(code: ErrorCode, message: String) -> Problem {
     Problem { state: ReplicaState::Failed, code, message, details: BTreeMap::new() }
 }
@@ -379,7 +384,7 @@ fn step_error(job: &Job, error: &EngineError) -> StepError {
         | EngineError::Timeout { .. }
         | EngineError::Invalid { .. } => {
             tracing::debug!(replica = %job.id, step = ?job.step, %error, "the engine refused a step");
-            docker_problem(message)
+            StepError::Problem(problem(ErrorCode::DockerError, message).permanent_if(error.is_container_invalid()))
         }
     }
 }
@@ -402,6 +407,6 @@ fn create_error(error: &CreateError) -> StepError {
             waiting.details.insert("waiting_on".to_owned(), service.to_string());
             StepError::Problem(waiting)
         }
-        CreateError::UnknownWord { .. } | CreateError::EngineTooOld { .. } => docker_problem(error.to_string()),
+        CreateError::UnknownWord { .. } | CreateError::EngineTooOld { .. } => permanent_problem(error.to_string()),
     }
 }

@@ -43,6 +43,16 @@ pub(crate) enum PullError {
     },
 }
 
+impl PullError {
+    /// Whether the next pull will fail too, unless a user changes something.
+    pub(crate) fn is_permanent(&self) -> bool {
+        match self {
+            PullError::Absent { .. } => true,
+            PullError::Failed { source, .. } => source.is_image_unavailable(),
+        }
+    }
+}
+
 type Outcome = Result<(), PullError>;
 
 /// A pull that all replicas with the same request share.

@@ -57,6 +57,9 @@ pub const KEPT_FILES_DETAIL: &str = "kept_files";
 /// The detail of a job or a migration that a signal of the engine has ended. Its exit code means nothing.
 pub const CUT_OFF_DETAIL: &str = "cut_off";
 
+/// The detail of a problem that does not pass by itself: a user must change something first.
+pub const PERMANENT_DETAIL: &str = "permanent";
+
 /// The detail of a replica that has failed, and has no attempt left.
 pub const FINAL_DETAIL: &str = "final";
 /// The detail of a node's status that says how far its clock is from the leader's.

@@ -117,7 +117,7 @@ impl StepRunner {
             EngineError::Conflict { .. } => match self.engine.inspect(name).await {
                 Ok(Some(found)) if found.label(label::CLUSTER_ID) == job.cluster.cluster_id => touched.push(found.id),
                 Ok(Some(found)) => {
-                    return docker_problem(format!(
+                    return permanent_problem(format!(
                         "a container named {name:?} ({}) exists that is not this cluster's; remove or rename it",
                         found.id.get(..12).unwrap_or(&found.id)
                     ));

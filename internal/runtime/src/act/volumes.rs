@@ -1,7 +1,7 @@
 //! Creates the named volumes of a deployment, and refuses those of others.
 
 use bollard::models::VolumeCreateRequest;
-use jaco_types::{DeploymentSpec, ErrorCode, UserError, VolumeName, VolumeSpec, label};
+use jaco_types::{DeploymentSpec, ErrorCode, PERMANENT_DETAIL, UserError, VolumeName, VolumeSpec, label};
 
 use super::StepRunner;
 use crate::engine::{EngineError, Volume};
@@ -32,7 +32,7 @@ impl StepRunner {
         key: &VolumeName,
     ) -> Result<Result<(), UserError>, EngineError> {
         let (name, spec) = (deployment.engine_volume(key), deployment.volumes.get(key).cloned().unwrap_or_default());
-        let refused = |text: String| Err(UserError::new(ErrorCode::DockerError, text));
+        let refused = |text: String| Err(UserError::new(ErrorCode::DockerError, text).with(PERMANENT_DETAIL, true));
         let _writing = self.files.writing.lock(&name).await;
         match self.engine.volume(&name).await? {
             Some(_) if spec.external => return Ok(Ok(())),

@@ -2,6 +2,29 @@
 
 use jaco_types::{ErrorCode, UserError};
 
+/// Parts of the messages of engines and registries about an image that cannot be pulled later either. Their status codes do not tell this
+/// from a registry that is away.
+const NO_IMAGE: [&str; 8] = [
+    "no basic auth credentials",
+    "manifest unknown",
+    "not found",
+    "does not exist",
+    "access denied",
+    "access forbidden",
+    "unauthorized",
+    "invalid reference format",
+];
+
+/// Parts of the engine's messages about a container that it will refuse again.
+const NO_CONTAINER: [&str; 6] = [
+    "port is already allocated",
+    "address already in use",
+    "executable file not found",
+    "no such file or directory",
+    "permission denied",
+    "no command specified",
+];
+
 /// Why a call to the engine failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EngineError {
@@ -68,6 +91,28 @@ impl EngineError {
         }
     }
 
+    /// Whether a pull has failed because of the image's name or the login, so that it will fail again.
+    pub fn is_image_unavailable(&self) -> bool {
+        self.is_refusal_with(&NO_IMAGE)
+    }
+
+    /// Whether a creation or a start has failed because of the container's settings, so that it will fail again.
+    pub fn is_container_invalid(&self) -> bool {
+        self.is_refusal_with(&NO_CONTAINER)
+    }
+
+    fn is_refusal_with(&self, parts: &[&str]) -> bool {
+        match self {
+            EngineError::Refused { message, .. }
+            | EngineError::Conflict { message }
+            | EngineError::NotFound { message } => {
+                let message = message.to_lowercase();
+                parts.iter().any(|part| message.contains(part))
+            }
+            EngineError::Unreachable { .. } | EngineError::Timeout { .. } | EngineError::Invalid { .. } => false,
+        }
+    }
+
     /// Whether the object does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, EngineError::NotFound { .. })
@@ -77,5 +122,27 @@ impl EngineError {
 impl From<EngineError> for UserError {
     fn from(error: EngineError) -> Self {
         UserError::new(ErrorCode::DockerError, error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_that_will_be_repeated_are_told_from_those_that_pass() {
+        let refused = |message: &str| EngineError::Refused { status: 500, message: message.to_owned() };
+        for (message, is_permanent) in [
+            ("manifest for nginx:1.277 not found: manifest unknown", true),
+            ("pull access denied for x/y, repository does not exist", true),
+            ("dial tcp: lookup registry-1.docker.io: no such host", false),
+            ("toomanyrequests: You have reached your pull rate limit", false),
+        ] {
+            assert_eq!(refused(message).is_image_unavailable(), is_permanent, "{message}");
+        }
+        assert!(refused("Bind for 0.0.0.0:80 failed: port is already allocated").is_container_invalid());
+        assert!(refused("exec: \"strat\": executable file not found in $PATH").is_container_invalid());
+        let away = EngineError::Unreachable { socket: "/run/docker.sock".into(), reason: "permission denied".into() };
+        assert!(!away.is_container_invalid());
     }
 }

@@ -44,8 +44,10 @@ fn next_write<'a>(
         Content::Once(_) => {
             let path = &ledger.path;
             return Err(copy_failed(format!(
-                "the volume of {path} has earlier data, which --copy-data does not replace; apply with `--empty-data {path}` to go on with that data, or run `jaco delete` and `jaco volume remove` first"
-            )));
+                "the volume of {path} has earlier data, which --copy-data does not replace; apply with \
+                 `--empty-data {path}` to go on with that data, or run `jaco delete` and `jaco volume remove` first"
+            ))
+            .with(jaco_types::PERMANENT_DETAIL, true));
         }
         Content::Seed(blob) if is_new => Some((Operation::Seed(None), blob)),
         Content::Seed(blob) => (moment == Moment::Start).then(|| (Operation::Seed(Some(ledger.seeded.clone())), blob)),

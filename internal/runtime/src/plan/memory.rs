@@ -4,7 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{CUT_OFF_DETAIL, ErrorCode, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName, StateChange};
+use jaco_types::{
+    CUT_OFF_DETAIL, ErrorCode, PERMANENT_DETAIL, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName,
+    StateChange,
+};
 
 use super::interruption::Interruption;
 use super::{EndCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, backoff, is_serving};
@@ -62,6 +65,17 @@ pub struct Problem {
     pub message: String,
     /// Further facts, by name.
     pub details: BTreeMap<String, String>,
+}
+
+impl Problem {
+    /// Marks it as one that does not pass by itself, if it is. Users then need not wait for the replica.
+    #[must_use]
+    pub fn permanent_if(mut self, is_permanent: bool) -> Self {
+        if is_permanent {
+            self.details.insert(PERMANENT_DETAIL.to_owned(), "true".to_owned());
+        }
+        self
+    }
 }
 
 /// How the last failed run ended.

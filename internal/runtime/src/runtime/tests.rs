@@ -121,8 +121,11 @@ async fn replicas_share_a_pull_and_a_failed_pull_is_tried_again() {
     fixture.until(|observed| observed.code == Some(ErrorCode::ImagePullFailed)).await;
     let observed = fixture.bench.observed("shop-web-0").unwrap();
     assert_eq!((observed.state, observed.details["image"].as_str()), (ReplicaState::Pending, "other"));
+    assert!(!observed.has_permanent_problem());
     let pulls = fixture.engine.state().pulled.len();
     assert_eq!(pulls, 1, "pulls for one image");
+    fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Fails("manifest unknown".to_owned()));
+    fixture.until(jaco_types::ReplicaObserved::has_permanent_problem).await;
     fixture.engine.state().pulls.insert("other".to_owned(), PullBehaviour::Succeeds);
     fixture.running().await;
 }
@@ -149,6 +152,7 @@ async fn a_missing_bind_source_and_a_foreign_container_are_named() {
     fixture.want("image", 2);
     fixture.until(|observed| observed.code == Some(ErrorCode::DockerError)).await;
     assert!(fixture.bench.observed("shop-web-0").unwrap().message.unwrap().contains("not this cluster's"));
+    assert!(fixture.bench.observed("shop-web-0").unwrap().has_permanent_problem());
     assert_eq!(fixture.engine.state().containers.len(), 1, "the foreign one is untouched");
 }
 

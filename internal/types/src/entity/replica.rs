@@ -246,6 +246,20 @@ impl ReplicaObserved {
             || (self.code == Some(ErrorCode::RestartExhausted) && self.details.contains_key(crate::FINAL_DETAIL))
     }
 
+    /// Whether it cannot run before a user changes something, however long one waits.
+    pub fn has_permanent_problem(&self) -> bool {
+        const ALWAYS_PERMANENT: [ErrorCode; 6] = [
+            ErrorCode::RestartExhausted,
+            ErrorCode::BindSourceMissing,
+            ErrorCode::PortConflict,
+            ErrorCode::PrivilegeDenied,
+            ErrorCode::ReservedPort,
+            ErrorCode::SecretNotFound,
+        ];
+        self.code
+            .is_some_and(|code| ALWAYS_PERMANENT.contains(&code) || self.details.contains_key(crate::PERMANENT_DETAIL))
+    }
+
     /// The engine id and the addresses of the container that may get the replica's traffic.
     ///
     /// That is the running container of the current generation. Until a replacement has passed its trial, the old container stays in use. Otherwise the

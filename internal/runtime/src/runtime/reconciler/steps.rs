@@ -123,7 +123,8 @@ impl Reconciler {
                     code: ErrorCode::ImagePullFailed,
                     message: error.to_string(),
                     details,
-                };
+                }
+                .permanent_if(error.is_permanent());
                 if memory.problem.as_ref() != Some(&problem) {
                     tracing::warn!(replica = %id, %error, "the image is not here");
                 }
