@@ -57,6 +57,10 @@ fn non_empty(text: &str) -> Option<&str> {
 }
 
 impl Api {
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.parts().deployments.now_ms()
+    }
+
     async fn render_replicas(&self, view: &View, filter: ReplicaFilter<'_>) -> Vec<v1::Replica> {
         let reports = self.reports(view, render::nodes_of(view, filter)).await;
         render::replicas(view, filter, &reports)
@@ -88,7 +92,7 @@ impl Api {
             .filter(|route| wanted(&route.deployment) && filter.service.is_none_or(|service| service == route.service))
             .collect();
         let shown: BTreeSet<&str> = routes.iter().map(|route| route.domain.as_str()).collect();
-        let mut certificates = render::certificates(&view, self.parts().deployments.now_ms());
+        let mut certificates = render::certificates(&view, self.now_ms());
         certificates.retain(|certificate| shown.contains(certificate.domain.as_str()));
         let deployments = || view.list::<Deployment>().filter(|deployment| wanted(deployment.name.as_str()));
         let is_selected = |name: &str| filter.service.is_none_or(|service| service == name);
@@ -101,7 +105,7 @@ impl Api {
                 .flat_map(|deployment| render::jobs(&view, deployment))
                 .filter(|job| is_selected(&job.name))
                 .collect(),
-            deployments: deployments().map(|deployment| render::deployment(&view, deployment)).collect(),
+            deployments: deployments().map(|deployment| render::deployment(&view, deployment, self.now_ms())).collect(),
             replicas,
             index: view.index(),
             remarks: render::lost_nodes_remark(&view).into_iter().collect(),
@@ -113,7 +117,8 @@ impl Api {
 
     pub(crate) fn read_deployments(&self) -> Result<v1::GetDeploymentsResponse, Status> {
         let view = self.view()?;
-        let deployments = view.list::<Deployment>().map(|record| render::deployment(&view, record)).collect();
+        let deployments =
+            view.list::<Deployment>().map(|record| render::deployment(&view, record, self.now_ms())).collect();
         Ok(v1::GetDeploymentsResponse { deployments })
     }
 
@@ -139,7 +144,7 @@ impl Api {
         let clear = self.parts().deployments.open(&view, revision).map_err(|error| to_status(&error))?;
         let reader = Reader::of(caller);
         Ok(v1::GetDeploymentResponse {
-            deployment: Some(render::deployment(&view, deployment)),
+            deployment: Some(render::deployment(&view, deployment, self.now_ms())),
             revision: number,
             acme_email: revision.spec.acme_email.clone(),
             services: render::services(deployment, revision),

@@ -3,6 +3,7 @@
 mod certificate;
 mod deployment;
 mod network;
+mod outcome;
 mod ports;
 mod replica;
 mod route;

@@ -40,7 +40,14 @@ impl Api {
         watcher.try_next();
         let mut first = self.read_status(&request).await?;
         let sent = Digest::of(&mut first);
-        let watch = StatusWatch { api: self.clone(), request, watcher, sent, _share: share };
+        let watch = StatusWatch {
+            api: self.clone(),
+            review_at_ms: review_at_ms(&first),
+            request,
+            watcher,
+            sent,
+            _share: share,
+        };
         let later = stream::try_unfold(watch, |mut watch| async move {
             let status = watch.next().await?;
             Ok(status.map(|status| (status, watch)))
@@ -55,6 +62,8 @@ struct StatusWatch {
     request: v1::StatusRequest,
     watcher: Watcher,
     sent: Digest,
+    /// When time alone may change the outcome of a deployment.
+    review_at_ms: Option<u64>,
     _share: Share,
 }
 
@@ -64,6 +73,7 @@ impl StatusWatch {
     async fn next(&mut self) -> Result<Option<v1::StatusResponse>, Status> {
         while self.change().await.is_some() {
             let mut status = self.api.read_status(&self.request).await?;
+            self.review_at_ms = review_at_ms(&status);
             let digest = Digest::of(&mut status);
             if std::mem::replace(&mut self.sent, digest) != digest {
                 return Ok(Some(status));
@@ -76,7 +86,13 @@ impl StatusWatch {
     async fn change(&mut self) -> Option<()> {
         let mut is_changed = false;
         while !is_changed {
-            is_changed = match timeout(MAJORITY_CHECK, self.watcher.next()).await {
+            let until_review =
+                self.review_at_ms.map(|at_ms| Duration::from_millis(at_ms.saturating_sub(self.api.now_ms())));
+            if until_review == Some(Duration::ZERO) {
+                return Some(());
+            }
+            let pause = until_review.unwrap_or(MAJORITY_CHECK).min(MAJORITY_CHECK);
+            is_changed = match timeout(pause, self.watcher.next()).await {
                 Ok(event) => is_shown(&event?, &self.request.deployment),
                 Err(_) => stale_ms(&*self.api.parts().consensus).is_some() != self.sent.is_stale,
             };
@@ -85,6 +101,10 @@ impl StatusWatch {
         while self.watcher.try_next().is_some() {}
         Some(())
     }
+}
+
+fn review_at_ms(status: &v1::StatusResponse) -> Option<u64> {
+    status.deployments.iter().filter_map(|deployment| deployment.outcome.as_ref()?.review_at_ms).min()
 }
 
 /// Whether the status of this deployment may look different after the event. An empty name means all deployments.

@@ -22,6 +22,40 @@ pub struct Summary {
     pub status: DeploymentStatus,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub status_details: BTreeMap<String, String>,
+    /// Absent if the daemon is of an older release.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outcome: Option<LatestChange>,
+}
+
+/// How the latest change of a deployment has ended.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct LatestChange {
+    pub revision: u64,
+    pub state: ChangeState,
+    /// Why it has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub message: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeState {
+    Waiting,
+    Reached,
+    Failed,
+}
+
+impl LatestChange {
+    /// `None` for a state that this client does not know.
+    fn of(wire: v1::Outcome) -> Option<Self> {
+        let state = match wire.state() {
+            v1::outcome::State::Waiting => ChangeState::Waiting,
+            v1::outcome::State::Reached => ChangeState::Reached,
+            v1::outcome::State::Failed => ChangeState::Failed,
+            v1::outcome::State::Unspecified => return None,
+        };
+        Some(LatestChange { revision: wire.revision, state, message: wire.error.map(|error| error.message) })
+    }
 }
 
 impl TryFrom<v1::Deployment> for Summary {
@@ -34,6 +68,7 @@ impl TryFrom<v1::Deployment> for Summary {
             applied_revision: wire.applied_revision,
             previous_revision: wire.previous_revision,
             status_details: wire.status_details,
+            outcome: wire.outcome.and_then(LatestChange::of),
         })
     }
 }

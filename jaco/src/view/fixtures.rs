@@ -22,6 +22,7 @@ pub fn deployment() -> v1::Deployment {
         status_details: BTreeMap::new(),
         services: vec!["db".into(), "web".into()],
         attempt: 7,
+        outcome: None,
     }
 }
 

@@ -8,10 +8,11 @@ use jaco_types::{
 };
 
 use super::network::mesh_detail;
+use super::outcome::outcome;
 use super::ports::{add_taken_ports, client_address_detail};
 
 /// A deployment with its status, without its replicas.
-pub(crate) fn deployment(view: &View, record: &Deployment) -> v1::Deployment {
+pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::Deployment {
     let mut status_details = record.status_details.clone();
     add_taken_ports(view, &record.name, &mut status_details);
     let revision = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.name, record.active_revision));
@@ -22,6 +23,7 @@ pub(crate) fn deployment(view: &View, record: &Deployment) -> v1::Deployment {
         applied_revision: record.active_revision,
         previous_revision: record.previous_revision,
         status: v1::DeploymentStatus::from(record.status).into(),
+        outcome: Some(outcome(view, record, &status_details, now_ms)),
         status_details,
         services: revision.map(|r| r.spec.services.keys().map(ToString::to_string).collect()).unwrap_or_default(),
         attempt: record.attempt,

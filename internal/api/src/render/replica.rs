@@ -70,7 +70,7 @@ fn spec_of<'a>(view: &'a View, desired: &ReplicaDesired) -> Option<&'a ServiceSp
 }
 
 /// Whether the observation describes the container that is desired now.
-fn is_current(desired: &ReplicaDesired, observed: &ReplicaObserved) -> bool {
+pub(super) fn is_current(desired: &ReplicaDesired, observed: &ReplicaObserved) -> bool {
     observed.generation == desired.generation && observed.node == desired.node
 }
 
@@ -92,6 +92,8 @@ fn desired_replica(view: &View, desired: &ReplicaDesired, report: &v1::ReplicaRe
         image: spec.map(|spec| spec.container.image.clone()).unwrap_or_default(),
         revision: desired.revision,
         on_trial: current.is_some_and(|observed| observed.trial.is_some()),
+        has_permanent_problem: !is_lost(view, desired.node)
+            && current.is_some_and(ReplicaObserved::has_permanent_problem),
         spec_current: current.is_some() && active_hash.as_ref() == Some(&desired.spec_hash),
         depends_on: spec.map(|spec| depends_on(view, desired, spec)).unwrap_or_default(),
         // Until the node reports again, the reported state belongs to an earlier attempt.

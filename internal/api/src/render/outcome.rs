@@ -1,0 +1,237 @@
+//! Judges how the latest change of a deployment has ended. `--wait` and every other client take this verdict.
+//!
+//! The deployment's status alone is not enough: it does not tell a wait from a failure, and says nothing of containers that are to go.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use jaco_proto::v1::{self, outcome::State};
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentRevision, DeploymentStatus, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaRole,
+    ReplicaState, Rollout, RolloutState, ServiceName, ServiceSpec, TrialState, UserError,
+};
+
+use super::replica::is_current;
+use crate::replica_reports::is_lost;
+
+/// A node that cannot open a published port has reported it by this time after the change.
+const PORTS_TRIED_MS: u64 = 2_000;
+/// The nodes have looked for the paths of binds by this time after the change.
+const PATHS_TRIED_MS: u64 = 5_000;
+/// How long a failing replica that depends on other services is waited for. Those services may not have been ready.
+const SECOND_CHANCE_MS: u64 = 30_000;
+
+enum Verdict {
+    Waiting,
+    /// Without news the wait ends at this time.
+    WaitingUntil(u64),
+    /// With notes about containers on lost nodes.
+    Reached(Vec<String>),
+    Failed(UserError),
+}
+
+/// How far a replica has come with the change.
+enum Standing<'a> {
+    Done,
+    /// It waits for a dependency, or runs until its turn comes. That ends only if the others get on.
+    Held,
+    Working,
+    Failed(&'a ReplicaObserved),
+}
+
+/// The outcome of the latest change. `details` are those of the deployment's status, as clients see them.
+pub(super) fn outcome(
+    view: &View,
+    deployment: &Deployment,
+    details: &BTreeMap<String, String>,
+    now_ms: u64,
+) -> v1::Outcome {
+    let aborted = deployment.outcomes.last_abort.as_deref();
+    let revision = aborted.map_or(deployment.active_revision, |rollout| rollout.target_revision);
+    let change = Change { view, deployment, details, revision, now_ms };
+    let verdict = match aborted {
+        Some(rollout) => {
+            change.failed_with(rollout, &format!("Revision {} is active again", deployment.active_revision))
+        }
+        None => change.judge(),
+    };
+    let plain = |state: State| v1::Outcome { state: state.into(), revision, ..v1::Outcome::default() };
+    match verdict {
+        Verdict::Waiting => plain(State::Waiting),
+        Verdict::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
+        Verdict::Reached(notes) => v1::Outcome { notes, ..plain(State::Reached) },
+        Verdict::Failed(UserError { code, message, details }) => {
+            let error = Some(v1::ErrorDetail { code: code.to_string(), message, details });
+            v1::Outcome { error, ..plain(State::Failed) }
+        }
+    }
+}
+
+struct Change<'a> {
+    view: &'a View,
+    deployment: &'a Deployment,
+    details: &'a BTreeMap<String, String>,
+    revision: u64,
+    now_ms: u64,
+}
+
+impl<'a> Change<'a> {
+    fn judge(&self) -> Verdict {
+        let name = &self.deployment.name;
+        let Some(active) = self.view.get::<DeploymentRevision>(&DeploymentRevision::key_of(name, self.revision)) else {
+            return Verdict::Waiting;
+        };
+        let is_paused = |rollout: &&Rollout| {
+            rollout.state == RolloutState::Paused && rollout.has_failure() && rollout.target_revision == self.revision
+        };
+        if let Some(paused) = self.view.of_deployment::<Rollout>(name).find(is_paused) {
+            let next =
+                format!("The rollout is paused until `jaco rollout resume {name}` or `jaco rollout abort {name}`");
+            return self.failed_with(paused, &next);
+        }
+        if let Some(error) = self.status_error(ErrorCode::JobFailed) {
+            return Verdict::Failed(error);
+        }
+        // Spares and old copies are the cluster's own business, and runs have their jobs.
+        let replicas = self.view.replicas_of(name).filter(|replica| replica.role == ReplicaRole::Current);
+        let standings: Vec<_> = replicas.map(|replica| self.standing(replica, active)).collect();
+        if let Some(verdict) = self.replica_failure(&standings, active) {
+            return verdict;
+        }
+        if let Some(error) = self.status_error(ErrorCode::PortConflict).filter(|_| !self.is_undecided(None)) {
+            return Verdict::Failed(error);
+        }
+        // The nodes look again after a change, so the scheduler may have judged by what they found before it.
+        if let Some(error) = self.status_error(ErrorCode::BindSourceMissing) {
+            return self.after(active.applied_at_ms, PATHS_TRIED_MS, Verdict::Failed(error));
+        }
+        let all_run = standings.iter().all(|standing| matches!(standing, Standing::Done));
+        if self.deployment.status != DeploymentStatus::Active || !all_run {
+            return Verdict::Waiting;
+        }
+        let Some(notes) = self.old_containers() else { return Verdict::Waiting };
+        let has_ports = !standings.is_empty() && active.spec.services.values().any(|service| !service.ports.is_empty());
+        self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Verdict::Reached(notes))
+    }
+
+    /// The verdict, once a time has passed. `since_ms` comes from another node's clock, which must not prolong the wait if it is far ahead.
+    fn after(&self, since_ms: u64, length_ms: u64, verdict: Verdict) -> Verdict {
+        if self.now_ms.abs_diff(since_ms) < length_ms { Verdict::WaitingUntil(since_ms + length_ms) } else { verdict }
+    }
+
+    fn standing(&self, replica: &ReplicaDesired, active: &DeploymentRevision) -> Standing<'a> {
+        let seen = self.view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| is_current(replica, seen));
+        let is_lost = is_lost(self.view, replica.node);
+        let is_held = !replica.waiting_on.is_empty() && seen.is_none_or(|seen| seen.container_id.is_none());
+        let Some(seen) = seen.filter(|seen| !is_held && (!is_lost || seen.state == ReplicaState::Completed)) else {
+            return if is_held && !is_lost { Standing::Held } else { Standing::Working };
+        };
+        // A node reports the new attempt when it has looked at the container again. Work that is done needs no such look.
+        let is_fresh = seen.attempt >= self.deployment.attempt || is_lost;
+        // It runs, but the port of its route has stayed closed. After a crash it is on trial anew, and may still pass.
+        if is_fresh
+            && seen.state == ReplicaState::Running
+            && seen.trial == Some(TrialState::Failed)
+            && seen.failures == 0
+            && seen.message.is_some()
+        {
+            return Standing::Failed(seen);
+        }
+        if matches!(seen.state, ReplicaState::Running | ReplicaState::Completed) {
+            let hash = active.spec.services.get(&replica.service).map(ServiceSpec::hash);
+            return if is_fresh && hash.as_ref() == Some(&replica.spec_hash) { Standing::Done } else { Standing::Held };
+        }
+        if seen.code == Some(ErrorCode::DependsOnUnmet) {
+            Standing::Held
+        } else if is_fresh && seen.has_permanent_problem() {
+            Standing::Failed(seen)
+        } else {
+            Standing::Working
+        }
+    }
+
+    /// The verdict when replicas have failed for good, and no other is still on its way.
+    fn replica_failure(&self, standings: &[Standing<'_>], active: &DeploymentRevision) -> Option<Verdict> {
+        let mut failed = Vec::new();
+        for standing in standings {
+            match standing {
+                Standing::Failed(seen) if !self.is_undecided(Some(&seen.service)) => failed.push(*seen),
+                Standing::Failed(_) | Standing::Working => return None,
+                Standing::Done | Standing::Held => {}
+            }
+        }
+        let verdict = Verdict::Failed(self.replica_error(failed.first()?));
+        let may_recover = |seen: &&ReplicaObserved| {
+            let has_dependencies =
+                active.spec.services.get(&seen.service).is_some_and(|service| !service.depends_on.is_empty());
+            has_dependencies && seen.code == Some(ErrorCode::RestartExhausted) && !seen.has_ended()
+        };
+        let failing_since =
+            failed.into_iter().filter(may_recover).filter_map(|seen| Some(seen.history.last()?.at_ms)).max();
+        Some(match failing_since {
+            Some(since_ms) => self.after(since_ms, SECOND_CHANCE_MS, verdict),
+            None => verdict,
+        })
+    }
+
+    /// Whether a rollout has not given its verdict yet. A failure that is announced before it would miss the way back.
+    fn is_undecided(&self, service: Option<&ServiceName>) -> bool {
+        self.view.of_deployment::<Rollout>(&self.deployment.name).any(|rollout| {
+            rollout.state == RolloutState::InProgress
+                && !rollout.has_failure()
+                && service.is_none_or(|service| rollout.service == *service)
+        })
+    }
+
+    /// Notes about the containers that are to go, and that lost nodes cannot remove. `None` while another node still has one.
+    fn old_containers(&self) -> Option<Vec<String>> {
+        let name = &self.deployment.name;
+        let is_to_go = |seen: &&ReplicaObserved| {
+            seen.deployment == *name && self.view.version::<ReplicaDesired>(seen.id.as_str()).is_none()
+        };
+        let note = |seen: &ReplicaObserved| {
+            let node = self.view.get::<Node>(&seen.node.to_string());
+            let place = node.map_or("a node that was removed from the cluster".to_owned(), |node| {
+                format!("{}, which is down", node.hostname)
+            });
+            is_lost(self.view, seen.node)
+                .then(|| format!("{} is on {place}: the node removes it when it is back", seen.id))
+        };
+        self.view.list_prefix::<ReplicaObserved>(name.as_str()).filter(is_to_go).map(note).collect()
+    }
+
+    fn error(&self, why: &str) -> UserError {
+        let (name, revision) = (&self.deployment.name, self.revision);
+        UserError::new(
+            ErrorCode::RolloutAborted,
+            format!("revision {revision} of deployment {name} did not become healthy: {why}"),
+        )
+        .with("deployment", name)
+        .with("revision", revision)
+    }
+
+    fn failed_with(&self, rollout: &Rollout, consequence: &str) -> Verdict {
+        let mut error = self.error(&format!("{}. {consequence}", rollout.reason));
+        error.details.extend(rollout.details.clone());
+        Verdict::Failed(error)
+    }
+
+    /// The error for a deployment whose status has this reason, and a message about it.
+    fn status_error(&self, reason: ErrorCode) -> Option<UserError> {
+        self.details.get("reason").filter(|given| *given == reason.as_str())?;
+        Some(self.error(self.details.get("message")?).with("cause", reason))
+    }
+
+    fn replica_error(&self, seen: &ReplicaObserved) -> UserError {
+        let code = seen.code.map(ErrorCode::as_str).unwrap_or_default();
+        let cause =
+            Vec::from_iter(seen.code.map(ErrorCode::as_str).into_iter().chain(seen.message.as_deref())).join(": ");
+        let exit = seen.details.get("exit_code").map(|code| format!(" (exit {code})")).unwrap_or_default();
+        let mut error = self.error(&format!("{} failed: {cause}{exit}", seen.id));
+        error.details.extend(seen.details.clone());
+        error.with("replica", &seen.id).with("cause", code)
+    }
+}
