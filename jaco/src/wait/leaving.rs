@@ -13,7 +13,7 @@ use crate::status_stream::StatusStream;
 use crate::text::duration;
 
 /// How often the nodes are checked while old containers are left. A node that goes down causes no event of the deployment.
-pub const TICK: Duration = Duration::from_secs(2);
+const TICK: Duration = Duration::from_secs(2);
 
 /// Deadline of each request for the list of nodes.
 const CALL: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
 }
 
 /// Whether all these replicas are on dead nodes. If so, it prints a note about each.
-pub async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], progress: &mut Progress) -> bool {
+async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], progress: &mut Progress) -> bool {
     let Some(nodes) = nodes(client).await else { return false };
     let Some(note) = held_by_dead_nodes(left, &nodes) else { return false };
     progress.say(&note);

@@ -1,7 +1,7 @@
 //! Reads from a status what rollouts and `pre_deploy` jobs mean for a wait. Pure.
 
 use jaco_proto::v1::{Job, JobRun, Rollout, StatusResponse};
-use jaco_types::{ErrorCode, RolloutState, RunState, RunTrigger, UserError};
+use jaco_types::{RolloutState, RunState, RunTrigger};
 
 use super::Target;
 use crate::progress::{Standing, Step};
@@ -24,28 +24,6 @@ pub fn aborted(status: &StatusResponse) -> Option<&Rollout> {
 pub(super) fn failed<'a>(status: &'a StatusResponse, target: &Target) -> Option<&'a Rollout> {
     let paused = in_state(status, RolloutState::Paused).filter(|rollout| has_failure(rollout));
     aborted(status).into_iter().chain(paused).find(|rollout| rollout.target_revision == target.revision)
-}
-
-/// The error for a failed rollout or `pre_deploy` job. `active` is the revision that is active now.
-pub(super) fn failure(status: &StatusResponse, target: &Target, active: u64) -> Option<UserError> {
-    let Some(rollout) = failed(status, target) else {
-        let details = &status.deployments.first().filter(|_| active == target.revision)?.status_details;
-        details.get("reason").filter(|reason| *reason == ErrorCode::JobFailed.as_str())?;
-        return Some(super::aborted(target, details.get("message")?).with("cause", ErrorCode::JobFailed));
-    };
-    let next = if active == target.revision {
-        format!("The rollout is paused until `jaco rollout resume {0}` or `jaco rollout abort {0}`", target.deployment)
-    } else {
-        format!("Revision {active} is active again")
-    };
-    let error = super::aborted(target, &format!("{}. {next}", rollout.reason));
-    Some(rollout.details.iter().fold(error, |error, (name, value)| error.with(name, value)))
-}
-
-/// Whether a rollout has not given its verdict yet. The client's own verdict on replicas would then come before the way back.
-pub(super) fn is_undecided(status: &StatusResponse, failed_service: Option<&str>) -> bool {
-    in_state(status, RolloutState::InProgress)
-        .any(|rollout| !has_failure(rollout) && failed_service.is_none_or(|service| rollout.service == service))
 }
 
 /// The `pre_deploy` runs of the change.

@@ -16,7 +16,7 @@ fn pending(mut status: StatusResponse) -> StatusResponse {
 }
 
 fn verdict(status: &StatusResponse) -> WaitState {
-    judge(status, &target()).unwrap().0
+    judge(status, &target())
 }
 
 fn abort_message(status: &StatusResponse) -> String {
@@ -30,9 +30,26 @@ fn abort_message(status: &StatusResponse) -> String {
 }
 
 #[test]
-fn reached_when_active_and_everything_runs() {
-    assert_eq!(verdict(&status(vec![replica("shop-web-0")])), WaitState::Reached);
-    assert_eq!(verdict(&status(Vec::new())), WaitState::Reached, "replicas: 0");
+fn the_verdict_of_the_daemon_counts_whatever_the_replicas_show() {
+    let judged = |state: State, revision, replicas| {
+        let error = Some(v1::ErrorDetail { message: "no".into(), ..Default::default() });
+        let mut status = status(replicas);
+        status.deployments[0].outcome =
+            Some(v1::Outcome { state: state.into(), revision, error, notes: vec!["note".into()], review_at_ms: None });
+        status
+    };
+    let reached = judged(State::Reached, 4, vec![failing("shop-web-0")]);
+    assert_eq!(verdict(&reached), WaitState::Reached(vec!["note".into()]));
+    assert_eq!(verdict(&StatusResponse { stale_ms: Some(6_000), ..reached }), WaitState::Waiting);
+    assert_eq!(verdict(&judged(State::Waiting, 4, vec![replica("shop-web-0")])), WaitState::Waiting);
+    assert_eq!(abort_message(&judged(State::Failed, 4, vec![replica("shop-web-0")])), "no");
+    assert!(abort_message(&judged(State::Reached, 5, Vec::new())).ends_with("revision 5 took its place"));
+}
+
+#[test]
+fn with_an_older_daemon_it_is_reached_when_active_and_everything_runs() {
+    assert_eq!(verdict(&status(vec![replica("shop-web-0")])), WaitState::Reached(Vec::new()));
+    assert_eq!(verdict(&status(Vec::new())), WaitState::Reached(Vec::new()), "replicas: 0");
 }
 
 #[test]
@@ -60,9 +77,7 @@ fn active_is_not_believed_while_a_replica_is_not_up_to_date() {
 #[test]
 fn containers_that_are_to_go_belong_to_the_change() {
     let going = v1::Replica { state: v1::ReplicaState::Stopped.into(), ..replica("shop-web-1") };
-    assert_eq!(verdict(&status(vec![going.clone()])), WaitState::Leaving(vec![going.clone()]), "replicas: 0");
-    assert_eq!(verdict(&status(vec![replica("shop-web-0"), going.clone()])), WaitState::Leaving(vec![going.clone()]));
-    assert_eq!(verdict(&pending(status(vec![going]))), WaitState::Waiting);
+    assert_eq!(verdict(&status(vec![replica("shop-web-0"), going])), WaitState::Waiting);
 }
 
 /// A replica that cannot start for this reason.
@@ -71,22 +86,9 @@ fn stuck(id: &str, code: &str, message: &str) -> v1::Replica {
         state: v1::ReplicaState::Pending.into(),
         code: Some(code.into()),
         message: Some(message.into()),
+        has_permanent_problem: true,
         ..replica(id)
     }
-}
-
-#[test]
-fn a_lasting_cause_ends_the_wait_when_every_missing_replica_has_one() {
-    let no_image = || stuck("shop-web-1", "image_pull_failed", "manifest unknown");
-    let depends = || stuck("shop-api-0", "depends_on_unmet", "waits for web");
-    let old = || v1::Replica { attempt: 6, spec_current: false, ..replica("shop-web-2") };
-    let message = abort_message(&pending(status(vec![replica("shop-web-0"), no_image(), depends(), old()])));
-    assert!(message.contains("shop-web-1 failed: image_pull_failed: manifest unknown"), "{message}");
-    let starting = v1::Replica { state: v1::ReplicaState::Pending.into(), ..replica("shop-db-0") };
-    assert_eq!(verdict(&pending(status(vec![no_image(), starting]))), WaitState::Waiting);
-    assert_eq!(verdict(&pending(status(vec![depends()]))), WaitState::Waiting);
-    let registry_away = stuck("shop-web-0", "image_pull_failed", "no such host");
-    assert_eq!(verdict(&pending(status(vec![registry_away]))), WaitState::Waiting);
 }
 
 #[test]
@@ -103,15 +105,13 @@ fn an_exhausted_replica_that_depends_on_others_has_a_second_chance() {
     let needs_db = v1::DependsOn { service: "db".into(), satisfied: true, ..v1::DependsOn::default() };
     let worker = v1::Replica { depends_on: vec![needs_db], ..failing("shop-worker-0") };
     let verdict = verdict(&pending(status(vec![replica("shop-db-0"), worker])));
-    assert!(matches!(verdict, WaitState::Failing(_)), "{verdict:?}");
+    assert_eq!(verdict, WaitState::Waiting);
 }
 
 #[test]
 fn an_exhausted_replica_of_an_older_attempt_is_waited_for() {
     let before = v1::Replica { attempt: 6, ..failing("shop-web-1") };
     assert_eq!(verdict(&pending(status(vec![before]))), WaitState::Waiting);
-    let other = v1::Replica { deployment: "other".into(), ..failing("other-web-0") };
-    assert_eq!(verdict(&pending(status(vec![other]))), WaitState::Waiting);
     let once = v1::Replica { code: Some("container_exited".into()), ..failing("shop-web-1") };
     assert_eq!(verdict(&pending(status(vec![once]))), WaitState::Waiting, "it is started again");
 }
@@ -165,7 +165,11 @@ fn steps_say_what_each_replica_is_doing() {
         ),
         (wire(v1::ReplicaState::Pending), "starting", Standing::Working),
         (wire(v1::ReplicaState::Stopped), "stopping on n1", Standing::Working),
-        (failing("shop-web-0"), "failed: restart_exhausted: it ended three times in a row (exit 1)", Standing::Failed),
+        (
+            v1::Replica { has_permanent_problem: true, ..failing("shop-web-0") },
+            "failed: restart_exhausted: it ended three times in a row (exit 1)",
+            Standing::Failed,
+        ),
         (
             stuck("shop-web-0", "image_pull_failed", "manifest unknown"),
             "failed: image_pull_failed: manifest unknown",
@@ -173,7 +177,7 @@ fn steps_say_what_each_replica_is_doing() {
         ),
     ];
     for (replica, doing, standing) in cases {
-        let steps = judge(&status(vec![replica]), &target()).unwrap().1;
+        let steps = super::steps(&status(vec![replica]), &target()).unwrap();
         assert_eq!((steps[0].text().as_str(), steps[0].standing), (doing, standing));
     }
 }
@@ -185,7 +189,7 @@ fn the_deadline_tells_what_each_replica_waits_for() {
         state: v1::ReplicaState::Pending.into(),
         ..replica("shop-web-0")
     };
-    let steps = judge(&pending(status(vec![waiting, replica("shop-web-1")])), &target()).unwrap().1;
+    let steps = super::steps(&pending(status(vec![waiting, replica("shop-web-1")])), &target()).unwrap();
     let error = timed_out(&target(), Deadline::after(Duration::from_secs(90)), &steps);
     assert_eq!(error.code, ErrorCode::WaitTimeout);
     assert!(

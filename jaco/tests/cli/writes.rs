@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
 
-use jaco_proto::v1::{ApplyResponse, DeploymentStatus, NodeState, ReplicaState, StatusResponse};
+use jaco_proto::v1::outcome::State;
+use jaco_proto::v1::{ApplyResponse, DeploymentStatus, ErrorDetail, NodeState, Outcome, ReplicaState, StatusResponse};
 use jaco_types::{ErrorCode, UserError};
 use serde_json::json;
 
@@ -116,6 +117,11 @@ fn wait_ends_with_9_when_a_replica_has_failed_for_good() {
     failed.replicas[0].message = Some("no settings".into());
     let details = [("exit_code", "3"), ("last_log", "panic: no settings\n")];
     failed.replicas[0].details = details.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let details = [("cause", "restart_exhausted"), ("exit_code", "3")].map(|(name, value)| (name.into(), value.into()));
+    let error =
+        ErrorDetail { code: "rollout_aborted".into(), message: "shop-web-0 failed".into(), details: details.into() };
+    let outcome = Outcome { state: State::Failed.into(), revision: 5, error: Some(error), ..Outcome::default() };
+    failed.deployments[0].outcome = Some(outcome);
     fake.script.change(failed);
     let end = apply(&fake, &["--wait"]);
     assert_eq!((end.code, end.stdout.as_str()), (9, "Applied revision: 5\n"));
