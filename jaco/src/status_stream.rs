@@ -13,7 +13,7 @@ use crate::resumable_stream::{PATIENCE, PAUSE, is_lost};
 /// Deadline of each single call.
 const CALL: Duration = Duration::from_secs(10);
 
-/// How often the status is requested from a daemon of the release before, which cannot watch it.
+/// How often the status is requested from a daemon that cannot watch it: one without a majority, or of an older release.
 const POLL: Duration = Duration::from_secs(1);
 
 /// An endless series of statuses.
@@ -24,6 +24,8 @@ pub struct StatusStream<'a> {
     begun: bool,
     /// Since when the daemon has not answered.
     lost_at: Option<Instant>,
+    /// The node has ended the watch for lack of a majority, and still has none.
+    is_cut_off: bool,
     interrupted: bool,
     connected: watch::Sender<bool>,
 }
@@ -32,7 +34,16 @@ impl<'a> StatusStream<'a> {
     /// Statuses for this request.
     pub fn new(client: &'a Client, request: StatusRequest) -> Self {
         let connected = watch::Sender::new(true);
-        StatusStream { client, request, stream: None, begun: false, lost_at: None, interrupted: false, connected }
+        StatusStream {
+            client,
+            request,
+            stream: None,
+            begun: false,
+            lost_at: None,
+            is_cut_off: false,
+            interrupted: false,
+            connected,
+        }
     }
 
     /// Whether the daemon could be reached the last time.
@@ -68,9 +79,11 @@ impl<'a> StatusStream<'a> {
             match answer {
                 Ok(status) => {
                     (self.begun, self.lost_at) = (true, None);
+                    self.is_cut_off &= status.stale_ms.is_some();
                     self.connected.send_replace(true);
                     return Ok(status);
                 }
+                Err(error) if self.begun && error.code == ErrorCode::QuorumLost => self.cut_off(),
                 Err(error) if self.begun && is_lost(&error) && self.lost(&error).elapsed() < PATIENCE => {
                     sleep(PAUSE).await;
                 }
@@ -80,6 +93,10 @@ impl<'a> StatusStream<'a> {
     }
 
     async fn change(&mut self) -> Result<StatusResponse, UserError> {
+        if self.is_cut_off {
+            sleep(POLL).await;
+            return self.read().await;
+        }
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => match self.client.watch_status(self.request.clone(), Deadline::after(CALL)).await {
@@ -101,6 +118,16 @@ impl<'a> StatusStream<'a> {
 
     async fn read(&self) -> Result<StatusResponse, UserError> {
         self.client.status(self.request.clone(), Deadline::after(CALL)).await
+    }
+
+    /// A node without a majority ends the streams of remote clients, since it may have missed a revocation. It still answers single reads.
+    /// A slow election looks the same, and the cluster goes on after it.
+    fn cut_off(&mut self) {
+        self.stream = None;
+        if !std::mem::replace(&mut self.is_cut_off, true) {
+            self.interrupted = true;
+            tracing::warn!("the node has no contact with a majority of the cluster; waiting until it has");
+        }
     }
 
     /// Notes that the daemon is lost, and returns since when.

@@ -27,6 +27,8 @@ impl Client {
     {
         let patience = Instant::now() + PATIENCE;
         let mut last: Option<UserError> = None;
+        // The error of an attempt that may have made the change. A later refusal for lack of a leader says nothing about that attempt.
+        let mut in_doubt: Option<UserError> = None;
         for attempt in 0.. {
             let mut message = Request::new(request.clone());
             if let Some(authorization) = &self.authorization {
@@ -47,7 +49,12 @@ impl Client {
             if deadline.has_passed() {
                 break;
             }
-            let error = jaco_proto::from_status(&status);
+            let mut error = jaco_proto::from_status(&status);
+            if matches!(error.code, ErrorCode::NoLeader | ErrorCode::QuorumLost) {
+                error = in_doubt.clone().unwrap_or(error);
+            } else if repeat == Repeat::Deduplicated && is_worth_repeating(repeat, error.code) {
+                in_doubt = Some(self.final_error(repeat, error.clone()));
+            }
             let wait = pause(attempt);
             if !is_worth_repeating(repeat, error.code) || Instant::now() + wait > patience {
                 // An error with details comes from the daemon: its `unreachable` is not about the connection to the daemon itself.

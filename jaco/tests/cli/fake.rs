@@ -75,6 +75,8 @@ pub struct Script {
     pub members: Mutex<Vec<NodeInfo>>,
     /// The diagnostics of each node, by host name. A node that is missing here does not answer.
     pub diagnoses: Mutex<BTreeMap<String, Vec<DiagnosticFile>>>,
+    /// Whether watches end after their first status, as remote ones do on a node without a majority.
+    pub is_cut_off: Mutex<bool>,
     /// Whether this is a daemon of the release before, which cannot watch the status.
     pub is_older: Mutex<bool>,
     events: Mutex<Option<broadcast::Sender<()>>>,
@@ -166,6 +168,7 @@ impl Fake {
             stale: Mutex::default(),
             members: Mutex::new(vec![member()]),
             diagnoses: Mutex::default(),
+            is_cut_off: Mutex::default(),
             is_older: Mutex::default(),
             events: Mutex::new(Some(broadcast::channel(16).0)),
             watchers: Mutex::default(),
@@ -623,6 +626,10 @@ impl Deploy for Service {
         let script = self.0.clone();
         let status = move || script.status.lock().unwrap().clone().ok_or_else(not_found);
         let first = tokio_stream::once(Ok(status()?));
+        if *self.0.is_cut_off.lock().unwrap() {
+            let lost = jaco_proto::to_status(&UserError::new(ErrorCode::QuorumLost, "the stream ends"));
+            return Ok(Response::new(Box::pin(first.chain(tokio_stream::once(Err(lost))))));
+        }
         Ok(Response::new(Box::pin(first.chain(changes.map(move |_| status())))))
     }
 

@@ -110,6 +110,39 @@ fn wait_ends_when_everything_runs() {
 }
 
 #[test]
+fn wait_goes_on_while_the_node_has_no_majority() {
+    let fake = Fake::start();
+    *fake.script.is_cut_off.lock().unwrap() = true;
+    fake.script
+        .change(StatusResponse { stale_ms: Some(6_000), ..state(DeploymentStatus::Pending, ReplicaState::Pulling) });
+    let (_directory, manifest) = small_project();
+    let mut child = start(&mut jaco_at(&fake.socket(), &["apply", manifest.to_str().unwrap(), "--wait"]));
+    let mut read = BufReader::new(child.stderr.take().unwrap()).lines().map(Result::unwrap);
+    let warning = read.find(|line| !line.starts_with("shop-web-0")).unwrap();
+    assert!(warning.contains("majority") && !warning.starts_with("Error"), "{warning}");
+    *fake.script.is_cut_off.lock().unwrap() = false;
+    fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
+    eventually("the client watches again", || fake.script.watchers() == 2);
+    fake.script.change(state(DeploymentStatus::Active, ReplicaState::Running));
+    assert_eq!(read.last().unwrap(), "shop-web-0: running");
+    assert_eq!(child.wait().unwrap().code(), Some(0));
+}
+
+#[test]
+fn a_change_that_may_have_been_made_is_not_reported_as_refused() {
+    let fake = Fake::start();
+    let refusals = |count| {
+        let unknown = UserError::new(ErrorCode::OutcomeUnknown, "the leader has gone");
+        [vec![unknown], vec![UserError::new(ErrorCode::QuorumLost, "too few nodes"); count]].concat()
+    };
+    fake.script.refusals.lock().unwrap().extend(refusals(2));
+    assert_eq!(apply(&fake, &[]).code, 0);
+    fake.script.refusals.lock().unwrap().extend(refusals(100));
+    let end = apply(&fake, &["--timeout", "1s"]);
+    assert!(end.stderr.starts_with("Error: outcome_unknown: "), "{end:?}");
+}
+
+#[test]
 fn wait_ends_with_9_when_a_replica_has_failed_for_good() {
     let fake = Fake::start();
     let mut failed = state(DeploymentStatus::Pending, ReplicaState::Failed);
