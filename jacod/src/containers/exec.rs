@@ -19,7 +19,7 @@ pub(super) async fn start(
     messages: ExecMessages,
 ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
     let started = runtime.exec(container, engine_command(start)).await;
-    let Execution { input, output, handle, hang_up } = started.map_err(|error| refused(&error))?;
+    let Execution { input, output, handle, hang_up } = started.map_err(|error| not_started(&error))?;
     let feeding = Some(feed(input, messages, handle.clone()).boxed());
     let session = RunningCommand { output, feeding, handle, hang_up };
     Ok(Box::pin(stream::unfold(Some(session), |session| async move { Some(session?.next().await) })))
@@ -43,6 +43,12 @@ pub(super) fn terminal_size(size: v1::TerminalSize) -> TerminalSize {
 
 fn refused(error: &EngineError) -> UserError {
     UserError::new(ErrorCode::DockerError, error.to_string())
+}
+
+/// The engine has no call that takes a command back.
+fn not_started(error: &EngineError) -> UserError {
+    let doubt = if matches!(error, EngineError::Timeout { .. }) { "; it may still run the command" } else { "" };
+    UserError::new(ErrorCode::DockerError, format!("{error}{doubt}"))
 }
 
 /// Passes the caller's messages on to the command, and then the end of the input.
