@@ -73,8 +73,7 @@ impl OwnContainers {
             Verb::Backup => self.back_up(name, output).await,
             Verb::Restore => {
                 let mut volume = self.runtime.open_volume(name).await?;
-                output.progress("stopping its services", 0);
-                let _hold = self.runtime.hold(&[name.to_owned()]).await?;
+                let _hold = self.runtime.hold(&[name.to_owned()], |doing| output.progress(doing, 0)).await?;
                 output.progress("copying, with its services stopped", 0);
                 volume.restore(until_end(&mut messages, &mut v1::InputEnd::default(), SILENCE_LIMIT)).await
             }
@@ -93,7 +92,7 @@ impl OwnContainers {
         let hold = if self.runtime.run_pre_backup(name).await? {
             None
         } else {
-            Some(self.runtime.hold(&[name.to_owned()]).await?)
+            Some(self.runtime.hold(&[name.to_owned()], |doing| output.progress(doing, 0)).await?)
         };
         output.progress(
             if hold.is_some() { "copying, with its services stopped" } else { "copying after pre_backup" },
@@ -125,8 +124,7 @@ impl OwnContainers {
         }
         // The move is checked again, so that the services are not stopped in vain.
         plan(&self.store.view())?;
-        output.progress("stopping its services", 0);
-        let _hold = self.runtime.hold(&names).await?;
+        let _hold = self.runtime.hold(&names, |doing| output.progress(doing, 0)).await?;
         round(&mut transfers, true, output).await?;
         for transfer in &mut transfers {
             let ledger = transfer.volume.hand_over().await?;

@@ -88,7 +88,7 @@ impl Runtime {
         let mut created = shared.runner.perform(job.clone()).await;
         created.result.map_err(user_error)?;
         let container = created.inspections.pop().ok_or_else(changed)?.id;
-        if shared.interventions.borrow().held_volumes.keys().any(|volume| stored.spec.mounts_volume(spec, volume)) {
+        if shared.interventions.borrow().holds.keys().flatten().any(|volume| stored.spec.mounts_volume(spec, volume)) {
             return Err(UserError::new(
                 ErrorCode::Conflict,
                 "a volume of the service is being copied; try again afterwards",

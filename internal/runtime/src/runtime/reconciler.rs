@@ -19,6 +19,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinSet};
 
 use super::engine_events::{self, EngineUpdate};
+use super::interventions::Users;
 use super::job::job;
 use super::{RuntimeError, Shared, relevance, report};
 use crate::act::{Inspection, Job, Outcome};
@@ -242,7 +243,9 @@ impl Reconciler {
         let EngineState::Up(engine) = &mut self.engine else { return None };
         let (api, watched) = (engine.api, std::mem::replace(&mut engine.watched, true));
         self.deployments.clone_from(&records.deployments);
-        let held_volumes = self.shared.interventions.borrow().held_volumes.keys().cloned().collect();
+        let users = Users { records, containers: &self.containers, busy: &self.busy };
+        self.shared.interventions.send_if_modified(|all| all.advance_holds(&users));
+        let held_volumes = self.shared.interventions.borrow().held_volumes();
         let facts = Facts {
             now,
             caught_up: self.caught_up,
@@ -257,7 +260,6 @@ impl Reconciler {
             engine_since_ms: self.engine_since_ms,
             default_monitor: self.shared.default_monitor,
         };
-        self.shared.interventions.send_if_modified(|all| all.confirm_holds(&facts));
         let mut world = World::new(records, facts, &mut self.memory);
         self.shared.runner.progress.retain(|id| world.knows(id));
         let plan = plan(&world);

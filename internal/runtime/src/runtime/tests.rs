@@ -4,6 +4,7 @@ mod cut_off;
 mod data;
 mod docker;
 mod exclusive;
+mod holds;
 mod host_access;
 mod trials;
 

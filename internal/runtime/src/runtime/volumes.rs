@@ -1,13 +1,15 @@
 //! Lists, reads, writes and removes the volumes of this node, for the commands of operators.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_archive::helper::Operation;
 use jaco_types::{DeploymentSpec, ErrorCode, UserError, label};
 use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, timeout_at};
 
-use super::interventions::{Intervention, Interventions};
+use super::interventions::{Hold, Intervention, Interventions};
 use super::{Runtime, Shared};
 use crate::engine::{EngineError, Volume};
 use crate::files::copy_failed;
@@ -17,6 +19,8 @@ use crate::files::ledger::{Ledger, Phase};
 use crate::hooks;
 use crate::plan::Records;
 
+/// Longest wait for a job on a volume to end. Nothing is stopped meanwhile, but a forgotten `jaco run` holds up the rest of a backup.
+const JOB_LIMIT: Duration = Duration::from_hours(2);
 /// Longest wait for the containers on a volume to stop.
 const STOP_LIMIT: Duration = Duration::from_secs(300);
 /// A dump of a large database takes long.
@@ -32,6 +36,20 @@ pub struct OpenVolume {
 
 fn conflict(text: String) -> UserError {
     UserError::new(ErrorCode::Conflict, text)
+}
+
+/// The error for a hold that has got no further in time.
+fn not_held(hold: &Hold) -> UserError {
+    let (hours, seconds) = (JOB_LIMIT.as_secs() / 3600, STOP_LIMIT.as_secs());
+    conflict(match hold {
+        Hold::Awaiting(task) => format!(
+            "{task} has not ended within {hours} hours, so nothing was stopped or copied; \
+             try again when that job or `jaco run` is over"
+        ),
+        Hold::Requested | Hold::Stopping | Hold::Idle => {
+            format!("a container on the volume did not stop within {seconds} s; `jaco status` shows its state")
+        }
+    })
 }
 
 impl Runtime {
@@ -121,7 +139,7 @@ impl Runtime {
         self.refuse_mounted(name)?;
         // The container of a replica or a helper that has just ended is removed a moment later, and no event tells of a helper.
         let mut attempts = tokio::time::interval(Duration::from_millis(250));
-        let deadline = tokio::time::Instant::now() + crate::container::DEFAULT_GRACE * 2;
+        let deadline = Instant::now() + crate::container::DEFAULT_GRACE * 2;
         while let Err(error) = self.engine().remove_volume(name).await {
             if !matches!(error, EngineError::Conflict { .. }) || attempts.tick().await > deadline {
                 return Err(error.into());
@@ -130,21 +148,32 @@ impl Runtime {
         Ledger::remove(&self.shared.runner.files.options.layout, &Location::Volume(name.to_owned()))
     }
 
-    /// Stops the containers on these open volumes, and keeps them stopped until the result is dropped.
-    pub async fn hold(&self, volumes: &[String]) -> Result<Intervention, UserError> {
-        // The runtime sets the flag of a volume when its last container has stopped.
-        let held_volumes = volumes.iter().map(|volume| (volume.clone(), false)).collect();
-        let hold =
-            Intervention::begin(&self.shared.interventions, Interventions { held_volumes, ..Default::default() });
+    /// Stops the containers on these open volumes, and keeps them stopped until the result is dropped. Before it stops any, it waits for
+    /// the jobs, migrations and one-off containers on them. `report` is told what it is doing.
+    pub async fn hold(&self, volumes: &[String], report: impl Fn(&str)) -> Result<Intervention, UserError> {
+        let volumes: BTreeSet<String> = volumes.iter().cloned().collect();
+        let own = Interventions { holds: [(volumes.clone(), Hold::Requested)].into(), ..Default::default() };
+        let intervention = Intervention::begin(&self.shared.interventions, own);
         let mut changes = self.shared.interventions.subscribe();
-        let idle = changes.wait_for(|all| volumes.iter().all(|volume| all.held_volumes.get(volume) == Some(&true)));
-        let late = |_| {
-            conflict(format!(
-                "a container on the volume did not stop within {} s; end any `jaco run` of its service",
-                STOP_LIMIT.as_secs()
-            ))
-        };
-        tokio::time::timeout(STOP_LIMIT, idle).await.map(|_| hold).map_err(late)
+        let begun = Instant::now();
+        let (mut known, mut deadline) = (Hold::Requested, begun + STOP_LIMIT);
+        loop {
+            let change = changes.wait_for(|all| all.holds.get(&volumes) != Some(&known));
+            let next = timeout_at(deadline, change).await.ok().and_then(|all| all.ok()?.holds.get(&volumes).cloned());
+            known = next.ok_or_else(|| not_held(&known))?;
+            match &known {
+                Hold::Requested => {}
+                Hold::Awaiting(task) => {
+                    report(&format!("waiting for {task} to end, with its services running"));
+                    deadline = begun + JOB_LIMIT;
+                }
+                Hold::Stopping => {
+                    report("stopping its services");
+                    deadline = Instant::now() + STOP_LIMIT;
+                }
+                Hold::Idle => return Ok(intervention),
+            }
+        }
     }
 
     /// Runs the `pre_backup` commands of the running replicas on a volume. Returns whether there was one.

@@ -1,0 +1,51 @@
+//! Tests how the containers on a volume are stopped for a copy.
+
+use std::sync::Mutex;
+
+use jaco_types::{Mount, ReplicaDesired, ReplicaRole, RestartMode, ServiceSpec, VolumeName};
+use tokio::time::sleep;
+
+use super::*;
+
+const VOLUME: &str = "jaco_shop_data";
+
+/// The service `web` and the run of a job are up, on one volume.
+async fn with_job() -> Fixture {
+    let (fixture, mut web) = (Fixture::new(), testing::service("image"));
+    let source = VolumeName::new("data").unwrap();
+    let mount = Mount::Volume { source, target: "/data".to_owned(), read_only: false, nocopy: false, subpath: None };
+    web.container.mounts.push(mount);
+    let job = ServiceSpec { restart: RestartMode::No, ..web.clone() };
+    let run = ReplicaDesired { role: ReplicaRole::Run, ..testing::desired("shop", "job", &job) };
+    let replicas = vec![testing::desired("shop", "web", &web), run];
+    fixture.bench.want(testing::deployment("shop", [("web", web), ("job", job)]), 1, replicas);
+    fixture.running().await;
+    fixture.engine.state().calls.clear();
+    fixture
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_stopped_before_the_job_on_the_volume_has_ended() {
+    let (fixture, said, volumes) = (with_job().await, Mutex::new(Vec::new()), [VOLUME.to_owned()]);
+    let job = async {
+        sleep(Duration::from_mins(20)).await;
+        assert_eq!(fixture.engine.state().calls, [""; 0]);
+        fixture.engine.exit("shop-job-0", 0);
+    };
+    let hold = fixture.runtime.hold(&volumes, |doing| said.lock().unwrap().push(doing.to_owned()));
+    let (hold, ()) = tokio::join!(hold, job);
+    assert!(hold.is_ok() && fixture.engine.state().containers.values().all(|container| !container.is_up()));
+    assert_eq!(said.lock().unwrap()[0], "waiting for shop-job-0 to end, with its services running");
+    drop(hold);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(fixture.engine.state().calls, ["stop shop-web-0 10", "start shop-web-0"]);
+    assert_eq!(fixture.bench.observed("shop-job-0").unwrap().state, ReplicaState::Completed);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_does_not_end_fails_the_copy_and_costs_no_outage() {
+    let fixture = with_job().await;
+    let error = fixture.runtime.hold(&[VOLUME.to_owned()], |_| ()).await.map(drop).unwrap_err();
+    assert!(error.message.starts_with("shop-job-0 has not ended within 2 hours"), "{error}");
+    assert_eq!(fixture.engine.state().calls, [""; 0]);
+}
