@@ -39,6 +39,7 @@ mod transfer;
 mod transport;
 mod upgrade;
 mod view;
+mod volume_archive;
 mod wait;
 
 use std::ffi::OsString;

@@ -1,12 +1,10 @@
 //! `volume`: lists, backs up, restores, moves and removes the volumes of deployments.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use flate2::Compression;
-use flate2::bufread::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use jaco_archive::at_path;
 use jaco_client::Client;
@@ -23,8 +21,7 @@ use crate::transfer::{Transfer, local};
 use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
 use crate::view::volume::{self, name};
-
-const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+use crate::volume_archive;
 
 /// The commands below `volume`.
 #[derive(Debug, Subcommand)]
@@ -159,7 +156,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host)
         }
         Command::Restore { volume, file } => {
-            let mut archive = open_archive(file).map_err(at_path(file)).map_err(local)?;
+            let mut archive = volume_archive::open(file).map_err(at_path(file)).map_err(local)?;
             let (name, host, transfer) = start(volume, Verb::Restore, "").await?;
             transfer.send(move |output| io::copy(&mut archive, output).map(drop)).await?;
             done(format!("Restored {name} on {host}."), &name, host)
@@ -221,18 +218,4 @@ fn write_archive(archive: &mut dyn Read, mut output: impl Write, is_compressed: 
     }
     let mut compressed = GzEncoder::new(output, Compression::fast());
     io::copy(archive, &mut compressed).and_then(|_| compressed.try_finish())
-}
-
-pub(super) fn open_archive(path: &Path) -> io::Result<Box<dyn Read + Send>> {
-    let input: Box<dyn Read + Send> =
-        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
-    let mut input = BufReader::new(input);
-    let mut archive: Box<dyn Read + Send> =
-        if input.fill_buf()?.starts_with(&GZIP_MAGIC) { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
-    // A wrong file must not stop the services.
-    let mut first = tar::Header::new_old();
-    if archive.read_exact(first.as_mut_bytes()).is_err() || first.cksum().is_err() {
-        return Err(io::Error::other("this is no tar archive, so nothing was changed"));
-    }
-    Ok(Box::new(io::Cursor::new(*first.as_bytes()).chain(archive)))
 }

@@ -24,6 +24,7 @@ backups_come_by_themselves_and_are_verified() {
 
     set=$(on 1 jaco backup verify "$backups" -q)
     soon on 1 jaco exec shop/db /bin/sh -c 'echo lost >/data/file'
+    refuses 'the backup of a cluster' on 1 jaco volume restore shop/data "$set/cluster.tar.gz"
     on 1 sh -ec "jaco volume restore -q shop/data '$set'/*@*.tar.gz" >/dev/null
     soon says precious on 1 jaco exec shop/db /bin/cat /data/file
     on 1 sh -ec "truncate -s -1 '$set'/*@*.tar.gz"

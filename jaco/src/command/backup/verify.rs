@@ -10,7 +10,7 @@ use jaco_types::{ErrorCode, UserError};
 use serde::{Deserialize, Serialize};
 
 use super::set::{self, Index, SavedVolume};
-use crate::command::{restore, volume};
+use crate::command::restore;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::Printable;
@@ -127,7 +127,7 @@ fn read_volume(set: &Path, saved: SavedVolume) -> io::Result<VolumeContent> {
         return Err(io::Error::other("it has changed since the backup"));
     }
     let (mut files, mut bytes) = (0, 0);
-    for entry in tar::Archive::new(volume::open_archive(&path)?).entries()? {
+    for entry in tar::Archive::new(crate::volume_archive::open(&path)?).entries()? {
         let mut entry = entry?;
         files += u64::from(!entry.header().entry_type().is_dir());
         bytes += io::copy(&mut entry, &mut io::sink())?;

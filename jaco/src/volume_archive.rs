@@ -1,0 +1,76 @@
+//! Opens the archive of a volume, and refuses files of another kind before they can stop a service or replace its data.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+
+use flate2::bufread::MultiGzDecoder;
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// Enough for the first entry of a cluster's backup.
+const BEGINNING_BYTES: u64 = 16 * 1024;
+
+/// The tar archive in a file, plain or gzipped; `-` is standard input.
+pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
+    let input: Box<dyn Read + Send> =
+        if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let mut input = BufReader::new(input);
+    let mut archive: Box<dyn Read + Send> =
+        if input.fill_buf()?.starts_with(&GZIP_MAGIC) { Box::new(MultiGzDecoder::new(input)) } else { Box::new(input) };
+    let mut beginning = Vec::new();
+    archive.by_ref().take(BEGINNING_BYTES).read_to_end(&mut beginning)?;
+    match objection(&beginning) {
+        Some(objection) => Err(io::Error::other(format!("{objection}; nothing was changed"))),
+        None => Ok(Box::new(io::Cursor::new(beginning).chain(archive))),
+    }
+}
+
+/// Why a file that begins with these bytes is not the archive of a volume.
+fn objection(beginning: &[u8]) -> Option<&'static str> {
+    let header = beginning.split_at_checked(size_of::<tar::Header>());
+    let header = header.map(|(header, rest)| (tar::Header::from_byte_slice(header), rest));
+    let Some((header, rest)) = header.filter(|(header, _)| header.cksum().is_ok()) else {
+        return Some("this is no tar archive");
+    };
+    // A volume may have a `meta.json` of its own, so the content decides.
+    let content = header.size().ok().and_then(|size| rest.get(..usize::try_from(size).ok()?));
+    let meta = content.and_then(|content| serde_json::from_slice::<serde_json::Value>(content).ok());
+    let is_of_cluster = *header.path_bytes() == *b"meta.json"
+        && meta.is_some_and(|meta| ["cluster_id", "snapshot_sha256"].iter().all(|key| meta.get(key).is_some()));
+    is_of_cluster.then_some(
+        "this is the backup of a cluster, which `jaco restore` takes. In a backup set the file of a volume has @ and \
+         its node in its name",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn archive(name: &str, content: &str) -> Vec<u8> {
+        let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+        header.set_size(content.len() as u64);
+        builder.append_data(&mut header, name, content.as_bytes()).unwrap();
+        builder.into_inner().unwrap()
+    }
+
+    #[test]
+    fn the_backup_of_a_cluster_and_files_that_are_no_archive_are_refused() {
+        let meta = r#"{"schema_version":1,"cluster_id":"c","snapshot_sha256":"ab"}"#;
+        assert!(objection(&archive("meta.json", meta)).unwrap().contains("`jaco restore`"));
+        for text in ["", "create table orders;", &"x".repeat(2000)] {
+            assert_eq!(objection(text.as_bytes()), Some("this is no tar archive"));
+        }
+        assert_eq!(objection(&archive("meta.json", r#"{"cluster_id":"of the application"}"#)), None);
+        assert_eq!(objection(&archive("saved/meta.json", meta)), None);
+    }
+
+    #[test]
+    fn an_archive_is_passed_on_whole() {
+        let (file, whole) = (tempfile::NamedTempFile::new().unwrap(), archive("large", &"x".repeat(50_000)));
+        std::fs::write(&file, &whole).unwrap();
+        let mut read = Vec::new();
+        open(file.path()).unwrap().read_to_end(&mut read).unwrap();
+        assert!(read == whole);
+    }
+}
