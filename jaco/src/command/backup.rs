@@ -57,7 +57,10 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
             let backup = write(&invocation.connect().await?, file, deadline).await?;
             invocation.printer().show(&backup)
         }
-        (None, None) => set::run(&arguments.sets, invocation).await,
+        (None, None) => {
+            schedule::check_directory(arguments.sets.directory())?;
+            set::run(&arguments.sets, invocation).await
+        }
     }
 }
 

@@ -31,6 +31,15 @@ backups_come_by_themselves_and_are_verified() {
     refuses 'is damaged' on 1 jaco backup verify "$set"
     on 1 truncate -s -1 "$set/cluster.tar.gz"
     refuses backup_incompatible on 1 jaco backup verify "$set/cluster.tar.gz"
+
+    # The disk goes away, and its mount point stays.
+    on 1 sh -ec 'mkdir /mnt/disk; mount -t tmpfs -o mode=700 tmpfs /mnt/disk'
+    on 1 jaco backup schedule --dir /mnt/disk --no-volumes --at yearly >/dev/null 2>&1
+    on 1 sh -ec 'systemctl start jaco-backup; umount /mnt/disk'
+    refuses failed on 1 systemctl start jaco-backup
+    says FAILED on 1 jaco backup schedule
+    prints '' on 1 ls -A /mnt/disk
+    on 1 systemctl reset-failed jaco-backup
     says 'makes no backups' on 1 jaco backup schedule --off
     soon all_ready 1
 }

@@ -22,6 +22,8 @@ use crate::{private_file, programs};
 const UNITS: &str = "/etc/systemd/system";
 const TIMER: &str = "jaco-backup.timer";
 const SERVICE: &str = "jaco-backup.service";
+/// The line of a unit whose directory has had the file [`set::LOCK`] from the beginning. systemd ignores such keys.
+const MARKED: &str = "X-DirectoryIsMarked=yes";
 
 /// Arguments of `backup schedule`.
 #[derive(Debug, Args)]
@@ -49,9 +51,10 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         check_time(&arguments.at).await?;
         private_file::make_directory(&directory)?;
         set::check_owners(&program).and_then(|()| set::check_owners(&directory))?;
+        set::mark(&directory)?;
         let before = installed();
         install(units).await.map_err(failed)?;
-        if let Some(Schedule { at, directory, flags }) = before {
+        if let Some(Schedule { at, directory, flags, .. }) = before {
             invocation
                 .warn(&format!("this replaces every setting of the schedule: --dir {directory} {flags} --at {at}"));
         }
@@ -62,6 +65,23 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
         remove().await.map_err(failed)?;
     }
     invocation.printer().show(&describe().await)
+}
+
+/// Refuses the directory of this node's schedule when it is not there any more. Its disk may not be mounted, and the backup would fill the
+/// system disk, and be lost with it. A mount point stays when its disk goes, so the file [`set::LOCK`] is looked for.
+pub(super) fn check_directory(directory: &Path) -> Result<(), UserError> {
+    let is_scheduled =
+        |schedule: &Schedule| std::path::absolute(directory).is_ok_and(|path| path == Path::new(&schedule.directory));
+    let Some(schedule) = installed().filter(is_scheduled) else { return Ok(()) };
+    let expected = if schedule.is_marked { directory.join(set::LOCK) } else { directory.to_owned() };
+    if expected.exists() {
+        return Ok(());
+    }
+    let text = format!(
+        "{} is gone, so no backup was made. Mount its disk; or, to begin anew there, run `jaco backup schedule --dir` again",
+        expected.display()
+    );
+    Err(UserError::new(ErrorCode::CopyFailed, text).with("path", directory.display()))
 }
 
 fn invalid(text: String) -> UserError {
@@ -81,7 +101,7 @@ fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'
         if *no_volumes { " --no-volumes" } else { "" },
     );
     let service = format!(
-        "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n\n[Service]\nType=oneshot\n\
+        "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n{MARKED}\n\n[Service]\nType=oneshot\n\
          ExecStart=\"{program}\" backup --dir \"{directory}\" --keep {keep}{volumes}\n\
          # A backup that hangs must not keep the next one from starting.\nTimeoutStartSec=20h\nNoNewPrivileges=yes\n"
     );
@@ -124,6 +144,7 @@ struct Schedule {
     at: String,
     directory: String,
     flags: String,
+    is_marked: bool,
 }
 
 fn installed() -> Option<Schedule> {
@@ -137,11 +158,12 @@ fn installed() -> Option<Schedule> {
         at: setting(TIMER, "OnCalendar=")?,
         directory: part(3).to_owned(),
         flags: part(4).trim().to_owned(),
+        is_marked: setting(SERVICE, MARKED).is_some(),
     })
 }
 
 async fn describe() -> Sentence {
-    let Some(Schedule { at, directory, flags }) = installed() else {
+    let Some(Schedule { at, directory, flags, .. }) = installed() else {
         let text = "This node makes no backups by itself. To begin:\n  jaco backup schedule --dir /var/backups/jaco";
         return Sentence::new(text.to_owned(), "", &NoBackupSchedule::default());
     };

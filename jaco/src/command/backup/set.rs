@@ -34,6 +34,8 @@ const NOBODY: u32 = 65534;
 /// Time for all volumes, below the limit of the timer's service. Each may take half of what is left, so that one that hangs costs no other.
 const VOLUMES_LIMIT: Duration = Duration::from_secs(18 * 3600);
 const PARTIAL: &str = ".jaco-partial";
+/// Keeps two backups out of one directory. It also marks a directory as one for backups.
+pub(super) const LOCK: &str = ".jaco-lock";
 
 /// The flags for backup sets.
 #[derive(Debug, Args)]
@@ -47,6 +49,12 @@ pub(super) struct Settings {
     /// Leave the volumes out.
     #[arg(long, requires = "dir")]
     pub(super) no_volumes: bool,
+}
+
+impl Settings {
+    pub(super) fn directory(&self) -> &Path {
+        self.dir.as_deref().unwrap_or(Path::new("."))
+    }
 }
 
 /// The file `index.json` of a set.
@@ -76,7 +84,7 @@ impl Index {
 }
 
 pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let directory = settings.dir.as_deref().unwrap_or(Path::new("."));
+    let directory = settings.directory();
     let client = invocation.connect().await?;
     private_file::make_directory(directory)?;
     check_owners(directory)?;
@@ -128,10 +136,14 @@ pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
     Ok(())
 }
 
+/// Opens the file [`LOCK`] of a directory, and makes it if it is missing.
+pub(super) fn mark(directory: &Path) -> Result<File, UserError> {
+    let path = directory.join(LOCK);
+    File::options().mode(0o600).append(true).create(true).open(&path).map_err(at_path(&path)).map_err(local)
+}
+
 fn lock(directory: &Path) -> Result<File, UserError> {
-    let path = directory.join(".jaco-lock");
-    let lock =
-        File::options().mode(0o600).append(true).create(true).open(&path).map_err(at_path(&path)).map_err(local)?;
+    let lock = mark(directory)?;
     let busy = |error| {
         UserError::new(ErrorCode::Conflict, format!("another backup writes to {}: {error}", directory.display()))
     };
