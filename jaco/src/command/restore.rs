@@ -9,9 +9,11 @@ use jaco_types::{ErrorCode, UserError};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::backup_set::Found;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::Printable;
+use crate::systemd;
 use crate::view::backup::Restored;
 
 /// The daemon's program.
@@ -21,7 +23,7 @@ const JACOD: &str = "jacod";
 #[derive(Debug, Args)]
 #[command(override_usage = "jaco restore --input <PATH> --name <HOSTNAME> --recovery-key-file <PATH>")]
 pub struct Arguments {
-    /// The backup.
+    /// A backup's file or folder, or the directory of a schedule for its newest.
     #[arg(long, value_name = "PATH")]
     input: PathBuf,
     /// Name of this node in the restored cluster.
@@ -33,10 +35,14 @@ pub struct Arguments {
     /// No other node of the cluster runs, nor will before it has joined anew: exclusive replicas may start.
     #[arg(long)]
     old_nodes_are_off: bool,
+    /// Do not make systemd start jacod at boot.
+    #[arg(long)]
+    no_systemd_enable: bool,
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), arguments.input.clone().into()];
+    let found = Found::at(&arguments.input)?;
+    let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), found.state().into()];
     // In one word, so that a name that begins with a hyphen is not taken for a flag.
     let mut name = OsString::from("--name=");
     name.push(&arguments.name);
@@ -45,7 +51,13 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     if arguments.old_nodes_are_off {
         words.push("--old-nodes-are-off".into());
     }
-    show::<Restored>(words, invocation).await
+    let restored: Restored = ask(words).await?;
+    let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
+    if found.path != arguments.input {
+        invocation.note(&format!("The newest backup there is {}.", found.path.display()));
+    }
+    invocation.note(&unit.text);
+    invocation.printer().show(&restored)
 }
 
 /// The output of `jacod` with `--json`.

@@ -94,7 +94,7 @@ fn rotate_ca_first_lists_what_becomes_invalid_and_needs_yes() {
     assert!(end.code == 0 && end.stdout.contains("ab12") && end.stdout.contains("THE NEW CA"), "{end:?}");
 }
 
-/// Runs a copy of the client beside a shell script in place of `jacod`.
+/// Runs a copy of the client beside shell scripts in place of `jacod` and `systemctl`.
 fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::End {
     let folder = tempfile::tempdir().unwrap();
     let client = folder.path().join("jaco");
@@ -102,12 +102,16 @@ fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::End {
     let daemon = folder.path().join("jacod");
     fs::write(&daemon, format!("#!/bin/sh\n{script}\n")).unwrap();
     fs::set_permissions(&daemon, fs::Permissions::from_mode(0o755)).unwrap();
+    let systemctl = folder.path().join("systemctl");
+    fs::write(&systemctl, "#!/bin/sh\ntest \"$*\" = 'enable jaco.service'\n").unwrap();
+    fs::set_permissions(&systemctl, fs::Permissions::from_mode(0o755)).unwrap();
+    let path = format!("{}:/usr/bin:/bin", folder.path().display());
     // Another test may be starting a child at this moment, which inherits the files that were opened for writing here.
     // Until the child runs its own program, they cannot be executed.
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         let mut command = std::process::Command::new(&client);
-        match command.args(arguments).env_clear().env("PATH", "/usr/bin:/bin").output() {
+        match command.args(arguments).env_clear().env("PATH", &path).output() {
             Err(error) if error.kind() == ErrorKind::ExecutableFileBusy && Instant::now() < deadline => {}
             output => {
                 let end = crate::run::End::from(output.unwrap());
@@ -119,7 +123,29 @@ fn with_jacod(script: &str, arguments: &[&str]) -> crate::run::End {
     }
 }
 
-const RESTORE: [&str; 7] = ["restore", "--input", "/b", "--name", "a", "--recovery-key-file", "/k"];
+const RESTORE: [&str; 8] =
+    ["restore", "--input", "/b", "--name", "a", "--recovery-key-file", "/k", "--no-systemd-enable"];
+
+#[test]
+fn restore_takes_a_set_or_the_newest_of_a_directory_and_enables_the_unit() {
+    let script = r#"echo '{"result":{"data_dir":"'"$3"'","cluster_id":"c","snapshot_index":7,"hostname":"a"}}'"#;
+    let directory = tempfile::tempdir().unwrap();
+    let restore = |input: &Path| {
+        with_jacod(script, &["restore", "--input", input.to_str().unwrap(), "--name", "a", "--recovery-key-file", "/k"])
+    };
+    let end = restore(directory.path());
+    assert!(end.code == 3 && end.stderr.contains("holds no backup"), "{end:?}");
+    let [old, new] = ["2020", "2021"].map(|year| directory.path().join(format!("jaco-{year}-01-01T000000Z")));
+    for set in [&old, &new] {
+        fs::create_dir(set).unwrap();
+        fs::write(set.join("cluster.tar.gz"), "").unwrap();
+    }
+    for (input, set) in [(directory.path(), &new), (&old, &old)] {
+        let end = restore(input);
+        assert!(end.stdout.contains(&format!("{}/cluster.tar.gz", set.display())), "{end:?}");
+        assert!(end.stderr.contains("systemd starts jacod at boot"), "{end:?}");
+    }
+}
 
 #[test]
 fn restore_runs_jacod_and_prints_its_result_in_every_format() {

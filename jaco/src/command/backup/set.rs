@@ -7,16 +7,16 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use clap::Args;
 use jaco_archive::at_path;
 use jaco_client::{Client, Deadline};
 use jaco_proto::v1::{ListRequest, Volume};
 use jaco_types::{ErrorCode, UserError};
-use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::backup_set::{INDEX, Index, STATE, SavedVolume, folder_for_now, folders};
 use crate::command::cluster_upgrade::until_all_work;
 use crate::command::{NORMAL, volume};
 use crate::failure::Failure;
@@ -26,9 +26,6 @@ use crate::transfer::local;
 use crate::view::facts::BackupSet;
 use crate::view::simple::Sentence;
 
-pub(super) const STATE: &str = "cluster.tar.gz";
-const INDEX: &str = "index.json";
-const PREFIX: &str = "jaco-";
 const NODES_RETURN: Duration = Duration::from_secs(60);
 const NOBODY: u32 = 65534;
 /// Time for all volumes, below the limit of the timer's service. Each may take half of what is left, so that one that hangs costs no other.
@@ -54,32 +51,6 @@ pub(super) struct Settings {
 impl Settings {
     pub(super) fn directory(&self) -> &Path {
         self.dir.as_deref().unwrap_or(Path::new("."))
-    }
-}
-
-/// The file `index.json` of a set.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Index {
-    pub(super) cluster_id: String,
-    pub(super) has_volumes: bool,
-    pub(super) volumes: Vec<SavedVolume>,
-    /// The volumes and nodes that could not be read, each with the reason.
-    pub(super) missing: Vec<String>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct SavedVolume {
-    pub(super) volume: String,
-    pub(super) node: String,
-    /// Its name in the set's folder.
-    pub(super) file: String,
-    pub(super) sha256: String,
-}
-
-impl Index {
-    pub(super) fn read(set: &Path) -> io::Result<Index> {
-        let path = set.join(INDEX);
-        fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)).map_err(at_path(&path))
     }
 }
 
@@ -204,34 +175,7 @@ pub(super) fn digest(path: &Path) -> io::Result<String> {
     }
 }
 
-fn folder_for_now(directory: &Path) -> PathBuf {
-    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-    directory.join(format!("{PREFIX}{}", now.replace(':', "")))
-}
-
-/// The folder of the newest set. Sets from the future come from a wrong clock, and count only if there is no other.
-pub(super) fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
-    let (folders, now) = (folders(directory)?, folder_for_now(directory));
-    Ok(folders.iter().find(|folder| **folder <= now).or(folders.first()).cloned())
-}
-
-/// The folders of the sets in a directory, the newest first.
-fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
-    let is_set = |entry: &fs::DirEntry| {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        // A set that an operator has renamed is kept for good.
-        let has_our_name = name
-            .strip_prefix(PREFIX)
-            .is_some_and(|time| time.len() == "2026-01-01T000000Z".len() && time.ends_with('Z'));
-        has_our_name && entry.file_type().is_ok_and(|kind| kind.is_dir())
-    };
-    let entries = fs::read_dir(directory).map_err(at_path(directory))?.flatten().filter(is_set);
-    let mut folders: Vec<_> = entries.map(|entry| entry.path()).collect();
-    folders.sort_by(|a, b| b.cmp(a));
-    Ok(folders)
-}
-
-/// The same with the index of each. A set whose index cannot be read is left out, and so is never removed.
+/// The sets in a directory with their indexes, the newest first. A set whose index cannot be read is left out, and so is never removed.
 fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
     Ok(folders(directory)?.into_iter().filter_map(|set| Index::read(&set).ok().map(|index| (set, index))).collect())
 }

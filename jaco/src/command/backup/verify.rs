@@ -9,7 +9,8 @@ use clap::Args;
 use jaco_types::{ErrorCode, UserError};
 use serde::{Deserialize, Serialize};
 
-use super::set::{self, Index, SavedVolume};
+use super::set;
+use crate::backup_set::{Found, Index, SavedVolume};
 use crate::command::restore;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -85,9 +86,10 @@ impl Printable for Content {
 }
 
 pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let (path, index) =
-        find(&arguments.path).map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))?;
-    let state = if index.is_some() { path.join(set::STATE) } else { path.clone() };
+    let found = Found::at(&arguments.path)?;
+    let (state, path) = (found.state(), found.path);
+    let index = found.is_set.then(|| Index::read(&path)).transpose();
+    let index = index.map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))?;
     let mut words: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
     words.extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
     let mut content: Content = restore::ask(words).await?;
@@ -106,18 +108,6 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
 
 fn damaged(text: &str) -> UserError {
     UserError::new(ErrorCode::BackupIncompatible, text)
-}
-
-/// The backup that a path means, with its index if it is a set.
-fn find(path: &Path) -> io::Result<(PathBuf, Option<Index>)> {
-    if !path.is_dir() {
-        return Ok((path.to_owned(), None));
-    }
-    if path.join(set::STATE).exists() {
-        return Ok((path.to_owned(), Some(Index::read(path)?)));
-    }
-    let newest = set::newest(path)?.ok_or_else(|| io::Error::other(format!("{} holds no backup", path.display())))?;
-    Index::read(&newest).map(|index| (newest, Some(index)))
 }
 
 /// A volume may be larger than any temporary directory, so it is not unpacked.

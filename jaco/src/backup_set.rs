@@ -1,0 +1,92 @@
+//! Defines the folder of a backup set, and finds the backup that a path means.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use std::{fs, io};
+
+use jaco_archive::at_path;
+use jaco_types::{ErrorCode, UserError};
+use serde::{Deserialize, Serialize};
+
+pub const STATE: &str = "cluster.tar.gz";
+pub const INDEX: &str = "index.json";
+const PREFIX: &str = "jaco-";
+
+/// The file `index.json` of a set.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Index {
+    pub cluster_id: String,
+    pub has_volumes: bool,
+    pub volumes: Vec<SavedVolume>,
+    /// The volumes and nodes that could not be read, each with the reason.
+    pub missing: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SavedVolume {
+    pub volume: String,
+    pub node: String,
+    /// Its name in the set's folder.
+    pub file: String,
+    pub sha256: String,
+}
+
+impl Index {
+    pub fn read(set: &Path) -> io::Result<Index> {
+        let path = set.join(INDEX);
+        fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)).map_err(at_path(&path))
+    }
+}
+
+pub fn folder_for_now(directory: &Path) -> PathBuf {
+    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    directory.join(format!("{PREFIX}{}", now.replace(':', "")))
+}
+
+/// The folder of the newest set. Sets from the future come from a wrong clock, and count only if there is no other.
+pub fn newest(directory: &Path) -> io::Result<Option<PathBuf>> {
+    let (folders, now) = (folders(directory)?, folder_for_now(directory));
+    Ok(folders.iter().find(|folder| **folder <= now).or(folders.first()).cloned())
+}
+
+/// The folders of the sets in a directory, the newest first.
+pub fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let is_set = |entry: &fs::DirEntry| {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        // A set that an operator has renamed is kept for good.
+        let has_our_name = name
+            .strip_prefix(PREFIX)
+            .is_some_and(|time| time.len() == "2026-01-01T000000Z".len() && time.ends_with('Z'));
+        has_our_name && entry.file_type().is_ok_and(|kind| kind.is_dir())
+    };
+    let entries = fs::read_dir(directory).map_err(at_path(directory))?.flatten().filter(is_set);
+    let mut folders: Vec<_> = entries.map(|entry| entry.path()).collect();
+    folders.sort_by(|a, b| b.cmp(a));
+    Ok(folders)
+}
+
+/// A backup that a user has named.
+pub struct Found {
+    /// Its file, or the folder of its set.
+    pub path: PathBuf,
+    pub is_set: bool,
+}
+
+impl Found {
+    /// `path` is a file, a set, or a directory of sets, which means its newest.
+    pub fn at(path: &Path) -> Result<Found, UserError> {
+        if !path.is_dir() || path.join(STATE).exists() {
+            return Ok(Found { path: path.to_owned(), is_set: path.is_dir() });
+        }
+        let invalid = |text: String| UserError::new(ErrorCode::ValidationFailed, text);
+        let newest = newest(path).map_err(|error| invalid(error.to_string()))?;
+        let none =
+            || invalid(format!("{} holds no backup: neither {STATE} nor a folder {PREFIX}<time>", path.display()));
+        Ok(Found { path: newest.ok_or_else(none)?, is_set: true })
+    }
+
+    /// The file with the cluster's state.
+    pub fn state(&self) -> PathBuf {
+        if self.is_set { self.path.join(STATE) } else { self.path.clone() }
+    }
+}
