@@ -1,6 +1,7 @@
 //! Tests rollouts, jobs, drains and autoscaling on a cluster of three hosts with the daemon's default times. Host 2 has the newest engine.
 
 mod changes;
+mod engines;
 mod fixture;
 
 use jaco_e2e::{Case, cases};
@@ -13,6 +14,7 @@ pub(crate) const CASES: &[Case<fixture::Fixture>] = cases![
     changes::no_request_fails_during_changes,
     changes::two_applies_meet_a_drain_and_a_new_leader,
     changes::a_power_cut_brings_a_spare_and_keeps_the_start_order,
+    engines::a_stalled_or_restarted_engine_makes_no_success,
     #[Soak]
     changes::packet_loss_moves_nothing_back_and_forth,
 ];

@@ -15,9 +15,20 @@ pub(crate) fn releases_jobs_autoscaling_and_placeholders(fixture: &mut Fixture) 
         fixture.lab.hosts().iter().map(|host| host.inside(|| TcpListener::bind("0.0.0.0:9099"))).collect();
     let fixture = &*fixture;
     let results = std::thread::scope(|scope| {
-        ["bad-releases", "stop-first", "named", "image-gone", "metrics", "jobs", "autoscale", "peers"]
-            .map(|name| scope.spawn(move || fixture.check(name)))
-            .map(|check| check.join())
+        [
+            "bad-releases",
+            "stop-first",
+            "named",
+            "image-gone",
+            "metrics",
+            "jobs",
+            "autoscale",
+            "peers",
+            "ports",
+            "way-back",
+        ]
+        .map(|name| scope.spawn(move || fixture.check(name)))
+        .map(|check| check.join())
     });
     let failures: Vec<String> = results
         .into_iter()

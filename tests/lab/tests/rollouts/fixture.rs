@@ -69,6 +69,11 @@ impl Fixture {
         self.script(2, name, &format!(". '{TESTS}/rollouts/{name}.sh'"))
     }
 
+    /// Runs one function of a script on a host.
+    pub(crate) fn step(&self, host: usize, script: &str, deployment: &str, function: &str) -> anyhow::Result<()> {
+        self.script(host, deployment, &format!(". '{TESTS}/rollouts/{script}.sh'; {function}"))
+    }
+
     /// The leader, and another host.
     pub(crate) fn roles(&self) -> anyhow::Result<(usize, usize)> {
         self.cluster().leader(&[1, 2, 3]).map(|leader| (leader, leader % 3 + 1))
