@@ -1,7 +1,7 @@
 //! Stands in for a node's runtime without an engine: starts and stops simulated containers, and reports them.
 //!
 //! An exclusive container is started only while the node has a lease, and only after a read during that lease has shown that the node owns
-//! the replica's slot.
+//! the replica's slot. A migration takes seconds, and goes on without the daemon. A new container has a trial, which a bad release fails.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,13 +9,14 @@ use std::sync::Arc;
 use jaco_state::{Clock, Store, Transaction, View};
 use jaco_testkit::{JumpingClock, SeededStore, replica_observed};
 use jaco_types::{
-    DeploymentRevision, ExclusiveSlot, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, ReplicaDesired,
-    ReplicaId, ReplicaObserved, ReplicaState, Tombstone,
+    ErrorCode, ExclusiveSlot, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, ReplicaDesired, ReplicaId,
+    ReplicaObserved, ReplicaRole, ReplicaState, ServiceSpec, Tombstone, TrialState,
 };
 use tokio::time::Instant;
 
 use crate::host::Guard;
 use crate::random::Random;
+use crate::releases::Program;
 use crate::sabotage::Sabotage;
 use crate::world::{Container, World};
 
@@ -28,14 +29,18 @@ pub(crate) struct Agent {
     pub(crate) random: Random,
 }
 
-fn is_exclusive(view: &View, desired: &ReplicaDesired) -> bool {
-    let key = DeploymentRevision::key_of(&desired.deployment, desired.revision);
-    let revision = view.get::<DeploymentRevision>(&key);
-    revision.and_then(|revision| revision.spec.services.get(&desired.service)).is_some_and(|service| service.exclusive)
+fn service_of<'a>(view: &'a View, desired: &ReplicaDesired) -> Option<&'a ServiceSpec> {
+    view.spec(&desired.deployment, desired.revision)?.services.get(&desired.service)
+}
+
+/// Whether this node has reported that a run has done its work.
+fn has_completed(view: &View, desired: &ReplicaDesired) -> bool {
+    view.get::<ReplicaObserved>(desired.id.as_str()).is_some_and(|seen| seen.node == desired.node && seen.has_ended())
 }
 
 impl Agent {
     pub(crate) async fn run(self) {
+        let mut is_caught_up = false;
         loop {
             tokio::time::sleep(self.random.millis(100, 300)).await;
             let view = self.store.view();
@@ -46,8 +51,11 @@ impl Agent {
             if view.get::<Node>(&self.node.to_string()).is_none() {
                 continue;
             }
-            self.act(&view).await;
+            self.act(&view, is_caught_up).await;
             self.report(&view).await;
+            if !is_caught_up && self.desired(&view).any(ReplicaDesired::is_run) {
+                is_caught_up = self.store.linearizable_view().await.is_ok();
+            }
         }
     }
 
@@ -56,10 +64,14 @@ impl Agent {
         view.list::<ReplicaDesired>().filter(move |desired| desired.node == node)
     }
 
-    async fn act(&self, view: &View) {
+    /// After a power cut the view may be older than what this node has reported. So a run starts only once the store has caught up.
+    async fn act(&self, view: &View, is_caught_up: bool) {
         let running = self.world.containers(self.node);
-        let wanted: BTreeSet<(&ReplicaId, u64)> =
-            self.desired(view).map(|desired| (&desired.id, desired.generation)).collect();
+        let wanted: BTreeSet<(&ReplicaId, u64)> = self
+            .desired(view)
+            .filter(|desired| desired.role != ReplicaRole::EndedRun)
+            .map(|desired| (&desired.id, desired.generation))
+            .collect();
         for (replica, container) in &running {
             if !wanted.contains(&(replica, container.generation)) && container.gone_at.is_none() {
                 self.world.trace.note(format_args!("node {} stops {replica}", self.node));
@@ -67,19 +79,25 @@ impl Agent {
             }
         }
         for desired in self.desired(view) {
-            if !running.contains_key(&desired.id) && desired.waiting_on.is_empty() {
+            let is_due = !desired.is_run()
+                || (desired.role == ReplicaRole::Run && is_caught_up && !has_completed(view, desired));
+            if is_due && !running.contains_key(&desired.id) && desired.waiting_on.is_empty() {
                 self.start(view, desired).await;
             }
         }
     }
 
     async fn start(&self, view: &View, desired: &ReplicaDesired) {
-        let exclusive = is_exclusive(view, desired);
+        let Some(service) = service_of(view, desired) else { return };
+        let (exclusive, program) = (service.exclusive, Program::of(service));
         if exclusive && !self.world.is_broken(Sabotage::NoLease) && !self.has_right(desired).await {
             return;
         }
         self.world.trace.note(format_args!("node {} starts {} ({})", self.node, desired.id, desired.generation));
-        let container = Container { generation: desired.generation, exclusive, gone_at: None };
+        // Some migrations outlast the time after which a silent node is down.
+        let longest_ms = if desired.is_run() && self.random.percent(40) { 9_000 } else { 800 };
+        let done_at = Instant::now() + self.random.millis(100, longest_ms);
+        let container = Container { generation: desired.generation, exclusive, program, done_at, gone_at: None };
         self.world.start_container(self.node, &desired.id, container);
     }
 
@@ -103,10 +121,7 @@ impl Agent {
             |id: &ReplicaId| view.get::<ReplicaDesired>(id.as_str()).is_some_and(|desired| desired.node == self.node);
         self.status(view, &mut transaction, running.keys().all(wanted));
         for desired in self.desired(view) {
-            let is_current =
-                |container: &Container| container.generation == desired.generation && container.gone_at.is_none();
-            let is_up = running.get(&desired.id).is_some_and(is_current);
-            let observed = replica_observed(desired, if is_up { ReplicaState::Running } else { ReplicaState::Pending });
+            let observed = self.observe(view, desired, running.get(&desired.id));
             let key = desired.id.as_str();
             if view.get::<ReplicaObserved>(key) != Some(&observed) {
                 transaction.check_unchanged::<ReplicaObserved>(key, view.version::<ReplicaObserved>(key)).put(observed);
@@ -131,6 +146,35 @@ impl Agent {
         }
         if let Err(error) = self.store.propose(transaction).await {
             self.world.trace.note(format_args!("a report of node {}: {error}", self.node));
+        }
+    }
+
+    fn observe(&self, view: &View, desired: &ReplicaDesired, container: Option<&Container>) -> ReplicaObserved {
+        let plain = |state| replica_observed(desired, state);
+        let on_trial = |state, trial| ReplicaObserved { trial: desired.trial.map(|_| trial), ..plain(state) };
+        if has_completed(view, desired) {
+            return plain(ReplicaState::Completed);
+        }
+        if desired.role == ReplicaRole::EndedRun && container.is_none() {
+            return plain(ReplicaState::Stopped);
+        }
+        let current =
+            container.filter(|container| container.generation == desired.generation && container.gone_at.is_none());
+        let Some(container) = current else { return on_trial(ReplicaState::Pending, TrialState::Open) };
+        let is_done = container.done_at <= Instant::now();
+        match container.program {
+            Program::Migration(_) if is_done || self.world.is_broken(Sabotage::EarlyResults) => {
+                plain(ReplicaState::Completed)
+            }
+            Program::Web { crashes: true, .. } if !self.world.is_broken(Sabotage::BlindTrials) => ReplicaObserved {
+                code: Some(ErrorCode::ContainerExited),
+                failures: 1,
+                ..on_trial(ReplicaState::Failed, TrialState::Failed)
+            },
+            Program::Migration(_) | Program::Web { .. } if !is_done => {
+                on_trial(ReplicaState::Running, TrialState::Open)
+            }
+            Program::Migration(_) | Program::Web { .. } | Program::Other => plain(ReplicaState::Running),
         }
     }
 

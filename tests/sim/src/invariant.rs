@@ -23,9 +23,13 @@ pub enum Invariant {
     OneOwner,
     /// No exclusive replica runs on two nodes at a time.
     ExclusiveRunsOnce,
+    /// No two migrations run at a time, and no container of a release starts before its migration has ended.
+    MigratedOnceAndFirst,
+    /// No release whose containers crash becomes the baseline.
+    BaselineHasRun,
     /// No node leaves unless it was removed.
     NoUnaskedLeave,
-    /// Without faults, the nodes form a cluster that accepts writes.
+    /// Without faults, the nodes form a cluster that accepts writes, and a good release replaces all others.
     Available,
     /// The histories of concurrent clients are linearizable.
     Linearizable,

@@ -19,6 +19,7 @@ mod membership;
 mod model;
 mod outcome;
 mod random;
+mod releases;
 mod run;
 mod sabotage;
 mod trace;

@@ -55,6 +55,10 @@ struct Totals {
     undecided: u64,
     watched: u64,
     exclusive_starts: u64,
+    migrations: u64,
+    aborts: u64,
+    spares: u64,
+    moves: u64,
     /// The report of each seed that failed, by its position in the order of the seeds.
     failed: BTreeMap<u64, String>,
 }
@@ -72,6 +76,10 @@ impl Totals {
         self.undecided += number("undecided");
         self.watched += number("watched");
         self.exclusive_starts += number("exclusive_starts");
+        self.migrations += number("migrations");
+        self.aborts += number("aborts");
+        self.spares += number("spares");
+        self.moves += number("moves");
     }
 }
 
@@ -186,13 +194,26 @@ fn main() -> ExitCode {
         say(&format!("{failed}\n"));
         return ExitCode::FAILURE;
     }
-    let Totals { passed, entries, operations, undecided, watched, exclusive_starts, failed: _ } = totals;
+    let Totals {
+        passed,
+        entries,
+        operations,
+        undecided,
+        watched,
+        exclusive_starts,
+        migrations,
+        aborts,
+        spares,
+        moves,
+        failed: _,
+    } = totals;
     let mut out = std::io::stdout().lock();
     // A closed output is no failure of the simulation.
     let _ = writeln!(
         out,
         "{passed} seeds passed in {:.0} s: {entries} entries, {operations} operations on registers ({undecided} histories undecided), \
-         {watched} watched changes, {exclusive_starts} starts of exclusive containers",
+         {watched} watched changes, {exclusive_starts} starts of exclusive containers, {migrations} migrations, \
+         {aborts} aborted releases, {spares} spares, {moves} moves",
         begun.elapsed().as_secs_f64()
     );
     ExitCode::SUCCESS

@@ -53,6 +53,7 @@ async fn use_token(world: Arc<World>, random: Random, hash: String, id: NodeId) 
 /// Removes a node.
 pub(crate) async fn remove(world: Arc<World>, random: Random, node: NodeId) {
     let force = random.percent(50);
+    world.give_up(node);
     let plan = |view: &View| {
         intent::operate(view, &hostname(node), NodeOperationKind::Remove, force, view.now_ms(), "local").map(Some)
     };
@@ -60,7 +61,7 @@ pub(crate) async fn remove(world: Arc<World>, random: Random, node: NodeId) {
 }
 
 /// Tries a change on random nodes until it is committed or refused. Returns whether it was committed.
-async fn persist<F>(world: &World, random: &Random, what: &str, plan: F) -> bool
+pub(crate) async fn persist<F>(world: &World, random: &Random, what: &str, plan: F) -> bool
 where
     F: Fn(&View) -> Result<Option<jaco_state::Transaction>, UserError>,
 {

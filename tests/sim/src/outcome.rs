@@ -19,6 +19,14 @@ pub struct Passed {
     pub watched: u64,
     /// Starts of exclusive containers.
     pub exclusive_starts: u64,
+    /// Migrations that have ended.
+    pub migrations: u64,
+    /// Releases that were aborted.
+    pub aborts: u64,
+    /// Spares that were started.
+    pub spares: u64,
+    /// Replicas that have moved to another node.
+    pub moves: u64,
     /// Nodes that have ever belonged to the cluster.
     pub joined: u64,
     /// Elections that were won.
@@ -27,12 +35,15 @@ pub struct Passed {
 
 impl std::fmt::Display for Passed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Passed { trace_hash, events, entries, operations, undecided, watched, exclusive_starts, joined, terms } =
-            self;
+        let Passed {
+            trace_hash, events, entries, operations, undecided, watched, exclusive_starts, joined, terms, ..
+        } = self;
+        let Passed { migrations, aborts, spares, moves, .. } = self;
         write!(
             f,
             "trace={trace_hash:016x} events={events} entries={entries} operations={operations} undecided={undecided} watched={watched} \
-             exclusive_starts={exclusive_starts} joined={joined} terms={terms}"
+             exclusive_starts={exclusive_starts} migrations={migrations} aborts={aborts} spares={spares} moves={moves} \
+             joined={joined} terms={terms}"
         )
     }
 }

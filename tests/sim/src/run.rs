@@ -26,6 +26,7 @@ use crate::membership;
 use crate::model::Model;
 use crate::outcome::{Failed, Passed};
 use crate::random::Random;
+use crate::releases;
 use crate::sabotage::Sabotage;
 use crate::watching::Watch;
 use crate::world::World;
@@ -143,6 +144,7 @@ impl Run {
         self.recover().await?;
         let (operations, undecided) = self.judge()?;
         let view = self.model.view();
+        let audited = |event: &str| view.audit().filter(|record| record.event == event).count() as u64;
         Ok(Passed {
             trace_hash: self.world.trace.hash(),
             events: self.world.trace.count(),
@@ -151,6 +153,10 @@ impl Run {
             undecided,
             watched: self.watches.iter().map(Watch::batches).sum(),
             exclusive_starts: self.world.exclusive_starts(),
+            migrations: self.world.migrations(),
+            aborts: audited("rollout_aborted"),
+            spares: audited("spare_started"),
+            moves: audited("replica_rescheduled") + audited("rebalance_moved"),
             joined: self.joined,
             terms: self.model.elections(),
         })
@@ -213,7 +219,7 @@ impl Run {
         for (node, member) in self.world.members() {
             text += &format!("\nnode {node}: {:?}, {:?}", member.store.leadership(), member.store.status());
         }
-        text
+        text + "\n" + &releases::describe(&self.model.view())
     }
 
     fn store(&self, node: NodeId) -> Option<jaco_testkit::SeededStore> {
@@ -311,6 +317,7 @@ impl Run {
         for number in 1..=CLIENTS {
             self.tasks.spawn(Client { number, world: self.world.clone(), random: self.random.split() }.run());
         }
+        self.tasks.spawn(releases::team(self.world.clone(), self.random.split()));
         let end = Instant::now() + TROUBLE;
         let mut next = Instant::now() + self.random.millis(200, 1_500);
         while Instant::now() < end {
@@ -370,6 +377,8 @@ impl Run {
                 }
             }
         }
+        self.meanwhile(releases::last_release(self.world.clone(), self.random.split())).await?;
+        self.until("the last release arrives", |run| releases::has_arrived(&run.model.view(), &run.world)).await?;
         self.until("all nodes have the same", Run::is_together).await?;
         self.joined = self.model.view().count::<Node>() as u64 + self.model.view().count::<Tombstone>() as u64;
         self.model.complete()

@@ -21,6 +21,10 @@ pub enum Sabotage {
     NoGuard,
     /// Exclusive containers are started by a node's own view, however old, and without a lease.
     NoLease,
+    /// A migration is reported as completed while it still runs.
+    EarlyResults,
+    /// A container that crashes passes its trial.
+    BlindTrials,
     /// A renewed certificate has a new key, which the other nodes have yet to learn.
     NewKeys,
 }

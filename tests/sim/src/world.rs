@@ -1,6 +1,6 @@
 //! Holds the state that all parts of a run share: nodes, containers, clients' operations, and the first fault.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use jaco_controlplane::SessionTable;
@@ -11,6 +11,7 @@ use crate::certificates::Certificates;
 use crate::invariant::{Failure, Invariant};
 use crate::linearizable::Operation;
 use crate::random::Random;
+use crate::releases::Program;
 use crate::sabotage::Sabotage;
 use crate::trace::Trace;
 
@@ -30,6 +31,9 @@ pub(crate) struct Container {
     pub(crate) generation: u64,
     /// Whether its replica is exclusive.
     pub(crate) exclusive: bool,
+    pub(crate) program: Program,
+    /// Simulated time at which its migration ends, or its trial.
+    pub(crate) done_at: tokio::time::Instant,
     /// Simulated time at which it will have stopped, once it is being stopped.
     pub(crate) gone_at: Option<tokio::time::Instant>,
 }
@@ -67,6 +71,10 @@ struct Inner {
     moment: u64,
     failure: Option<Failure>,
     starts: u64,
+    /// The versions whose migration has ended.
+    migrated: BTreeSet<u64>,
+    /// Nodes that an operator has asked to remove. That says that their containers do not count.
+    given_up: BTreeSet<NodeId>,
 }
 
 impl World {
@@ -188,8 +196,43 @@ impl World {
         self.lock().containers.get(&node).cloned().unwrap_or_default()
     }
 
-    /// Starts a container. It is a fault if an exclusive replica runs on another node, too.
+    /// Records that an operator asks to remove a node.
+    pub(crate) fn give_up(&self, node: NodeId) {
+        self.lock().given_up.insert(node);
+    }
+
+    /// Number of versions whose migration has ended.
+    pub(crate) fn migrations(&self) -> u64 {
+        self.lock().migrated.len() as u64
+    }
+
+    /// Why a program must not start on this node now.
+    fn objection(&self, node: NodeId, program: Program) -> Option<String> {
+        let (inner, now) = (self.lock(), tokio::time::Instant::now());
+        match program {
+            Program::Other => None,
+            Program::Web { version, .. } => (!inner.migrated.contains(&version))
+                .then(|| format!("the migration of release {version} has not ended")),
+            Program::Migration(_) if inner.given_up.contains(&node) => None,
+            Program::Migration(_) => {
+                let counted = inner.containers.iter().filter(|(node, _)| !inner.given_up.contains(node));
+                let mut all =
+                    counted.flat_map(|(node, containers)| containers.iter().map(move |container| (node, container)));
+                let (other_node, (other, _)) =
+                    all.find(|(_, (_, other))| matches!(other.program, Program::Migration(_)) && now < other.done_at)?;
+                Some(format!("{other} still migrates on node {other_node}"))
+            }
+        }
+    }
+
+    /// Starts a container. It is a fault if an exclusive replica runs on another node, too, or if a migration is in the way.
     pub(crate) fn start_container(&self, node: NodeId, replica: &ReplicaId, container: Container) {
+        if let Some(objection) = self.objection(node, container.program) {
+            self.fail(
+                Invariant::MigratedOnceAndFirst
+                    .violated(format!("{replica} is started on node {node}, and {objection}")),
+            );
+        }
         let other = {
             let mut inner = self.lock();
             let runs = |(other, containers): (&NodeId, &BTreeMap<ReplicaId, Container>)| {
@@ -221,9 +264,14 @@ impl World {
         }
     }
 
-    /// Removes the containers that have stopped by now.
+    /// Ends the migrations that are done by now, and removes the containers that have stopped.
     pub(crate) fn end_containers(&self, now: tokio::time::Instant) {
-        for containers in self.lock().containers.values_mut() {
+        let Inner { containers, migrated, .. } = &mut *self.lock();
+        for containers in containers.values_mut() {
+            migrated.extend(containers.values().filter_map(|container| match container.program {
+                Program::Migration(version) if container.done_at <= now => Some(version),
+                Program::Migration(_) | Program::Web { .. } | Program::Other => None,
+            }));
             containers.retain(|_, container| container.gone_at.is_none_or(|gone_at| now < gone_at));
         }
     }

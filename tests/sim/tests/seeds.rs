@@ -68,6 +68,8 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
         Sabotage::StaleReads | Sabotage::NewRequestIds => Invariant::Linearizable,
         Sabotage::LostChanges => Invariant::NoMissedChange,
         Sabotage::NoGuard | Sabotage::NoLease => Invariant::ExclusiveRunsOnce,
+        Sabotage::EarlyResults => Invariant::MigratedOnceAndFirst,
+        Sabotage::BlindTrials => Invariant::BaselineHasRun,
         Sabotage::NewKeys => Invariant::Available,
     }
 }

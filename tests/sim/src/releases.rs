@@ -1,0 +1,153 @@
+//! Simulates a team that releases a shop again and again, rolls back, and drains nodes.
+//!
+//! The shop has a migration, and a service with a route. So it meets rollouts, aborts, jobs, spares and moves.
+
+use std::sync::Arc;
+
+use jaco_scheduler::intent::{self, ApplyRequest};
+use jaco_state::View;
+use jaco_testkit::{deployment_name, deployment_spec, service, service_name};
+use jaco_types::{
+    Deployment, DeploymentSpec, DeploymentStatus, Domain, FailureAction, JobSpec, Node, NodeOperationKind, Requester,
+    RestartMode, RevisionKind, RouteSpec, RouteTls, ServiceSpec,
+};
+
+use crate::invariant::{Failure, Invariant};
+use crate::membership::persist;
+use crate::random::Random;
+use crate::world::World;
+
+const SHOP: &str = "shop";
+/// The version that is applied when the faults are over.
+const LAST_VERSION: u64 = 1_000_000;
+
+/// What a container does. Its image tells.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Program {
+    /// It is not of the shop, and simply runs.
+    Other,
+    /// It migrates to this version, and ends.
+    Migration(u64),
+    /// It needs the migration of its version.
+    Web { version: u64, crashes: bool },
+}
+
+impl Program {
+    pub(crate) fn of(service: &ServiceSpec) -> Program {
+        let parts = service.container.image.split_once(':');
+        match parts.and_then(|(name, version)| Some((name, version.parse().ok()?))) {
+            Some(("migration", version)) => Program::Migration(version),
+            Some((name @ ("good" | "bad"), version)) => Program::Web { version, crashes: name == "bad" },
+            Some(_) | None => Program::Other,
+        }
+    }
+}
+
+fn spec(version: u64, crashes: bool, random: &Random) -> DeploymentSpec {
+    let mut web =
+        service(&format!("{}:{version}", if crashes { "bad" } else { "good" }), 2 + u32::from(random.percent(50)));
+    if random.percent(30) {
+        web.update_config.failure_action = FailureAction::Continue;
+    }
+    let job = Some(JobSpec { pre_deploy: true, ..JobSpec::default() });
+    let migration = ServiceSpec { job, restart: RestartMode::No, ..service(&format!("migration:{version}"), 0) };
+    let mut spec = deployment_spec(SHOP, [("web", web), ("migration", migration)]);
+    spec.routes.extend(Domain::new("shop.test").map(|domain| RouteSpec {
+        domain,
+        path: String::new(),
+        service: service_name("web"),
+        port: 80,
+        tls: RouteTls::Off,
+        strip_path: false,
+        options: Default::default(),
+    }));
+    spec
+}
+
+async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> bool {
+    let request = ApplyRequest {
+        spec: Arc::new(spec(version, crashes, random)),
+        jaco_yaml: String::new(),
+        compose_yaml: String::new(),
+        by: Requester::local(),
+        now_ms: 1,
+        kind: RevisionKind::Apply,
+    };
+    let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
+    persist(world, random, &format!("releases {version} (crashes: {crashes})"), plan).await
+}
+
+async fn uncordon_all(world: &World, random: &Random) {
+    let Some(view) = world.any_store(random).map(|store| jaco_state::Store::view(&store)) else { return };
+    for node in view.list::<Node>() {
+        let plan = |view: &View| {
+            intent::uncordon(view, &node.hostname, "local").map(|change| (!change.is_empty()).then_some(change))
+        };
+        persist(world, random, &format!("uncordons node {}", node.id), plan).await;
+    }
+}
+
+/// Works until it is dropped.
+pub(crate) async fn team(world: Arc<World>, random: Random) {
+    for version in 1.. {
+        match random.below(10) {
+            _ if version == 1 => drop(apply(&world, &random, version, false).await),
+            0..6 => drop(apply(&world, &random, version, random.percent(40)).await),
+            6 => {
+                let (name, by) = (deployment_name(SHOP), Requester::local());
+                let plan =
+                    |view: &View| intent::rollback(view, &name, None, &by, 1).map(|rolled| Some(rolled.transaction));
+                persist(&world, &random, "rolls back", plan).await;
+            }
+            7 | 8 => {
+                let Some((node, _)) = random.pick(&world.members()) else { continue };
+                let host = crate::host::hostname(node);
+                let plan = |view: &View| {
+                    intent::operate(view, &host, NodeOperationKind::Drain, false, view.now_ms(), "local").map(Some)
+                };
+                persist(&world, &random, &format!("drains node {node}"), plan).await;
+            }
+            _ => uncordon_all(&world, &random).await,
+        }
+        tokio::time::sleep(random.millis(1_000, 7_000)).await;
+    }
+}
+
+/// Ends all drains, and applies a good release.
+pub(crate) async fn last_release(world: Arc<World>, random: Random) {
+    uncordon_all(&world, &random).await;
+    if !apply(&world, &random, LAST_VERSION, false).await {
+        world.fail(Invariant::Available.violated("a release is refused after all was well again"));
+    }
+}
+
+/// Whether the last release is active, and its containers run on the hosts.
+pub(crate) fn has_arrived(view: &View, world: &World) -> bool {
+    let (name, last) = (deployment_name(SHOP), Program::Web { version: LAST_VERSION, crashes: false });
+    let is_active = view.get::<Deployment>(SHOP).is_some_and(|shop| shop.status == DeploymentStatus::Active);
+    let mut replicas = view.replicas_of(&name).filter(|replica| !replica.is_run());
+    is_active
+        && replicas.all(|replica| {
+            world.containers(replica.node).get(&replica.id).is_some_and(|container| container.program == last)
+        })
+}
+
+/// Checks that an abort would return to a release that works.
+pub(crate) fn check_baseline(view: &View) -> Result<(), Failure> {
+    let Some(shop) = view.get::<Deployment>(SHOP) else { return Ok(()) };
+    let baseline = shop.outcomes.baseline.and_then(|revision| view.spec(&shop.name, revision));
+    match baseline.and_then(|spec| spec.services.get("web")).map(Program::of) {
+        Some(Program::Web { version, crashes: true }) => Err(Invariant::BaselineHasRun
+            .violated(format!("release {version} crashes, and is the baseline at index {}", view.index()))),
+        Some(Program::Web { .. } | Program::Migration(_) | Program::Other) | None => Ok(()),
+    }
+}
+
+/// The state of the shop, for the report of a failure.
+pub(crate) fn describe(view: &View) -> String {
+    let name = deployment_name(SHOP);
+    let replicas: Vec<_> =
+        view.replicas_of(&name).map(|replica| (&replica.id, replica.node, replica.revision)).collect();
+    let runs: Vec<_> = view.of_deployment::<jaco_types::Job>(&name).filter_map(|job| job.runs.last()).collect();
+    format!("{:?}\n{replicas:?}\n{runs:?}", view.get::<Deployment>(SHOP))
+}
