@@ -37,8 +37,12 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             return None;
         }
         let mut rollout = crate::release::new_rollout(deployment, name, spec, facts.wall_ms);
-        rollout.worked_before = self.worked_without_replicas(records)
+        // A later release that leaves a broken service as it is has not broken it, and must be able to become the baseline.
+        let stays_broken = self.policy.failure_action == FailureAction::Continue
+            && open.is_some_and(|open| open.target_hash == self.hash && open.has_failure() && open.step == 0);
+        let worked = self.worked_without_replicas(records)
             || open.map_or_else(|| records.iter().any(|record| self.works(record)), |open| open.worked_before);
+        rollout.worked_before = worked && !stays_broken;
         if let Some(paused) = open.filter(|open| open.state == RolloutState::Paused && release.is_from_command) {
             rollout.state = RolloutState::Paused;
             rollout.reason = paused.reason.clone();

@@ -321,3 +321,25 @@ fn the_record_names_the_revision_that_serves_on_the_way_there_and_back() {
     world.plan_all();
     assert_eq!(world.replica("shop-web-0").outgoing_revision, Some(2));
 }
+
+#[test]
+fn a_service_that_stays_broken_does_not_hold_back_the_baseline_of_the_others() {
+    let world = World::current(&["a"]);
+    let apply = |web, worker| {
+        let update_config = RolloutPolicy { failure_action: FailureAction::Continue, ..RolloutPolicy::default() };
+        let worker = ServiceSpec { update_config, ..with_image(service(1), worker) };
+        world.apply(spec("shop", [("web", with_image(service(1), web)), ("worker", worker)]));
+        world.plan_all();
+    };
+    apply("web:1", "worker:1");
+    world.settle();
+    apply("web:1", "bad:1");
+    world.fail("shop-worker-0");
+    apply("web:2", "bad:1");
+    world.fail("shop-worker-0");
+    world.observe("shop-web-0", ReplicaState::Running, None);
+    world.plan_all();
+    apply("bad:2", "bad:1");
+    world.fail("shop-web-0");
+    assert_eq!(world.deployment("shop").active_revision, 3);
+}
