@@ -237,7 +237,7 @@ impl Deployments {
         let active = self.stored(view, name, Some(deployment.active_revision))?;
         let active = active.ok_or_else(|| missing(name, deployment.active_revision))?;
         command.change.check_data(view, name)?;
-        let mut spec = command.change.apply_to(&active.spec, command.max_replicas)?;
+        let mut spec = command.change.apply_to(&active.spec, &deployment.outcomes.skipped, command.max_replicas)?;
         if command.change == ServiceChange::NewSecrets {
             update_versions(view, &mut spec);
         }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use jaco_state::Transaction;
 use jaco_types::{
-    ClusterMeta, Deployment, DeploymentRevision, DeploymentSpec, DeploymentStatus, ErrorCode, FailureAction,
-    ReplicaDesired, ReplicaRole, RevisionCounter, Rollout, RolloutState, ServiceName, Stored,
+    ClusterMeta, DependencyCondition, Deployment, DeploymentRevision, DeploymentSpec, DeploymentStatus, ErrorCode,
+    FailureAction, ReplicaDesired, ReplicaRole, RevisionCounter, Rollout, RolloutState, ServiceName, Stored,
 };
 
 use crate::cluster::Cluster;
@@ -163,20 +163,28 @@ impl<'a> DeploymentPlanner<'a> {
         for name in dependencies::planning_order(spec) {
             let Some(service) = spec.services.get(name) else { continue };
             let job = self.pre_deploy.awaited_by(name).filter(|_| self.release.changes(name, service));
+            let unmet = dependencies::unmet(spec, service, &planned);
+            let must_complete = |name: &ServiceName| {
+                service
+                    .depends_on
+                    .get(name)
+                    .is_some_and(|dependency| dependency.condition == DependencyCondition::Completed)
+            };
+            let awaits_migration = job.is_some() || unmet.iter().any(must_complete);
             let input = ServiceInput {
                 view,
                 facts,
                 deployment,
                 name,
                 spec: service,
-                unmet: job.cloned().into_iter().chain(dependencies::unmet(spec, service, &planned)).collect(),
+                unmet: job.cloned().into_iter().chain(unmet).collect(),
                 companions: dependencies::companions(service)
                     .iter()
                     .filter_map(|companion| planned.get(companion))
                     .collect(),
                 ties: ties.remove(name).unwrap_or_default(),
                 release: &self.release,
-                awaits_job: job.is_some(),
+                awaits_migration,
                 takes_over: self.release.takes_over(spec, name, service),
                 gets_requests: !service.ports.is_empty() || spec.routes.iter().any(|route| route.service == *name),
                 services: &spec.services,

@@ -4,13 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{DeploymentSpec, RevisionOutcomes, ServiceName, SpecHash};
+use jaco_state::View;
+use jaco_types::{
+    DeploymentSpec, ReplicaDesired, ReplicaObserved, ReplicaState, RevisionOutcomes, ServiceName, SpecHash,
+};
 
 use crate::dependencies::companions;
+use crate::service::observed;
 use crate::service_plan::ServicePlan;
 
 /// The services that are not run when a deployment returns to this revision.
 pub(crate) fn to_skip(
+    view: &View,
     outcomes: &RevisionOutcomes,
     revision: u64,
     spec: &DeploymentSpec,
@@ -22,15 +27,30 @@ pub(crate) fn to_skip(
     };
     // Another service cannot start without the container whose volumes it takes.
     let lenders: BTreeSet<ServiceName> = spec.services.values().flat_map(companions).collect();
-    let skipped = spec.services.iter().filter(|(name, _)| had_completed(name) && !lenders.contains(*name));
-    skipped.map(|(name, service)| (name.clone(), service.hash())).collect()
+    let mut skipped = BTreeMap::new();
+    for (name, service) in spec.services.iter().filter(|(name, _)| had_completed(name) && !lenders.contains(*name)) {
+        let hash = service.hash();
+        let replicas: Vec<_> = view.replicas_of(&spec.name).filter(|replica| replica.service == *name).collect();
+        // No other version has run since, so it may run again where a new node or a new volume needs that.
+        let is_untouched = replicas.iter().all(|replica| replica.spec_hash == hash)
+            && any_seen(view, &replicas, |seen| seen.state == ReplicaState::Completed);
+        // A database that somebody had stopped looks as if it had completed.
+        let serves_data = !spec.awaits_end_of(name)
+            && any_seen(view, &replicas, |seen| seen.has_anonymous_volumes && !seen.has_ended());
+        if outcomes.skipped.get(name) == Some(&hash) || !(is_untouched || serves_data) {
+            skipped.insert(name.clone(), hash);
+        }
+    }
+    skipped
 }
 
-/// Forgets the skipped services that must run with this spec: they have changed, or were stopped and so may be started.
+fn any_seen(view: &View, replicas: &[&ReplicaDesired], is_so: impl Fn(&ReplicaObserved) -> bool) -> bool {
+    replicas.iter().filter_map(|replica| observed(view, replica)).any(is_so)
+}
+
+/// Forgets the skipped services that must run with this spec, since they have changed. One that is stopped has not.
 pub(crate) fn forget_changed(skipped: &mut BTreeMap<ServiceName, SpecHash>, spec: &DeploymentSpec) {
-    skipped.retain(|name, hash| {
-        spec.services.get(name).is_some_and(|service| service.hash() == *hash && service.stopped.is_none())
-    });
+    skipped.retain(|name, hash| spec.services.get(name).is_some_and(|service| service.hash() == *hash));
 }
 
 /// Records the services of the active revision that have completed.

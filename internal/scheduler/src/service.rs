@@ -40,8 +40,8 @@ pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) companions: Vec<&'p ServicePlan<'a>>,
     pub(crate) ties: Ties<'a>,
     pub(crate) release: &'p Release<'a>,
-    /// A `pre_deploy` job is among `unmet`.
-    pub(crate) awaits_job: bool,
+    /// A `pre_deploy` job, or a service that must complete first, is among `unmet`.
+    pub(crate) awaits_migration: bool,
     /// A route or a published port leads to it.
     pub(crate) gets_requests: bool,
     /// See [`Release::takes_over`].

@@ -161,7 +161,8 @@ impl World {
 
     /// Changes the deployment `shop` as `jaco scale` or `jaco restart` does.
     fn change(&self, change: &intent::ServiceChange) {
-        let spec = change.apply_to(self.view().active_spec(&deployment("shop")).unwrap(), 100).unwrap();
+        let skipped = self.deployment("shop").outcomes.skipped;
+        let spec = change.apply_to(self.view().active_spec(&deployment("shop")).unwrap(), &skipped, 100).unwrap();
         self.commit(
             intent::apply(&self.view(), &ApplyRequest { kind: change.kind(), ..World::request(spec) })
                 .unwrap()

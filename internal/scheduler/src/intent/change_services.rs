@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{
     DeploymentName, DeploymentSpec, ErrorCode, Placement, ReplicaDesired, ReplicaObserved, RevisionKind, ServiceName,
-    ServiceSpec, StoppedService, UserError,
+    ServiceSpec, SpecHash, StoppedService, UserError,
 };
 
 /// A change of existing services. An empty set of names means every service.
@@ -59,11 +59,17 @@ impl ServiceChange {
         ))
     }
 
-    /// The spec after the change. All services together may have `max_replicas`.
+    /// The spec after the change. `skipped` are the one-shot services that the way back has left out; a restart runs them only by name.
+    /// All services together may have `max_replicas`.
     ///
     /// # Errors `unknown_service`; `validation_failed` and `replicas_exceed_pinned_hosts` for a number of replicas that
     /// a service cannot have; `request_too_large`.
-    pub fn apply_to(&self, spec: &DeploymentSpec, max_replicas: u64) -> Result<DeploymentSpec, UserError> {
+    pub fn apply_to(
+        &self,
+        spec: &DeploymentSpec,
+        skipped: &BTreeMap<ServiceName, SpecHash>,
+        max_replicas: u64,
+    ) -> Result<DeploymentSpec, UserError> {
         let mut changed = spec.clone();
         match self {
             ServiceChange::Scale(numbers) => {
@@ -76,9 +82,11 @@ impl ServiceChange {
             // The caller writes the versions of the secrets, which are in the store.
             ServiceChange::NewSecrets => {}
             ServiceChange::Restart(names) => {
-                for (_, service) in chosen(&mut changed, names)? {
+                for (name, service) in chosen(&mut changed, names)? {
                     start(service);
-                    service.restarts = service.restarts.saturating_add(1);
+                    if names.contains(name) || !skipped.contains_key(name) {
+                        service.restarts = service.restarts.saturating_add(1);
+                    }
                 }
             }
             ServiceChange::Stop(names) => {

@@ -22,7 +22,7 @@ pub(super) fn pending_deployment(
         RevisionKind::Scale | RevisionKind::Restart | RevisionKind::Stop | RevisionKind::Start => outcomes.is_returning,
     };
     if kind == RevisionKind::Rollback && is_returning && view.cluster().is_some_and(ClusterMeta::records_one_shots) {
-        outcomes.skipped = one_shots::to_skip(&outcomes, revision, spec);
+        outcomes.skipped = one_shots::to_skip(view, &outcomes, revision, spec);
     }
     one_shots::forget_changed(&mut outcomes.skipped, spec);
     let mut autoscaled = before.map(|before| before.autoscaled.clone()).unwrap_or_default();

@@ -94,7 +94,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             };
             // A release whose migration fails must have changed nothing.
             let keeps_until_migrated =
-                self.input.awaits_job && record.spec_hash != self.hash && self.input.spec.stopped.is_none();
+                self.input.awaits_migration && record.spec_hash != self.hash && self.input.spec.stopped.is_none();
             let has_no_eligible_node = is_global
                 && places.is_empty()
                 && self.input.release.has_way_back()

@@ -83,7 +83,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     ///
     /// `None` for a replica with data, which the new version may have converted already.
     pub(super) fn baseline_while_frozen(&self, place: &Place<'a>) -> Option<(u64, SpecHash)> {
-        let is_frozen = self.is_paused() || (self.input.awaits_job && self.input.spec.autoscale.is_some());
+        let is_frozen = self.is_paused() || (self.input.awaits_migration && self.input.spec.autoscale.is_some());
         let before = self.input.release.before(self.input.name).filter(|_| is_frozen)?;
         let baseline = self.input.deployment.outcomes.baseline?;
         Some((baseline, before.hash())).filter(|(_, hash)| *hash != self.hash && self.data_node(place).is_none())
@@ -100,7 +100,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     /// Whether replicas keep their old spec for now, also when they must move.
     pub(super) fn is_frozen(&self) -> bool {
-        self.input.awaits_job || self.is_paused()
+        self.input.awaits_migration || self.is_paused()
     }
 
     /// The positions of the places whose replica is replaced in this pass. `created` is the number of new replicas.

@@ -4,6 +4,16 @@ use jaco_types::{Rollout, RolloutState};
 
 use super::*;
 
+/// Whether its process runs. It may have a health check from its image that it never passes, and so never serve.
+fn is_at_work(cluster: &Cluster<'_>, replica: &ExistingReplica<'_>) -> bool {
+    let is_up = |seen: &ReplicaObserved| {
+        matches!(seen.state, ReplicaState::Pending | ReplicaState::Degraded)
+            && seen.container_id.is_some()
+            && seen.code.is_none()
+    };
+    replica.serves || (cluster.availability(replica.record.node).is_alive() && replica.observed.is_some_and(is_up))
+}
+
 impl<'a> ServicePlanner<'a, '_, '_> {
     /// Keeps the replicas that have completed with these settings, lets a running migration end, and removes the others.
     pub(super) fn plan_skipped(&mut self, cluster: &mut Cluster<'_>, records: &[&'a ReplicaDesired]) {
@@ -12,7 +22,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let replica = self.existing_replica(cluster, record.index.number().unwrap_or(0), record);
             if !replica.outdated() && is_completed(replica.observed) {
                 self.refresh(cluster, &replica);
-            } else if replica.serves && self.input.ties.is_awaited {
+            } else if self.input.ties.is_awaited && is_at_work(cluster, &replica) {
                 self.plan.has_leftovers = true;
             } else {
                 self.delete(cluster, record);

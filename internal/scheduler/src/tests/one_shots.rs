@@ -104,16 +104,20 @@ fn the_way_back_neither_runs_the_old_migration_nor_waits_for_it() {
 
 #[test]
 fn an_abort_lets_a_running_migration_end() {
-    let world = released();
-    release(&world, 2);
-    let abort = intent::RolloutCommand::Abort;
-    let aborted = intent::command_rollouts(&world.view(), &deployment("shop"), None, abort, &Requester::local());
-    world.commit(aborted.unwrap()).unwrap();
-    world.settle();
-    world.wait(60);
-    assert_eq!(world.replica("shop-migrate-0").revision, 2);
-    complete(&world, "shop-migrate-0");
-    assert_runs_without_migration(&world, "web:1");
+    // It may have inherited a health check from its image, which it never passes.
+    for state in [ReplicaState::Running, ReplicaState::Pending, ReplicaState::Degraded] {
+        let world = released();
+        release(&world, 2);
+        let seen = observation(&world.replica("shop-migrate-0"), state, None);
+        world.put(ReplicaObserved { container_id: Some("c1".to_owned()), trial: Some(TrialState::Open), ..seen });
+        let abort = intent::RolloutCommand::Abort;
+        let aborted = intent::command_rollouts(&world.view(), &deployment("shop"), None, abort, &Requester::local());
+        world.commit(aborted.unwrap()).unwrap();
+        world.wait(60);
+        assert_eq!(world.replica("shop-migrate-0").revision, 2, "{state}");
+        complete(&world, "shop-migrate-0");
+        assert_runs_without_migration(&world, "web:1");
+    }
 }
 
 #[test]
@@ -167,4 +171,71 @@ fn a_cluster_with_older_nodes_stores_nothing_that_they_would_lose() {
     world.put(ClusterMeta { feature_level: ClusterMeta::ONE_SHOTS_LEVEL, ..cluster_meta() });
     world.fail("shop-migrate-0");
     assert_runs_without_migration(&world, "web:1");
+}
+
+#[test]
+fn the_way_back_leaves_a_one_shot_service_alone_that_the_release_has_not_changed() {
+    let world = World::current(&["a"]);
+    for image in ["web:1", "bad:1"] {
+        let prepare = with_placement(one_shot("prepare:1"), Placement::Global);
+        world.apply(spec("shop", [("prepare", prepare), ("web", with_image(service(1), image))]));
+        world.plan_all();
+        if image == "web:1" {
+            world.settle();
+            complete(&world, world.replicas("shop")[0].id.as_str());
+            world.settle();
+        }
+    }
+    world.fail("shop-web-0");
+    world.settle();
+    assert_eq!(world.deployment("shop").active_revision, 1);
+    world.add_node("b");
+    world.settle();
+    assert_eq!(world.replicas("shop").iter().filter(|replica| replica.service.as_str() == "prepare").count(), 2);
+}
+
+#[test]
+fn a_replica_that_is_lost_during_a_migration_serves_again_in_its_old_version() {
+    let world = World::current(&["a"]);
+    release(&world, 1);
+    complete(&world, "shop-migrate-0");
+    world.settle();
+    world.add_node("b");
+    release(&world, 2);
+    world.set_node("a", NodeState::Down);
+    world.plan_all();
+    let web = world.replica("shop-web-0");
+    assert_eq!((web.hostname.as_str(), web.revision, web.waiting_on), ("b", 1, Vec::new()));
+}
+
+#[test]
+fn commands_on_the_whole_deployment_do_not_run_the_migration_that_was_left_out() {
+    use intent::ServiceChange::{Restart, Start, Stop};
+    let world = released();
+    release(&world, 2);
+    world.fail("shop-migrate-0");
+    world.settle();
+    for commands in [[Stop, Start], [Stop, Restart], [Restart, Restart]] {
+        for command in commands {
+            world.change(&command([].into()));
+            world.settle();
+        }
+        assert_runs_without_migration(&world, "web:1");
+    }
+}
+
+#[test]
+fn the_way_back_does_not_take_a_running_service_with_anonymous_volumes_for_a_one_shot() {
+    let world = World::current(&["a"]);
+    world.apply(spec("shop", [("db", one_shot("db:1"))]));
+    world.settle();
+    // Somebody has ended it with `docker stop`.
+    complete(&world, "shop-db-0");
+    world.apply(spec("shop", [("db", one_shot("db:2"))]));
+    world.settle();
+    let running = observation(&world.replica("shop-db-0"), ReplicaState::Running, None);
+    world.put(ReplicaObserved { has_anonymous_volumes: true, ..running });
+    super::rollouts::roll_back(&world);
+    world.plan_all();
+    assert_eq!(world.replica("shop-db-0").revision, 1);
 }

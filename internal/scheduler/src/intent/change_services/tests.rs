@@ -14,24 +14,24 @@ fn spec() -> DeploymentSpec {
 
 fn scaled(service: &str, replicas: u32) -> Result<DeploymentSpec, ErrorCode> {
     let change = ServiceChange::Scale([(name(service), replicas)].into());
-    change.apply_to(&spec(), 10).map_err(|error| error.code)
+    change.apply_to(&spec(), &BTreeMap::new(), 10).map_err(|error| error.code)
 }
 
 #[test]
 fn a_stopped_service_starts_again_as_it_was() {
-    let stopped = ServiceChange::Stop(BTreeSet::new()).apply_to(&spec(), 10).unwrap();
+    let stopped = ServiceChange::Stop(BTreeSet::new()).apply_to(&spec(), &BTreeMap::new(), 10).unwrap();
     assert!(stopped.services.values().all(|service| service.replicas == 0 && service.placement != Placement::Global));
-    let again = ServiceChange::Stop([name("web")].into()).apply_to(&stopped, 10).unwrap();
+    let again = ServiceChange::Stop([name("web")].into()).apply_to(&stopped, &BTreeMap::new(), 10).unwrap();
     assert_eq!(again, stopped, "a second stop forgets nothing");
-    assert_eq!(ServiceChange::Start(BTreeSet::new()).apply_to(&again, 10).unwrap(), spec());
-    let scaled = ServiceChange::Scale([(name("web"), 2)].into()).apply_to(&stopped, 10).unwrap();
+    assert_eq!(ServiceChange::Start(BTreeSet::new()).apply_to(&again, &BTreeMap::new(), 10).unwrap(), spec());
+    let scaled = ServiceChange::Scale([(name("web"), 2)].into()).apply_to(&stopped, &BTreeMap::new(), 10).unwrap();
     assert_eq!((scaled.services[&name("web")].replicas, scaled.services[&name("db")].replicas), (2, 0));
 }
 
 #[test]
 fn a_restart_needs_new_containers_and_nothing_else() {
     let before = spec();
-    let after = ServiceChange::Restart([name("web")].into()).apply_to(&before, 10).unwrap();
+    let after = ServiceChange::Restart([name("web")].into()).apply_to(&before, &BTreeMap::new(), 10).unwrap();
     assert_ne!(after.services[&name("web")].hash(), before.services[&name("web")].hash());
     assert_eq!(after.services[&name("web")].container_hash(), before.services[&name("web")].container_hash());
     assert_eq!(after.services[&name("db")], before.services[&name("db")]);
