@@ -8,6 +8,7 @@ use jaco_client::{Client, Deadline};
 use jaco_proto::v1::outcome::State;
 use jaco_proto::v1::{Replica, StatusRequest, StatusResponse};
 use jaco_types::{ErrorCode, ReplicaState, UserError};
+use tokio::time::Instant;
 
 use crate::progress::{Progress, Standing, Step};
 use crate::run_log::RunLog;
@@ -50,6 +51,25 @@ enum WaitState {
     Waiting,
     /// The change has failed, and will not succeed by itself.
     Aborted(UserError),
+    /// Only with an older daemon: every replica runs, but the containers of these former ones are not removed yet.
+    Leaving(Vec<Replica>),
+    /// Only with an older daemon: a verdict that counts once it has held for this long.
+    IfItLasts(Duration, Box<WaitState>),
+}
+
+/// Remembers since when a verdict has held. Each kind of verdict has a time of its own, which tells them apart.
+#[derive(Default)]
+struct Patience(Option<(Duration, Instant)>);
+
+impl Patience {
+    /// The verdict that counts now.
+    fn settle(&mut self, state: WaitState, now: Instant) -> WaitState {
+        let held = self.0.take();
+        let WaitState::IfItLasts(time, verdict) = state else { return state };
+        let since = held.filter(|(known, _)| *known == time).map_or(now, |(_, since)| since);
+        self.0 = Some((time, since));
+        if now - since >= time { *verdict } else { WaitState::IfItLasts(time, verdict) }
+    }
 }
 
 /// Reads the daemon's verdict on the target from one snapshot.
@@ -64,9 +84,9 @@ fn judge(status: &StatusResponse, target: &Target) -> WaitState {
     if deployment.attempt < target.attempt {
         return WaitState::Waiting;
     }
-    let outcome = deployment.outcome.clone().unwrap_or_else(|| older_daemon::outcome(status, deployment, target));
+    let Some(outcome) = deployment.outcome.clone() else { return older_daemon::judge(status, deployment, target) };
     if outcome.revision != target.revision {
-        return WaitState::Aborted(aborted(target, &format!("revision {} took its place", outcome.revision)));
+        return replaced(target, outcome.revision);
     }
     match outcome.state() {
         State::Reached => WaitState::Reached(outcome.notes),
@@ -105,6 +125,10 @@ fn aborted(target: &Target, why: &str) -> UserError {
     )
     .with("deployment", &target.deployment)
     .with("revision", target.revision)
+}
+
+fn replaced(target: &Target, by: u64) -> WaitState {
+    WaitState::Aborted(aborted(target, &format!("revision {by} took its place")))
 }
 
 fn reason_of(replica: &Replica) -> String {
@@ -170,6 +194,7 @@ pub async fn until_running(
     let mut statuses = StatusStream::new(client, request);
     let (mut last, mut logs) = (StatusResponse::default(), RunLog::default());
     let mut tick = progress.is_live().then_some(LIVE_TICK);
+    let mut patience = Patience::default();
     loop {
         let Some(snapshot) = deadline.limit(statuses.next(tick)).await else {
             progress.say(&explanation(&last)?);
@@ -183,7 +208,7 @@ pub async fn until_running(
             tick = Some(LIVE_TICK);
         }
         progress.update(&steps(&last, target)?);
-        match judge(&last, target) {
+        match patience.settle(judge(&last, target), Instant::now()) {
             WaitState::Reached(notes) => {
                 let notes: String = notes.iter().map(|note| one_line(&format!("Note: {note}")) + "\n").collect();
                 progress.say(&(notes + &kept_files(&last)));
@@ -196,6 +221,8 @@ pub async fn until_running(
                 progress.say(&kept.map_or_else(|| explanation(&last), Ok)?);
                 return Err(error);
             }
+            WaitState::Leaving(left) if leaving::is_held_by_dead_nodes(client, &left, progress).await => return Ok(()),
+            WaitState::Leaving(_) | WaitState::IfItLasts(..) => tick = Some(LIVE_TICK),
             WaitState::Waiting => {}
         }
     }

@@ -42,7 +42,7 @@ fn held_by_dead_nodes(left: &[Replica], nodes: &[NodeInfo]) -> Option<String> {
 }
 
 /// Whether all these replicas are on dead nodes. If so, it prints a note about each.
-async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], progress: &mut Progress) -> bool {
+pub(super) async fn is_held_by_dead_nodes(client: &Client, left: &[Replica], progress: &mut Progress) -> bool {
     let Some(nodes) = nodes(client).await else { return false };
     let Some(note) = held_by_dead_nodes(left, &nodes) else { return false };
     progress.say(&note);

@@ -3,52 +3,76 @@
 //! It goes by states and codes alone. Where those do not decide, as for an image that is missing at a first apply, the wait lasts until
 //! its deadline.
 
-use jaco_proto::v1::{self, Deployment, Outcome, Replica, StatusResponse, outcome::State};
-use jaco_types::{ErrorCode, RolloutState};
+use std::time::Duration;
 
-use super::{Target, aborted, is_new, reason_of, rollout};
+use jaco_proto::v1::{self, Deployment, Replica, StatusResponse};
+use jaco_types::{ErrorCode, FINAL_DETAIL, RolloutState};
 
-pub(super) fn outcome(status: &StatusResponse, deployment: &Deployment, target: &Target) -> Outcome {
+use super::{Target, WaitState, aborted, is_new, reason_of, replaced, rollout};
+
+/// A node that cannot open a published port has reported it by this time.
+const PORTS_TRIED: Duration = Duration::from_secs(2);
+/// The nodes have looked again for the paths of binds by this time.
+const PATHS_TRIED: Duration = Duration::from_secs(5);
+/// How long a failing replica that depends on other services is waited for. Those services may not have been ready.
+const SECOND_CHANCE: Duration = Duration::from_secs(30);
+
+pub(super) fn judge(status: &StatusResponse, deployment: &Deployment, target: &Target) -> WaitState {
     if let Some(rollout) = rollout::failed(status, target) {
-        let mut outcome = failed(target, &rollout.reason, "");
-        outcome.error.iter_mut().for_each(|error| error.details.extend(rollout.details.clone()));
-        return outcome;
+        let mut error = aborted(target, &rollout.reason);
+        error.details.extend(rollout.details.clone());
+        return WaitState::Aborted(error);
     }
-    let plain =
-        |state: State| Outcome { state: state.into(), revision: deployment.applied_revision, ..Outcome::default() };
+    if deployment.applied_revision != target.revision {
+        return replaced(target, deployment.applied_revision);
+    }
     let may_go_back = status
         .rollouts
         .iter()
         .any(|rollout| rollout.state == RolloutState::InProgress.as_str() && rollout.details.is_empty());
-    if deployment.applied_revision != target.revision || may_go_back {
-        return plain(State::Waiting);
+    if may_go_back {
+        return WaitState::Waiting;
     }
-    let details = &deployment.status_details;
-    let is_failure =
-        |reason: &&String| [ErrorCode::JobFailed, ErrorCode::PortConflict].iter().any(|code| *reason == code.as_str());
-    if let Some((reason, message)) = details.get("reason").filter(is_failure).zip(details.get("message")) {
-        return failed(target, message, reason);
+    if let Some(failure) = status_failure(deployment, target).or_else(|| replica_failure(status, target)) {
+        return failure;
     }
-    let exhausted = ErrorCode::RestartExhausted.as_str();
-    let has_failed = |replica: &&Replica| {
-        let may_recover = !replica.depends_on.is_empty() && !replica.details.contains_key(jaco_types::FINAL_DETAIL);
-        is_new(replica, target) && replica.code.as_deref() == Some(exhausted) && !may_recover
-    };
-    if let Some(replica) = status.replicas.iter().find(has_failed) {
-        return failed(target, &format!("{} failed: {}", replica.id, reason_of(replica)), exhausted);
-    }
-    let is_done = |replica: &Replica| {
+    let (leaving, staying): (Vec<_>, Vec<_>) =
+        status.replicas.iter().partition(|replica| replica.state() == v1::ReplicaState::Stopped);
+    let is_done = |replica: &&Replica| {
         is_new(replica, target) && matches!(replica.state(), v1::ReplicaState::Running | v1::ReplicaState::Completed)
     };
-    let is_reached = deployment.status() == v1::DeploymentStatus::Active && status.replicas.iter().all(is_done);
-    plain(if is_reached { State::Reached } else { State::Waiting })
+    if deployment.status() != v1::DeploymentStatus::Active || !staying.iter().all(is_done) {
+        WaitState::Waiting
+    } else if !leaving.is_empty() {
+        WaitState::Leaving(leaving.into_iter().cloned().collect())
+    } else if staying.iter().any(|replica| !replica.ports.is_empty()) {
+        WaitState::IfItLasts(PORTS_TRIED, Box::new(WaitState::Reached(Vec::new())))
+    } else {
+        WaitState::Reached(Vec::new())
+    }
 }
 
-fn failed(target: &Target, why: &str, cause: &str) -> Outcome {
-    let mut error = aborted(target, why);
-    if !cause.is_empty() {
-        error = error.with("cause", cause);
+fn status_failure(deployment: &Deployment, target: &Target) -> Option<WaitState> {
+    let reason = ErrorCode::parse(deployment.status_details.get("reason")?)?;
+    let failed = WaitState::Aborted(aborted(target, deployment.status_details.get("message")?).with("cause", reason));
+    if reason == ErrorCode::BindSourceMissing {
+        return Some(WaitState::IfItLasts(PATHS_TRIED, Box::new(failed)));
     }
-    let error = v1::ErrorDetail { code: error.code.to_string(), message: error.message, details: error.details };
-    Outcome { state: State::Failed.into(), revision: target.revision, error: Some(error), ..Outcome::default() }
+    [ErrorCode::JobFailed, ErrorCode::PortConflict].contains(&reason).then_some(failed)
+}
+
+fn replica_failure(status: &StatusResponse, target: &Target) -> Option<WaitState> {
+    let code_of = |replica: &Replica| ErrorCode::parse(replica.code.as_deref()?).filter(|code| code.is_permanent());
+    let (replica, code) = status
+        .replicas
+        .iter()
+        .filter(|replica| is_new(replica, target))
+        .find_map(|replica| Some((replica, code_of(replica)?)))?;
+    let mut error = aborted(target, &format!("{} failed: {}", replica.id, reason_of(replica)));
+    error.details.extend(replica.details.clone());
+    let failed = WaitState::Aborted(error.with("replica", &replica.id).with("cause", code));
+    let may_recover = code == ErrorCode::RestartExhausted
+        && !replica.depends_on.is_empty()
+        && !replica.details.contains_key(FINAL_DETAIL);
+    Some(if may_recover { WaitState::IfItLasts(SECOND_CHANCE, Box::new(failed)) } else { failed })
 }

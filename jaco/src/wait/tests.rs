@@ -48,7 +48,8 @@ fn the_verdict_of_the_daemon_counts_whatever_the_replicas_show() {
 
 #[test]
 fn with_an_older_daemon_it_is_reached_when_active_and_everything_runs() {
-    assert_eq!(verdict(&status(vec![replica("shop-web-0")])), WaitState::Reached(Vec::new()));
+    let without_ports = v1::Replica { ports: Vec::new(), ..replica("shop-web-0") };
+    assert_eq!(verdict(&status(vec![without_ports])), WaitState::Reached(Vec::new()));
     assert_eq!(verdict(&status(Vec::new())), WaitState::Reached(Vec::new()), "replicas: 0");
 }
 
@@ -77,7 +78,7 @@ fn active_is_not_believed_while_a_replica_is_not_up_to_date() {
 #[test]
 fn containers_that_are_to_go_belong_to_the_change() {
     let going = v1::Replica { state: v1::ReplicaState::Stopped.into(), ..replica("shop-web-1") };
-    assert_eq!(verdict(&status(vec![replica("shop-web-0"), going])), WaitState::Waiting);
+    assert_eq!(verdict(&status(vec![replica("shop-web-0"), going.clone()])), WaitState::Leaving(vec![going]));
 }
 
 /// A replica that cannot start for this reason.
@@ -104,8 +105,23 @@ fn an_exhausted_replica_of_this_attempt_aborts() {
 fn an_exhausted_replica_that_depends_on_others_has_a_second_chance() {
     let needs_db = v1::DependsOn { service: "db".into(), satisfied: true, ..v1::DependsOn::default() };
     let worker = v1::Replica { depends_on: vec![needs_db], ..failing("shop-worker-0") };
-    let verdict = verdict(&pending(status(vec![replica("shop-db-0"), worker])));
-    assert_eq!(verdict, WaitState::Waiting);
+    let failing = verdict(&pending(status(vec![replica("shop-db-0"), worker])));
+    let (mut patience, begun) = (Patience::default(), Instant::now());
+    let mut is_aborted = |state: &WaitState, seconds| {
+        matches!(patience.settle(state.clone(), begun + Duration::from_secs(seconds)), WaitState::Aborted(_))
+    };
+    let seen = [(&failing, 0), (&WaitState::Waiting, 10), (&failing, 20), (&failing, 49), (&failing, 50)];
+    assert_eq!(seen.map(|(state, seconds)| is_aborted(state, seconds)), [false, false, false, false, true]);
+}
+
+#[test]
+fn with_an_older_daemon_a_permanent_code_aborts_and_ports_get_their_time() {
+    for code in ["bind_source_missing", "privilege_denied", "secret_not_found", "reserved_port"] {
+        assert!(abort_message(&pending(status(vec![stuck("shop-web-0", code, "so")]))).contains(code));
+    }
+    let published = v1::Replica { ports: vec![Default::default()], ..replica("shop-web-0") };
+    let reached = Box::new(WaitState::Reached(Vec::new()));
+    assert_eq!(verdict(&status(vec![published])), WaitState::IfItLasts(Duration::from_secs(2), reached));
 }
 
 #[test]

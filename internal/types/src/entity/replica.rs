@@ -239,6 +239,21 @@ pub struct ReplicaObserved {
     pub history: Vec<StateChange>,
 }
 
+impl ErrorCode {
+    /// Whether a replica with this code never runs before a user changes something.
+    pub fn is_permanent(self) -> bool {
+        [
+            ErrorCode::RestartExhausted,
+            ErrorCode::BindSourceMissing,
+            ErrorCode::PortConflict,
+            ErrorCode::PrivilegeDenied,
+            ErrorCode::ReservedPort,
+            ErrorCode::SecretNotFound,
+        ]
+        .contains(&self)
+    }
+}
+
 impl ReplicaObserved {
     /// Whether its process has ended, and its node does not start it again: it has completed, or has no attempt left.
     pub fn has_ended(&self) -> bool {
@@ -248,16 +263,7 @@ impl ReplicaObserved {
 
     /// Whether it cannot run before a user changes something, however long one waits.
     pub fn has_permanent_problem(&self) -> bool {
-        const ALWAYS_PERMANENT: [ErrorCode; 6] = [
-            ErrorCode::RestartExhausted,
-            ErrorCode::BindSourceMissing,
-            ErrorCode::PortConflict,
-            ErrorCode::PrivilegeDenied,
-            ErrorCode::ReservedPort,
-            ErrorCode::SecretNotFound,
-        ];
-        self.code
-            .is_some_and(|code| ALWAYS_PERMANENT.contains(&code) || self.details.contains_key(crate::PERMANENT_DETAIL))
+        self.code.is_some_and(|code| code.is_permanent() || self.details.contains_key(crate::PERMANENT_DETAIL))
     }
 
     /// The engine id and the addresses of the container that may get the replica's traffic.
