@@ -26,6 +26,7 @@ pub struct StatusStream<'a> {
     lost_at: Option<Instant>,
     /// The node has ended the watch for lack of a majority, and still has none.
     is_cut_off: bool,
+    outlasts_elections: bool,
     interrupted: bool,
     connected: watch::Sender<bool>,
 }
@@ -41,9 +42,15 @@ impl<'a> StatusStream<'a> {
             begun: false,
             lost_at: None,
             is_cut_off: false,
+            outlasts_elections: false,
             interrupted: false,
             connected,
         }
+    }
+
+    /// Goes on while the node has no majority, where others end with `quorum_lost`. For a wait that has a deadline.
+    pub fn through_elections(self) -> Self {
+        StatusStream { outlasts_elections: true, ..self }
     }
 
     /// Whether the daemon could be reached the last time.
@@ -83,7 +90,9 @@ impl<'a> StatusStream<'a> {
                     self.connected.send_replace(true);
                     return Ok(status);
                 }
-                Err(error) if self.begun && error.code == ErrorCode::QuorumLost => self.cut_off(),
+                Err(error) if self.begun && self.outlasts_elections && error.code == ErrorCode::QuorumLost => {
+                    self.cut_off()
+                }
                 Err(error) if self.begun && is_lost(&error) && self.lost(&error).elapsed() < PATIENCE => {
                     sleep(PAUSE).await;
                 }

@@ -191,7 +191,7 @@ pub async fn until_running(
     progress: &mut Progress,
 ) -> Result<(), UserError> {
     let request = StatusRequest { deployment: target.deployment.clone(), service: String::new() };
-    let mut statuses = StatusStream::new(client, request);
+    let mut statuses = StatusStream::new(client, request).through_elections();
     let (mut last, mut logs) = (StatusResponse::default(), RunLog::default());
     let mut tick = progress.is_live().then_some(LIVE_TICK);
     let mut patience = Patience::default();

@@ -66,7 +66,7 @@ pub async fn until_gone(
     progress: &mut Progress,
 ) -> Result<(), UserError> {
     let request = StatusRequest { deployment: deployment.to_owned(), ..StatusRequest::default() };
-    let mut statuses = StatusStream::new(client, request);
+    let mut statuses = StatusStream::new(client, request).through_elections();
     let mut left = Remains::default();
     loop {
         let snapshot = match deadline.limit(statuses.next(Some(TICK))).await {
