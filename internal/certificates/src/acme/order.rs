@@ -35,7 +35,7 @@ impl Session<'_> {
             tries += 1;
             let tried = Box::pin(async {
                 let session = Session::open(job, settings, directory, &https).await?;
-                let result = session.complete_order().await;
+                let result = session.complete_order(tries == TRIES).await;
                 if matches!(result, Err(OrderError::Failed(Failure { remedy: Remedy::NewAccount, .. }))) {
                     session.forget_account().await?;
                 }
@@ -52,11 +52,11 @@ impl Session<'_> {
         }
     }
 
-    async fn complete_order(&self) -> Result<WebCertificate, OrderError> {
+    async fn complete_order(&self, is_last_try: bool) -> Result<WebCertificate, OrderError> {
         let domain = &self.job.domain;
         let (mut order, key) = match self.resume_order().await? {
             Some(resumed) => resumed,
-            None => self.new_order().await?,
+            None => self.new_order(is_last_try).await?,
         };
         if order.state().status == OrderStatus::Pending {
             Box::pin(self.validate(&mut order)).await?;
@@ -89,7 +89,7 @@ impl Session<'_> {
         }
     }
 
-    async fn new_order(&self) -> Result<(Order, SecretText), OrderError> {
+    async fn new_order(&self, is_last_try: bool) -> Result<(Order, SecretText), OrderError> {
         let (job, name) = (self.job, self.account_name.as_str());
         let (view, now_ms) = (job.issuer.store.view(), job.issuer.clock.now_ms());
         let record = job.record(&view);
@@ -102,7 +102,7 @@ impl Session<'_> {
             );
             return Err(Failure { retry_after: Some(Duration::from_millis(end_ms - now_ms)), ..failure }.into());
         }
-        let order = self.send_order(&record).await?;
+        let order = self.send_order(&record, is_last_try).await?;
         let key = WebCertificate::new_key().map_err(key_error)?;
         job.edit(|Edit { record, transaction, view, keyring }| {
             let key = keyring.seal_text::<ManagedCertificate>(job.domain.as_str(), &key).map_err(key_error)?;
@@ -119,14 +119,16 @@ impl Session<'_> {
         Ok((order, key))
     }
 
-    async fn send_order(&self, record: &ManagedCertificate) -> Result<Order, Failure> {
+    async fn send_order(&self, record: &ManagedCertificate, is_last_try: bool) -> Result<Order, Failure> {
         let names = [Identifier::Dns(record.domain.to_string())];
         let plain = || match self.settings.profile.as_str() {
             "" => NewOrder::new(&names),
             profile => NewOrder::new(&names).profile(profile),
         };
         // An order that names the certificate it replaces is exempt from the CA's limits. If the CA refuses it, it is sent without `replaces`.
-        let replaced = record.issued.as_ref().filter(|_| record.source.as_ref() == Some(&self.job.goal.source));
+        // So is the last try: a CA that does not know the certificate may answer with 500, which looks like an outage.
+        let replaced =
+            record.issued.as_ref().filter(|_| !is_last_try && record.source.as_ref() == Some(&self.job.goal.source));
         if let Some(id) = replaced.and_then(renewal_id) {
             match self.account.new_order(&plain().replaces(id)).await.map_err(Failure::from) {
                 Err(failure) if failure.is_refusal() => {}

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use jaco_certificates::{Change, DnsHook, Staging};
 use jaco_identity::{SystemWallClock, WallClock};
-use jaco_state::Store;
-use jaco_types::{AcmeAccount, ErrorCode, RouteTls::Auto};
+use jaco_state::{Store, Transaction};
+use jaco_types::{AcmeAccount, ErrorCode, ManagedCertificate, RouteTls::Auto};
 use serde_json::{Value, json};
 
 use crate::ca::{DEBIAN_12, Pebble, newest, post, refusing};
@@ -194,8 +194,24 @@ async fn a_profile_is_ordered_and_the_ca_can_call_for_an_early_renewal() {
     leader.passes().await;
     leader.clock.advance(Duration::from_hours(7));
     assert!(first.life_ms().max(leader.issued(NAME, &first.serial).await.life_ms()) <= 518_400_000);
-    until(|| {
-        (pebble.logged("is a replacement of") > 0).then_some(()).ok_or("the order does not name the old certificate")
-    })
-    .await;
+    // Pebble does not find a serial number that needs a leading zero: https://github.com/letsencrypt/pebble/issues/550
+    let is_named = || pebble.logged("is a replacement of") > 0 || first.serial.starts_with("00");
+    until(|| is_named().then_some(()).ok_or("the order does not name the old certificate")).await;
+}
+
+#[tokio::test]
+async fn a_certificate_that_the_ca_fails_to_look_up_is_renewed() {
+    let Some(programs) = newest("a_certificate_that_the_ca_fails_to_look_up_is_renewed") else { return };
+    let (leader, _pebble) = start(programs, json!({})).await;
+    leader.route(NAME, Auto);
+    let mut unknown = leader.issued(NAME, "").await;
+    // This character is within the serial number.
+    let at = "-----BEGIN CERTIFICATE-----\n".len() + 25;
+    unknown.chain.replace_range(at..=at, if &unknown.chain[at..=at] == "A" { "B" } else { "A" });
+    leader.record_with(NAME, |record| record.suggested_renewal_ms).await;
+    let record = leader.record_with(NAME, |record| Some(record.clone())).await;
+    let record = ManagedCertificate { issued: Some(unknown.clone()), ..record };
+    leader.store.commit(Transaction::new("local").put(record).clone()).unwrap();
+    leader.clock.set_wall(unknown.not_before_ms + unknown.life_ms() * 9 / 10);
+    assert_ne!(leader.issued(NAME, &unknown.serial).await.chain, unknown.chain);
 }
