@@ -34,8 +34,8 @@ impl Surroundings for ClusterSurroundings {
                 |node: &Node| !view.get::<NodeStatus>(&node.id.to_string()).is_none_or(NodeStatus::is_silent);
             let others = view.list::<Node>().filter(|node| node.id != self.node && is_heard(node));
             let others = join_all(others.map(|node| async {
-                if let Err(error) = self.client.routes_applied(node.id, &node.cluster_address, index, ROUTES_WAIT).await
-                {
+                let question = jaco_proto::v1::RoutesAppliedRequest { index };
+                if let Err(error) = self.client.ask(node.id, &node.cluster_address, question, ROUTES_WAIT).await {
                     tracing::info!(node = %node.hostname, %error, "a node has not confirmed an ACME challenge");
                 }
             }));

@@ -6,28 +6,31 @@ use std::time::Duration;
 
 use jaco_blobs::{BlobPeers, Blobs};
 use jaco_controlplane::wake_on_changes;
+use jaco_proto::v1;
 use jaco_runtime::{FileOptions, Layout, Runtime};
 use jaco_state::{BoxFuture, Store};
 use jaco_task::{Backoff, LoopSpec, Supervisor, TaskContext, Wake};
 use jaco_types::{BlobId, Node, Part, UserError, store_key};
 
 use crate::config::Config;
-use crate::other_nodes::{OtherDaemons, unreachable};
+use crate::other_nodes::OtherDaemons;
 
 pub(crate) const FILE_LOOPS: [&str; 4] = ["files", "host-paths", "blobs", "blob-cleanup"];
 const TICK: Duration = Duration::from_secs(10);
 const PASS_LIMIT: Duration = Duration::from_secs(60);
 const CLEANUP_TICK: Duration = Duration::from_secs(600);
+/// The first piece of a blob comes only after the node has checked the whole blob.
+const BLOB_DEADLINE: Duration = Duration::from_secs(300);
 
 impl BlobPeers for OtherDaemons {
     fn read<'a>(&'a self, node: &'a Node, blob: &'a BlobId, offset: u64) -> BoxFuture<'a, Result<Vec<u8>, UserError>> {
-        Box::pin(
-            async move { self.client()?.read_blob(node, blob, offset).await.map_err(|error| unreachable(node, error)) },
-        )
+        let question = v1::BlobPiece { blob: blob.to_string(), offset, data: Vec::new() };
+        Box::pin(async move { Ok(jaco_api::ask(self, node, question, BLOB_DEADLINE).await?.data) })
     }
 
     fn fetch<'a>(&'a self, node: &'a Node, blobs: &'a [BlobId]) -> BoxFuture<'a, Result<(), UserError>> {
-        Box::pin(async move { self.client()?.fetch_blobs(node, blobs).await.map_err(|error| unreachable(node, error)) })
+        let question = v1::BlobList { blobs: blobs.iter().map(BlobId::to_string).collect() };
+        Box::pin(async move { jaco_api::ask(self, node, question, BLOB_DEADLINE).await.map(drop) })
     }
 }
 

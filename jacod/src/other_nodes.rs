@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use futures_util::{StreamExt, stream};
-use jaco_api::{AnswerStream, ExecMessages, ExecSession, LogOptions, OtherNodes, ReplicaLogLine};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_api::{AnswerStream, Answers, ExecMessages, ExecSession, LogOptions, OtherNodes, ReplicaLogLine};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
@@ -14,81 +16,36 @@ use tokio::sync::mpsc;
 #[derive(Clone)]
 pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);
 
-/// Deadlines: a node answers about itself from memory, or measures for a second or two; a diagnosis asks its engine.
-const QUESTION: Duration = Duration::from_secs(5);
-const DIAGNOSIS: Duration = Duration::from_secs(15);
-/// Deadline of a join at the leader. The joining node waits long enough for several attempts.
-const JOIN: Duration = Duration::from_secs(10);
-/// Deadline of another node's health checks and pulls; `jaco status` is answered without them.
-const REPORTS: Duration = Duration::from_millis(500);
-
 impl OtherDaemons {
-    pub(crate) fn client(&self) -> Result<&NodeClient, UserError> {
+    fn client(&self) -> Result<&NodeClient, UserError> {
         self.0.as_ref().ok_or_else(|| UserError::internal("no other node can be asked", "this node has no certificate"))
     }
 }
 
 impl OtherNodes for OtherDaemons {
-    fn admit(&self, leader: Node, request: v1::JoinRequest) -> BoxFuture<'_, Result<v1::JoinResponse, UserError>> {
+    fn ask<'a>(
+        &'a self,
+        node: &'a Node,
+        path: &'static str,
+        question: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, UserError>> {
         Box::pin(async move {
-            let answer = self.client()?.admit(leader.id, &leader.cluster_address, request, JOIN).await;
-            answer.map_err(|error| unreachable(&leader, error))
+            let answer = self.client()?.ask_encoded(node.id, &node.cluster_address, path, question, deadline).await;
+            answer.map_err(|error| unreachable(node, error))
         })
     }
 
-    fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>> {
+    fn open<'a>(
+        &'a self,
+        node: &'a Node,
+        path: &'static str,
+        messages: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>> {
         Box::pin(async move {
-            let answer = self.client()?.node_status(node.id, &node.cluster_address, QUESTION).await;
-            answer.map_err(|error| unreachable(&node, error))
-        })
-    }
-
-    fn set_log_level(
-        &self,
-        node: Node,
-        request: v1::NodeLogLevelRequest,
-    ) -> BoxFuture<'_, Result<v1::SetLogLevelResponse, UserError>> {
-        Box::pin(async move {
-            let answer = self.client()?.set_log_level(node.id, &node.cluster_address, request, QUESTION).await;
-            answer.map_err(|error| unreachable(&node, error))
-        })
-    }
-
-    fn volumes(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
-        Box::pin(
-            async move { self.client()?.volumes(&node, QUESTION).await.map_err(|error| unreachable(&node, error)) },
-        )
-    }
-
-    fn reports(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::ReplicaReport>, UserError>> {
-        Box::pin(async move {
-            let answer = self.client()?.replicas(node.id, &node.cluster_address, REPORTS).await;
-            answer.map(|answer| answer.replicas).map_err(|error| unreachable(&node, error))
-        })
-    }
-
-    fn measure(&self, node: Node) -> BoxFuture<'_, Result<v1::MeasureUsageResponse, UserError>> {
-        Box::pin(async move {
-            let answer = self.client()?.measure_usage(node.id, &node.cluster_address, QUESTION).await;
-            answer.map_err(|error| unreachable(&node, error))
-        })
-    }
-
-    fn diagnose(&self, node: Node) -> BoxFuture<'_, Result<v1::DiagnoseResponse, UserError>> {
-        Box::pin(async move {
-            let answer = self.client()?.diagnose(node.id, &node.cluster_address, DIAGNOSIS).await;
-            answer.map_err(|error| unreachable(&node, error))
-        })
-    }
-
-    fn try_connection(
-        &self,
-        node: Node,
-        request: v1::TryConnectionRequest,
-    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>> {
-        Box::pin(async move {
-            let answer = self.client()?.try_connection(node.id, &node.cluster_address, request, DIAGNOSIS).await;
-            answer.map_err(|error| unreachable(&node, error))
+            let answers = self.client()?.open_encoded(node.id, &node.cluster_address, path, messages).await;
+            let (answers, node) = (answers.map_err(|error| unreachable(node, error))?, node.clone());
+            Ok(answers.map_err(move |error| unreachable(&node, error)).boxed())
         })
     }
 
@@ -145,13 +102,13 @@ impl OtherNodes for OtherDaemons {
             let further = messages.map(Message::Further);
             let messages = stream::iter([Message::Start(start)]).chain(further);
             let messages = messages.map(|message| v1::NodeExecRequest { message: Some(message) });
-            let answers = self.client()?.exec(node.id, &node.cluster_address, Box::pin(messages)).await;
-            answers.map_err(|error| unreachable(&node, error))
+            let answers = jaco_api::open(self, &node, messages.boxed()).await?;
+            Ok(answers.map_err(|error| jaco_proto::to_status(&error)).boxed())
         })
     }
 }
 
-pub(crate) fn unreachable(node: &Node, error: NodeCallError) -> UserError {
+fn unreachable(node: &Node, error: NodeCallError) -> UserError {
     match error {
         NodeCallError::Answered(error) => error,
         NodeCallError::Unreachable { .. } | NodeCallError::Lost { .. } => UserError::new(

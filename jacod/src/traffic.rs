@@ -43,10 +43,12 @@ impl ClusterTraffic {
         let Some(client) = &self.client else { return };
         let mut watcher = self.store.watch(WatchFrom::Now);
         let is_heard = || !self.store.view().get::<NodeStatus>(&node.id.to_string()).is_none_or(NodeStatus::is_silent);
+        let limit_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
+        let question = jaco_proto::v1::WithdrawRequest { container_id: container_id.to_owned(), limit_ms };
         tokio::select! {
             biased;
             () = async { while is_heard() && watcher.next().await.is_some() {} } => {}
-            answer = client.withdraw(node.id, &node.cluster_address, container_id.to_owned(), limit) => if let Err(error) = answer {
+            answer = client.ask(node.id, &node.cluster_address, question, limit) => if let Err(error) = answer {
                 tracing::debug!(node = %node.hostname, %error, "a node has not confirmed the withdrawal of a container");
             }
         }

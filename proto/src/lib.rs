@@ -4,6 +4,7 @@
 
 mod convert;
 mod error;
+mod question;
 
 /// Generated code of package `jaco.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all, clippy::pedantic)]
@@ -13,6 +14,7 @@ pub mod v1 {
 
 pub use convert::{Unknown, remark_from_wire, remark_to_wire};
 pub use error::{from_status, to_status};
+pub use question::{Question, decode_answer};
 
 /// Every call of the API by its path (`/jaco.v1.Cluster/Status`), and whether its answer is a stream.
 pub const CALLS: &[(&str, bool)] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));

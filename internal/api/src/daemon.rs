@@ -77,39 +77,27 @@ pub trait Diagnostics: Send + Sync + 'static {
     fn collect(&self) -> BoxFuture<'_, Vec<v1::DiagnosticFile>>;
 }
 
+/// The answers of a node, or the error that ends them.
+pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
+
 /// Calls the daemons of other nodes. Each call fails with `unreachable` when the node does not answer.
 pub trait OtherNodes: Send + Sync + 'static {
-    /// Has the leader admit a joining node.
-    fn admit(&self, leader: Node, request: v1::JoinRequest) -> BoxFuture<'_, Result<v1::JoinResponse, UserError>>;
+    /// Sends an encoded question. [`crate::ask`] is the way to use it.
+    fn ask<'a>(
+        &'a self,
+        node: &'a Node,
+        path: &'static str,
+        question: Bytes,
+        deadline: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, UserError>>;
 
-    /// The status of a daemon.
-    fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>>;
-
-    /// Changes the log level of a daemon.
-    fn set_log_level(
-        &self,
-        node: Node,
-        request: v1::NodeLogLevelRequest,
-    ) -> BoxFuture<'_, Result<v1::SetLogLevelResponse, UserError>>;
-
-    /// Last health checks, attempts and pulls of the node's replicas. Waits only briefly for the answer.
-    fn reports(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::ReplicaReport>, UserError>>;
-
-    /// The processor time and memory that the node and its containers use now.
-    fn measure(&self, node: Node) -> BoxFuture<'_, Result<v1::MeasureUsageResponse, UserError>>;
-
-    /// The files that show what is wrong with the node.
-    fn diagnose(&self, node: Node) -> BoxFuture<'_, Result<v1::DiagnoseResponse, UserError>>;
-
-    /// [`NodeNetwork::try_connection`] on that node.
-    fn try_connection(
-        &self,
-        node: Node,
-        request: v1::TryConnectionRequest,
-    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>>;
-
-    /// [`Containers::volumes`] on that node.
-    fn volumes(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>>;
+    /// Opens a call that streams encoded messages both ways. [`crate::open`] is the way to use it.
+    fn open<'a>(
+        &'a self,
+        node: &'a Node,
+        path: &'static str,
+        messages: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>>;
 
     /// [`Containers::logs`] on that node.
     fn logs(

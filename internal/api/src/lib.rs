@@ -27,6 +27,7 @@ mod node;
 mod node_progress;
 mod peer_port;
 mod peer_service;
+mod questions;
 mod read;
 mod redact;
 mod render;
@@ -61,12 +62,13 @@ pub use access::authorizer::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{
-    Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, LogOptions, NodeNetwork,
+    Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, LogOptions, NodeNetwork,
     OtherNodes, ReplicaLogLine, Subject,
 };
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
 pub use peer_port::serve_nodes;
 pub use peer_service::{InternalApi, InternalParts};
+pub use questions::{ask, open};
 pub use scrape::OPENMETRICS;
 pub use serve::{ServeError, serve_tls, serve_unix};
 

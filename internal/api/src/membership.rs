@@ -84,7 +84,7 @@ impl Api {
                 answer => return answer,
             };
             attempts += 1;
-            match self.parts().other_nodes.admit(leader, request.clone()).await {
+            match self.ask(leader.id, request.clone()).await {
                 Err(error)
                     if attempts < JOIN_ATTEMPTS
                         && matches!(error.code, ErrorCode::NoLeader | ErrorCode::Unreachable) => {}

@@ -4,7 +4,7 @@ use jaco_controlplane::NetworkChange;
 use jaco_proto::v1::networks_server::Networks;
 use jaco_proto::{to_status, v1};
 use jaco_state::View;
-use jaco_types::{ErrorCode, NetworkName, Node, NodeId, UserError};
+use jaco_types::{ErrorCode, NetworkName, UserError};
 use tonic::{Request, Response, Status};
 
 use crate::caller::identity;
@@ -53,23 +53,11 @@ impl Api {
             address: explained.address.clone(),
             port: request.port,
         };
-        match self.try_from_node(view, from.node, attempt).await {
+        match self.ask(from.node, attempt).await {
             Ok(tried) => explained.result = tried.result,
             Err(error) => explained.not_tried = error.message,
         }
         Ok(explained)
-    }
-
-    async fn try_from_node(
-        &self,
-        view: &View,
-        node: NodeId,
-        attempt: v1::TryConnectionRequest,
-    ) -> Result<v1::TryConnectionResponse, UserError> {
-        match view.get::<Node>(&node.to_string()).filter(|_| node != self.parts().node) {
-            Some(other) => self.parts().other_nodes.try_connection(other.clone(), attempt).await,
-            None => self.parts().network.try_connection(attempt).await,
-        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! Serves `Node`: status, log level and diagnosis of this daemon, or of another node's daemon by asking it.
 
+use jaco_proto::v1;
 use jaco_proto::v1::node_server::Node as NodeService;
-use jaco_proto::{to_status, v1};
 use jaco_types::{ErrorCode, Node, NodeId, NodeState, NodeStatus, UserError};
 use tonic::{Request, Response, Status};
 
+use crate::answer_stream::answer;
 use crate::caller::identity;
 use crate::{Api, uninitialized};
 
@@ -28,19 +29,15 @@ impl Api {
     /// Finds the node with this name, in any letter case. An empty name means this node.
     ///
     /// Errors: `node_not_found`, or `cluster_uninitialized` when this node does not belong to a cluster yet.
-    fn target(&self, hostname: &str) -> Result<Target, UserError> {
+    fn node_named(&self, hostname: &str) -> Result<NodeId, UserError> {
         let parts = self.parts();
         if hostname.is_empty() || hostname.eq_ignore_ascii_case(parts.hostname.as_str()) {
-            return Ok(Target::Own);
+            return Ok(parts.node);
         }
         let view = parts.store.view();
         let node = view.list::<Node>().find(|node| hostname.eq_ignore_ascii_case(node.hostname.as_str()));
-        match node {
-            Some(node) if node.id == parts.node => Ok(Target::Own),
-            Some(node) => Ok(Target::Other(Box::new(node.clone()))),
-            None if view.cluster().is_none() => Err(uninitialized()),
-            None => Err(unknown(hostname)),
-        }
+        node.map(|node| node.id)
+            .ok_or_else(|| if view.cluster().is_none() { uninitialized() } else { unknown(hostname) })
     }
 
     /// Finds the node that runs a container.
@@ -95,11 +92,10 @@ impl NodeService for Api {
         request: Request<v1::NodeStatusRequest>,
     ) -> Result<Response<v1::NodeStatusResponse>, Status> {
         identity(&request)?;
-        let answer = match self.target(&request.into_inner().hostname).map_err(|error| to_status(&error))? {
-            Target::Own => Ok(self.own_status()),
-            Target::Other(node) => self.parts().other_nodes.status(*node).await,
-        };
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(async {
+            self.ask(self.node_named(&request.get_ref().hostname)?, v1::NodeStatusRequest::default()).await
+        })
+        .await
     }
 
     async fn set_log_level(
@@ -108,24 +104,14 @@ impl NodeService for Api {
     ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
         let actor = identity(&request)?;
         let v1::SetLogLevelRequest { level, hostname } = request.into_inner();
-        let answer = match self.target(&hostname).map_err(|error| to_status(&error))? {
-            Target::Own => self.set_own_log_level(&level, &actor),
-            Target::Other(node) => {
-                let request = v1::NodeLogLevelRequest { level, actor: actor.to_string() };
-                self.parts().other_nodes.set_log_level(*node, request).await
-            }
-        };
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        let question = v1::NodeLogLevelRequest { level, actor: actor.to_string() };
+        answer(async { self.ask(self.node_named(&hostname)?, question).await }).await
     }
 
     async fn diagnose(&self, request: Request<v1::DiagnoseRequest>) -> Result<Response<v1::DiagnoseResponse>, Status> {
         let actor = identity(&request)?;
         let hostname = request.into_inner().hostname;
         tracing::debug!(%actor, %hostname, "a debug bundle is made");
-        let answer = match self.target(&hostname).map_err(|error| to_status(&error))? {
-            Target::Own => Ok(self.own_diagnosis().await),
-            Target::Other(node) => self.parts().other_nodes.diagnose(*node).await,
-        };
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        answer(async { self.ask(self.node_named(&hostname)?, v1::DiagnoseRequest::default()).await }).await
     }
 }

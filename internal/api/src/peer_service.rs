@@ -22,6 +22,7 @@ use crate::access::judge_node;
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::blobs::blob_ids;
 use crate::connections::tls_listener::TlsPeer;
+use crate::questions::Answerable;
 
 /// The node that calls, as the certificate of its connection names it. Calls are served only for nodes of the cluster; a session may also
 /// come from a node that was removed.
@@ -82,6 +83,11 @@ impl InternalApi {
         let (caller, incarnation) = calling_node(request.extensions()).map_err(|error| to_status(&error))?;
         judge(&self.parts.store.view(), &caller, incarnation).map_err(|error| to_status(&error))?;
         Ok(caller)
+    }
+
+    async fn answer<Q: Answerable>(&self, request: Request<Q>) -> Answer<Q::Answer> {
+        self.caller(&request)?;
+        answer(request.into_inner().answer(&self.daemon()?.api)).await
     }
 
     /// Checks that the calling node may make this call, before the body is read. A removed node may open a session, as it learns there that
@@ -196,8 +202,7 @@ impl Internal for InternalApi {
     }
 
     async fn admit(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
-        self.caller(&request)?;
-        self.daemon()?.api.admit(request.into_inner()).await.map(Response::new).map_err(|error| to_status(&error))
+        self.answer(request).await
     }
 
     async fn sign_node_cert(
@@ -230,40 +235,32 @@ impl Internal for InternalApi {
         &self,
         request: Request<v1::NodeStatusRequest>,
     ) -> Result<Response<v1::NodeStatusResponse>, Status> {
-        self.caller(&request)?;
-        Ok(Response::new(self.daemon()?.api.own_status()))
+        self.answer(request).await
     }
 
     async fn set_log_level(
         &self,
         request: Request<v1::NodeLogLevelRequest>,
     ) -> Result<Response<v1::SetLogLevelResponse>, Status> {
-        self.caller(&request)?;
-        let v1::NodeLogLevelRequest { level, actor } = request.into_inner();
-        let answer = self.daemon()?.api.set_own_log_level(&level, &actor);
-        answer.map(Response::new).map_err(|error| to_status(&error))
+        self.answer(request).await
     }
 
     async fn diagnose(&self, request: Request<v1::DiagnoseRequest>) -> Result<Response<v1::DiagnoseResponse>, Status> {
-        self.caller(&request)?;
-        Ok(Response::new(self.daemon()?.api.own_diagnosis().await))
+        self.answer(request).await
     }
 
     async fn replicas(
         &self,
         request: Request<v1::NodeReplicasRequest>,
     ) -> Result<Response<v1::NodeReplicasResponse>, Status> {
-        self.caller(&request)?;
-        let replicas = self.daemon()?.api.parts().containers.reports();
-        Ok(Response::new(v1::NodeReplicasResponse { replicas }))
+        self.answer(request).await
     }
 
     async fn measure_usage(
         &self,
         request: Request<v1::MeasureUsageRequest>,
     ) -> Result<Response<v1::MeasureUsageResponse>, Status> {
-        self.caller(&request)?;
-        Ok(Response::new(self.daemon()?.api.parts().containers.measure().await))
+        self.answer(request).await
     }
 
     async fn routes_applied(
@@ -291,9 +288,7 @@ impl Internal for InternalApi {
         &self,
         request: Request<v1::TryConnectionRequest>,
     ) -> Result<Response<v1::TryConnectionResponse>, Status> {
-        self.caller(&request)?;
-        let tried = self.daemon()?.api.parts().network.try_connection(request.into_inner()).await;
-        tried.map(Response::new).map_err(|error| to_status(&error))
+        self.answer(request).await
     }
 
     async fn read_blob(&self, request: Request<v1::BlobPiece>) -> Answer<v1::BlobPiece> {
@@ -318,9 +313,7 @@ impl Internal for InternalApi {
     }
 
     async fn list_volumes(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
-        self.caller(&request)?;
-        let volumes = self.daemon()?.api.parts().containers.volumes();
-        answer(async { Ok(v1::ListVolumesResponse { volumes: volumes.await?, ..Default::default() }) }).await
+        self.answer(request).await
     }
 
     type ExecStream = AnswerStream<v1::ExecResponse>;

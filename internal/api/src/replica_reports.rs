@@ -68,19 +68,18 @@ impl Api {
             let report = if node == self.parts().node {
                 by_id(self.parts().containers.reports())
             } else {
-                self.report_of(view, node).await
+                self.report_of(node).await
             };
             (node, report)
         });
         Reports(join_all(reports).await.into_iter().collect())
     }
 
-    async fn report_of(&self, view: &View, node: NodeId) -> Report {
+    async fn report_of(&self, node: NodeId) -> Report {
         if let Some(report) = self.inner.reports.find(node) {
             return report;
         }
-        let Some(record) = view.get::<Node>(&node.to_string()) else { return Report::default() };
-        let answer = self.parts().other_nodes.reports(record.clone()).await;
+        let answer = self.ask(node, v1::NodeReplicasRequest {}).await.map(|answer| answer.replicas);
         let kept_for = if answer.is_ok() { FRESH } else { UNANSWERED };
         let report = answer.map(by_id).unwrap_or_default();
         self.inner.reports.lock().insert(node, (Instant::now() + kept_for, Arc::clone(&report)));

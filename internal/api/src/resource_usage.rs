@@ -1,28 +1,16 @@
 //! Measures what nodes and containers use now, by asking every node.
 
-use futures_util::future::join_all;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{Node, ReplicaObserved};
 
 use crate::Api;
-use crate::replica_reports::is_lost;
 
 impl Api {
     /// The usage of all nodes and of the selected containers. A node that does not answer is listed without usage.
     pub(crate) async fn resource_usage(&self, view: &View, request: &v1::UsageRequest) -> v1::UsageResponse {
-        let answers = view.list::<Node>().map(|node| async move {
-            if node.id == self.parts().node {
-                return (node, Some(self.parts().containers.measure().await));
-            }
-            let answer = match is_lost(view, node.id) {
-                true => None,
-                false => self.parts().other_nodes.measure(node.clone()).await.ok(),
-            };
-            (node, answer)
-        });
         let mut usage = v1::UsageResponse::default();
-        for (node, answer) in join_all(answers).await {
+        for (node, answer) in self.ask_all(view, v1::MeasureUsageRequest {}).await {
             let v1::MeasureUsageResponse { machine, replicas } = answer.unwrap_or_default();
             usage.nodes.push(v1::NodeUsage { hostname: node.hostname.to_string(), usage: machine });
             let selected = replicas.into_iter().filter_map(|(id, used)| of_replica(view, node, (id, used), request));

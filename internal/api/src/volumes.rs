@@ -1,6 +1,5 @@
 //! Serves `Volumes`: asks every node for its volumes, and adds the services that use them.
 
-use futures_util::future::join_all;
 use jaco_controlplane::data_nodes;
 use jaco_proto::v1;
 use jaco_proto::v1::volumes_server::Volumes;
@@ -14,15 +13,11 @@ use crate::answer_stream::Answer;
 #[tonic::async_trait]
 impl Volumes for Api {
     async fn list(&self, _: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
-        let (view, parts) = (self.view()?, self.parts());
-        let ask = |node: &Node| {
-            if node.id == parts.node { parts.containers.volumes() } else { parts.other_nodes.volumes(node.clone()) }
-        };
-        let answers = join_all(view.list::<Node>().map(ask).collect::<Vec<_>>()).await;
+        let view = self.view()?;
         let mut list = v1::ListVolumesResponse::default();
-        for (node, answer) in view.list::<Node>().zip(answers) {
+        for (node, answer) in self.ask_all(&view, v1::ListRequest {}).await {
             match answer {
-                Ok(volumes) => list.volumes.extend(volumes.into_iter().map(|volume| with_users(&view, node, volume))),
+                Ok(own) => list.volumes.extend(own.volumes.into_iter().map(|volume| with_users(&view, node, volume))),
                 Err(error) => drop(list.unanswered.insert(node.hostname.to_string(), error.message)),
             }
         }

@@ -125,9 +125,10 @@ impl<T> Events<T> {
 
     /// The next message; `None` when the daemon has ended the stream. Cancelling loses no message.
     pub async fn next(&mut self) -> Result<Option<T>, UserError> {
-        self.stream
-            .message()
-            .await
-            .map_err(|status| self.client.final_error(Repeat::Read, jaco_proto::from_status(&status)))
+        self.stream.message().await.map_err(|status| {
+            let error = jaco_proto::from_status(&status);
+            // An error with details comes from the daemon, whose `unreachable` is about another node.
+            if status.details().is_empty() { self.client.final_error(Repeat::Read, error) } else { error }
+        })
     }
 }

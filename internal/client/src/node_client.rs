@@ -1,9 +1,8 @@
 //! Calls other nodes of the cluster, with this node's certificate.
 //!
 //! Each node has one connection for consensus and short calls, one for its logs, and one for blobs. Each command in a
-//! container has its own. A connection whose node is silent for 3 s is closed, in use or not, and the next call dials.
+//! container or on a volume has its own. A connection whose node is silent for 3 s is closed, in use or not, and the next call dials.
 
-mod files;
 mod questions;
 
 use std::collections::HashMap;
@@ -200,25 +199,6 @@ impl NodeClient {
         Ok(Box::pin(lines.into_inner().map(move |line| {
             let _held_until_the_end = &permit;
             line
-        })))
-    }
-
-    /// Runs a command in a container on another node, over its own connection. The command's input ends with `messages`,
-    /// and the command ends when the answers are dropped.
-    pub async fn exec(
-        &self,
-        node: NodeId,
-        address: &str,
-        messages: Pin<Box<dyn Stream<Item = v1::NodeExecRequest> + Send>>,
-    ) -> Result<Answers<v1::ExecResponse>, NodeCallError> {
-        let closed = CancellationToken::new();
-        let connection = closed.clone().drop_guard();
-        let channel = self.channel(node, address, Flow::CONTROL, closed)?;
-        let mut client = InternalClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        let answers = client.exec(Messages(messages)).await.map_err(|status| failure(address, &status))?;
-        Ok(Box::pin(answers.into_inner().map(move |answer| {
-            let _open_until_the_end = &connection;
-            answer
         })))
     }
 

@@ -96,7 +96,7 @@ impl KnownNodes {
             .filter(|(known, _)| *known != self.own && *known != node)
             .map(|(known, address)| {
                 let request = v1::ConfirmNodeRequest { node_id: node.0, public_key: public_key.to_owned() };
-                async move { self.client.confirm_node(known, &address, request, QUESTION).await }
+                async move { self.client.ask(known, &address, request, QUESTION).await }
             })
             .collect();
         while let Some(answer) = questions.next().await {

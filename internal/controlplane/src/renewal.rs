@@ -55,7 +55,7 @@ impl Signers for NodeClient {
     fn sign<'a>(&'a self, node: &'a Node, request: &'a [u8]) -> BoxFuture<'a, Result<String, String>> {
         let request = v1::SignNodeCertRequest { certificate_request: request.to_vec() };
         Box::pin(async move {
-            let signed = NodeClient::sign(self, node.id, &node.grpc_address, request, SIGN).await;
+            let signed = self.ask(node.id, &node.grpc_address, request, SIGN).await;
             signed.map(|answer| answer.certificate).map_err(|error| error.to_string())
         })
     }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_api::{InternalApi, InternalParts, OtherNodes, PortLimits, serve_nodes};
+use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_consensus::{Options, PeerTransport, RaftTarget, ReplicatedStore};
 use jaco_controlplane::{ClusterWrites, KnownNodes, NODE_CERTIFICATE_VALIDITY, sign_node};
@@ -132,12 +132,15 @@ async fn three_stores_are_one_over_tls() {
 
     // A call reaches the other daemon. That one has nothing but a store, and says so.
     let others = OtherDaemons(Some(second.node_client.clone()));
-    let answer = others.status(third.node.clone()).await.unwrap_err();
+    let status = async |node: Node| {
+        jaco_api::ask(&others, &node, jaco_proto::v1::NodeStatusRequest::default(), Duration::from_secs(5)).await
+    };
+    let answer = status(third.node.clone()).await.unwrap_err();
     assert_eq!(answer.code, ErrorCode::NotSupportedYet, "{answer}");
 
     let closed = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
     let away = Node { id: NodeId(9), cluster_address: closed.to_string(), ..first.node.clone() };
-    let answer = others.status(away).await.unwrap_err();
+    let answer = status(away).await.unwrap_err();
     assert_eq!(answer.code, ErrorCode::Unreachable, "{answer:?}");
     assert_eq!(answer.details.get("hostname").map(String::as_str), Some("n1"), "{answer:?}");
     assert!(answer.message.contains("jaco node list"), "{answer}");
@@ -159,7 +162,8 @@ async fn a_certificate_alone_admits_no_node(authority: &Authority, callee: &Node
     for node in [&stranger, &impostor] {
         let (node_client, _credential) = dialer(authority, node, &key);
         let address = &callee.cluster_address;
-        let status = node_client.node_status(callee.id, address, PATIENCE).await.err();
+        let status =
+            node_client.ask(callee.id, address, jaco_proto::v1::NodeStatusRequest::default(), PATIENCE).await.err();
         let consensus =
             node_client.call(callee.id, address, bytes::Bytes::from_static(b"vote for me"), PATIENCE).await.err();
         for refused in [status, consensus] {
@@ -188,7 +192,10 @@ async fn a_node_that_missed_a_join_asks_one_it_knows([first, second, third]: [&R
 async fn another_key_than_that_of_the_record_is_refused(authority: &Authority, callee: &Node) {
     let (node_client, _credential) = dialer(authority, callee, &PrivateKey::generate().unwrap());
     node_client.expect_keys(|_node| Some(vec!["ab".repeat(32)]));
-    let refused = node_client.node_status(callee.id, &callee.cluster_address, PATIENCE).await.unwrap_err();
+    let refused = node_client
+        .ask(callee.id, &callee.cluster_address, jaco_proto::v1::NodeStatusRequest::default(), PATIENCE)
+        .await
+        .unwrap_err();
     assert!(
         matches!(&refused, NodeCallError::Unreachable { reason, .. } if reason.contains("its record")),
         "{refused:?}"

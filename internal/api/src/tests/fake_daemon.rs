@@ -1,5 +1,10 @@
 //! Stands in for the rest of the daemon, with fixed answers.
 
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use jaco_proto::Question;
+use prost::Message;
+
 use super::*;
 
 #[derive(Default)]
@@ -18,60 +23,58 @@ pub(super) struct FakeDaemon {
 
 impl FakeDaemon {
     /// Answers for any node but `away`.
-    fn ask<T>(&self, request: &str, node: &Node, answer: T) -> Result<T, UserError> {
+    fn reply(&self, request: &str, node: &Node, answer: &impl Message) -> Result<Bytes, UserError> {
         if node.hostname.as_str() == "away" {
             return Err(UserError::new(ErrorCode::Unreachable, "away does not answer"));
         }
         self.requests.lock().unwrap().push(format!("{request} {}", node.hostname));
-        Ok(answer)
+        Ok(answer.encode_to_vec().into())
     }
 }
 
 impl OtherNodes for FakeDaemon {
-    fn volumes(&self, _: Node) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
-        Box::pin(async { Ok(Vec::new()) })
+    fn ask<'a>(
+        &'a self,
+        node: &'a Node,
+        path: &'static str,
+        question: Bytes,
+        _: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, UserError>> {
+        let hostname = node.hostname.to_string();
+        let answer = match path {
+            v1::JoinRequest::PATH => {
+                let joiner = v1::JoinRequest::decode(question).unwrap().hostname;
+                self.reply(&format!("admit {joiner} at"), node, &v1::JoinResponse::default())
+            }
+            v1::NodeStatusRequest::PATH => {
+                self.reply("status", node, &v1::NodeStatusResponse { hostname, ..Default::default() })
+            }
+            v1::NodeLogLevelRequest::PATH => {
+                let v1::NodeLogLevelRequest { level, actor } = Message::decode(question).unwrap();
+                self.reply(&format!("{level} by {actor}"), node, &v1::SetLogLevelResponse { level, hostname })
+            }
+            v1::NodeReplicasRequest::PATH => {
+                self.reply("reports", node, &v1::NodeReplicasResponse { replicas: report(1) })
+            }
+            v1::MeasureUsageRequest::PATH => self.reply("measure", node, &measured(1)),
+            v1::DiagnoseRequest::PATH => {
+                self.reply("diagnose", node, &v1::DiagnoseResponse { hostname, files: Vec::new() })
+            }
+            _ => self.reply(path, node, &()),
+        };
+        Box::pin(async { answer })
     }
 
-    fn admit(&self, leader: Node, request: v1::JoinRequest) -> BoxFuture<'_, Result<v1::JoinResponse, UserError>> {
-        Box::pin(
-            async move { self.ask(&format!("admit {} at", request.hostname), &leader, v1::JoinResponse::default()) },
-        )
-    }
-
-    fn status(&self, node: Node) -> BoxFuture<'_, Result<v1::NodeStatusResponse, UserError>> {
-        let answer = v1::NodeStatusResponse { hostname: node.hostname.to_string(), ..Default::default() };
-        Box::pin(async move { self.ask("status", &node, answer) })
-    }
-
-    fn set_log_level(
-        &self,
-        node: Node,
-        request: v1::NodeLogLevelRequest,
-    ) -> BoxFuture<'_, Result<v1::SetLogLevelResponse, UserError>> {
-        let described = format!("{} by {}", request.level, request.actor);
-        let answer = v1::SetLogLevelResponse { level: request.level, hostname: node.hostname.to_string() };
-        Box::pin(async move { self.ask(&described, &node, answer) })
-    }
-
-    fn reports(&self, node: Node) -> BoxFuture<'_, Result<Vec<v1::ReplicaReport>, UserError>> {
-        Box::pin(async move { self.ask("reports", &node, report(1)) })
-    }
-
-    fn try_connection(
-        &self,
-        node: Node,
-        _: v1::TryConnectionRequest,
-    ) -> BoxFuture<'_, Result<v1::TryConnectionResponse, UserError>> {
-        Box::pin(async move { self.ask("try", &node, Default::default()) })
-    }
-
-    fn measure(&self, node: Node) -> BoxFuture<'_, Result<v1::MeasureUsageResponse, UserError>> {
-        Box::pin(async move { self.ask("measure", &node, measured(1)) })
-    }
-
-    fn diagnose(&self, node: Node) -> BoxFuture<'_, Result<v1::DiagnoseResponse, UserError>> {
-        let answer = v1::DiagnoseResponse { hostname: node.hostname.to_string(), files: Vec::new() };
-        Box::pin(async move { self.ask("diagnose", &node, answer) })
+    /// Notes the call, and gives no answer.
+    fn open<'a>(
+        &'a self,
+        node: &'a Node,
+        path: &'static str,
+        _: BoxStream<'static, Bytes>,
+    ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>> {
+        Box::pin(async move {
+            self.reply(path, node, &()).map(|_| Box::pin(futures_util::stream::empty()) as Answers<Bytes>)
+        })
     }
 
     fn logs(

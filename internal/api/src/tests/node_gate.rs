@@ -196,8 +196,10 @@ async fn a_command_for_another_node_ends_when_its_answers_are_dropped() {
             command: Some(super::exec::start("shop-web-0")),
         };
         let start = v1::NodeExecRequest { message: Some(v1::node_exec_request::Message::Start(start)) };
-        let messages = futures_util::stream::iter([start]).chain(futures_util::stream::pending());
-        let answers = members.exec(NodeId(1), &port.address.to_string(), Box::pin(messages)).await;
+        let messages = futures_util::stream::iter([prost::Message::encode_to_vec(&start).into()])
+            .chain(futures_util::stream::pending());
+        let path = <v1::NodeExecRequest as jaco_proto::Question>::PATH;
+        let answers = members.open_encoded(NodeId(1), &port.address.to_string(), path, Box::pin(messages)).await;
         let answers = answers.unwrap_or_else(|error| panic!("command {number}: {error}"));
         assert_eq!(running(), 1);
         drop(answers);

@@ -202,7 +202,7 @@ impl Secured {
         let (credential, csr) = node_credential(&self.authority, &self.store, (2, "node-b"), 100);
         let members = jaco_client::NodeClient::new(self.connector(Some(LiveCredential::new(credential))));
         let request = v1::SignNodeCertRequest { certificate_request: csr.der().to_vec() };
-        members.sign(NodeId(1), &self.address.to_string(), request, Duration::from_secs(5)).await
+        members.ask(NodeId(1), &self.address.to_string(), request, Duration::from_secs(5)).await
     }
 
     pub(super) async fn end(self) {

@@ -1,139 +1,116 @@
-//! Calls other nodes with single questions about themselves or the cluster.
+//! Sends any [`Question`] to another node.
 
 use std::time::Duration;
 
-use jaco_proto::v1;
+use bytes::{Buf, BufMut, Bytes};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use jaco_proto::{MAX_MESSAGE_BYTES, Question, decode_answer, v1};
 use jaco_types::NodeId;
+use tokio_util::sync::CancellationToken;
+use tonic::client::Grpc;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Channel;
+use tonic::{Request, Status};
 
-use super::{NodeCallError, NodeClient, within};
+use super::{Flow, Messages, NodeCallError, NodeClient, Purpose, failure, within};
 
 impl NodeClient {
-    /// The status of another node's daemon.
-    pub async fn node_status(
+    /// Asks the node at this address. It may still act on the question after `deadline` has passed.
+    pub async fn ask<Q: Question>(
         &self,
         node: NodeId,
         address: &str,
+        question: Q,
         deadline: Duration,
-    ) -> Result<v1::NodeStatusResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.node_status(v1::NodeStatusRequest::default())).await
+    ) -> Result<Q::Answer, NodeCallError> {
+        let answer = self.ask_encoded(node, address, Q::PATH, question.encode_to_vec().into(), deadline).await?;
+        decode_answer::<Q>(answer).map_err(NodeCallError::Answered)
     }
 
-    /// Changes the log level of another node's daemon.
-    pub async fn set_log_level(
+    /// [`NodeClient::ask`] for callers behind a trait object, which cannot be generic.
+    pub async fn ask_encoded(
         &self,
         node: NodeId,
         address: &str,
-        request: v1::NodeLogLevelRequest,
+        path: &'static str,
+        question: Bytes,
         deadline: Duration,
-    ) -> Result<v1::SetLogLevelResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.set_log_level(request)).await
+    ) -> Result<Bytes, NodeCallError> {
+        let purpose =
+            if [v1::BlobPiece::PATH, v1::BlobList::PATH].contains(&path) { Purpose::Blobs } else { Purpose::Control };
+        let channel = self.shared(node, address, purpose)?.channel;
+        let call = async {
+            ready(channel).await?.unary(Request::new(question), PathAndQuery::from_static(path), Encoded).await
+        };
+        within(address, deadline, call).await
     }
 
-    /// The latest health checks, attempts and pulls of another node's replicas.
-    pub async fn replicas(
+    /// Opens a call that streams both ways, over a connection of its own: it may carry much, and pause for any time. The call ends when
+    /// the answers are dropped.
+    pub async fn open_encoded(
         &self,
         node: NodeId,
         address: &str,
-        deadline: Duration,
-    ) -> Result<v1::NodeReplicasResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.replicas(v1::NodeReplicasRequest {})).await
+        path: &'static str,
+        messages: BoxStream<'static, Bytes>,
+    ) -> Result<BoxStream<'static, Result<Bytes, NodeCallError>>, NodeCallError> {
+        let closed = CancellationToken::new();
+        let connection = closed.clone().drop_guard();
+        let channel = self.channel(node, address, Flow::CONTROL, closed)?;
+        let request = Request::new(Messages(messages));
+        let mut client = ready(channel).await.map_err(|status| failure(address, &status))?;
+        let answers = client.streaming(request, PathAndQuery::from_static(path), Encoded).await;
+        let (answers, address) =
+            (answers.map_err(|status| failure(address, &status))?.into_inner(), address.to_owned());
+        Ok(Box::pin(answers.map(move |answer| {
+            let _open_until_the_end = &connection;
+            answer.map_err(|status| failure(&address, &status))
+        })))
+    }
+}
+
+async fn ready(channel: Channel) -> Result<Grpc<Channel>, Status> {
+    let mut client =
+        Grpc::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES);
+    client.ready().await.map_err(|error| Status::from_error(error.into()))?;
+    Ok(client)
+}
+
+/// Passes on messages that are encoded already.
+struct Encoded;
+
+impl Codec for Encoded {
+    type Encode = Bytes;
+    type Decode = Bytes;
+    type Encoder = Encoded;
+    type Decoder = Encoded;
+
+    fn encoder(&mut self) -> Encoded {
+        Encoded
     }
 
-    /// The resources that another node and its containers use now.
-    pub async fn measure_usage(
-        &self,
-        node: NodeId,
-        address: &str,
-        deadline: Duration,
-    ) -> Result<v1::MeasureUsageResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.measure_usage(v1::MeasureUsageRequest {})).await
+    fn decoder(&mut self) -> Encoded {
+        Encoded
     }
+}
 
-    /// Waits until the ingress of another node has nothing in flight to a container of this node.
-    pub async fn withdraw(
-        &self,
-        node: NodeId,
-        address: &str,
-        container_id: String,
-        limit: Duration,
-    ) -> Result<v1::WithdrawResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        let limit_ms = u32::try_from(limit.as_millis()).unwrap_or(u32::MAX);
-        within(address, limit, client.withdraw(v1::WithdrawRequest { container_id, limit_ms })).await
+impl Encoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, output: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        output.put(message);
+        Ok(())
     }
+}
 
-    /// Waits until the ingress of another node has applied this log index.
-    pub async fn routes_applied(
-        &self,
-        node: NodeId,
-        address: &str,
-        index: u64,
-        limit: Duration,
-    ) -> Result<v1::RoutesAppliedResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, limit, client.routes_applied(v1::RoutesAppliedRequest { index })).await
-    }
+impl Decoder for Encoded {
+    type Item = Bytes;
+    type Error = Status;
 
-    /// Has another node try an address from one of its containers.
-    pub async fn try_connection(
-        &self,
-        node: NodeId,
-        address: &str,
-        request: v1::TryConnectionRequest,
-        deadline: Duration,
-    ) -> Result<v1::TryConnectionResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.try_connection(request)).await
-    }
-
-    /// Files that help to find a fault of another node.
-    pub async fn diagnose(
-        &self,
-        node: NodeId,
-        address: &str,
-        deadline: Duration,
-    ) -> Result<v1::DiagnoseResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.diagnose(v1::DiagnoseRequest::default())).await
-    }
-
-    /// Asks another node to sign a new certificate for this node. `address` is its API port, which accepts expired certificates too.
-    pub async fn sign(
-        &self,
-        node: NodeId,
-        address: &str,
-        request: v1::SignNodeCertRequest,
-        deadline: Duration,
-    ) -> Result<v1::SignNodeCertResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.sign_node_cert(request)).await
-    }
-
-    /// Asks the leader to admit a joining node.
-    pub async fn admit(
-        &self,
-        leader: NodeId,
-        address: &str,
-        request: v1::JoinRequest,
-        deadline: Duration,
-    ) -> Result<v1::JoinResponse, NodeCallError> {
-        let mut client = self.client(leader, address)?;
-        within(address, deadline, client.admit(request)).await
-    }
-
-    /// Asks a node whether a third node belongs to the cluster.
-    pub async fn confirm_node(
-        &self,
-        node: NodeId,
-        address: &str,
-        request: v1::ConfirmNodeRequest,
-        deadline: Duration,
-    ) -> Result<v1::ConfirmNodeResponse, NodeCallError> {
-        let mut client = self.client(node, address)?;
-        within(address, deadline, client.confirm_node(request)).await
+    fn decode(&mut self, input: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        Ok(Some(input.copy_to_bytes(input.remaining())))
     }
 }

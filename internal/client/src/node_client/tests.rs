@@ -7,7 +7,7 @@ use std::pin::pin;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use jaco_identity::{Acceptor, ClientOptions, Trust};
-use jaco_types::{BlobId, Hostname, Node};
+use jaco_types::{Hostname, Node};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::body::Body;
 use tonic::transport::Server;
@@ -91,8 +91,8 @@ fn record(node: &TestNode) -> Node {
 async fn every_call_is_answered(client: &NodeClient, node: &Node, when: &str) {
     let address = &node.cluster_address;
     let errors = [
-        ("status", client.node_status(node.id, address, DEADLINE).await.err()),
-        ("blob", client.read_blob(node, &BlobId::of([0; 32], 1), 0).await.err()),
+        ("status", client.ask(node.id, address, v1::NodeStatusRequest::default(), DEADLINE).await.err()),
+        ("blob", client.ask(node.id, address, v1::BlobPiece::default(), DEADLINE).await.err()),
         ("logs", client.logs(node.id, address, v1::NodeLogsRequest::default()).await.err()),
     ];
     let is_answer = |error: &NodeCallError| matches!(error, NodeCallError::Answered(error) if error.message == ANSWER);

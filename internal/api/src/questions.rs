@@ -1,0 +1,137 @@
+//! Asks any node, or all of them, and answers such questions for this node.
+//!
+//! A handler need not know whether the node is this one: [`Api::ask`] takes the short cut itself.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::BoxStream;
+use jaco_proto::{Question, decode_answer, v1};
+use jaco_state::View;
+use jaco_types::{ErrorCode, Node, NodeId, UserError};
+
+use crate::Api;
+use crate::daemon::{Answers, OtherNodes};
+use crate::replica_reports::is_lost;
+
+/// Asks another node.
+pub async fn ask<Q: Question>(
+    nodes: &dyn OtherNodes,
+    node: &Node,
+    question: Q,
+    deadline: Duration,
+) -> Result<Q::Answer, UserError> {
+    decode_answer::<Q>(nodes.ask(node, Q::PATH, question.encode_to_vec().into(), deadline).await?)
+}
+
+/// Opens a call to another node that streams both ways. It ends when the answers are dropped.
+pub async fn open<Q: Question>(
+    nodes: &dyn OtherNodes,
+    node: &Node,
+    messages: BoxStream<'static, Q>,
+) -> Result<Answers<Q::Answer>, UserError> {
+    let answers = nodes.open(node, Q::PATH, messages.map(|message| message.encode_to_vec().into()).boxed()).await?;
+    Ok(answers.map(|answer| decode_answer::<Q>(answer?)).boxed())
+}
+
+/// A question that every node answers by itself.
+pub(crate) trait Answerable: Question {
+    /// How long another node may take. It answers from memory, or measures for a second or two.
+    const DEADLINE: Duration = Duration::from_secs(5);
+
+    /// The answer of this node.
+    fn answer(self, api: &Api) -> impl Future<Output = Result<Self::Answer, UserError>> + Send;
+}
+
+impl Api {
+    /// Asks a node, which may be this one.
+    pub(crate) async fn ask<Q: Answerable>(&self, node: NodeId, question: Q) -> Result<Q::Answer, UserError> {
+        if node == self.parts().node {
+            return question.answer(self).await;
+        }
+        let record = self.parts().store.view().get::<Node>(&node.to_string()).cloned();
+        let record =
+            record.ok_or_else(|| UserError::new(ErrorCode::NodeNotFound, "the node was removed from the cluster"))?;
+        ask(&*self.parts().other_nodes, &record, question, Q::DEADLINE).await
+    }
+
+    /// Asks all nodes at once. One that is down is not waited for, and has an error.
+    pub(crate) async fn ask_all<'a, Q: Answerable + Clone>(
+        &self,
+        view: &'a View,
+        question: Q,
+    ) -> Vec<(&'a Node, Result<Q::Answer, UserError>)> {
+        let mut answers = Vec::new();
+        for node in view.list::<Node>() {
+            let question = question.clone();
+            answers.push(async move {
+                if node.id != self.parts().node && is_lost(view, node.id) {
+                    let text = format!("{} does not answer: it is down", node.hostname);
+                    return (node, Err(UserError::new(ErrorCode::Unreachable, text).with("hostname", &node.hostname)));
+                }
+                (node, self.ask(node.id, question).await)
+            });
+        }
+        join_all(answers).await
+    }
+}
+
+impl Answerable for v1::NodeReplicasRequest {
+    /// `jaco status` is answered without these reports.
+    const DEADLINE: Duration = Duration::from_millis(500);
+
+    async fn answer(self, api: &Api) -> Result<v1::NodeReplicasResponse, UserError> {
+        Ok(v1::NodeReplicasResponse { replicas: api.parts().containers.reports() })
+    }
+}
+
+impl Answerable for v1::MeasureUsageRequest {
+    async fn answer(self, api: &Api) -> Result<v1::MeasureUsageResponse, UserError> {
+        Ok(api.parts().containers.measure().await)
+    }
+}
+
+impl Answerable for v1::ListRequest {
+    async fn answer(self, api: &Api) -> Result<v1::ListVolumesResponse, UserError> {
+        Ok(v1::ListVolumesResponse { volumes: api.parts().containers.volumes().await?, ..Default::default() })
+    }
+}
+
+impl Answerable for v1::TryConnectionRequest {
+    const DEADLINE: Duration = Duration::from_secs(15);
+
+    async fn answer(self, api: &Api) -> Result<v1::TryConnectionResponse, UserError> {
+        api.parts().network.try_connection(self).await
+    }
+}
+
+impl Answerable for v1::NodeStatusRequest {
+    async fn answer(self, api: &Api) -> Result<v1::NodeStatusResponse, UserError> {
+        Ok(api.own_status())
+    }
+}
+
+impl Answerable for v1::NodeLogLevelRequest {
+    async fn answer(self, api: &Api) -> Result<v1::SetLogLevelResponse, UserError> {
+        api.set_own_log_level(&self.level, &self.actor)
+    }
+}
+
+impl Answerable for v1::DiagnoseRequest {
+    /// The node asks its engine.
+    const DEADLINE: Duration = Duration::from_secs(15);
+
+    async fn answer(self, api: &Api) -> Result<v1::DiagnoseResponse, UserError> {
+        Ok(api.own_diagnosis().await)
+    }
+}
+
+impl Answerable for v1::JoinRequest {
+    /// The joining node waits long enough for several attempts.
+    const DEADLINE: Duration = Duration::from_secs(10);
+
+    async fn answer(self, api: &Api) -> Result<v1::JoinResponse, UserError> {
+        api.admit(self).await
+    }
+}

@@ -1,0 +1,51 @@
+//! Pairs the requests of `Internal` with their calls and answers, so that one function can send any of them.
+
+use crate::v1;
+
+/// A request from one node to another.
+pub trait Question: prost::Message + Default + 'static {
+    /// The answer, or each message of it.
+    type Answer: prost::Message + Default + 'static;
+    /// The path of the call.
+    const PATH: &'static str;
+}
+
+macro_rules! questions {
+    ($($call:ident($request:ident) -> $answer:ident;)*) => {
+        $(impl Question for v1::$request {
+            type Answer = v1::$answer;
+            const PATH: &'static str = concat!("/jaco.v1.Internal/", stringify!($call));
+        })*
+
+        #[test]
+        fn every_question_is_a_call_of_the_protocol() {
+            let protocol = include_str!("../jaco/v1/internal.proto").replace("stream ", "");
+            $(let call = concat!("rpc ", stringify!($call), "(", stringify!($request), ") returns (", stringify!($answer), ")");
+            assert!(protocol.contains(call), "{call}");)*
+        }
+    };
+}
+
+questions! {
+    Admit(JoinRequest) -> JoinResponse;
+    ConfirmNode(ConfirmNodeRequest) -> ConfirmNodeResponse;
+    Diagnose(DiagnoseRequest) -> DiagnoseResponse;
+    Exec(NodeExecRequest) -> ExecResponse;
+    FetchBlobs(BlobList) -> ReplicateResponse;
+    ListVolumes(ListRequest) -> ListVolumesResponse;
+    MeasureUsage(MeasureUsageRequest) -> MeasureUsageResponse;
+    NodeStatus(NodeStatusRequest) -> NodeStatusResponse;
+    ReadBlob(BlobPiece) -> BlobPiece;
+    Replicas(NodeReplicasRequest) -> NodeReplicasResponse;
+    RoutesApplied(RoutesAppliedRequest) -> RoutesAppliedResponse;
+    SetLogLevel(NodeLogLevelRequest) -> SetLogLevelResponse;
+    SignNodeCert(SignNodeCertRequest) -> SignNodeCertResponse;
+    TryConnection(TryConnectionRequest) -> TryConnectionResponse;
+    Withdraw(WithdrawRequest) -> WithdrawResponse;
+}
+
+/// Reads an answer of another node.
+pub fn decode_answer<Q: Question>(answer: bytes::Bytes) -> Result<Q::Answer, jaco_types::UserError> {
+    prost::Message::decode(answer)
+        .map_err(|error| jaco_types::UserError::internal(format!("the answer to {} cannot be read", Q::PATH), error))
+}
