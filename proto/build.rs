@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/scheduling.proto",
         "jaco/v1/tokens.proto",
         "jaco/v1/upgrades.proto",
+        "jaco/v1/volumes.proto",
         "jaco/v1/watch.proto",
     ];
     for file in files {

@@ -3,7 +3,6 @@
 mod exec;
 mod logs;
 mod session;
-mod volumes;
 
 use std::sync::Arc;
 
@@ -15,14 +14,9 @@ use jaco_state::BoxFuture;
 use jaco_types::{ReplicaId, UserError};
 use tokio::sync::mpsc;
 
-use crate::other_nodes::OtherDaemons;
-
 #[derive(Clone)]
 pub(crate) struct OwnContainers {
     pub(crate) runtime: Arc<Runtime>,
-    pub(crate) store: Arc<dyn jaco_state::Store>,
-    pub(crate) node: jaco_types::NodeId,
-    pub(crate) others: OtherDaemons,
 }
 
 impl Containers for OwnContainers {
@@ -39,10 +33,6 @@ impl Containers for OwnContainers {
             }),
         };
         self.runtime.progress().all().iter().map(report).collect()
-    }
-
-    fn volumes(&self) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
-        Box::pin(self.list_volumes())
     }
 
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {

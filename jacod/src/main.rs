@@ -29,6 +29,7 @@ mod stop_order;
 mod traffic;
 mod trust;
 mod verify_backup;
+mod volumes;
 mod watchdog;
 mod wipe;
 

@@ -66,6 +66,12 @@ pub fn remark_from_wire(remark: &v1::Remark) -> Result<&'static str, Unknown> {
     }
 }
 
+impl From<v1::volume_event::Event> for v1::VolumeEvent {
+    fn from(event: v1::volume_event::Event) -> Self {
+        v1::VolumeEvent { event: Some(event) }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -28,6 +28,7 @@ macro_rules! questions {
 
 questions! {
     Admit(JoinRequest) -> JoinResponse;
+    CommandVolume(NodeVolumeRequest) -> VolumeEvent;
     ConfirmNode(ConfirmNodeRequest) -> ConfirmNodeResponse;
     Diagnose(DiagnoseRequest) -> DiagnoseResponse;
     Exec(NodeExecRequest) -> ExecResponse;
@@ -36,6 +37,7 @@ questions! {
     MeasureUsage(MeasureUsageRequest) -> MeasureUsageResponse;
     NodeStatus(NodeStatusRequest) -> NodeStatusResponse;
     ReadBlob(BlobPiece) -> BlobPiece;
+    ReceiveVolume(ReceiveVolumeRequest) -> ReceiveVolumeResponse;
     Replicas(NodeReplicasRequest) -> NodeReplicasResponse;
     RoutesApplied(RoutesAppliedRequest) -> RoutesAppliedResponse;
     SetLogLevel(NodeLogLevelRequest) -> SetLogLevelResponse;

@@ -83,6 +83,7 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Deploy/Status", Rule::Read),
     ("/jaco.v1.Deploy/WatchStatus", Rule::Read),
     ("/jaco.v1.Internal/Admit", Rule::Nobody),
+    ("/jaco.v1.Internal/CommandVolume", Rule::Nobody),
     ("/jaco.v1.Internal/ConfirmNode", Rule::Nobody),
     ("/jaco.v1.Internal/Diagnose", Rule::Nobody),
     ("/jaco.v1.Internal/Exec", Rule::Nobody),
@@ -94,6 +95,7 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Internal/Peer", Rule::Nobody),
     ("/jaco.v1.Internal/PeerStream", Rule::Nobody),
     ("/jaco.v1.Internal/ReadBlob", Rule::Nobody),
+    ("/jaco.v1.Internal/ReceiveVolume", Rule::Nobody),
     ("/jaco.v1.Internal/Replicas", Rule::Nobody),
     ("/jaco.v1.Internal/RoutesApplied", Rule::Nobody),
     ("/jaco.v1.Internal/Session", Rule::Nobody),
@@ -130,7 +132,11 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Upgrades/Finish", Rule::Socket),
     ("/jaco.v1.Upgrades/Get", Rule::Administer),
     ("/jaco.v1.Upgrades/Request", Rule::Administer),
+    ("/jaco.v1.Volumes/Backup", Rule::Administer),
     ("/jaco.v1.Volumes/List", Rule::Read),
+    ("/jaco.v1.Volumes/Move", Rule::Administer),
+    ("/jaco.v1.Volumes/Remove", Rule::Administer),
+    ("/jaco.v1.Volumes/Restore", Rule::Administer),
     ("/jaco.v1.Watch/Subscribe", Rule::Read),
 ];
 
@@ -172,14 +178,18 @@ pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Audit/Query",
     "/jaco.v1.Cluster/Backup",
     "/jaco.v1.Cluster/WatchNodeProgress",
-    EXEC,
+    "/jaco.v1.Deploy/Exec",
     "/jaco.v1.Deploy/Logs",
     "/jaco.v1.Deploy/WatchStatus",
+    "/jaco.v1.Volumes/Backup",
+    "/jaco.v1.Volumes/Move",
+    "/jaco.v1.Volumes/Remove",
+    "/jaco.v1.Volumes/Restore",
     "/jaco.v1.Watch/Subscribe",
 ];
 
-/// The only call that streams its request, too.
-pub(crate) const EXEC: &str = "/jaco.v1.Deploy/Exec";
+/// The calls that stream their request, too.
+pub(crate) const UPLOADS: &[&str] = &["/jaco.v1.Deploy/Exec", "/jaco.v1.Volumes/Restore"];
 
 /// The credentials of a caller, without any secret: they are kept while a stream is open.
 #[derive(Debug, Clone)]

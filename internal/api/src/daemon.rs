@@ -119,9 +119,6 @@ pub trait OtherNodes: Send + Sync + 'static {
 
 /// Reaches the containers of this node, for everything about them that is not in the store.
 pub trait Containers: Send + Sync + 'static {
-    /// The cluster's volumes on this node.
-    fn volumes(&self) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>>;
-
     /// Last health checks, attempts and pulls.
     fn reports(&self) -> Vec<v1::ReplicaReport>;
 
@@ -193,7 +190,7 @@ pub type ExecMessages = BoxStream<'static, v1::ExecRequest>;
 pub struct ExecSession {
     /// The node that serves it.
     pub node: NodeId,
-    /// The container, service or volume of the session.
+    /// The container or service of the session.
     pub subject: Subject,
     /// The operator.
     pub identity: String,
@@ -201,7 +198,7 @@ pub struct ExecSession {
     pub start: v1::ExecStart,
 }
 
-/// The container, service or volume that an [`ExecSession`] works on.
+/// The container or service that an [`ExecSession`] works on.
 #[derive(Debug, Clone, PartialEq)]
 #[allow(missing_docs)]
 pub enum Subject {
@@ -209,6 +206,4 @@ pub enum Subject {
     Container(String),
     /// A new container of this service.
     Service { deployment: jaco_types::DeploymentName, revision: u64, service: jaco_types::ServiceName },
-    /// A volume, by its name in the engine.
-    Volume(String),
 }

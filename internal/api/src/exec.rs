@@ -1,4 +1,4 @@
-//! Serves `Deploy.Exec`: runs a command in a container, or an action on a container or a volume, on whichever node that is.
+//! Serves `Deploy.Exec`: runs a command in a container, or an action on a container, on whichever node that is.
 //!
 //! The node that receives the call finds the container, checks the caller's rights, and writes an audit event before the command starts.
 //! The node that runs the container checks the rights again, as the first node's copy of the store may be old. Nothing is buffered on the
@@ -15,20 +15,19 @@ use futures_util::future::Fuse;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, Stream, StreamExt};
 
+use jaco_proto::v1::exec_start::Action;
 use jaco_proto::{to_status, v1};
-use jaco_state::View;
-use jaco_types::{ErrorCode, Node, Requester, Rights, Token, UserError};
-use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use jaco_types::{ErrorCode, Node, UserError};
+use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
 
 use self::prepare::{audit, prepare};
 use crate::Api;
 use crate::answer_stream::AnswerStream;
-use crate::caller::{Identity, LOCAL};
+use crate::caller::Identity;
 use crate::daemon::{ExecMessages, ExecSession};
-use crate::limits::over_limit;
-use crate::limits::shares::Share;
 use crate::node::Target;
+use crate::session_rights::requester;
 
 impl Api {
     /// Starts a command for an operator.
@@ -49,6 +48,12 @@ impl Api {
                 return Err(to_status(&malformed("the first message does not say what to run")));
             }
         };
+        if let Some(Action::Volume(action)) = &start.action {
+            return self
+                .exec_on_volume(caller, &start.target, action, messages, permits)
+                .await
+                .map_err(|error| to_status(&error));
+        }
         let view = self.current_view().await?;
         // The caller may have been revoked between the begin of the call and its first message.
         let prepared = requester(&view, &caller.name)
@@ -56,7 +61,7 @@ impl Api {
             .map_err(|error| to_status(&error))?;
         let host = view.get::<Node>(&prepared.node.to_string()).map(|node| node.hostname.to_string());
         let started = v1::ExecStarted { replica_id: prepared.start.target.clone(), host: host.unwrap_or_default() };
-        let event = audit(&view, &prepared, &started.host).map_err(|error| to_status(&error))?;
+        let event = audit(&view, &prepared, &started.host);
         self.parts().store.propose(event).await.map_err(|error| to_status(&error.user_error()))?;
         let first = v1::ExecResponse { event: Some(v1::exec_response::Event::Started(started)) };
         let answers = self.run(prepared, messages.map(|message| message.map(Some)).boxed()).await?;
@@ -76,8 +81,14 @@ impl Api {
         let Some(v1::node_exec_request::Message::Start(start)) = first else {
             return Err(to_status(&malformed("the first message does not say what to run")));
         };
-        let view = self.current_view().await?;
         let command = v1::ExecStart { target: start.replica_id, ..start.command.unwrap_or_default() };
+        if let Some(Action::Volume(action)) = &command.action {
+            return self
+                .exec_on_own_volume(&start.identity, &command.target, action, messages)
+                .await
+                .map_err(|error| to_status(&error));
+        }
+        let view = self.current_view().await?;
         let prepared = requester(&view, &start.identity)
             .and_then(|by| prepare(&view, &by, command))
             .map_err(|error| to_status(&error))?;
@@ -94,16 +105,6 @@ impl Api {
             })
         });
         self.run(prepared, further.boxed()).await
-    }
-
-    fn take_permits(&self, caller: &Identity) -> Result<(Share, OwnedSemaphorePermit), UserError> {
-        let share = self.call_limits().exec_sessions.take(caller)?;
-        let permit = self.inner.exec_sessions.clone().try_acquire_owned().map_err(|_| {
-            let limit = self.parts().limits.exec_sessions;
-            let text = format!("this node already serves {limit} commands in containers; end some of them first");
-            over_limit(text, limit, "exec_sessions")
-        })?;
-        Ok((share, permit))
     }
 
     async fn run(
@@ -124,20 +125,6 @@ impl Api {
 
 fn malformed(text: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, text).with("field", "start")
-}
-
-/// The operator with this name and its present rights.
-fn requester(view: &View, identity: &str) -> Result<Requester, UserError> {
-    let rights = match view.get::<Token>(identity) {
-        _ if identity == LOCAL => Some(Rights::ALL),
-        Some(token) if token.revoked_at_ms.is_none() => Some(token.rights()),
-        Some(_) | None => None,
-    };
-    let rights = rights.filter(|rights| rights.role.allows(jaco_types::Role::Deployer)).ok_or_else(|| {
-        UserError::new(ErrorCode::PermissionDenied, format!("{identity:?} may not run commands in containers"))
-            .with("identity", identity)
-    })?;
-    Ok(Requester { identity: identity.to_owned(), rights })
 }
 
 /// Separates the messages from the failure that ends them. A broken connection must not look like the end of the input: the command would

@@ -38,6 +38,7 @@ mod scheduler;
 mod scrape;
 mod secrets;
 mod serve;
+mod session_rights;
 mod status_watch;
 #[cfg(test)]
 mod tests;
@@ -96,6 +97,8 @@ pub struct Parts {
     pub other_nodes: Arc<dyn OtherNodes>,
     /// The containers of this node.
     pub containers: Arc<dyn Containers>,
+    /// The volumes of this node.
+    pub volumes: jaco_volumes::Volumes,
     /// The mesh and the ingress of this node.
     pub network: Arc<dyn NodeNetwork>,
     /// Limits on what clients may ask for.

@@ -316,6 +316,29 @@ impl Internal for InternalApi {
         self.answer(request).await
     }
 
+    type CommandVolumeStream = AnswerStream<v1::VolumeEvent>;
+
+    async fn command_volume(
+        &self,
+        request: Request<Streaming<v1::NodeVolumeRequest>>,
+    ) -> Answer<Self::CommandVolumeStream> {
+        self.caller(&request)?;
+        answer(self.daemon()?.api.volume_command_for_node(request.into_inner())).await
+    }
+
+    type ReceiveVolumeStream = AnswerStream<v1::ReceiveVolumeResponse>;
+
+    async fn receive_volume(
+        &self,
+        request: Request<Streaming<v1::ReceiveVolumeRequest>>,
+    ) -> Answer<Self::ReceiveVolumeStream> {
+        self.caller(&request)?;
+        // A broken connection ends the messages, and data without its end is not taken.
+        let messages = tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok);
+        let confirmations = self.daemon()?.api.parts().volumes.receive(messages.boxed());
+        Ok(Response::new(Box::pin(confirmations.map(|answer| answer.map_err(|error| to_status(&error))))))
+    }
+
     type ExecStream = AnswerStream<v1::ExecResponse>;
 
     async fn exec(

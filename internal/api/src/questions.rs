@@ -94,7 +94,7 @@ impl Answerable for v1::MeasureUsageRequest {
 
 impl Answerable for v1::ListRequest {
     async fn answer(self, api: &Api) -> Result<v1::ListVolumesResponse, UserError> {
-        Ok(v1::ListVolumesResponse { volumes: api.parts().containers.volumes().await?, ..Default::default() })
+        Ok(v1::ListVolumesResponse { volumes: api.parts().volumes.list().await?, ..Default::default() })
     }
 }
 

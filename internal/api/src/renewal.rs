@@ -43,6 +43,22 @@ impl Internal for Renewal {
     type SessionStream = AnswerStream<v1::SessionResponse>;
     type LogsStream = AnswerStream<v1::LogsResponse>;
     type ExecStream = AnswerStream<v1::ExecResponse>;
+    type CommandVolumeStream = AnswerStream<v1::VolumeEvent>;
+    type ReceiveVolumeStream = AnswerStream<v1::ReceiveVolumeResponse>;
+
+    async fn command_volume(
+        &self,
+        _: Request<Streaming<v1::NodeVolumeRequest>>,
+    ) -> Result<Response<Self::CommandVolumeStream>, Status> {
+        not_here()
+    }
+
+    async fn receive_volume(
+        &self,
+        _: Request<Streaming<v1::ReceiveVolumeRequest>>,
+    ) -> Result<Response<Self::ReceiveVolumeStream>, Status> {
+        not_here()
+    }
 
     async fn read_blob(&self, _: Request<v1::BlobPiece>) -> Result<Response<v1::BlobPiece>, Status> {
         not_here()

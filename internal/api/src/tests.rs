@@ -36,6 +36,7 @@ mod status_watch;
 mod stream;
 mod tls;
 mod tokens;
+mod volumes;
 
 /// A server on a socket of its own.
 struct Server {
@@ -59,6 +60,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         diagnostics: fake.clone(),
         other_nodes: fake.clone(),
         containers: fake.clone(),
+        volumes: jaco_volumes::Volumes::new(NodeId(1), store.clone(), fake.clone(), fake.clone()),
         network: fake.clone(),
         limits,
         reserved_ports: vec![7000],

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::directory::{BLOCK, Directory, clear};
 pub use crate::frames::MAX_FRAME_BYTES;
 use crate::frames::{BodyReader, BodyWriter, read_json, write_frame, write_json};
-use crate::{Seeded, mirror, restore, seed, tarball};
+use crate::{Seeded, mirror, restore, room, seed, tarball};
 
 /// A request of the daemon.
 #[derive(Debug, Serialize, Deserialize)]
@@ -35,6 +35,8 @@ pub enum Operation {
     /// Writes the secrets in the body. Those directly in the root keep their inode, because containers mount them one by one.
     /// Their write is therefore not atomic.
     WriteSecrets,
+    /// Answers with its [`crate::Room`], as JSON.
+    Measure,
     /// Answers with its archive.
     Pack,
     /// Replaces its content by the body, all or nothing.
@@ -95,6 +97,7 @@ fn perform(
         Operation::Fill => clear(&root).and_then(|()| tarball::unpack(&root, &mut body))?,
         Operation::Seed(before) => seeded = seed::seed(&root, &mut body, before)?,
         Operation::WriteSecrets => write_secrets(&root, &mut body)?,
+        Operation::Measure => serde_json::to_writer(&mut answer, &room::measure(&root)?)?,
         Operation::Pack => tarball::pack(&root, &mut answer)?,
         Operation::Restore => restore::restore(&root, &mut body)?,
         Operation::FinishRestore => restore::finish(&root)?,

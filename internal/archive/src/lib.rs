@@ -12,12 +12,14 @@ mod frames;
 pub mod helper;
 mod mirror;
 mod restore;
+mod room;
 mod seed;
 mod tarball;
 #[cfg(test)]
 mod tests;
 
 pub use entry::{Entry, EntryKind, at_path, walk};
+pub use room::Room;
 pub use seed::Seeded;
 pub use tarball::Packer;
 

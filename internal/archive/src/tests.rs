@@ -162,3 +162,10 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn holes_and_further_names_take_no_room() {
+    let root = tree("head -c 1M /dev/urandom >file; ln file name; truncate -s 1G holes");
+    let room = crate::room::measure(root.path()).unwrap();
+    assert!((1 << 20..3 << 19).contains(&room.used_bytes) && room.free_bytes > 0, "{room:?}");
+}

@@ -1,4 +1,4 @@
-//! Runs the sessions of `jaco run`, `cp`, `port-forward` and `volume`. A session ends when its answers are dropped.
+//! Runs the sessions of `jaco run`, `cp` and `port-forward`. A session ends when its answers are dropped.
 
 use std::future::ready;
 use std::net::SocketAddr;
@@ -23,26 +23,15 @@ use super::exec::{engine_command, terminal_size};
 
 const PIECE: usize = 64 * 1024;
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// A client that neither sends nor takes data for this long must not keep a service stopped.
-pub(super) const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 
 /// Sends a session's answers.
-pub(super) struct Output(mpsc::Sender<Result<Event, UserError>>);
+struct Output(mpsc::Sender<Result<Event, UserError>>);
 
 impl Output {
-    pub(super) async fn send(&self, event: Event) {
+    async fn send(&self, event: Event) {
         // The session's task is aborted when the receiver is dropped.
         drop(self.0.send(Ok(event)).await);
     }
-
-    /// Never waits: a client that does not read must not hold up the work.
-    pub(super) fn progress(&self, doing: &str, bytes: u64) {
-        drop(self.0.try_send(Ok(Event::Progress(v1::ExecProgress { doing: doing.to_owned(), bytes }))));
-    }
-}
-
-pub(super) fn broken(reason: impl std::fmt::Display) -> UserError {
-    UserError::new(ErrorCode::Unreachable, reason.to_string())
 }
 
 fn input_bytes(messages: ExecMessages) -> BoxStream<'static, Bytes> {
@@ -100,9 +89,6 @@ impl OwnContainers {
             (Some(Action::ForwardPort(port)), Subject::Container(container)) => {
                 forward(self.address(&session.start.target, container, port).await?, input_bytes(messages), output)
                     .await?
-            }
-            (Some(Action::Volume(action)), Subject::Volume(name)) => {
-                self.serve_volume(name, &action, &session.identity, messages, output).await?
             }
             (action, subject) => {
                 return Err(UserError::internal(

@@ -16,6 +16,7 @@ use jaco_scheduler::LeaseTerms;
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::Supervisor;
 use jaco_types::{Node, NodeId};
+use jaco_volumes::Volumes;
 use tokio_util::sync::CancellationToken;
 
 use super::{Built, ClusterParts, Process};
@@ -31,6 +32,7 @@ use crate::own_node::own_record;
 use crate::sockets;
 use crate::traffic::ClusterTraffic;
 use crate::trust::Trust;
+use crate::volumes::OwnDisk;
 
 pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let config = process.config.clone();
@@ -124,12 +126,13 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
             clock: Arc::clone(&clock),
         }),
         other_nodes: Arc::new(others.clone()),
-        containers: Arc::new(OwnContainers {
-            runtime: Arc::clone(&runtime),
-            store: Arc::new(replicated_store.clone()),
+        containers: Arc::new(OwnContainers { runtime: Arc::clone(&runtime) }),
+        volumes: Volumes::new(
             node,
-            others,
-        }),
+            Arc::new(replicated_store.clone()),
+            Arc::new(OwnDisk(Arc::clone(&runtime))),
+            Arc::new(others),
+        ),
         blobs: trust.as_ref().map(|_| Arc::clone(&blobs)),
         limits: Limits::default(),
         reserved_ports: reserved_ports(&config),

@@ -38,6 +38,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
         ],
     ),
     ("jaco-runtime", &["jaco-archive", "jaco-blobs", "jaco-state", "jaco-task", "jaco-types"]),
+    ("jaco-volumes", &["jaco-archive", "jaco-proto", "jaco-scheduler", "jaco-state", "jaco-types"]),
     ("jaco-discovery", &["jaco-runtime", "jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-ingress", &["jaco-identity", "jaco-state", "jaco-types"]),
     ("jaco-certificates", &["jaco-controlplane", "jaco-identity", "jaco-state", "jaco-task", "jaco-types"]),
@@ -53,6 +54,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-identity",
             "jaco-proto",
             "jaco-types",
+            "jaco-volumes",
         ],
     ),
     ("jaco", &["jaco-archive", "jaco-client", "jaco-manifest", "jaco-proto", "jaco-types"]),
@@ -77,6 +79,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-state",
             "jaco-task",
             "jaco-types",
+            "jaco-volumes",
         ],
     ),
 ];

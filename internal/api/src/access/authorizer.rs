@@ -346,7 +346,7 @@ where
         let span =
             tracing::info_span!(target: TRACE_TARGET, "call", otel.name = request.uri().path(), otel.kind = "server");
         let streams_answer = access::STREAMS.contains(&request.uri().path());
-        let streams_request = request.uri().path() == access::EXEC;
+        let streams_request = access::UPLOADS.contains(&request.uri().path());
         let request = request.map(|body| match streams_request {
             true => self.authorizer.call_limits.limit_stream(body),
             false => self.authorizer.call_limits.limit(body, authorized.rule, &permit),

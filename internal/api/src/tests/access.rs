@@ -58,6 +58,7 @@ Deploy/Rollback         yes    -      yes      yes   -    -        -
 Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
 Internal/Admit          -      -      -        -     -    -        -
+Internal/CommandVolume  -      -      -        -     -    -        -
 Internal/ConfirmNode    -      -      -        -     -    -        -
 Internal/Diagnose       -      -      -        -     -    -        -
 Internal/Exec           -      -      -        -     -    -        -
@@ -69,6 +70,7 @@ Internal/NodeStatus     -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
 Internal/ReadBlob       -      -      -        -     -    -        -
+Internal/ReceiveVolume  -      -      -        -     -    -        -
 Internal/Replicas       -      -      -        -     -    -        -
 Internal/RoutesApplied  -      -      -        -     -    -        -
 Internal/Session        -      -      -        -     -    -        -
@@ -105,7 +107,11 @@ Upgrades/Begin          yes    -      -        -     -    -        -
 Upgrades/Finish         yes    -      -        -     -    -        -
 Upgrades/Get            yes    -      -        yes   -    -        -
 Upgrades/Request        yes    -      -        yes   -    -        -
+Volumes/Backup          yes    -      -        yes   -    -        -
 Volumes/List            yes    yes    yes      yes   -    -        yes
+Volumes/Move            yes    -      -        yes   -    -        -
+Volumes/Remove          yes    -      -        yes   -    -        -
+Volumes/Restore         yes    -      -        yes   -    -        -
 Watch/Subscribe         yes    yes    yes      yes   -    -        yes
 ";
 
@@ -334,6 +340,10 @@ fn every_call_that_writes_needs_a_majority() {
         "Upgrades/Finish",
         "Upgrades/Get",
         "Upgrades/Request",
+        "Volumes/Backup",
+        "Volumes/Move",
+        "Volumes/Remove",
+        "Volumes/Restore",
     ];
     assert_eq!(needy, expected);
 }

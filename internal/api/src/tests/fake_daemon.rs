@@ -194,10 +194,6 @@ fn measured(number: u64) -> v1::MeasureUsageResponse {
 }
 
 impl Containers for FakeDaemon {
-    fn volumes(&self) -> BoxFuture<'_, Result<Vec<v1::Volume>, UserError>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
-
     fn reports(&self) -> Vec<v1::ReplicaReport> {
         report(0)
     }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryStreamExt;
+use jaco_archive::Room;
 use jaco_archive::helper::Operation;
 use jaco_types::{DeploymentSpec, ErrorCode, UserError, label};
 use tokio::sync::OwnedMutexGuard;
@@ -210,6 +212,12 @@ impl Shared {
 impl OpenVolume {
     async fn record(&mut self, ledger: Ledger) -> Result<(), UserError> {
         ledger.write(&self.shared.runner.files.options.layout, &self.location).await
+    }
+
+    /// The room that it takes, and that its disk has left.
+    pub async fn measure(&mut self) -> Result<Room, UserError> {
+        let pieces: Vec<_> = self.helper.read(0, Operation::Measure).await?.try_collect().await?;
+        serde_json::from_slice(&pieces.concat()).map_err(copy_failed)
     }
 
     /// Its content as a tar archive.

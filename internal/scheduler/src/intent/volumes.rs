@@ -173,6 +173,20 @@ impl VolumeMove {
         }
         transaction
     }
+
+    /// Whether the view has the move's transaction.
+    pub fn is_committed(&self, view: &View) -> bool {
+        self.has_data_on(view, self.to) && !self.has_data_on(view, self.from)
+    }
+
+    /// A transaction that changes nothing but a version that [`VolumeMove::transaction`] checks. Of the two, only the first to arrive is
+    /// committed. `None` when the deployment's records are gone, which has the same effect.
+    pub fn call_off(&self, view: &View, actor: &str) -> Option<Transaction> {
+        let (mut transaction, name) = (Transaction::new(actor), self.deployment.as_str());
+        transaction.check_unchanged::<RevisionCounter>(name, view.version::<RevisionCounter>(name));
+        transaction.put(view.get::<RevisionCounter>(name)?.clone());
+        Some(transaction)
+    }
 }
 
 /// The service's own entry for a volume, and the common one.

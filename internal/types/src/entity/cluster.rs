@@ -46,6 +46,8 @@ impl ClusterMeta {
     pub const UPGRADES_LEVEL: u32 = 6;
     /// First feature level at which a deployment records its one-shot services. A leader of a lower level would lose that.
     pub const ONE_SHOTS_LEVEL: u32 = 7;
+    /// First feature level at which every node serves the calls for volumes.
+    pub const VOLUME_CALLS_LEVEL: u32 = 7;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -63,6 +65,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::ONE_SHOTS_LEVEL`].
     pub fn records_one_shots(&self) -> bool {
         self.feature_level >= Self::ONE_SHOTS_LEVEL
+    }
+
+    /// Whether every node supports [`Self::VOLUME_CALLS_LEVEL`].
+    pub fn has_volume_calls(&self) -> bool {
+        self.feature_level >= Self::VOLUME_CALLS_LEVEL
     }
 
     /// Whether every node serves HTTPS.

@@ -1,0 +1,98 @@
+//! Tests the way of a command to the node with its volume.
+
+use futures_util::TryStreamExt;
+use futures_util::stream::{self, BoxStream};
+use jaco_proto::v1::volume_action::Verb;
+use jaco_proto::v1::volumes_client::VolumesClient;
+use jaco_types::{ClusterMeta, DeploymentSpec};
+use jaco_volumes::{Call, Disk, Hold, OpenVolume, Peers};
+
+use super::*;
+
+fn refused<'a, T>() -> Call<'a, T> {
+    Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "this node has no files")) })
+}
+
+/// It can only remove.
+impl Disk for FakeDaemon {
+    fn list(&self) -> Call<'_, Vec<v1::Volume>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn open<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        refused()
+    }
+
+    fn open_for_move<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        refused()
+    }
+
+    fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
+        self.requests.lock().unwrap().push(format!("remove {name}"));
+        Box::pin(async { Ok(()) })
+    }
+
+    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+        refused()
+    }
+
+    fn run_pre_backup<'a>(&'a self, _: &'a str) -> Call<'a, bool> {
+        refused()
+    }
+}
+
+impl Peers for FakeDaemon {
+    fn receive<'a>(
+        &'a self,
+        _: &'a Node,
+        _: BoxStream<'static, v1::ReceiveVolumeRequest>,
+    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
+        refused()
+    }
+}
+
+fn set_level(server: &Server, feature_level: u32) {
+    let meta = ClusterMeta { feature_level, ..server.store.view().cluster().unwrap().clone() };
+    server.write(|transaction| {
+        transaction.put(meta);
+    });
+}
+
+#[tokio::test]
+async fn a_command_is_audited_and_goes_to_its_node_by_a_call_that_the_node_knows() {
+    let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
+    for (level, host) in [(7, "node-a"), (7, "node-b"), (6, "node-b")] {
+        set_level(&server, level);
+        let volume = v1::VolumeOnNode { engine_name: "data".into(), host: host.into() };
+        let events = VolumesClient::new(server.channel.clone()).remove(volume).await.unwrap().into_inner();
+        events.try_collect::<Vec<_>>().await.unwrap();
+    }
+    let expected = ["remove data", "/jaco.v1.Internal/CommandVolume node-b", "/jaco.v1.Internal/Exec node-b"];
+    assert_eq!(*server.fake.requests.lock().unwrap(), expected);
+    assert_eq!(server.store.view().audit().filter(|record| record.event == "volume_remove").count(), 3);
+    server.end().await;
+}
+
+#[tokio::test]
+async fn the_released_client_is_served_through_exec_and_cannot_act_as_a_node() {
+    let server = Server::cluster().await;
+    set_level(&server, 7);
+    let exec = async |verb: Verb| {
+        let action = v1::exec_start::Action::Volume(v1::VolumeAction {
+            verb: verb.into(),
+            host: "node-a".into(),
+            to: String::new(),
+        });
+        let start = v1::ExecStart { target: "data".into(), action: Some(action), ..Default::default() };
+        let first = v1::ExecRequest { message: Some(v1::exec_request::Message::Start(start)) };
+        server.deploy().exec(stream::iter([first])).await?.into_inner().try_collect::<Vec<_>>().await
+    };
+    let answers: Vec<_> = exec(Verb::Remove).await.unwrap().into_iter().map(|answer| answer.event.unwrap()).collect();
+    assert!(
+        matches!(answers[..], [v1::exec_response::Event::Started(_), v1::exec_response::Event::ExitCode(0)]),
+        "{answers:?}"
+    );
+    assert_eq!(from_status(&exec(Verb::Receive).await.unwrap_err()).code, ErrorCode::VersionIncompatible);
+    assert_eq!(*server.fake.requests.lock().unwrap(), ["remove data"]);
+    server.end().await;
+}

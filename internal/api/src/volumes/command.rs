@@ -1,0 +1,106 @@
+//! Checks a command on a volume, audits it, and takes it to the volume's node.
+//!
+//! That node checks the rights again, as the first node's copy of the store may be old.
+
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_controlplane::{AllowedBinds, check_projects_level, find_node, judge_host_access};
+use jaco_proto::v1::node_volume_request::Message;
+use jaco_proto::{from_status, to_status, v1};
+use jaco_state::{Transaction, View};
+use jaco_types::{ClusterMeta, Deployment, ErrorCode, Hostname, Role, UserError};
+use jaco_volumes::{Command, Pieces, Verb};
+use tonic::Streaming;
+
+use super::messages;
+use crate::answer_stream::AnswerStream;
+use crate::caller::Identity;
+use crate::daemon::Answers;
+use crate::session_rights::{Permits, requester};
+use crate::{Api, open};
+
+impl Api {
+    /// Starts an operator's command, on whichever node has the volume.
+    pub(super) async fn command_volume(
+        &self,
+        caller: &Identity,
+        volume: &v1::VolumeOnNode,
+        verb: Verb,
+        archive: Pieces<'static>,
+        permits: Permits,
+    ) -> Result<Answers<v1::VolumeEvent>, UserError> {
+        let command = Command { volume: volume.engine_name.clone(), verb, identity: caller.name.to_string() };
+        let view = self.permit(&command).await?;
+        let node = find_node(&view, &Hostname::new(&volume.host)?)?;
+        self.parts().store.propose(audit(&command, &node.hostname)).await.map_err(|error| error.user_error())?;
+        let others = &*self.parts().other_nodes;
+        let events = if node.id == self.parts().node {
+            self.parts().volumes.start(command, archive)
+        } else if view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
+            open(others, node, messages::to_node(command, archive)).await?
+        } else {
+            let answers = open(others, node, messages::to_older_node(command, &node.hostname, archive)).await?;
+            answers.try_filter_map(|answer| async { Ok(messages::from_exec(answer)) }).boxed()
+        };
+        Ok(Box::pin(events.map(move |event| {
+            let _held_until_the_end = &permits;
+            event
+        })))
+    }
+
+    /// Starts a command on a volume of this node, for an operator who called another node.
+    pub(super) async fn command_own_volume(
+        &self,
+        command: Command,
+        archive: Pieces<'static>,
+    ) -> Result<Answers<v1::VolumeEvent>, UserError> {
+        self.permit(&command).await?;
+        Ok(self.parts().volumes.start(command, archive))
+    }
+
+    /// Serves `Internal.CommandVolume`.
+    pub(crate) async fn volume_command_for_node(
+        &self,
+        mut requests: Streaming<v1::NodeVolumeRequest>,
+    ) -> Result<AnswerStream<v1::VolumeEvent>, UserError> {
+        let first = requests.message().await.map_err(|status| from_status(&status))?;
+        let Some(Message::Command(command)) = first.and_then(|first| first.message) else {
+            return Err(messages::malformed());
+        };
+        let events = self.command_own_volume(messages::command(command)?, messages::archive(requests)).await?;
+        Ok(events.map_err(|error| to_status(&error)).boxed())
+    }
+
+    /// Returns the view by which the operator may give this command.
+    async fn permit(&self, command: &Command) -> Result<View, UserError> {
+        let view = self.current_view().await.map_err(|status| from_status(&status))?;
+        check_projects_level(&view)?;
+        judge(&view, &command.identity, &command.volume).map(|()| view)
+    }
+}
+
+/// The content of a volume can make a container run any command. So an admin needs the rights of the deployments that mount it as well.
+fn judge(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
+    let by = requester(view, identity)?;
+    if !by.rights.role.allows(Role::Admin) {
+        let text = format!("{identity} has the role {}, and this needs the role admin", by.rights.role);
+        return Err(UserError::new(ErrorCode::PermissionDenied, text));
+    }
+    // The name becomes a part of paths. Volumes and containers have the same rule for names.
+    jaco_types::ReplicaId::new(volume)?;
+    let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    specs
+        .filter(|spec| spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
+        .try_for_each(|spec| judge_host_access(spec, &by, &AllowedBinds::default()).map(drop))
+}
+
+fn audit(command: &Command, host: &Hostname) -> Transaction {
+    let (event, to) = match &command.verb {
+        Verb::Backup => ("volume_backup", None),
+        Verb::Restore => ("volume_restore", None),
+        Verb::Move(to) => ("volume_move", Some(("to", to.to_string()))),
+        Verb::Remove => ("volume_remove", None),
+    };
+    let mut transaction = Transaction::new(&*command.identity);
+    transaction.audit(event, [("volume", command.volume.clone()), ("host", host.to_string())].into_iter().chain(to));
+    transaction
+}

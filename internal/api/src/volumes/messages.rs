@@ -1,0 +1,214 @@
+//! Converts commands on volumes to and from the messages of the calls that carry them. Pure.
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
+use jaco_proto::v1::node_volume_request::command as wire;
+use jaco_proto::v1::volume_action::Verb as ActionVerb;
+use jaco_proto::v1::{
+    self, exec_request, exec_response, node_exec_request, node_volume_request, restore_volume_request, volume_event,
+};
+use jaco_types::{ErrorCode, Hostname, UserError};
+use jaco_volumes::{Command, Pieces, Verb, cut_off};
+
+pub(super) fn malformed() -> UserError {
+    UserError::new(ErrorCode::ValidationFailed, "the first message does not say what to do with which volume")
+}
+
+/// A message of an archive.
+pub(super) enum Part {
+    Data(Vec<u8>),
+    End,
+}
+
+/// A request whose later messages are an archive.
+pub(super) trait ArchiveMessage: Send + 'static {
+    /// `None` for any other message.
+    fn into_part(self) -> Option<Part>;
+}
+
+impl ArchiveMessage for v1::RestoreVolumeRequest {
+    fn into_part(self) -> Option<Part> {
+        match self.message? {
+            restore_volume_request::Message::Data(piece) => Some(Part::Data(piece)),
+            restore_volume_request::Message::End(_) => Some(Part::End),
+            restore_volume_request::Message::Volume(_) => None,
+        }
+    }
+}
+
+impl ArchiveMessage for v1::NodeVolumeRequest {
+    fn into_part(self) -> Option<Part> {
+        match self.message? {
+            node_volume_request::Message::Data(piece) => Some(Part::Data(piece)),
+            node_volume_request::Message::End(_) => Some(Part::End),
+            node_volume_request::Message::Command(_) => None,
+        }
+    }
+}
+
+impl ArchiveMessage for v1::ExecRequest {
+    fn into_part(self) -> Option<Part> {
+        match self.message? {
+            exec_request::Message::Input(piece) => Some(Part::Data(piece)),
+            exec_request::Message::End(_) => Some(Part::End),
+            exec_request::Message::Start(_) | exec_request::Message::Size(_) => None,
+        }
+    }
+}
+
+impl ArchiveMessage for v1::NodeExecRequest {
+    fn into_part(self) -> Option<Part> {
+        match self.message? {
+            node_exec_request::Message::Further(further) => further.into_part(),
+            node_exec_request::Message::Start(_) => None,
+        }
+    }
+}
+
+/// The archive in the messages of a call. It is whole only with its end: a broken connection must not look like that.
+pub(super) fn archive<M: ArchiveMessage>(
+    messages: impl Stream<Item = Result<M, tonic::Status>> + Send + 'static,
+) -> Pieces<'static> {
+    let next = |mut messages: BoxStream<'static, Result<M, tonic::Status>>| async move {
+        match messages.next().await.and_then(|message| message.ok()?.into_part()) {
+            Some(Part::Data(piece)) => Ok(Some((piece.into(), messages))),
+            Some(Part::End) => Ok(None),
+            None => Err(cut_off("the data was cut off, so nothing was changed")),
+        }
+    };
+    stream::try_unfold(messages.boxed(), next).boxed()
+}
+
+/// The parts of the archive of a restore. Those of an incomplete one have no end.
+fn parts(verb: &Verb, archive: Pieces<'static>) -> BoxStream<'static, Part> {
+    let next = |archive: Option<Pieces<'static>>| async move {
+        let mut archive = archive?;
+        match archive.next().await {
+            Some(piece) => Some((Part::Data(piece.ok()?.into()), Some(archive))),
+            None => Some((Part::End, None)),
+        }
+    };
+    stream::unfold((*verb == Verb::Restore).then_some(archive), next).boxed()
+}
+
+pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'static, v1::NodeVolumeRequest> {
+    use node_volume_request::Message;
+
+    let rest = parts(&command.verb, archive).map(|part| match part {
+        Part::Data(piece) => Message::Data(piece),
+        Part::End => Message::End(v1::DataEnd {}),
+    });
+    let verb = Some(match command.verb {
+        Verb::Backup => wire::Verb::Backup(wire::Backup {}),
+        Verb::Restore => wire::Verb::Restore(wire::Restore {}),
+        Verb::Move(to) => wire::Verb::MoveTo(to.into()),
+        Verb::Remove => wire::Verb::Remove(wire::Remove {}),
+    });
+    let first = Message::Command(node_volume_request::Command {
+        identity: command.identity,
+        engine_name: command.volume,
+        verb,
+    });
+    stream::iter([first]).chain(rest).map(|message| v1::NodeVolumeRequest { message: Some(message) }).boxed()
+}
+
+pub(super) fn command(sent: node_volume_request::Command) -> Result<Command, UserError> {
+    let verb = match sent.verb.ok_or_else(unknown_verb)? {
+        wire::Verb::Backup(_) => Verb::Backup,
+        wire::Verb::Restore(_) => Verb::Restore,
+        wire::Verb::MoveTo(to) => Verb::Move(Hostname::new(to)?),
+        wire::Verb::Remove(_) => Verb::Remove,
+    };
+    Ok(Command { volume: sent.engine_name, verb, identity: sent.identity })
+}
+
+fn unknown_verb() -> UserError {
+    UserError::new(ErrorCode::VersionIncompatible, "the volume's node does not know this command")
+}
+
+pub(super) fn to_older_node(
+    command: Command,
+    host: &Hostname,
+    archive: Pieces<'static>,
+) -> BoxStream<'static, v1::NodeExecRequest> {
+    use node_exec_request::Message;
+
+    let rest = parts(&command.verb, archive).map(|part| {
+        let message = match part {
+            Part::Data(piece) => exec_request::Message::Input(piece),
+            Part::End => exec_request::Message::End(v1::InputEnd { is_last: true }),
+        };
+        Message::Further(v1::ExecRequest { message: Some(message) })
+    });
+    let (verb, to) = match command.verb {
+        Verb::Backup => (ActionVerb::Backup, String::new()),
+        Verb::Restore => (ActionVerb::Restore, String::new()),
+        Verb::Move(to) => (ActionVerb::Move, to.into()),
+        Verb::Remove => (ActionVerb::Remove, String::new()),
+    };
+    let action =
+        Some(v1::exec_start::Action::Volume(v1::VolumeAction { verb: verb.into(), host: host.to_string(), to }));
+    let start = Some(v1::ExecStart { target: command.volume.clone(), action, ..Default::default() });
+    let first =
+        Message::Start(v1::NodeExecStart { replica_id: command.volume, identity: command.identity, command: start });
+    stream::iter([first]).chain(rest).map(|message| v1::NodeExecRequest { message: Some(message) }).boxed()
+}
+
+pub(super) fn verb(action: &v1::VolumeAction) -> Result<Verb, UserError> {
+    match action.verb() {
+        ActionVerb::Backup => Ok(Verb::Backup),
+        ActionVerb::Restore => Ok(Verb::Restore),
+        ActionVerb::Move => Ok(Verb::Move(Hostname::new(&action.to)?)),
+        ActionVerb::Remove => Ok(Verb::Remove),
+        ActionVerb::Receive => {
+            let text = "it takes volumes only from nodes of 0.0.3 and newer; upgrade the volume's node first";
+            Err(UserError::new(ErrorCode::VersionIncompatible, text))
+        }
+        ActionVerb::Unspecified => Err(unknown_verb()),
+    }
+}
+
+pub(super) fn to_exec(event: v1::VolumeEvent) -> v1::ExecResponse {
+    let event = event.event.map(|event| match event {
+        volume_event::Event::Progress(volume_event::Progress { doing, bytes }) => {
+            exec_response::Event::Progress(v1::ExecProgress { doing, bytes })
+        }
+        volume_event::Event::Data(piece) => exec_response::Event::Stdout(piece),
+        volume_event::Event::Done(_) => exec_response::Event::ExitCode(0),
+    });
+    v1::ExecResponse { event }
+}
+
+pub(super) fn from_exec(answer: v1::ExecResponse) -> Option<v1::VolumeEvent> {
+    let event = match answer.event? {
+        exec_response::Event::Progress(v1::ExecProgress { doing, bytes }) => {
+            volume_event::Event::Progress(volume_event::Progress { doing, bytes })
+        }
+        exec_response::Event::Stdout(piece) => volume_event::Event::Data(piece),
+        exec_response::Event::ExitCode(_) => volume_event::Event::Done(volume_event::Done {}),
+        exec_response::Event::Started(_) | exec_response::Event::Stderr(_) => return None,
+    };
+    Some(event.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::TryStreamExt;
+
+    use super::*;
+
+    async fn after_the_command<M: ArchiveMessage>(messages: BoxStream<'static, M>) -> Result<Vec<u8>, UserError> {
+        archive(messages.skip(1).map(Ok)).try_collect::<Vec<_>>().await.map(|pieces| pieces.concat())
+    }
+
+    #[tokio::test]
+    async fn an_archive_that_is_cut_off_does_not_reach_another_node_as_a_whole_one() {
+        let command = || Command { volume: "data".to_owned(), verb: Verb::Restore, identity: "local".to_owned() };
+        for (last, arrives) in [(Ok("b".into()), Some(b"ab".to_vec())), (Err(cut_off("gone")), None)] {
+            let sent = || stream::iter([Ok("a".into()), last.clone()]).boxed();
+            assert_eq!(after_the_command(to_node(command(), sent())).await.ok(), arrives);
+            let host = Hostname::new("a").unwrap();
+            assert_eq!(after_the_command(to_older_node(command(), &host, sent())).await.ok(), arrives);
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Serves commands on volumes as clients and nodes before 0.0.3 send them: as actions of `Exec`.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_proto::{to_status, v1};
+use jaco_types::UserError;
+use jaco_volumes::Command;
+use tonic::Streaming;
+
+use super::messages;
+use crate::Api;
+use crate::answer_stream::AnswerStream;
+use crate::caller::Identity;
+use crate::daemon::Answers;
+use crate::session_rights::Permits;
+
+fn as_exec(events: Answers<v1::VolumeEvent>) -> AnswerStream<v1::ExecResponse> {
+    events.map_ok(messages::to_exec).map_err(|error| to_status(&error)).boxed()
+}
+
+impl Api {
+    /// For an operator.
+    pub(crate) async fn exec_on_volume(
+        &self,
+        caller: &Identity,
+        name: &str,
+        action: &v1::VolumeAction,
+        requests: Streaming<v1::ExecRequest>,
+        permits: Permits,
+    ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
+        let volume = v1::VolumeOnNode { engine_name: name.to_owned(), host: action.host.clone() };
+        let events =
+            self.command_volume(caller, &volume, messages::verb(action)?, messages::archive(requests), permits).await?;
+        let started =
+            v1::exec_response::Event::Started(v1::ExecStarted { replica_id: volume.engine_name, host: volume.host });
+        Ok(stream::iter([Ok(v1::ExecResponse { event: Some(started) })]).chain(as_exec(events)).boxed())
+    }
+
+    /// For another node.
+    pub(crate) async fn exec_on_own_volume(
+        &self,
+        identity: &str,
+        name: &str,
+        action: &v1::VolumeAction,
+        requests: Streaming<v1::NodeExecRequest>,
+    ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
+        let command = Command { volume: name.to_owned(), verb: messages::verb(action)?, identity: identity.to_owned() };
+        self.command_own_volume(command, messages::archive(requests)).await.map(as_exec)
+    }
+}

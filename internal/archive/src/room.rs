@@ -1,0 +1,34 @@
+//! Measures the room that a directory takes, and the room that is left beside it.
+
+use std::collections::HashSet;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::entry::walk;
+
+/// The unit of `st_blocks`.
+const BLOCK_BYTES: u64 = 512;
+
+/// Amounts of a disk.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Room {
+    /// What the directory takes. Holes do not count, and a file with several names counts once.
+    pub used_bytes: u64,
+    /// What programs without privileges may still write to its file system.
+    pub free_bytes: u64,
+}
+
+pub(crate) fn measure(root: &Path) -> io::Result<Room> {
+    let (mut used_bytes, mut linked) = (0, HashSet::new());
+    walk(root, |_, metadata| {
+        if metadata.is_dir() || metadata.nlink() == 1 || linked.insert((metadata.dev(), metadata.ino())) {
+            used_bytes += metadata.blocks() * BLOCK_BYTES;
+        }
+        Ok(true)
+    })?;
+    let system = rustix::fs::statvfs(root)?;
+    Ok(Room { used_bytes, free_bytes: system.f_bavail.saturating_mul(system.f_frsize) })
+}

@@ -1,0 +1,169 @@
+//! Backs up, restores, moves and removes the volumes of this node.
+//!
+//! The node's [`Disk`] and its [`Peers`] are behind traits, so the whole protocol of a move runs in one process.
+//!
+//! Invariants:
+//! - a command that is cut off anywhere changes nothing, and its services start again;
+//! - the old volume counts until one transaction commits a move. Its services stay stopped from the last round until it is certain
+//!   whether that has happened, also when the client has gone.
+
+mod commit;
+mod node;
+mod output;
+mod receiver;
+mod sender;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_proto::v1;
+use jaco_state::Store;
+use jaco_types::{ErrorCode, Hostname, NodeId, UserError};
+use tokio_util::task::TaskTracker;
+
+pub use jaco_archive::Room;
+pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces};
+use output::Output;
+
+/// A client that neither sends nor takes data for this long must not keep a service stopped.
+const SILENCE_LIMIT: Duration = Duration::from_secs(120);
+
+/// An operator's command for one volume of this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Command {
+    /// The volume's name in the engine.
+    pub volume: String,
+    /// What to do with it.
+    pub verb: Verb,
+    /// The operator, whose rights were checked.
+    pub identity: String,
+}
+
+/// What a command does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Verb {
+    /// Answers with the volume's archive.
+    Backup,
+    /// Replaces its content by an archive.
+    Restore,
+    /// Moves it to this node, with its services and their other volumes.
+    Move(Hostname),
+    /// Deletes it.
+    Remove,
+}
+
+/// The volumes of one node. Cheap to clone.
+#[derive(Clone)]
+pub struct Volumes {
+    node: NodeId,
+    store: Arc<dyn Store>,
+    disk: Arc<dyn Disk>,
+    peers: Arc<dyn Peers>,
+    /// Each task ends when its answers are dropped; one that commits a move, when that is decided or the store has stopped.
+    tasks: TaskTracker,
+}
+
+/// The error for data or a call that has ended too early.
+pub fn cut_off(text: impl Into<String>) -> UserError {
+    UserError::new(ErrorCode::Unreachable, text)
+}
+
+impl Volumes {
+    /// Connects the parts.
+    pub fn new(node: NodeId, store: Arc<dyn Store>, disk: Arc<dyn Disk>, peers: Arc<dyn Peers>) -> Self {
+        Volumes { node, store, disk, peers, tasks: TaskTracker::new() }
+    }
+
+    /// The cluster's volumes on this node.
+    pub async fn list(&self) -> Result<Vec<v1::Volume>, UserError> {
+        self.disk.list().await
+    }
+
+    /// Starts a command. `archive` is read by a restore only. The last answer is `done` or an error.
+    pub fn start(&self, command: Command, archive: Pieces<'static>) -> Answers<v1::VolumeEvent> {
+        let ((output, events), volumes) = (Output::new(), self.clone());
+        self.tasks.spawn(async move {
+            let ended = volumes.carry_out(&command, archive, &output).await;
+            output.end(ended.map(|()| v1::volume_event::Event::Done(v1::volume_event::Done {}).into())).await;
+        });
+        events
+    }
+
+    /// Starts the new node's side of a move.
+    pub fn receive(
+        &self,
+        messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
+    ) -> Answers<v1::ReceiveVolumeResponse> {
+        let ((output, confirmations), volumes) = (Output::new(), self.clone());
+        self.tasks.spawn(async move {
+            output.end(output.while_wanted(receiver::receive(&volumes, messages, &output)).await).await;
+        });
+        confirmations
+    }
+
+    async fn carry_out(
+        &self,
+        command: &Command,
+        archive: Pieces<'static>,
+        output: &Output<v1::VolumeEvent>,
+    ) -> Result<(), UserError> {
+        let name = &command.volume;
+        match &command.verb {
+            Verb::Backup => output.while_wanted(self.back_up(name, output)).await,
+            Verb::Restore => output.while_wanted(self.restore(name, archive, output)).await,
+            Verb::Remove => output.while_wanted(self.disk.remove(name)).await,
+            Verb::Move(to) => {
+                let copied = output.while_wanted(sender::copy(self, name, to, output)).await?;
+                output.progress("committing the move", 0);
+                commit::commit(&*self.store, &copied.decision, &command.identity).await
+            }
+        }
+    }
+
+    async fn hold(&self, names: &[String], output: &Output<v1::VolumeEvent>) -> Result<Hold, UserError> {
+        self.disk.hold(names, &|doing| output.progress(doing, 0)).await
+    }
+
+    async fn back_up(&self, name: &str, output: &Output<v1::VolumeEvent>) -> Result<(), UserError> {
+        let mut volume = self.disk.open(name).await?;
+        output.progress("preparing its services", 0);
+        let hold = if self.disk.run_pre_backup(name).await? {
+            None
+        } else {
+            Some(self.hold(&[name.to_owned()], output).await?)
+        };
+        output.progress(
+            if hold.is_some() { "copying, with its services stopped" } else { "copying after pre_backup" },
+            0,
+        );
+        let mut archive = volume.pack().await?;
+        while let Some(piece) = archive.try_next().await? {
+            let sent =
+                tokio::time::timeout(SILENCE_LIMIT, output.send(v1::volume_event::Event::Data(piece.into()).into()))
+                    .await;
+            sent.map_err(|_| cut_off("the client stopped taking data, so the backup is incomplete"))?;
+        }
+        Ok(())
+    }
+
+    async fn restore(
+        &self,
+        name: &str,
+        archive: Pieces<'static>,
+        output: &Output<v1::VolumeEvent>,
+    ) -> Result<(), UserError> {
+        let mut volume = self.disk.open(name).await?;
+        let _hold = self.hold(&[name.to_owned()], output).await?;
+        output.progress("copying, with its services stopped", 0);
+        let archive = stream::try_unfold(archive, |mut archive| async move {
+            let piece = tokio::time::timeout(SILENCE_LIMIT, archive.try_next()).await;
+            let piece = piece.map_err(|_| cut_off("the client stopped sending data, so nothing was changed"))??;
+            Ok(piece.map(|piece| (piece, archive)))
+        });
+        volume.restore(archive.boxed()).await
+    }
+}

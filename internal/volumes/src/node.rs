@@ -1,0 +1,64 @@
+//! Defines what the commands need of this node's disk and of the other nodes.
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use jaco_archive::Room;
+use jaco_proto::v1;
+use jaco_state::BoxFuture;
+use jaco_types::{DeploymentSpec, Node, UserError};
+
+/// Data in pieces. An error means that it is incomplete.
+pub type Pieces<'a> = BoxStream<'a, Result<Bytes, UserError>>;
+
+/// The answers of a call, or the error that ends them. Dropping them ends the call.
+pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
+
+/// A call that may fail.
+pub type Call<'a, T> = BoxFuture<'a, Result<T, UserError>>;
+
+/// Keeps the containers on some volumes stopped until it is dropped.
+pub type Hold = Box<dyn Send + Sync>;
+
+/// The volumes of this node, by their names in the engine.
+pub trait Disk: Send + Sync + 'static {
+    /// All volumes of the cluster.
+    fn list(&self) -> Call<'_, Vec<v1::Volume>>;
+    /// Opens a volume. One command at a time has it open.
+    fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
+    /// Makes an empty volume for a move, and pulls the images of its services. Refused if the node has earlier data in it.
+    fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
+    /// Deletes a volume that no replica mounts.
+    fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
+    /// Stops the containers on open volumes. `report` is told what it waits for.
+    fn hold<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold>;
+    /// Runs the `pre_backup` commands of the running replicas on a volume. Returns whether there was one.
+    fn run_pre_backup<'a>(&'a self, name: &'a str) -> Call<'a, bool>;
+}
+
+/// A volume that a command has for itself.
+pub trait OpenVolume: Send {
+    /// The room that it takes, and that its disk has left.
+    fn measure(&mut self) -> Call<'_, Room>;
+    /// Its content as a tar archive.
+    fn pack(&mut self) -> Call<'_, Pieces<'_>>;
+    /// Replaces its content, all or nothing.
+    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()>;
+    /// The changes since the last call; at first everything.
+    fn changes(&mut self) -> Call<'_, Pieces<'_>>;
+    /// Writes the changes of another node's volume, and returns when they are on the disk.
+    fn receive<'a>(&'a mut self, changes: Pieces<'a>) -> Call<'a, ()>;
+    /// Marks it as moved, and returns the node's ledger of it.
+    fn hand_over(&mut self) -> Call<'_, Vec<u8>>;
+    /// Marks it as complete, with the ledger of the old node.
+    fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()>;
+}
+
+/// The other nodes.
+pub trait Peers: Send + Sync + 'static {
+    /// Calls [`crate::Volumes::receive`] on a node.
+    fn receive<'a>(
+        &'a self,
+        node: &'a Node,
+        messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
+    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>>;
+}

@@ -1,0 +1,50 @@
+//! Sends the answers of a call, and notices when they are not wanted any more.
+
+use futures_util::{StreamExt, stream};
+use jaco_proto::v1;
+use jaco_types::UserError;
+use tokio::sync::mpsc;
+
+use crate::cut_off;
+use crate::node::Answers;
+
+/// Answers that wait for the caller.
+const QUEUED: usize = 4;
+
+pub(crate) struct Output<T>(mpsc::Sender<Result<T, UserError>>);
+
+impl<T: Send + 'static> Output<T> {
+    pub(crate) fn new() -> (Self, Answers<T>) {
+        let (sender, mut receiver) = mpsc::channel(QUEUED);
+        (Output(sender), stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
+    }
+
+    /// A caller that has gone is noticed by [`Output::while_wanted`].
+    pub(crate) async fn send(&self, answer: T) {
+        self.end(Ok(answer)).await;
+    }
+
+    pub(crate) async fn end(&self, last: Result<T, UserError>) {
+        drop(self.0.send(last).await);
+    }
+
+    /// Does the work, and abandons it when the caller goes.
+    pub(crate) async fn while_wanted<R>(
+        &self,
+        work: impl Future<Output = Result<R, UserError>>,
+    ) -> Result<R, UserError> {
+        tokio::select! {
+            biased;
+            () = self.0.closed() => Err(cut_off("the caller has gone")),
+            result = work => result,
+        }
+    }
+}
+
+impl Output<v1::VolumeEvent> {
+    /// Never waits: a client that does not read must not hold up the work.
+    pub(crate) fn progress(&self, doing: &str, bytes: u64) {
+        let progress = v1::volume_event::Progress { doing: doing.to_owned(), bytes };
+        drop(self.0.try_send(Ok(v1::volume_event::Event::Progress(progress).into())));
+    }
+}

@@ -1,0 +1,90 @@
+//! Takes a volume on the new node of a move: the rounds, and then the ledger. Each is confirmed once it is on the disk.
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_archive::helper::MAX_FRAME_BYTES;
+use jaco_proto::v1;
+use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
+use jaco_proto::v1::receive_volume_response::Step;
+use jaco_scheduler::intent::VolumeMove;
+use jaco_types::{ErrorCode, UserError};
+
+use crate::node::Pieces;
+use crate::output::Output;
+use crate::{Volumes, cut_off};
+
+/// The disk must have this share more than the volumes take: they grow meanwhile, and file systems differ.
+const MARGIN: u64 = 10;
+
+type Messages = BoxStream<'static, v1::ReceiveVolumeRequest>;
+
+fn confirmation(step: Step) -> v1::ReceiveVolumeResponse {
+    v1::ReceiveVolumeResponse { step: step.into() }
+}
+
+/// Returns the last confirmation.
+pub(crate) async fn receive(
+    volumes: &Volumes,
+    mut messages: Messages,
+    output: &Output<v1::ReceiveVolumeResponse>,
+) -> Result<v1::ReceiveVolumeResponse, UserError> {
+    let Some(Message::Start(Start { engine_name, needed_bytes })) =
+        messages.next().await.and_then(|first| first.message)
+    else {
+        return Err(incomplete());
+    };
+    let view = volumes.store.linearizable_view().await.map_err(|error| error.user_error())?;
+    let spec = VolumeMove::owner(&view, &engine_name).cloned();
+    let spec = spec.ok_or_else(|| UserError::new(ErrorCode::Conflict, format!("no service mounts {engine_name}")))?;
+    drop(view);
+    let mut volume = volumes.disk.open_for_move(&spec, &engine_name).await?;
+    check_room(needed_bytes, volume.measure().await?.free_bytes)?;
+    output.send(confirmation(Step::Ready)).await;
+    let mut end = None;
+    while end != Some(Message::RoundEnd(RoundEnd { is_last: true })) {
+        volume.receive(until_end(&mut messages, &mut end)).await?;
+        output.send(confirmation(Step::RoundOnDisk)).await;
+    }
+    let mut ledger = Vec::new();
+    let mut pieces = until_end(&mut messages, &mut end);
+    while let Some(piece) = pieces.try_next().await? {
+        ledger.extend_from_slice(&piece);
+        if ledger.len() > MAX_FRAME_BYTES {
+            return Err(UserError::new(ErrorCode::RequestTooLarge, "the volume's list of project files is too long"));
+        }
+    }
+    volume.take_over(&ledger).await?;
+    Ok(confirmation(Step::LedgerOnDisk))
+}
+
+/// A disk that a move fills makes the other services of its node fail.
+fn check_room(needed_bytes: u64, free_bytes: u64) -> Result<(), UserError> {
+    let needed_bytes = needed_bytes.saturating_add(needed_bytes / MARGIN);
+    if needed_bytes <= free_bytes {
+        return Ok(());
+    }
+    let (needed, free) = (needed_bytes.div_ceil(1 << 20), free_bytes >> 20);
+    let text = format!(
+        "it has {free} MiB free for volumes, and the move needs {needed} MiB; make room, or choose another node"
+    );
+    Err(UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", needed_bytes).with("free_bytes", free_bytes))
+}
+
+fn incomplete() -> UserError {
+    cut_off("the data was cut off, so nothing was changed")
+}
+
+/// The data up to its end, which is stored in `end`.
+fn until_end<'a>(messages: &'a mut Messages, end: &'a mut Option<Message>) -> Pieces<'a> {
+    let next = |(messages, end): (&'a mut Messages, &'a mut Option<Message>)| async move {
+        match messages.next().await.and_then(|request| request.message) {
+            Some(Message::Data(piece)) => Ok(Some((piece.into(), (messages, end)))),
+            Some(last @ (Message::RoundEnd(_) | Message::LedgerEnd(_))) => {
+                *end = Some(last);
+                Ok(None)
+            }
+            Some(Message::Start(_)) | None => Err(incomplete()),
+        }
+    };
+    stream::try_unfold((messages, end), next).boxed()
+}

@@ -1,0 +1,140 @@
+//! Copies the volumes of a move from their old node: in rounds while the services run, and once more when they have stopped.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_proto::v1;
+use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
+use jaco_proto::v1::receive_volume_response::Step;
+use jaco_types::{Hostname, Node, UserError};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use crate::commit::Decision;
+use crate::node::{Answers, Hold, OpenVolume, Pieces};
+use crate::output::Output;
+use crate::{Volumes, cut_off};
+
+/// Rounds while the services run. They end earlier when one is short, or not much shorter than the one before.
+const LIVE_ROUNDS: usize = 5;
+const SHORT_ROUND: Duration = Duration::from_millis(500);
+/// The ledger travels in pieces of this size.
+const LEDGER_PIECE: usize = 256 * 1024;
+/// Messages that wait for the network.
+const QUEUED: usize = 4;
+
+/// A move whose data is on the new node. Until this is dropped, no container runs on the old volumes and no other command has them.
+pub(crate) struct Copied {
+    pub(crate) decision: Decision,
+    _hold: Hold,
+    _transfers: Vec<Transfer>,
+}
+
+/// One volume on its way.
+struct Transfer {
+    volume: Box<dyn OpenVolume>,
+    receiver: Receiver,
+}
+
+/// The call to the new node.
+struct Receiver {
+    messages: mpsc::Sender<Message>,
+    answers: Answers<v1::ReceiveVolumeResponse>,
+}
+
+pub(crate) async fn copy(
+    volumes: &Volumes,
+    name: &str,
+    to: &Hostname,
+    output: &Output<v1::VolumeEvent>,
+) -> Result<Copied, UserError> {
+    let decision = Decision::new(&volumes.store.view(), name, volumes.node, to)?;
+    let names = Vec::from_iter(decision.planned.volumes.iter().cloned());
+    output.progress(&format!("preparing {} on {to}", names.join(", ")), 0);
+    let mut transfers = begin(volumes, &names, &decision.to).await?;
+    let mut previous = Duration::MAX;
+    for _ in 0..LIVE_ROUNDS {
+        let took = round(&mut transfers, false, output).await?;
+        if took < SHORT_ROUND || took > previous / 2 {
+            break;
+        }
+        previous = took;
+    }
+    // The services must not be stopped in vain.
+    decision.check(&volumes.store.view())?;
+    let hold = volumes.hold(&names, output).await?;
+    round(&mut transfers, true, output).await?;
+    for Transfer { volume, receiver } in &mut transfers {
+        let ledger = volume.hand_over().await?;
+        let pieces: Vec<_> = ledger.chunks(LEDGER_PIECE).map(|piece| Ok(piece.to_vec().into())).collect();
+        receiver.send(stream::iter(pieces).boxed(), Message::LedgerEnd(v1::DataEnd {}), Step::LedgerOnDisk).await?;
+    }
+    Ok(Copied { decision, _hold: hold, _transfers: transfers })
+}
+
+/// Opens the volumes on both nodes. The new node has checked its room for all of them before the first byte is sent.
+async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Transfer>, UserError> {
+    let (mut opened, mut needed_bytes) = (Vec::new(), 0);
+    for name in names {
+        let mut volume = volumes.disk.open(name).await?;
+        needed_bytes += volume.measure().await?.used_bytes;
+        opened.push((name, volume));
+    }
+    let mut transfers = Vec::new();
+    for (name, volume) in opened {
+        let (messages, mut queued) = mpsc::channel(QUEUED);
+        let start = Message::Start(Start { engine_name: name.clone(), needed_bytes });
+        let all = stream::iter([start]).chain(stream::poll_fn(move |context| queued.poll_recv(context)));
+        let all = all.map(|message| v1::ReceiveVolumeRequest { message: Some(message) }).boxed();
+        let mut answers = volumes.peers.receive(to, all).await.map_err(of_new_node)?;
+        confirmation(&mut answers, Step::Ready).await?;
+        transfers.push(Transfer { volume, receiver: Receiver { messages, answers } });
+    }
+    Ok(transfers)
+}
+
+/// Sends the changes of all volumes, and returns how long that took.
+async fn round(
+    transfers: &mut [Transfer],
+    is_last: bool,
+    output: &Output<v1::VolumeEvent>,
+) -> Result<Duration, UserError> {
+    let doing = if is_last { "copying the rest, with its services stopped" } else { "copying while its services run" };
+    let (began, mut bytes) = (Instant::now(), 0);
+    for Transfer { volume, receiver } in transfers {
+        let changes = volume.changes().await?.inspect_ok(|piece| {
+            bytes += piece.len() as u64;
+            output.progress(doing, bytes);
+        });
+        receiver.send(changes.boxed(), Message::RoundEnd(RoundEnd { is_last }), Step::RoundOnDisk).await?;
+    }
+    Ok(began.elapsed())
+}
+
+impl Receiver {
+    /// Sends data with its end, and returns when the new node has confirmed this step.
+    async fn send(&mut self, mut pieces: Pieces<'_>, end: Message, step: Step) -> Result<(), UserError> {
+        // When a message cannot be sent, the answers tell why.
+        let sending = async {
+            while let Some(piece) = pieces.try_next().await? {
+                drop(self.messages.send(Message::Data(piece.into())).await);
+            }
+            drop(self.messages.send(end).await);
+            Ok(())
+        };
+        tokio::try_join!(confirmation(&mut self.answers, step), sending).map(drop)
+    }
+}
+
+async fn confirmation(answers: &mut Answers<v1::ReceiveVolumeResponse>, step: Step) -> Result<(), UserError> {
+    let answer = answers.try_next().await.map_err(of_new_node)?;
+    if answer.is_some_and(|answer| answer.step() == step) {
+        Ok(())
+    } else {
+        Err(of_new_node(cut_off("it has ended the call")))
+    }
+}
+
+fn of_new_node(error: UserError) -> UserError {
+    UserError { message: format!("nothing was moved, because of the new node: {}", error.message), ..error }
+}

@@ -1,0 +1,121 @@
+//! Tests the commands between two nodes in one process, with a cut after every message.
+
+mod rig;
+
+use std::sync::atomic::Ordering;
+
+use jaco_proto::v1::volume_event::Event;
+use tokio::time::sleep;
+
+use self::rig::{Commit, NAMES, NEW, OLD, Rig};
+use super::*;
+
+/// More than a move has, in either direction.
+const MOST_MESSAGES: u64 = 200;
+
+fn a_move() -> Verb {
+    Verb::Move(jaco_testkit::hostname("new"))
+}
+
+async fn ended(events: Answers<v1::VolumeEvent>) -> Result<Vec<u8>, UserError> {
+    let events: Vec<_> = events.map_ok(|event| event.event.unwrap()).try_collect().await?;
+    assert!(matches!(events.last(), Some(Event::Done(_))), "{events:?}");
+    let data = |event| if let Event::Data(piece) = event { piece } else { Vec::new() };
+    Ok(events.into_iter().flat_map(data).collect())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_after_any_message_between_the_nodes_loses_no_write() {
+    for messages in 0..MOST_MESSAGES {
+        let rig = Rig::new();
+        rig.messages_left.store(messages, Ordering::Relaxed);
+        let result = ended(rig.start(a_move(), [])).await;
+        rig.assert_whole_on(if result.is_ok() { NEW } else { OLD }).await;
+        let Err(error) = result else {
+            assert!(messages > 20, "a move of two volumes has more than {messages} messages");
+            return;
+        };
+        assert!(error.message.starts_with("nothing was moved, because of the new node"), "{error}");
+        rig.messages_left.store(u64::MAX, Ordering::Relaxed);
+        ended(rig.start(a_move(), [])).await.unwrap();
+        rig.assert_whole_on(NEW).await;
+    }
+    panic!("no move has succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_goes_at_any_moment_loses_no_write() {
+    let mut ends = Vec::new();
+    for millis in (0..3_000).step_by(5) {
+        let rig = Rig::new();
+        *rig.commit.lock().unwrap() = Commit::Slow;
+        drop(tokio::time::timeout(Duration::from_millis(millis), ended(rig.start(a_move(), []))).await);
+        sleep(Duration::from_secs(5)).await;
+        ends.push(rig.data_node());
+        rig.assert_whole_on(rig.data_node()).await;
+    }
+    ends.dedup();
+    assert_eq!(ends, [OLD, NEW]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_without_an_answer_keeps_the_services_stopped_until_it_is_decided() {
+    for (commit, node) in [(Commit::AnswerLost, NEW), (Commit::ArrivesAfter(3), NEW), (Commit::ArrivesAfter(600), OLD)]
+    {
+        let rig = Rig::new();
+        *rig.commit.lock().unwrap() = commit;
+        let result = ended(rig.start(a_move(), [])).await;
+        assert_eq!(result.is_ok(), node == NEW, "{commit:?}: {result:?}");
+        sleep(Duration::from_secs(700)).await;
+        rig.assert_whole_on(node).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_without_room_for_all_volumes_gets_no_byte_and_nothing_stops() {
+    let rig = Rig::new();
+    rig.disk(NEW).lock().free_bytes = 2 * rig::FIRST_BYTES as u64;
+    let error = ended(rig.start(a_move(), [])).await.unwrap_err();
+    assert!(error.code == ErrorCode::DiskFull && error.message.contains("make room"), "{error}");
+    assert!(rig.disk(NEW).lock().volumes.values().all(Vec::is_empty));
+    assert_eq!(rig.disk(OLD).lock().stops, 0);
+    rig.assert_whole_on(OLD).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deployment_that_is_deleted_during_a_move_stays_where_it_was() {
+    let rig = Rig::new();
+    let events = rig.start(a_move(), []);
+    sleep(Duration::from_millis(50)).await;
+    rig.delete_deployment();
+    assert_eq!(ended(events).await.unwrap_err().code, ErrorCode::Conflict);
+    assert_eq!(rig.disk(OLD).lock().stops, 0);
+    rig.assert_whole_on(OLD).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_of_one_moment_and_a_client_that_takes_nothing_ends_it() {
+    let rig = Rig::new();
+    let archive = ended(rig.start(Verb::Backup, [])).await.unwrap();
+    assert_eq!(archive, rig.disk(OLD).lock().volumes[NAMES[0]]);
+    sleep(Duration::from_secs(30)).await;
+    let unread = rig.start(Verb::Backup, []);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(rig.disk(OLD).lock().holds, 1);
+    sleep(SILENCE_LIMIT).await;
+    rig.assert_whole_on(OLD).await;
+    assert!(ended(unread).await.unwrap_err().message.contains("incomplete"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_changes_nothing_unless_its_archive_arrives_whole() {
+    let (rig, piece) = (Rig::new(), || Ok(bytes::Bytes::from_static(b"new")));
+    ended(rig.start(Verb::Restore, [piece(), Err(cut_off("gone"))])).await.unwrap_err();
+    rig.assert_whole_on(OLD).await;
+    let command = Command { volume: NAMES[0].to_owned(), verb: Verb::Restore, identity: "local".to_owned() };
+    let silent = stream::iter([piece()]).chain(stream::pending()).boxed();
+    assert!(ended(rig.old.start(command, silent)).await.unwrap_err().message.contains("stopped sending"));
+    rig.assert_whole_on(OLD).await;
+    ended(rig.start(Verb::Restore, [piece(), piece()])).await.unwrap();
+    assert!(rig.disk(OLD).lock().volumes[NAMES[0]].starts_with(b"newnew"));
+}

@@ -1,0 +1,357 @@
+//! Builds two nodes whose volumes are bytes in memory, with a database that appends to both volumes of its service all the time.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard};
+
+use bytes::Bytes;
+use jaco_scheduler::intent::{self, data_nodes};
+use jaco_state::{
+    BoxFuture, Leadership, MemoryStore, ProposeError, TooManyWatchers, Transaction, View, WatchFrom, Watcher,
+};
+use jaco_testkit::{cluster_store, deployed, deployment_name, deployment_spec, service, service_name};
+use jaco_types::{DeploymentSpec, Mount, Node, RevisionCounter, VolumeName, store_key};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::*;
+
+pub(super) const OLD: NodeId = NodeId(1);
+pub(super) const NEW: NodeId = NodeId(2);
+pub(super) const NAMES: [&str; 2] = ["jaco_shop_data", "jaco_shop_wal"];
+/// The size of each volume at the start.
+pub(super) const FIRST_BYTES: usize = 40;
+const PIECE: usize = 16;
+/// The time of each message, and between two writes of the database.
+const TICK: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub(super) struct DiskState {
+    pub(super) volumes: BTreeMap<String, Vec<u8>>,
+    pub(super) free_bytes: u64,
+    /// Holds that are in force, and that there have been.
+    pub(super) holds: u32,
+    pub(super) stops: u32,
+    /// Volumes that a move has begun and not completed.
+    incomplete: Vec<String>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct MemoryDisk(Arc<Mutex<DiskState>>);
+
+impl MemoryDisk {
+    pub(super) fn lock(&self) -> MutexGuard<'_, DiskState> {
+        self.0.lock().unwrap()
+    }
+
+    fn volume(&self, name: &str) -> Call<'static, Box<dyn OpenVolume>> {
+        done(Box::new(MemoryVolume { disk: self.clone(), name: name.to_owned(), sent: 0 }))
+    }
+}
+
+fn done<'a, T: Send + 'a>(value: T) -> Call<'a, T> {
+    Box::pin(async { Ok(value) })
+}
+
+struct MemoryHold(MemoryDisk);
+
+impl Drop for MemoryHold {
+    fn drop(&mut self) {
+        self.0.lock().holds -= 1;
+    }
+}
+
+impl Disk for MemoryDisk {
+    fn list(&self) -> Call<'_, Vec<v1::Volume>> {
+        done(Vec::new())
+    }
+
+    fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        self.volume(name)
+    }
+
+    fn open_for_move<'a>(&'a self, _: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        self.lock().volumes.insert(name.to_owned(), Vec::new());
+        self.lock().incomplete.push(name.to_owned());
+        self.volume(name)
+    }
+
+    fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
+        self.lock().volumes.remove(name);
+        done(())
+    }
+
+    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+        let mut state = self.lock();
+        (state.holds, state.stops) = (state.holds + 1, state.stops + 1);
+        done(Box::new(MemoryHold(self.clone())))
+    }
+
+    fn run_pre_backup<'a>(&'a self, _: &'a str) -> Call<'a, bool> {
+        done(false)
+    }
+}
+
+struct MemoryVolume {
+    disk: MemoryDisk,
+    name: String,
+    /// The database only appends, so the changes are the bytes from here on.
+    sent: usize,
+}
+
+impl OpenVolume for MemoryVolume {
+    fn measure(&mut self) -> Call<'_, Room> {
+        let disk = self.disk.lock();
+        done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes })
+    }
+
+    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+        self.changes()
+    }
+
+    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {
+        Box::pin(async move {
+            let pieces: Vec<Bytes> = archive.try_collect().await?;
+            self.disk.lock().volumes.insert(self.name.clone(), pieces.concat());
+            Ok(())
+        })
+    }
+
+    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+        let content = self.disk.lock().volumes[&self.name].clone();
+        let changes = &content[std::mem::replace(&mut self.sent, content.len())..];
+        let pieces: Vec<_> = changes.chunks(PIECE).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
+        done(stream::iter(pieces).boxed())
+    }
+
+    fn receive<'a>(&'a mut self, mut changes: Pieces<'a>) -> Call<'a, ()> {
+        Box::pin(async move {
+            while let Some(piece) = changes.try_next().await? {
+                self.disk.lock().volumes.get_mut(&self.name).unwrap().extend(piece);
+            }
+            Ok(())
+        })
+    }
+
+    fn hand_over(&mut self) -> Call<'_, Vec<u8>> {
+        done(self.name.clone().into_bytes())
+    }
+
+    fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()> {
+        self.disk.lock().incomplete.retain(|name| name.as_bytes() != ledger);
+        done(())
+    }
+}
+
+/// Carries messages until a number of them has passed, counted over both directions and all calls.
+struct Link {
+    to: Option<Volumes>,
+    messages_left: Arc<AtomicU64>,
+}
+
+/// Lets the messages pass that come before the cut.
+fn carry<T: Send + 'static>(messages: BoxStream<'static, T>, left: &Arc<AtomicU64>) -> BoxStream<'static, T> {
+    let left = Arc::clone(left);
+    let passing = messages.take_while(move |_| {
+        let passes = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+        async move {
+            sleep(TICK).await;
+            passes
+        }
+    });
+    passing.boxed()
+}
+
+impl Peers for Link {
+    fn receive<'a>(
+        &'a self,
+        _: &'a Node,
+        messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
+    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
+        let answers = self.to.as_ref().unwrap().receive(carry(messages, &self.messages_left));
+        done(carry(answers, &self.messages_left))
+    }
+}
+
+/// The fate of the next proposal.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Commit {
+    Prompt,
+    /// It takes a second. Like a real one, it goes on when its proposer does not wait for it.
+    Slow,
+    /// It is committed, and its outcome is unknown.
+    AnswerLost,
+    /// Its outcome is unknown, and there is no leader for ten seconds. It reaches the log after these seconds.
+    ArrivesAfter(u64),
+}
+
+struct ShakyStore {
+    store: Arc<MemoryStore>,
+    commit: Arc<Mutex<Commit>>,
+    has_leader: Arc<AtomicBool>,
+    in_flight: Mutex<JoinSet<()>>,
+}
+
+impl ShakyStore {
+    fn after(&self, seconds: u64, work: impl FnOnce() + Send + 'static) {
+        self.in_flight.lock().unwrap().spawn(async move {
+            sleep(Duration::from_secs(seconds)).await;
+            work();
+        });
+    }
+}
+
+impl Store for ShakyStore {
+    fn propose(&self, transaction: Transaction) -> BoxFuture<'_, Result<jaco_state::Commit, ProposeError>> {
+        let (store, (sender, result)) = (Arc::clone(&self.store), tokio::sync::oneshot::channel());
+        let commit = move || drop(sender.send(store.commit(transaction)));
+        let fate = std::mem::replace(&mut *self.commit.lock().unwrap(), Commit::Prompt);
+        match fate {
+            Commit::Prompt | Commit::AnswerLost => commit(),
+            Commit::Slow => self.after(1, commit),
+            Commit::ArrivesAfter(seconds) => {
+                let has_leader = Arc::clone(&self.has_leader);
+                has_leader.store(false, Ordering::Relaxed);
+                self.after(10, move || has_leader.store(true, Ordering::Relaxed));
+                self.after(seconds, commit);
+            }
+        }
+        let is_answered = matches!(fate, Commit::Prompt | Commit::Slow);
+        Box::pin(async move { if is_answered { result.await.unwrap() } else { Err(ProposeError::OutcomeUnknown) } })
+    }
+
+    fn view(&self) -> View {
+        self.store.view()
+    }
+
+    fn linearizable_view(&self) -> BoxFuture<'_, Result<View, ProposeError>> {
+        Box::pin(async {
+            if self.has_leader.load(Ordering::Relaxed) { Ok(self.view()) } else { Err(ProposeError::NoLeader) }
+        })
+    }
+
+    fn reached(&self, index: u64) -> BoxFuture<'_, Result<View, ProposeError>> {
+        self.store.reached(index)
+    }
+
+    fn watch(&self, from: WatchFrom) -> Watcher {
+        self.store.watch(from)
+    }
+
+    fn watch_client(&self, from: WatchFrom) -> Result<Watcher, TooManyWatchers> {
+        self.store.watch_client(from)
+    }
+
+    fn leadership(&self) -> Leadership {
+        self.store.leadership()
+    }
+}
+
+pub(super) struct Rig {
+    pub(super) old: Volumes,
+    pub(super) messages_left: Arc<AtomicU64>,
+    pub(super) commit: Arc<Mutex<Commit>>,
+    store: Arc<MemoryStore>,
+    disks: BTreeMap<NodeId, MemoryDisk>,
+    /// All that the database has acknowledged.
+    written: Arc<Mutex<Vec<u8>>>,
+    _database: JoinSet<()>,
+}
+
+fn shop() -> DeploymentSpec {
+    let (mut db, keys) = (service("db:1", 1), ["data", "wal"].map(|key| VolumeName::new(key).unwrap()));
+    db.container.mounts.extend(keys.clone().map(|source| Mount::Volume {
+        target: format!("/{source}"),
+        source,
+        read_only: false,
+        nocopy: false,
+        subpath: None,
+    }));
+    DeploymentSpec {
+        volumes: keys.map(|key| (key, Default::default())).into(),
+        ..deployment_spec("shop", [("db", db)])
+    }
+}
+
+fn data_node(store: &MemoryStore) -> NodeId {
+    data_nodes(&store.view(), &shop(), &service_name("db"), &VolumeName::new("data").unwrap())[0]
+}
+
+impl Rig {
+    pub(super) fn new() -> Rig {
+        let (cluster, deployed) = (cluster_store(&["old", "new"]), deployed(shop()));
+        let data_nodes = ["data", "wal"].map(|key| (store_key(key), [(0, OLD)].into())).into();
+        let fill = |transaction: &mut Transaction| {
+            transaction
+                .put(deployed.deployment)
+                .put(deployed.revision)
+                .put(RevisionCounter { data_nodes, ..deployed.counter });
+        };
+        cluster.write(fill).unwrap();
+        let (store, commit) = (cluster.store, Arc::new(Mutex::new(Commit::Prompt)));
+        let disks: BTreeMap<NodeId, MemoryDisk> = [OLD, NEW].map(|node| (node, MemoryDisk::default())).into();
+        let written = Arc::new(Mutex::new(vec![0; FIRST_BYTES]));
+        disks[&OLD].lock().volumes = NAMES.map(|name| (name.to_owned(), vec![0; FIRST_BYTES])).into();
+        disks[&NEW].lock().free_bytes = u64::MAX;
+        let messages_left = Arc::new(AtomicU64::new(u64::MAX));
+        let link = |to| Arc::new(Link { to, messages_left: Arc::clone(&messages_left) });
+        let new = Volumes::new(NEW, store.clone(), Arc::new(disks[&NEW].clone()), link(None));
+        let has_leader = Arc::new(AtomicBool::new(true));
+        let shaky =
+            ShakyStore { store: store.clone(), commit: commit.clone(), has_leader, in_flight: Mutex::default() };
+        let old = Volumes::new(OLD, Arc::new(shaky), Arc::new(disks[&OLD].clone()), link(Some(new)));
+        let mut database = JoinSet::new();
+        database.spawn(write_for_ever(store.clone(), disks.clone(), written.clone()));
+        Rig { old, messages_left, commit, store, disks, written, _database: database }
+    }
+
+    pub(super) fn start<const N: usize>(
+        &self,
+        verb: Verb,
+        archive: [Result<Bytes, UserError>; N],
+    ) -> Answers<v1::VolumeEvent> {
+        self.old.start(
+            Command { volume: NAMES[0].to_owned(), verb, identity: "local".to_owned() },
+            stream::iter(archive).boxed(),
+        )
+    }
+
+    pub(super) fn disk(&self, node: NodeId) -> &MemoryDisk {
+        &self.disks[&node]
+    }
+
+    pub(super) fn data_node(&self) -> NodeId {
+        data_node(&self.store)
+    }
+
+    pub(super) fn delete_deployment(&self) {
+        self.store
+            .commit(intent::delete(&self.store.view(), &deployment_name("shop"), "local").unwrap().transaction)
+            .unwrap();
+    }
+
+    /// The store names this node, the database runs there, and both volumes have every write.
+    pub(super) async fn assert_whole_on(&self, node: NodeId) {
+        let before = self.written.lock().unwrap().len();
+        sleep(TICK * 5).await;
+        let (disk, written) = (self.disk(node).lock(), self.written.lock().unwrap());
+        assert_eq!(self.data_node(), node);
+        assert!(written.len() > before, "the database is still stopped");
+        assert!(
+            disk.incomplete.is_empty() && NAMES.iter().all(|name| disk.volumes[*name] == *written),
+            "writes are lost"
+        );
+    }
+}
+
+/// Runs on the node that the store names, unless it is held there.
+async fn write_for_ever(store: Arc<MemoryStore>, disks: BTreeMap<NodeId, MemoryDisk>, written: Arc<Mutex<Vec<u8>>>) {
+    for row in (1..=u8::MAX).cycle() {
+        sleep(TICK).await;
+        let mut disk = disks[&data_node(&store)].lock();
+        if disk.holds == 0 {
+            disk.volumes.values_mut().for_each(|volume| volume.push(row));
+            written.lock().unwrap().push(row);
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Gives the commands on volumes this node's runtime, and the other nodes.
+
+use std::sync::Arc;
+
+use futures_util::stream::BoxStream;
+use jaco_proto::v1;
+use jaco_runtime::Runtime;
+use jaco_types::{DeploymentSpec, Node, label};
+use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room};
+
+use crate::other_nodes::OtherDaemons;
+
+pub(crate) struct OwnDisk(pub(crate) Arc<Runtime>);
+
+struct OwnVolume(jaco_runtime::OpenVolume);
+
+impl Disk for OwnDisk {
+    fn list(&self) -> Call<'_, Vec<v1::Volume>> {
+        Box::pin(async { Ok(self.0.volumes().await?.into_iter().map(describe).collect()) })
+    }
+
+    fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_volume(name).await?)) as Box<dyn OpenVolume>) })
+    }
+
+    fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        Box::pin(async {
+            // A missing image must show before the services are stopped.
+            for service in spec.services.values() {
+                if spec.mounts_volume(service, name) {
+                    self.0.pull(service).await?;
+                }
+            }
+            Ok(Box::new(OwnVolume(self.0.open_for_move(spec, name).await?)) as Box<dyn OpenVolume>)
+        })
+    }
+
+    fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
+        Box::pin(self.0.remove_volume(name))
+    }
+
+    fn hold<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+        Box::pin(async move { Ok(Box::new(self.0.hold(names, report).await?) as Hold) })
+    }
+
+    fn run_pre_backup<'a>(&'a self, name: &'a str) -> Call<'a, bool> {
+        Box::pin(self.0.run_pre_backup(name))
+    }
+}
+
+fn describe((mut volume, kept_files): (jaco_runtime::engine::Volume, Vec<String>)) -> v1::Volume {
+    let deployment = volume.labels.remove(label::DEPLOYMENT).unwrap_or_default();
+    let key = volume.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(&volume.name).to_owned();
+    let source = volume.labels.remove(label::PROJECT_PATH).unwrap_or(key);
+    v1::Volume {
+        engine_name: volume.name,
+        deployment,
+        source,
+        mountpoint: volume.mountpoint,
+        kept_files,
+        ..Default::default()
+    }
+}
+
+impl OpenVolume for OwnVolume {
+    fn measure(&mut self) -> Call<'_, Room> {
+        Box::pin(self.0.measure())
+    }
+
+    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+        Box::pin(self.0.pack())
+    }
+
+    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {
+        Box::pin(self.0.restore(archive))
+    }
+
+    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+        Box::pin(self.0.changes())
+    }
+
+    fn receive<'a>(&'a mut self, changes: Pieces<'a>) -> Call<'a, ()> {
+        Box::pin(self.0.receive(changes))
+    }
+
+    fn hand_over(&mut self) -> Call<'_, Vec<u8>> {
+        Box::pin(self.0.hand_over())
+    }
+
+    fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()> {
+        Box::pin(self.0.take_over(ledger))
+    }
+}
+
+impl Peers for OtherDaemons {
+    fn receive<'a>(
+        &'a self,
+        node: &'a Node,
+        messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
+    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
+        Box::pin(jaco_api::open(self, node, messages))
+    }
+}
