@@ -1,13 +1,13 @@
 //! Carries bytes between blocking code and a session with the daemon, and shows how far that is.
 
+mod session;
+
 use std::io::{self, BufWriter, Cursor, Read, Write};
 use std::time::{Duration, Instant};
 
-use jaco_client::{Client, Events};
-use jaco_proto::v1::exec_request::Message;
-use jaco_proto::v1::exec_response::Event;
+use jaco_client::Client;
+use jaco_proto::v1::Volume;
 use jaco_proto::v1::exec_start::Action;
-use jaco_proto::v1::{ExecRequest, ExecResponse, ExecStart, InputEnd};
 use jaco_types::{ErrorCode, UserError};
 use tokio::sync::mpsc;
 
@@ -16,6 +16,9 @@ use crate::failure::write_stderr;
 use crate::invocation::Invocation;
 use crate::terminal::stderr_screen;
 use crate::text::{bytes, one_line};
+use session::{Answer, Answers, Input};
+
+pub use session::VolumeCommand;
 
 pub const PIECE: usize = 64 * 1024;
 const START: Duration = Duration::from_secs(30);
@@ -74,11 +77,10 @@ impl Meter {
     }
 }
 
-/// An action of `Deploy.Exec`.
+/// An action on a container, or a command on a volume.
 pub struct Transfer {
-    /// The input ends when this is dropped.
-    pub input: Option<mpsc::Sender<ExecRequest>>,
-    answers: Events<ExecResponse>,
+    pub input: Option<Input>,
+    answers: Answers,
     meter: Meter,
 }
 
@@ -91,28 +93,31 @@ impl Transfer {
         subject: &str,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
-        let start = ExecStart { target: target.to_owned(), action: Some(action), ..ExecStart::default() };
-        let (input, answers) = client.exec(start, invocation.deadline(START)).await?;
-        Ok(Transfer { input: Some(input), answers, meter: Meter::new(subject, invocation) })
+        let (input, answers) = session::exec(client, target, action, invocation.deadline(START)).await?;
+        Ok(Transfer { input, answers, meter: Meter::new(subject, invocation) })
+    }
+
+    pub async fn of_volume(
+        client: &Client,
+        volume: &Volume,
+        command: VolumeCommand<'_>,
+        invocation: &Invocation<'_>,
+    ) -> Result<Self, UserError> {
+        let (input, answers) = session::volume(client, volume, command, invocation.deadline(START)).await?;
+        Ok(Transfer { input, answers, meter: Meter::new(&crate::view::volume::name(volume), invocation) })
     }
 
     /// The next piece of output; `None` when the action has succeeded. Cancelling loses nothing.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, UserError> {
         loop {
-            match self
-                .answers
-                .next()
-                .await?
-                .ok_or_else(|| UserError::new(ErrorCode::Unreachable, "the daemon ended the session"))?
-                .event
-            {
-                Some(Event::Stdout(piece)) => return Ok(Some(piece)),
-                Some(Event::Progress(progress)) => self.meter.show(&progress.doing, progress.bytes),
-                Some(Event::ExitCode(_)) => {
+            match self.answers.next().await? {
+                Answer::Data(piece) => return Ok(Some(piece)),
+                Answer::Progress { doing, bytes } => self.meter.show(&doing, bytes),
+                Answer::Done => {
                     self.meter.finish();
                     return Ok(None);
                 }
-                Some(Event::Started(_) | Event::Stderr(_)) | None => {}
+                Answer::Other => {}
             }
         }
     }
@@ -149,24 +154,32 @@ impl Transfer {
             write(&mut writer).and_then(|()| writer.flush())
         });
         loop {
-            let next = async { (input.reserve().await, pieces.recv().await) };
-            let (room, piece) = tokio::select! {
+            let next = async {
+                let piece = pieces.recv().await?;
+                Some((piece.len(), input.send(piece).await))
+            };
+            let sent = tokio::select! {
                 biased;
                 ended = self.next() => return ended.map(drop),
-                next = next => next,
+                sent = next => sent,
             };
-            // When the daemon takes no more, its answer tells why.
-            let Ok(room) = room else { break };
-            let Some(piece) = piece else {
-                writing.await?.map_err(local)?;
-                room.send(ExecRequest { message: Some(Message::End(InputEnd { is_last: true })) });
-                break;
-            };
-            self.meter.add(piece.len());
-            room.send(ExecRequest { message: Some(Message::Input(piece)) });
+            match sent {
+                Some((length, true)) => self.meter.add(length),
+                // When the daemon takes no more, its answer tells why.
+                Some((_, false)) => return self.next().await.map(drop),
+                None => break,
+            }
         }
-        drop(input);
-        self.next().await.map(drop)
+        writing.await?.map_err(local)?;
+        // The answers are read meanwhile, since a daemon that has failed takes no more input.
+        let end = async {
+            input.end().await;
+            std::future::pending().await
+        };
+        tokio::select! {
+            ended = self.next() => ended.map(drop),
+            never = end => never,
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Runs a command in a container: `Deploy.Exec`, the only call that sends and receives at the same time.
+//! Makes the calls that send and receive at the same time: a command in a container, and the restore of a volume.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,9 +7,15 @@ use std::task::{Context, Poll};
 use futures_util::Stream;
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::deploy_client::DeployClient;
-use jaco_proto::v1::{ExecRequest, ExecResponse, ExecStart, exec_request};
+use jaco_proto::v1::volumes_client::VolumesClient;
+use jaco_proto::v1::{
+    ExecRequest, ExecResponse, ExecStart, RestoreVolumeRequest, VolumeEvent, VolumeOnNode, exec_request,
+    restore_volume_request,
+};
 use jaco_types::UserError;
 use tokio::sync::mpsc;
+use tonic::transport::Channel;
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::retry::Repeat;
 use crate::{Client, Deadline, Events};
@@ -25,33 +31,59 @@ impl Client {
         start: ExecStart,
         deadline: Deadline,
     ) -> Result<(mpsc::Sender<ExecRequest>, Events<ExecResponse>), UserError> {
+        let first = ExecRequest { message: Some(exec_request::Message::Start(start)) };
+        self.exchange(first, deadline, |channel, messages| async move {
+            DeployClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).exec(messages).await
+        })
+        .await
+    }
+
+    /// Starts to replace the content of a volume. The returned sender carries the archive, and then its end.
+    pub async fn volume_restore(
+        &self,
+        volume: VolumeOnNode,
+        deadline: Deadline,
+    ) -> Result<(mpsc::Sender<RestoreVolumeRequest>, Events<VolumeEvent>), UserError> {
+        let first = RestoreVolumeRequest { message: Some(restore_volume_request::Message::Volume(volume)) };
+        self.exchange(first, deadline, |channel, messages| async move {
+            VolumesClient::new(channel).restore(messages).await
+        })
+        .await
+    }
+
+    async fn exchange<M, A, Call>(
+        &self,
+        first: M,
+        deadline: Deadline,
+        send: impl Fn(Channel, Request<Messages<M>>) -> Call,
+    ) -> Result<(mpsc::Sender<M>, Events<A>), UserError>
+    where
+        M: Clone,
+        Call: Future<Output = Result<Response<Streaming<A>>, Status>>,
+    {
         let (sender, receiver) = mpsc::channel(QUEUED_INPUT);
         // All attempts share the input. The caller gets the sender only after an attempt has succeeded, so a failed one loses no input.
         let input = Arc::new(Mutex::new(receiver));
-        let answers = self.call(Repeat::Stream, start, deadline, |channel, request| {
-            let input = Arc::clone(&input);
-            async move {
-                let mut stub = DeployClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-                stub.exec(request.map(|start| Messages { start: Some(start), input })).await
-            }
-        });
-        let answers = answers.await?;
+        let attempt = |channel, request: Request<M>| {
+            send(channel, request.map(|first| Messages { first: Some(first), input: Arc::clone(&input) }))
+        };
+        let answers = self.call(Repeat::Stream, first, deadline, attempt).await?;
         Ok((sender, Events::new(answers, self)))
     }
 }
 
-/// The messages to the daemon: the start of a command, then its input.
-struct Messages {
-    start: Option<ExecStart>,
-    input: Arc<Mutex<mpsc::Receiver<ExecRequest>>>,
+/// The messages to the daemon: the one that says what to do, then the input.
+struct Messages<M> {
+    first: Option<M>,
+    input: Arc<Mutex<mpsc::Receiver<M>>>,
 }
 
-impl Stream for Messages {
-    type Item = ExecRequest;
+impl<M: Unpin> Stream for Messages<M> {
+    type Item = M;
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<ExecRequest>> {
-        if let Some(start) = self.start.take() {
-            return Poll::Ready(Some(ExecRequest { message: Some(exec_request::Message::Start(start)) }));
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<M>> {
+        if let Some(first) = self.first.take() {
+            return Poll::Ready(Some(first));
         }
         self.input.lock().unwrap_or_else(PoisonError::into_inner).poll_recv(context)
     }

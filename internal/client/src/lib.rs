@@ -28,6 +28,7 @@ pub mod secrets;
 mod staleness;
 #[cfg(test)]
 mod testing;
+mod volumes;
 
 pub use activation::FAILED_STATUS;
 pub use call::Events;

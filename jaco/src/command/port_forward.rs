@@ -6,7 +6,6 @@ use clap::Args;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use jaco_proto::v1::exec_start::Action;
-use jaco_proto::v1::{ExecRequest, exec_request};
 use jaco_types::{ErrorCode, UserError};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -77,9 +76,7 @@ async fn relay(stream: TcpStream, mut transfer: Transfer) -> Result<(), UserErro
     let send = async move {
         let mut piece = vec![0; PIECE];
         while let (Ok(count @ 1..), Some(input)) = (reader.read(&mut piece).await, &input) {
-            drop(
-                input.send(ExecRequest { message: Some(exec_request::Message::Input(piece[..count].to_vec())) }).await,
-            );
+            input.send(piece[..count].to_vec()).await;
         }
         drop(input);
         std::future::pending().await

@@ -8,16 +8,14 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use jaco_archive::at_path;
 use jaco_client::Client;
-use jaco_proto::v1::exec_start::Action;
-use jaco_proto::v1::volume_action::Verb;
-use jaco_proto::v1::{ListRequest, Volume, VolumeAction};
+use jaco_proto::v1::{ListRequest, Volume};
 use jaco_types::{ErrorCode, UserError};
 use tempfile::NamedTempFile;
 
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::{Transfer, local};
+use crate::transfer::{Transfer, VolumeCommand, local};
 use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
 use crate::view::volume::{self, name};
@@ -106,11 +104,11 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     for (host, reason) in &listed.unanswered {
         invocation.warn(&format!("the volumes of {host} are missing: {reason}"));
     }
-    let start = async |choice: &Choice, verb: Verb, to: &str| {
-        let volume = choice.find(&listed.volumes, verb != Verb::Remove)?;
+    let start = async |choice: &Choice, command: VolumeCommand<'_>| {
+        let volume = choice.find(&listed.volumes, command != VolumeCommand::Remove)?;
         if choice.node.is_none()
             && !listed.unanswered.is_empty()
-            && (volume.services.is_empty() || verb == Verb::Remove)
+            && (volume.services.is_empty() || command == VolumeCommand::Remove)
         {
             return Err(UserError::new(
                 ErrorCode::Usage,
@@ -120,12 +118,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 ),
             ));
         }
-        let action = Action::Volume(VolumeAction { verb: verb.into(), host: volume.host.clone(), to: to.to_owned() });
-        Ok((
-            name(volume),
-            &volume.host,
-            Transfer::start(&client, &volume.engine_name, action, &name(volume), invocation).await?,
-        ))
+        Ok((name(volume), &volume.host, Transfer::of_volume(&client, volume, command, invocation).await?))
     };
     let done = |text: String, name: &str, host: &str| {
         invocation.printer().show(&Sentence::new(
@@ -143,7 +136,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                     UserError::new(ErrorCode::Usage, "an archive is not written to a terminal; name a file").into()
                 );
             }
-            Ok(start(volume, Verb::Backup, "")
+            Ok(start(volume, VolumeCommand::Backup)
                 .await?
                 .2
                 .receive(|archive| write_archive(archive, io::stdout(), false))
@@ -151,18 +144,18 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         }
         Command::Backup { volume, file } => {
             let partial = begin_file(file)?;
-            let (name, host, transfer) = start(volume, Verb::Backup, "").await?;
+            let (name, host, transfer) = start(volume, VolumeCommand::Backup).await?;
             receive_file(transfer, partial, file).await?;
             done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host)
         }
         Command::Restore { volume, file } => {
             let mut archive = volume_archive::open(file).map_err(at_path(file)).map_err(local)?;
-            let (name, host, transfer) = start(volume, Verb::Restore, "").await?;
+            let (name, host, transfer) = start(volume, VolumeCommand::Restore).await?;
             transfer.send(move |output| io::copy(&mut archive, output).map(drop)).await?;
             done(format!("Restored {name} on {host}."), &name, host)
         }
         Command::Move { volume, to } => {
-            let (name, host, mut transfer) = start(volume, Verb::Move, to).await?;
+            let (name, host, mut transfer) = start(volume, VolumeCommand::MoveTo(to)).await?;
             transfer.next().await?;
             done(
                 format!(
@@ -173,7 +166,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             )
         }
         Command::Remove(volume) => {
-            let (name, host, mut transfer) = start(volume, Verb::Remove, "").await?;
+            let (name, host, mut transfer) = start(volume, VolumeCommand::Remove).await?;
             transfer.next().await?;
             done(format!("Removed {name} from {host}."), &name, host)
         }
@@ -188,9 +181,7 @@ pub(super) async fn back_up(
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
     let partial = begin_file(file)?;
-    let action =
-        Action::Volume(VolumeAction { verb: Verb::Backup.into(), host: volume.host.clone(), to: String::new() });
-    let transfer = Transfer::start(client, &volume.engine_name, action, &name(volume), invocation).await?;
+    let transfer = Transfer::of_volume(client, volume, VolumeCommand::Backup, invocation).await?;
     receive_file(transfer, partial, file).await
 }
 

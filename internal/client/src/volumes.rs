@@ -1,0 +1,49 @@
+//! Starts the commands on volumes that take no data. The deadline is for the start only.
+
+use jaco_proto::MAX_MESSAGE_BYTES;
+use jaco_proto::v1::volumes_client::VolumesClient;
+use jaco_proto::v1::{MoveVolumeRequest, VolumeEvent, VolumeOnNode};
+use jaco_types::UserError;
+use tonic::transport::Channel;
+
+use crate::retry::Repeat;
+use crate::{Client, Deadline, Events};
+
+fn stub(channel: Channel) -> VolumesClient<Channel> {
+    VolumesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
+}
+
+impl Client {
+    /// The archive of a volume.
+    pub async fn volume_backup(
+        &self,
+        volume: VolumeOnNode,
+        deadline: Deadline,
+    ) -> Result<Events<VolumeEvent>, UserError> {
+        let events = self
+            .call(Repeat::Stream, volume, deadline, |channel, request| async { stub(channel).backup(request).await });
+        Ok(Events::new(events.await?, self))
+    }
+
+    /// Moves a volume with its services.
+    pub async fn volume_move(
+        &self,
+        request: MoveVolumeRequest,
+        deadline: Deadline,
+    ) -> Result<Events<VolumeEvent>, UserError> {
+        let events = self
+            .call(Repeat::Stream, request, deadline, |channel, request| async { stub(channel).r#move(request).await });
+        Ok(Events::new(events.await?, self))
+    }
+
+    /// Deletes a volume.
+    pub async fn volume_remove(
+        &self,
+        volume: VolumeOnNode,
+        deadline: Deadline,
+    ) -> Result<Events<VolumeEvent>, UserError> {
+        let events = self
+            .call(Repeat::Stream, volume, deadline, |channel, request| async { stub(channel).remove(request).await });
+        Ok(Events::new(events.await?, self))
+    }
+}

@@ -1,0 +1,133 @@
+//! Gives the calls that carry bytes one form: the actions of `Deploy.Exec`, and the commands of `Volumes`.
+
+use jaco_client::{Client, Deadline, Events};
+use jaco_proto::v1::exec_start::Action;
+use jaco_proto::v1::volume_action::Verb;
+use jaco_proto::v1::{self, exec_request, exec_response, restore_volume_request, volume_event};
+use jaco_types::{ErrorCode, UserError};
+use tokio::sync::mpsc;
+
+/// A command on a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum VolumeCommand<'a> {
+    Backup,
+    Restore,
+    MoveTo(&'a str),
+    Remove,
+}
+
+/// The input of a session. It ends when this is dropped.
+pub enum Input {
+    Exec(mpsc::Sender<v1::ExecRequest>),
+    Restore(mpsc::Sender<v1::RestoreVolumeRequest>),
+}
+
+impl Input {
+    /// Returns whether the daemon still takes input.
+    pub async fn send(&self, piece: Vec<u8>) -> bool {
+        match self {
+            Input::Exec(input) => {
+                input.send(v1::ExecRequest { message: Some(exec_request::Message::Input(piece)) }).await.is_ok()
+            }
+            Input::Restore(input) => input
+                .send(v1::RestoreVolumeRequest { message: Some(restore_volume_request::Message::Data(piece)) })
+                .await
+                .is_ok(),
+        }
+    }
+
+    /// Declares the input whole. If the daemon takes no more, its answer tells why.
+    pub(super) async fn end(self) {
+        match self {
+            Input::Exec(input) => {
+                let end = exec_request::Message::End(v1::InputEnd { is_last: true });
+                drop(input.send(v1::ExecRequest { message: Some(end) }).await);
+            }
+            Input::Restore(input) => {
+                let end = restore_volume_request::Message::End(v1::DataEnd {});
+                drop(input.send(v1::RestoreVolumeRequest { message: Some(end) }).await);
+            }
+        }
+    }
+}
+
+/// The answers of a session.
+pub(super) enum Answers {
+    Exec(Events<v1::ExecResponse>),
+    Volume(Events<v1::VolumeEvent>),
+}
+
+pub(super) enum Answer {
+    Data(Vec<u8>),
+    Progress { doing: String, bytes: u64 },
+    Done,
+    Other,
+}
+
+impl Answers {
+    /// Cancelling loses nothing.
+    pub(super) async fn next(&mut self) -> Result<Answer, UserError> {
+        let ended = || UserError::new(ErrorCode::Unreachable, "the daemon ended the session");
+        Ok(match self {
+            Answers::Exec(answers) => match answers.next().await?.ok_or_else(ended)?.event {
+                Some(exec_response::Event::Stdout(piece)) => Answer::Data(piece),
+                Some(exec_response::Event::Progress(v1::ExecProgress { doing, bytes })) => {
+                    Answer::Progress { doing, bytes }
+                }
+                Some(exec_response::Event::ExitCode(_)) => Answer::Done,
+                Some(exec_response::Event::Started(_) | exec_response::Event::Stderr(_)) | None => Answer::Other,
+            },
+            Answers::Volume(events) => match events.next().await?.ok_or_else(ended)?.event {
+                Some(volume_event::Event::Data(piece)) => Answer::Data(piece),
+                Some(volume_event::Event::Progress(volume_event::Progress { doing, bytes })) => {
+                    Answer::Progress { doing, bytes }
+                }
+                Some(volume_event::Event::Done(_)) => Answer::Done,
+                None => Answer::Other,
+            },
+        })
+    }
+}
+
+pub(super) type Session = (Option<Input>, Answers);
+
+pub(super) async fn exec(
+    client: &Client,
+    target: &str,
+    action: Action,
+    deadline: Deadline,
+) -> Result<Session, UserError> {
+    let start = v1::ExecStart { target: target.to_owned(), action: Some(action), ..v1::ExecStart::default() };
+    let (input, answers) = client.exec(start, deadline).await?;
+    Ok((Some(Input::Exec(input)), Answers::Exec(answers)))
+}
+
+pub(super) async fn volume(
+    client: &Client,
+    volume: &v1::Volume,
+    command: VolumeCommand<'_>,
+    deadline: Deadline,
+) -> Result<Session, UserError> {
+    let copy = v1::VolumeOnNode { engine_name: volume.engine_name.clone(), host: volume.host.clone() };
+    let without_input = |events| (None, Answers::Volume(events));
+    let (started, verb, to) = match command {
+        VolumeCommand::Backup => (client.volume_backup(copy, deadline).await.map(without_input), Verb::Backup, ""),
+        VolumeCommand::Remove => (client.volume_remove(copy, deadline).await.map(without_input), Verb::Remove, ""),
+        VolumeCommand::MoveTo(to) => {
+            let request = v1::MoveVolumeRequest { volume: Some(copy), to: to.to_owned() };
+            (client.volume_move(request, deadline).await.map(without_input), Verb::Move, to)
+        }
+        VolumeCommand::Restore => {
+            let started = client.volume_restore(copy, deadline).await;
+            (started.map(|(input, events)| (Some(Input::Restore(input)), Answers::Volume(events))), Verb::Restore, "")
+        }
+    };
+    match started {
+        // A daemon before 0.0.3 has these commands as actions of `Deploy.Exec`.
+        Err(error) if error.code == ErrorCode::VersionIncompatible => {
+            let action = v1::VolumeAction { verb: verb.into(), host: volume.host.clone(), to: to.to_owned() };
+            exec(client, &volume.engine_name, Action::Volume(action), deadline).await
+        }
+        started => started,
+    }
+}
