@@ -278,8 +278,12 @@ impl<'a> DeploymentPlanner<'a> {
             !rollout.worked_before && rollout.has_failure() && rollout.state == RolloutState::InProgress
         };
         let is_undecided = |rollout: &Rollout| rollout.is_open() && !is_failed_repair(rollout);
+        // The replicas that a release scales away go only when it is the baseline.
+        let has_nothing_to_run = |plan: &ServicePlan<'_>| {
+            plan.replicas.is_empty() && plan.obstacle.is_none() && (!plan.has_leftovers || plan.wanted == Some(0))
+        };
         let has_run = services.values().flat_map(|plan| &plan.replicas).any(PlannedReplica::works)
-            || services.values().all(|plan| plan.replicas.is_empty() && plan.obstacle.is_none() && !plan.has_leftovers);
+            || services.values().all(has_nothing_to_run);
         if cluster.has_rollouts
             && has_run
             && self.pre_deploy.awaited.is_empty()

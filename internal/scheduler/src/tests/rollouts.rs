@@ -343,3 +343,13 @@ fn a_service_that_stays_broken_does_not_hold_back_the_baseline_of_the_others() {
     world.fail("shop-web-0");
     assert_eq!(world.deployment("shop").active_revision, 3);
 }
+
+#[test]
+fn a_release_without_any_replica_completes() {
+    let world = World::current(&["a"]);
+    for replicas in [1, 0] {
+        world.apply(spec("shop", [("web", service(replicas))]));
+        world.settle();
+    }
+    assert_eq!((world.ids("shop").len(), world.deployment("shop").status), (0, DeploymentStatus::Active));
+}
