@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::stream::BoxStream;
 use jaco_proto::v1;
 use jaco_runtime::Runtime;
-use jaco_types::{DeploymentSpec, Node, label};
+use jaco_types::{DeploymentSpec, Node};
 use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room};
 
 use crate::other_nodes::OtherDaemons;
@@ -48,10 +48,9 @@ impl Disk for OwnDisk {
     }
 }
 
-fn describe((mut volume, kept_files): (jaco_runtime::engine::Volume, Vec<String>)) -> v1::Volume {
-    let deployment = volume.labels.remove(label::DEPLOYMENT).unwrap_or_default();
-    let key = volume.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(&volume.name).to_owned();
-    let source = volume.labels.remove(label::PROJECT_PATH).unwrap_or(key);
+fn describe((volume, kept_files): (jaco_runtime::engine::Volume, Vec<String>)) -> v1::Volume {
+    let (deployment, source) = volume.origin();
+    let (deployment, source) = (deployment.to_owned(), source.to_owned());
     v1::Volume {
         engine_name: volume.name,
         deployment,

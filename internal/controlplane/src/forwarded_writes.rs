@@ -16,7 +16,7 @@ use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
     Actor, AddressBlock, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, MeshPeer, Node,
-    NodeId, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token,
+    NodeId, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token, VolumeCopy,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -165,7 +165,7 @@ fn rights_of(view: &View, actor: &str) -> Result<Rights, String> {
 }
 
 /// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its addresses, and the release of its own exclusive slots.
+/// it, its addresses, what it finds of its volumes, and the release of its own exclusive slots.
 fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };
@@ -198,6 +198,14 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
                 && may_take(view, from, change, view.get::<MeshPeer>(change.key).map(|peer| peer.node))
         }
         Kind::Claim => is_own_range(view, from, change, all),
+        // A node never says whose data a copy is, or that it is valid again.
+        Kind::VolumeCopy => match (view.get::<VolumeCopy>(change.key), change.put::<VolumeCopy>()) {
+            (Some(before), Some(put)) => {
+                before.node == from && *put == VolumeCopy { is_written: true, ..before.clone() }
+            }
+            (None, Some(put)) => put.node == from && put.writers.is_empty(),
+            (before, None) => change.is_delete && before.is_some_and(|before| before.node == from && before.is_older),
+        },
         Kind::ExclusiveSlot => {
             let held = view.get::<ExclusiveSlot>(change.key).filter(|slot| slot.owner == from);
             let put = change.put::<ExclusiveSlot>();

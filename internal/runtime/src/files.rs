@@ -3,6 +3,7 @@
 //! [`layout`] names the directories, a [`Ledger`] records what each of them holds, and a [`helper`] container does the writing. Nothing
 //! here needs a leader, except for the first start on a volume whose move was cut off.
 
+mod copies;
 pub(crate) mod helper;
 mod host_paths;
 pub(crate) mod layout;

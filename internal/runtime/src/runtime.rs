@@ -232,14 +232,15 @@ impl Runtime {
         pulled.await.map_err(|error| UserError::new(ErrorCode::ImagePullFailed, error.to_string()))
     }
 
-    /// Brings changed secrets to running containers, and deletes the files of containers that are gone.
+    /// Brings changed secrets to running containers, deletes the files of containers that are gone, and reports written volumes.
     pub async fn tend_files(&self) -> Result<(), UserError> {
         let shared = &self.shared;
         let is_mounted = |path: &std::path::Path| {
             !shared.interventions.borrow().one_offs.is_empty()
                 || shared.mounted.borrow().as_ref().is_none_or(|mounted| mounted.contains(path))
         };
-        shared.runner.files.refresh_secrets().await.and(shared.runner.files.remove_unused(is_mounted).await)
+        let files = &shared.runner.files;
+        files.refresh_secrets().await.and(files.remove_unused(is_mounted).await).and(files.report_volumes().await)
     }
 
     /// Removes helper containers that were never started.

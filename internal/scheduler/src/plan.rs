@@ -6,7 +6,7 @@ use std::time::Duration;
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId, NodeStatus,
-    ReplicaDesired, ReplicaId, ReplicaObserved, Rollout,
+    ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
 };
 
 use crate::cluster::Cluster;
@@ -151,6 +151,12 @@ impl Planner {
                     self.unused_slots.follow_replica(&change, view);
                 }
                 Kind::Rollout => self.reopen::<Rollout>(&change, |rollout| &rollout.deployment),
+                Kind::VolumeCopy => {
+                    for copy in [change.before::<VolumeCopy>(), change.after()].into_iter().flatten() {
+                        let writers = copy.writers.iter().map(|writer| &writer.deployment);
+                        self.open.extend(writers.chain([&copy.deployment]).cloned());
+                    }
+                }
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
                 Kind::Route
                 | Kind::PortRoute

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use jaco_types::{
     ClusterMeta, CustomCertificate, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Domain, Job,
-    JobSpec, NodeId, ReplicaDesired, ServiceName, Stored,
+    JobSpec, NodeId, ReplicaDesired, ServiceName, Stored, VolumeCopy,
 };
 
 use crate::audit::{AuditLog, AuditRecord};
@@ -204,8 +204,27 @@ impl View {
         &'a self,
         deployment: &DeploymentName,
     ) -> impl Iterator<Item = &'a T> + use<'a, T> {
+        self.below(deployment.as_str())
+    }
+
+    /// The copies of the volume with this name in the engine.
+    pub fn copies_of<'a>(&'a self, volume: &str) -> impl Iterator<Item = &'a VolumeCopy> + use<'a> {
+        self.below(volume)
+    }
+
+    /// The copy of a volume on a node.
+    pub fn copy_on(&self, volume: &str, node: NodeId) -> Option<&VolumeCopy> {
+        self.get(&VolumeCopy::key_of(volume, node))
+    }
+
+    /// Whether the cluster has records of the copies of volumes.
+    pub fn records_volumes(&self) -> bool {
+        self.cluster().is_some_and(ClusterMeta::records_volumes)
+    }
+
+    fn below<'a, T: Stored + 'a>(&'a self, name: &str) -> impl Iterator<Item = &'a T> + use<'a, T> {
         // `0` is the character after `/`.
-        let keys = Arc::<str>::from(format!("{deployment}/"))..Arc::from(format!("{deployment}0"));
+        let keys = Arc::<str>::from(format!("{name}/"))..Arc::from(format!("{name}0"));
         self.0
             .kinds
             .get(&(T::KIND as u32))

@@ -20,6 +20,7 @@ mod rollout;
 mod rules;
 mod sealed;
 mod upgrade;
+mod volume;
 
 pub use access::{Authority, DataKey, NextAuthority, RecoveryRecipient, SealedValue, Token};
 pub use certificate::{
@@ -43,3 +44,4 @@ pub use rollout::{RevisionOutcomes, Rollout, Trial, TrialState, service_key};
 pub use rules::{KindRules, Part, Visibility};
 pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};
+pub use volume::{VolumeCopy, Writer};

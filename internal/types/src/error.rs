@@ -200,6 +200,8 @@ codes! {
     ProjectFileInvalid = "project_file_invalid", 3, false;
     /// A directory of the project looks like live data, and the cluster has no volume for it.
     DataChoiceNeeded = "data_choice_needed", 3, false;
+    /// A replica waits, because the valid copy of its volume is gone or out of its reach.
+    DataMissing = "data_missing", 7, false;
     /// Files that were sent do not have their digest.
     DigestMismatch = "digest_mismatch", 1, true;
     /// The files of a project are not on enough nodes.

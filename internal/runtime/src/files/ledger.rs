@@ -24,10 +24,16 @@ pub(crate) enum Phase {
     #[default]
     InUse,
 
-    /// It holds a part of a volume that moves here. No container may start on it.
+    /// It holds a part of a volume that moves here, or is restored in place of a missing one. No container may start on it.
     Receiving,
     /// It is the old or the new end of a move. The store says which of them counts.
     Moved,
+}
+
+impl Phase {
+    pub(crate) fn has_content(self) -> bool {
+        matches!(self, Phase::InUse | Phase::Moved)
+    }
 }
 
 /// The state of one location: a volume, a directory of project files, or the secrets of a replica.

@@ -63,6 +63,7 @@ impl Files {
         moment: Moment,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
+        self.check_copies(&self.store.view(), spec, service).await?;
         let (mut writes, mut locks) = (Vec::new(), Vec::new());
         // The locks are taken in the order of the map, so two replicas cannot wait for each other.
         for (location, (path, content)) in self.contents(replica, spec, &service.container) {
@@ -76,7 +77,7 @@ impl Files {
                 continue;
             }
             locks.push(self.writing.lock(&location.source()).await);
-            let ledger = Ledger { path: path.to_owned(), ..self.settled_ledger(replica, &location).await? };
+            let ledger = Ledger { path: path.to_owned(), ..self.settled_ledger(replica, spec, &location).await? };
             match next_write(&ledger, content, moment)? {
                 Some((operation, blob)) => writes.push((
                     location,
@@ -98,6 +99,12 @@ impl Files {
             return Err(copy_failed(format!("{} is no regular file on this node", mount.source)));
         }
         drop(locks);
+        for key in service.container.volumes().filter(|_| moment == Moment::Start) {
+            // A node without a leader must still start its containers. It reports the volume when it has one.
+            if let Err(error) = self.report_volume(&spec.engine_volume(key)).await {
+                tracing::debug!(replica = %replica.id, %error, "a volume is not recorded as written yet");
+            }
+        }
         self.write_secrets(replica, spec, None).await
     }
 
@@ -130,7 +137,12 @@ impl Files {
     }
 
     /// The ledger of a location, after a restore or a move that was cut off has been dealt with.
-    async fn settled_ledger(&self, replica: &ReplicaDesired, location: &Location) -> Result<Ledger, UserError> {
+    async fn settled_ledger(
+        &self,
+        replica: &ReplicaDesired,
+        spec: &DeploymentSpec,
+        location: &Location,
+    ) -> Result<Ledger, UserError> {
         let mut ledger = match (Ledger::read(&self.options.layout, location).await?, location) {
             (ledger, Location::Volume(_)) => ledger.unwrap_or_default(),
             (Some(ledger), Location::Directory(path)) if path.exists() => ledger,
@@ -151,6 +163,9 @@ impl Files {
             }
             Phase::Moved => {
                 let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
+                if let Some(service) = spec.services.get(&replica.service) {
+                    self.check_copies(&view, spec, service).await?;
+                }
                 if !view
                     .on_node::<ReplicaDesired>(self.node)
                     .any(|here| here.deployment == replica.deployment && here.service == replica.service)

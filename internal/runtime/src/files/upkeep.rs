@@ -20,7 +20,16 @@ fn children(directory: &Path) -> Vec<PathBuf> {
     std::fs::read_dir(directory).into_iter().flatten().flatten().map(|child| child.path()).collect()
 }
 
+fn volume_of_ledger(path: &Path) -> Option<String> {
+    path.file_name()?.to_str()?.strip_suffix(".volume").map(str::to_owned)
+}
+
 impl Files {
+    /// The volumes that have a ledger, by their names in the engine.
+    pub(crate) fn volumes_with_ledger(&self) -> impl Iterator<Item = String> + use<> {
+        children(&self.options.layout.files).into_iter().filter_map(|path| volume_of_ledger(&path))
+    }
+
     /// A failure for one replica does not hold up the others.
     pub(crate) async fn refresh_secrets(&self) -> Result<(), UserError> {
         let view = self.store.view();
@@ -63,8 +72,8 @@ impl Files {
 
     async fn remove_if_unused(&self, path: PathBuf, is_mounted: bool) -> Result<(), UserError> {
         let layout = &self.options.layout;
-        if path.extension().is_some_and(|ending| ending == "volume") {
-            self.remove_half_moved(&path.file_stem().unwrap_or_default().to_string_lossy()).await?;
+        if let Some(volume) = volume_of_ledger(&path) {
+            self.remove_half_moved(&volume).await?;
         }
         let location = Location::Directory(path.clone());
         let Some(_writing) = self.writing.try_lock(&location.source()) else { return Ok(()) };

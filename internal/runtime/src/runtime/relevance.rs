@@ -54,6 +54,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::Secret
         | Kind::HostPaths
         | Kind::Upgrade
+        | Kind::VolumeCopy
         | Kind::Token
         | Kind::JoinToken
         | Kind::Authority

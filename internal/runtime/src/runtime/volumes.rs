@@ -139,6 +139,7 @@ impl Runtime {
     pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
         let _command = self.lock_volume(name).await?;
         self.refuse_mounted(name)?;
+        let _writing = self.shared.runner.files.writing.lock(name).await;
         // The container of a replica or a helper that has just ended is removed a moment later, and no event tells of a helper.
         let mut attempts = tokio::time::interval(Duration::from_millis(250));
         let deadline = Instant::now() + crate::container::DEFAULT_GRACE * 2;

@@ -48,6 +48,8 @@ impl ClusterMeta {
     pub const ONE_SHOTS_LEVEL: u32 = 7;
     /// First feature level at which every node serves the calls for volumes.
     pub const VOLUME_CALLS_LEVEL: u32 = 7;
+    /// First feature level with records of the copies of volumes.
+    pub const VOLUME_COPIES_LEVEL: u32 = 7;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -70,6 +72,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::VOLUME_CALLS_LEVEL`].
     pub fn has_volume_calls(&self) -> bool {
         self.feature_level >= Self::VOLUME_CALLS_LEVEL
+    }
+
+    /// Whether every node supports [`Self::VOLUME_COPIES_LEVEL`].
+    pub fn records_volumes(&self) -> bool {
+        self.feature_level >= Self::VOLUME_COPIES_LEVEL
     }
 
     /// Whether every node serves HTTPS.

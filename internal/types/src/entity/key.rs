@@ -81,6 +81,8 @@ pub enum Kind {
     Job = 35,
     /// [`Upgrade`].
     Upgrade = 36,
+    /// [`VolumeCopy`].
+    VolumeCopy = 37,
 }
 
 /// A record type of the store.
@@ -204,6 +206,7 @@ entities! {
     Rollout, |record| service_key(&record.deployment, &record.service);
     Job, |record| service_key(&record.deployment, &record.name);
     Upgrade, |_record| CLUSTER_KEY.to_owned();
+    VolumeCopy, |record| VolumeCopy::key_of(&record.volume, record.node);
 }
 
 /// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`], [`Upgrade`] and [`TicketSecrets`], of which a cluster has one each.

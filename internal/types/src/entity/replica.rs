@@ -245,6 +245,7 @@ impl ErrorCode {
         [
             ErrorCode::RestartExhausted,
             ErrorCode::BindSourceMissing,
+            ErrorCode::DataMissing,
             ErrorCode::PortConflict,
             ErrorCode::PrivilegeDenied,
             ErrorCode::ReservedPort,

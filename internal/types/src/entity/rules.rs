@@ -87,7 +87,7 @@ impl Kind {
             Kind::TicketSecrets => (Admin, Hidden, &[Ingress, Rotation]),
             Kind::Secret => (Deployer, Hidden, &[Files, Rotation]),
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
-            Kind::HostPaths => (Admin, Hidden, &[Scheduler]),
+            Kind::HostPaths | Kind::VolumeCopy => (Admin, Hidden, &[Scheduler]),
             Kind::Upgrade => (Admin, Hidden, &[Part::Upgrade]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
@@ -114,6 +114,7 @@ impl Entity {
             Entity::AddressBlock(record) => Some(record.node),
             Entity::MeshPeer(record) => Some(record.node),
             Entity::ExclusiveSlot(record) => Some(record.owner),
+            Entity::VolumeCopy(record) => Some(record.node),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
             | Entity::NodeStatus(_)
@@ -161,6 +162,7 @@ impl Entity {
             Entity::ReplicaObserved(record) => Some(&record.deployment),
             Entity::Subnet(record) => record.scope.deployment.as_ref(),
             Entity::Claim(record) => Some(&record.owner),
+            Entity::VolumeCopy(record) => Some(&record.deployment),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
             | Entity::NodeStatus(_)

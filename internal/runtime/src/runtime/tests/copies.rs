@@ -1,0 +1,83 @@
+//! Tests that no container starts on a volume whose record says that the data is elsewhere, or gone.
+
+use jaco_state::Transaction;
+use jaco_types::{ClusterMeta, ErrorCode, Mount, ReplicaDesired, Reschedule, VolumeCopy, VolumeName};
+use tokio::time::sleep;
+
+use super::*;
+
+const VOLUME: &str = "jaco_shop_data";
+
+fn put(fixture: &Fixture, record: impl jaco_types::Stored) {
+    fixture.bench.store.commit(Transaction::new("test").put(record).clone()).unwrap();
+}
+
+fn want(fixture: &Fixture, revision: u64, reschedule: Reschedule) {
+    let mut web = jaco_types::ServiceSpec { reschedule, ..testing::service("image") };
+    let source = VolumeName::new("data").unwrap();
+    let mount = Mount::Volume { source, target: "/data".to_owned(), read_only: false, nocopy: false, subpath: None };
+    web.container.mounts.push(mount);
+    let desired = ReplicaDesired { generation: revision, attempt: revision, ..testing::desired("shop", "web", &web) };
+    fixture.bench.want(testing::deployment("shop", [("web", web)]), revision, vec![desired]);
+}
+
+fn record(fixture: &Fixture) -> Option<VolumeCopy> {
+    fixture.bench.store.view().copy_on(VOLUME, NODE).cloned()
+}
+
+/// The service has run on its volume, and is stopped.
+async fn stopped(feature_level: u32) -> Fixture {
+    let fixture = Fixture::new();
+    put(&fixture, ClusterMeta { feature_level, ..fixture.bench.store.view().cluster().unwrap().clone() });
+    want(&fixture, 1, Reschedule::Auto);
+    fixture.running().await;
+    fixture.bench.drop_replica("shop-web-0");
+    fixture.bench.until("shop-web-0", SOON, |observed| observed.is_none()).await;
+    fixture
+}
+
+async fn assert_waits(fixture: &Fixture, why: &str) {
+    want(fixture, 2, Reschedule::Auto);
+    fixture.until(|seen| seen.code == Some(ErrorCode::DataMissing)).await;
+    sleep(Duration::from_secs(600)).await;
+    let seen = fixture.bench.observed("shop-web-0").unwrap();
+    assert!(seen.has_permanent_problem() && seen.message.as_ref().unwrap().contains(why), "{seen:?}");
+    assert!(fixture.engine.state().containers.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_written_volume_that_is_gone_is_made_anew_only_when_its_record_says_so() {
+    let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
+    fixture.engine.state().volumes.clear();
+    assert_waits(&fixture, "`jaco volume start-empty shop/data`").await;
+    assert!(fixture.engine.state().volumes.is_empty());
+    put(&fixture, VolumeCopy { is_written: false, ..record(&fixture).unwrap() });
+    sleep(Duration::from_secs(61)).await;
+    fixture.running().await;
+    assert!(record(&fixture).unwrap().is_written);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_may_leave_its_data_does_not_wait_for_it() {
+    let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
+    fixture.engine.state().volumes.clear();
+    want(&fixture, 2, Reschedule::Always);
+    fixture.running().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_older_copy_gets_no_container_and_its_record_goes_with_it() {
+    let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
+    put(&fixture, record(&fixture).unwrap().superseded());
+    assert_waits(&fixture, "is an older copy").await;
+    fixture.runtime.tend_files().await.unwrap();
+    assert!(record(&fixture).is_some());
+    fixture.engine.state().volumes.clear();
+    fixture.runtime.tend_files().await.unwrap();
+    assert_eq!(record(&fixture), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_with_older_nodes_gets_no_record() {
+    assert_eq!(record(&stopped(ClusterMeta::ROLLOUTS_LEVEL).await), None);
+}

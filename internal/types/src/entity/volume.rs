@@ -1,0 +1,127 @@
+//! Defines the record of one copy of a named volume.
+//!
+//! The rule that these records hold: **a container starts only on a valid copy.** If that is missing, its replica waits and names the
+//! ways out. Only an explicit choice starts it on an empty volume.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::spec::serde_help::is_default;
+use crate::{DeploymentName, DeploymentSpec, NodeId, ServiceName, VolumeName};
+
+/// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
+/// up. A volume has several valid copies when several replicas write to it, each on its own node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VolumeCopy {
+    /// The volume's name in the engine.
+    pub volume: String,
+    /// The node.
+    pub node: NodeId,
+    /// The deployment that had it first.
+    pub deployment: DeploymentName,
+    /// Its key in the compose file, or its directory in the project.
+    pub source: String,
+    /// Counts the copies of the volume, in the order in which they became valid; 0 when that is not known.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generation: u64,
+    /// A move or an operator has put another copy in its place. No container starts on it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_older: bool,
+    /// A container or a restore has had it for writing, so an empty volume cannot stand in for it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_written: bool,
+    /// The cluster has not made it, so its node does not list it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_external: bool,
+    /// The replicas whose data it is, running or not. Empty for an older copy, and for one that no numbered replica is known to have used.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub writers: BTreeSet<Writer>,
+}
+
+/// A replica that writes to a copy.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Writer {
+    /// Its deployment.
+    pub deployment: DeploymentName,
+    /// Its service.
+    pub service: ServiceName,
+    /// Its number.
+    pub number: u32,
+}
+
+impl VolumeCopy {
+    /// The key of a copy. Those of one volume are next to each other.
+    pub fn key_of(volume: &str, node: NodeId) -> String {
+        format!("{volume}/{node}")
+    }
+
+    /// A valid copy that nothing has used yet.
+    pub fn new(volume: String, node: NodeId, deployment: DeploymentName, source: String) -> Self {
+        VolumeCopy {
+            volume,
+            node,
+            deployment,
+            source,
+            generation: 0,
+            is_older: false,
+            is_written: false,
+            is_external: false,
+            writers: BTreeSet::new(),
+        }
+    }
+
+    /// The same for a volume of a spec.
+    pub fn of_spec(spec: &DeploymentSpec, key: &VolumeName, node: NodeId) -> Self {
+        let copy =
+            VolumeCopy::new(spec.engine_volume(key), node, spec.name.clone(), spec.volume_source(key).to_owned());
+        VolumeCopy { is_external: spec.volumes.get(key).is_some_and(|volume| volume.external), ..copy }
+    }
+
+    /// The name by which commands take it.
+    pub fn name(&self) -> String {
+        format!("{}/{}", self.deployment, self.source)
+    }
+
+    /// The record after another copy has taken its place.
+    pub fn superseded(&self) -> Self {
+        VolumeCopy { is_older: true, writers: BTreeSet::new(), ..self.clone() }
+    }
+
+    /// Why no container may start on it. `is_there` says whether the node still has its content.
+    pub fn objection(&self, is_there: bool) -> Option<String> {
+        let name = self.name();
+        if self.is_older {
+            Some(format!(
+                "the volume {name} on this node is an older copy; take it with `jaco volume use {name} --node NODE`, or delete it \
+                 with `jaco volume remove`"
+            ))
+        } else {
+            (self.is_written && !is_there)
+                .then(|| format!("the volume {name} had data, and is gone from its node; {}", self.ways_out()))
+        }
+    }
+
+    /// What an operator can do when it is missing.
+    pub fn ways_out(&self) -> String {
+        let name = self.name();
+        format!(
+            "restore it with `jaco volume restore {name} FILE --node NODE`, take another copy with `jaco volume use {name} --node NODE`, \
+             or run `jaco volume start-empty {name}`"
+        )
+    }
+}
+
+impl DeploymentSpec {
+    /// What commands call a volume after the deployment's name.
+    pub fn volume_source<'a>(&'a self, key: &'a VolumeName) -> &'a str {
+        let volume = self.volumes.get(key);
+        let path = volume.and_then(|volume| Some(&volume.project.as_ref()?.path));
+        path.or_else(|| volume?.literal_name.as_ref()).map_or(key.as_str(), String::as_str)
+    }
+
+    /// Whether the engine's volume is all there is of the data: it is neither made by others, nor the mount of a share or a path.
+    pub fn holds_its_data(&self, key: &VolumeName) -> bool {
+        self.volumes.get(key).is_none_or(|volume| !volume.external && volume.driver_opts.is_empty())
+    }
+}
