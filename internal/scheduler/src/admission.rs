@@ -1,4 +1,4 @@
-//! Finds the nodes that a service may not run on, because of its constraints or a path that they lack.
+//! Finds the nodes that a service may not run on, because of its constraints, a path that they lack, or an older copy of its volume.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use crate::cluster::Cluster;
 pub(crate) enum Exclusion<'a> {
     Constraint(&'a Constraint),
     MissingPath(&'a str),
+    /// It has an older copy of the volume with this source.
+    OlderCopy(&'a str),
     /// Another node has not looked for a path yet. Without this wait the fastest node would get all replicas.
     Undecided,
 }
@@ -27,8 +29,14 @@ pub(crate) fn excluded<'a>(
     // Without a choice of nodes the replica itself reports a missing path.
     let has_choice = service.placement != Placement::Global && view.count::<Node>() > 1;
     let paths: Vec<&String> = spec.host_paths(service).filter(|_| has_choice).collect();
+    let mut excluded = Excluded::new();
+    for key in service.container.volumes() {
+        let older =
+            view.copies_of(&spec.engine_volume(key)).filter(|copy| copy.is_older && cluster.get(copy.node).is_some());
+        excluded.extend(older.map(|copy| (copy.node, Exclusion::OlderCopy(spec.volume_source(key)))));
+    }
     if paths.is_empty() && service.node_rules.constraints.is_empty() {
-        return Excluded::new();
+        return excluded;
     }
     // A node of an older version has no record.
     let has =
@@ -44,7 +52,8 @@ pub(crate) fn excluded<'a>(
             .or(missing)
             .or(is_undecided.then_some(Exclusion::Undecided))
     };
-    view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))).collect()
+    excluded.extend(view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))));
+    excluded
 }
 
 impl Exclusion<'_> {
@@ -53,6 +62,7 @@ impl Exclusion<'_> {
         match self {
             Exclusion::Constraint(constraint) => format!("`{constraint}` is not true of"),
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
+            Exclusion::OlderCopy(volume) => format!("an older copy of the volume {volume} is in the way on"),
             Exclusion::Undecided => "its paths are being looked for on".to_owned(),
         }
     }

@@ -44,8 +44,8 @@ pub(crate) struct ClusterNode<'a> {
     /// It may take new replicas: it is ready and schedulable, and no operator has it drained or removed.
     pub(crate) eligible: bool,
     availability: Availability,
-    /// An operator accepts that replicas move off it without their data.
-    forced: bool,
+    /// The operation that an operator has forced on it. Replicas with data do not hold that up.
+    forced: Option<NodeOperationKind>,
     pub(crate) state: NodeState,
     pub(crate) is_cordoned: bool,
     /// An operator has it drained or removed.
@@ -169,7 +169,23 @@ impl<'a> Cluster<'a> {
 
     /// Whether an operator accepts that replicas move off this node without their data.
     pub(crate) fn is_forced(&self, id: NodeId) -> bool {
-        self.get(id).is_some_and(|node| node.forced)
+        self.get(id).is_some_and(|node| node.forced.is_some())
+    }
+
+    /// Whether an operator has chosen that its replicas start on empty volumes. To remove a node is no such choice.
+    pub(crate) fn gives_up_volumes(&self, id: NodeId) -> bool {
+        self.get(id).is_some_and(|node| node.forced == Some(NodeOperationKind::Drain))
+    }
+
+    /// Whether a node has left the cluster, or is about to with the volumes that it has.
+    pub(crate) fn is_leaving(&self, id: NodeId) -> bool {
+        self.get(id).is_none_or(|node| node.forced == Some(NodeOperationKind::Remove))
+    }
+
+    /// Whether replicas wait for a volume that is out of their reach. A cluster of one node does so before its feature level has risen,
+    /// since it may just have been restored from an old backup.
+    pub(crate) fn guards_volumes(&self) -> bool {
+        self.view.records_volumes() || self.nodes.len() == 1
     }
 
     /// Whether a node is down, and no operator has abandoned it. Its containers may well be running.
@@ -230,7 +246,7 @@ fn read_node<'a>(view: &'a View, node: &'a Node, facts: &Facts) -> ClusterNode<'
         labels: &node.labels,
         eligible: is_schedulable && state == NodeState::Ready && operation.is_none() && !node.cordoned,
         availability,
-        forced: is_drained && operation.is_some_and(|operation| operation.force),
+        forced: operation.filter(|operation| is_drained && operation.force).map(|operation| operation.kind),
         state,
         is_cordoned: node.cordoned,
         has_operation: operation.is_some(),

@@ -1,27 +1,30 @@
-//! Remembers on which node the data of each replica is.
+//! Binds each replica to the node with its data, and makes it wait when that is out of reach.
 //!
 //! Volumes stay on their node when a service is stopped or deleted. Its next replicas must go there, as on any other
-//! node they would start with empty volumes.
-//!
-//! Each node has a volume of its own under a name, so two services may have their data on different nodes. The node is
-//! therefore remembered twice: in the own entry of each service that writes, and in a common entry for readers, new services
-//! and renamed ones.
+//! node they would start with empty volumes. Each node has a volume of its own under a name, so two replicas may have their
+//! data on different nodes.
+
+mod homes;
+mod missing;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, Mount, NodeId, Placement, ReplicaDesired, ReplicaIndex, Reschedule,
-    RevisionCounter, ServiceName, ServiceSpec, store_key,
+    Deployment, DeploymentRevision, DeploymentSpec, Node, NodeId, Placement, ReplicaDesired, ReplicaIndex, Reschedule,
+    ServiceName, ServiceSpec,
 };
 
-use crate::affinity::{engine_name, is_placed_freely};
+pub(crate) use self::homes::{DataMount, DataNodes, data_mounts, homes, own_key, written_keys};
+use self::homes::{Whose, without_writers};
+use self::missing::Missing;
+pub use self::missing::node_name;
+pub(crate) use self::writers::{record, without_recorded};
+use crate::affinity::is_placed_freely;
 use crate::cluster::{Availability, Cluster};
 use crate::dependencies::{companions, planning_order};
 use crate::service_plan::ServicePlan;
-
-/// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica.
-pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
 
 /// Maximum number of entries that are remembered of a deployment. Each apply writes them all, with some 50 bytes
 /// for each.
@@ -37,6 +40,8 @@ pub(crate) struct ReplicaData {
     read: Vec<NodeId>,
     /// The nodes with the data of replicas that follow this one, because it is their companion.
     of_followers: BTreeSet<NodeId>,
+    /// Why the replica gets no new container, on any node.
+    pub(crate) missing: Option<String>,
 }
 
 impl ReplicaData {
@@ -60,34 +65,6 @@ impl ReplicaData {
         let nodes = || self.written.iter().chain(&self.of_followers);
         nodes().next().is_some() && nodes().all(|known| *known != node)
     }
-}
-
-/// The [`store_key`] of each volume and host path that a service mounts, and whether it writes there.
-pub(crate) fn data_mounts<'a>(
-    spec: &'a DeploymentSpec,
-    service: &'a ServiceSpec,
-) -> impl Iterator<Item = (String, bool)> {
-    service.container.mounts.iter().filter_map(|mount| match mount {
-        Mount::Volume { source, read_only, .. } => Some((store_key(engine_name(spec, source)), !read_only)),
-        Mount::Bind { source, read_only, .. } => Some((store_key(source), !read_only)),
-        Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
-    })
-}
-
-pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = String> {
-    data_mounts(spec, service).filter(|(_, is_written)| *is_written).map(|(key, _)| key)
-}
-
-/// The key of a service's own entry for the volume or host path with this key.
-pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
-    store_key(&format!("{key} of {service}"))
-}
-
-/// The nodes where a service finds a volume or host path, by the number of the replica.
-pub(crate) fn remembered(nodes: &DataNodes, key: &str, service: &ServiceName) -> BTreeMap<u32, NodeId> {
-    let mut found = nodes.get(key).cloned().unwrap_or_default();
-    found.extend(nodes.get(&own_key(key, service)).into_iter().flatten());
-    found
 }
 
 /// Number and node of the replicas that have anonymous volumes, or already write to one of the service's volumes or host paths.
@@ -115,51 +92,84 @@ fn writing_now(
     found
 }
 
-/// Finds the data that binds the replicas of a service, by their number. Leaves out nodes that the manifest excludes,
-/// removed nodes, and nodes whose data may be given up. `existing` are the desired replicas of the service.
+/// Finds the data that binds the replicas of a service, by their number. `existing` are its desired replicas.
+///
+/// A named volume binds until an operator or `reschedule: always` gives it up. Other data does not bind to nodes that the manifest
+/// excludes, or that leave the cluster.
 pub(crate) fn nodes_of(
     view: &View,
-    counter: Option<&RevisionCounter>,
     (spec, name, service): (&DeploymentSpec, &ServiceName, &ServiceSpec),
     cluster: &Cluster<'_>,
     existing: &[&ReplicaDesired],
 ) -> BTreeMap<u32, ReplicaData> {
     let is_in_manifest = |node: NodeId| match &service.placement {
-        Placement::Spread | Placement::Pack => true,
+        Placement::Spread | Placement::Pack | Placement::Global => true,
         Placement::Hosts(hosts) => cluster.get(node).is_some_and(|node| hosts.contains(node.hostname)),
-        Placement::Global => false,
+    };
+    let meets_constraints = |node: NodeId| {
+        view.get::<Node>(&node.to_string()).is_some_and(|node| service.node_rules.unmet_by(node).is_none())
     };
     let binds = |node: NodeId| match cluster.availability(node) {
-        Availability::Active => true,
+        Availability::Active => is_in_manifest(node),
         Availability::Draining | Availability::Down => {
-            service.reschedule != Reschedule::Always && !cluster.is_forced(node)
+            is_in_manifest(node) && service.reschedule != Reschedule::Always && !cluster.is_forced(node)
         }
         Availability::Removed => false,
     };
     let mut data: BTreeMap<u32, ReplicaData> = BTreeMap::new();
-    for (key, is_written) in data_mounts(spec, service) {
-        let nodes = counter.map(|counter| remembered(&counter.data_nodes, &key, name)).unwrap_or_default();
-        if nodes.is_empty() {
+    if service.placement == Placement::Global {
+        return data;
+    }
+    let is_guarded = cluster.guards_volumes() && service.reschedule != Reschedule::Always;
+    let (mut missing, mut own_volumes) = (BTreeMap::new(), Vec::new());
+    for mount in data_mounts(spec, service) {
+        let (homes, guarded) = (homes(view, spec, name, &mount), mount.volume.filter(|_| is_guarded));
+        if homes.is_empty() {
+            let nodes = Vec::from_iter(without_writers(view, spec, &mount).iter().map(|copy| copy.node));
+            missing.extend(guarded.filter(|_| nodes.len() > 1).map(|volume| (0, Missing::Ambiguous(volume, nodes))));
             continue;
         }
         for number in 0..service.replicas {
             // The numbers are those of the replicas that write. A reader with another number goes to the data of the
             // first of them.
-            let node = nodes.get(&number).or_else(|| nodes.values().next().filter(|_| !is_written));
-            if let Some(node) = node.copied().filter(|node| is_in_manifest(*node) && binds(*node)) {
-                let nodes = data.entry(number).or_default();
-                let nodes = if is_written { &mut nodes.written } else { &mut nodes.read };
-                if !nodes.contains(&node) {
-                    nodes.push(node);
-                }
+            let Some(home) = homes.get(&number).or_else(|| homes.values().next().filter(|_| !mount.is_written)) else {
+                continue;
+            };
+            let (node, guarded) = (home.node, guarded.filter(|_| !cluster.gives_up_volumes(home.node)));
+            let is_own = mount.is_written && matches!(home.whose, Whose::Own | Whose::Former);
+            let own = guarded.filter(|volume| is_own && spec.holds_its_data(volume));
+            if let Some(volume) = guarded.filter(|_| cluster.is_leaving(node)) {
+                missing.insert(number, Missing::Lost(volume, node));
+            } else if let Some(volume) = own.filter(|_| !is_in_manifest(node)) {
+                missing.entry(number).or_insert(Missing::LeftOut(volume, node));
+            } else if !binds(node) || (home.whose == Whose::OtherDeployment && !meets_constraints(node)) {
+                continue;
+            }
+            own_volumes.extend(own.map(|volume| (number, volume, node)));
+            let nodes = data.entry(number).or_default();
+            let nodes = if mount.is_written { &mut nodes.written } else { &mut nodes.read };
+            if !nodes.contains(&node) {
+                nodes.push(node);
             }
         }
     }
-    // A replica that writes has its data where it is, whatever was remembered.
+    // A replica that writes has its data where it is, whatever was remembered. The first feature level has remembered nothing.
+    let first_volume =
+        data_mounts(spec, service).find_map(|mount| mount.volume.filter(|_| is_guarded && mount.is_written));
     for (number, node) in writing_now(view, (spec, service), cluster, existing) {
-        if number < service.replicas && is_in_manifest(node) && binds(node) {
+        let lost = first_volume.filter(|_| cluster.is_leaving(node) && !data.contains_key(&number));
+        if number < service.replicas && (binds(node) || lost.is_some()) {
             data.entry(number).or_default().written = vec![node];
+            missing.extend(lost.map(|volume| (number, Missing::Lost(volume, node))));
         }
+    }
+    for (number, volume, node) in own_volumes {
+        if data.get(&number).and_then(ReplicaData::node) != Some(node) {
+            missing.entry(number).or_insert(Missing::Apart(volume, node));
+        }
+    }
+    for (number, why) in missing {
+        data.entry(number).or_default().missing = Some(why.described(view, spec));
     }
     if let Placement::Hosts(_) = service.placement {
         // A pinned service has one replica on each host. When a host has the data of several replicas, only the first
@@ -169,7 +179,7 @@ pub(crate) fn nodes_of(
         let mut chosen = BTreeSet::new();
         data.retain(|number, data| {
             let is_free = |node: &NodeId| taken.get(node).is_none_or(|index| **index == ReplicaIndex::Index(*number));
-            data.node().is_some_and(|node| is_free(&node) && chosen.insert(node))
+            data.missing.is_some() || data.node().is_some_and(|node| is_free(&node) && chosen.insert(node))
         });
     }
     data
@@ -228,11 +238,11 @@ fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32,
 
 /// The nodes to remember after a pass.
 pub(crate) fn nodes_after(
-    counter: &RevisionCounter,
+    before: &DataNodes,
     spec: &DeploymentSpec,
     plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
 ) -> DataNodes {
-    let entries_of = |key: &String| counter.data_nodes.get(key).into_iter().flatten();
+    let entries_of = |key: &String| before.get(key).into_iter().flatten();
     let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
     let mut abandoned = BTreeSet::new();
     for (name, service) in &spec.services {
@@ -254,7 +264,7 @@ pub(crate) fn nodes_after(
         }
     }
     // Data without a replica gets the room that is left.
-    for (key, nodes) in &counter.data_nodes {
+    for (key, nodes) in before {
         for (number, node) in nodes {
             let pair = (key.clone(), *number);
             if entries.len() < REMEMBERED && !abandoned.contains(&pair) {
@@ -269,12 +279,10 @@ pub(crate) fn nodes_after(
     nodes
 }
 
-/// The services that are stopped or scaled to 0 and have data on a node, as `deployment/service`. Without the node they could only start with
-/// empty volumes.
+/// The services that are stopped or scaled to 0 and have data on a node, as `deployment/service`. Without the node they could not start again.
 pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
     let mut services = BTreeSet::new();
-    for counter in view.list::<RevisionCounter>().filter(|counter| !counter.data_nodes.is_empty()) {
-        let Some(deployment) = view.get::<Deployment>(counter.deployment.as_str()) else { continue };
+    for deployment in view.list::<Deployment>() {
         let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
         let Some(revision) = view.get::<DeploymentRevision>(&key) else { continue };
         for (name, service) in &revision.spec.services {
@@ -283,10 +291,11 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
                 None if service.replicas == 0 && service.placement != Placement::Global => u32::MAX,
                 None => continue,
             };
-            let is_on_node = |key: String| {
-                remembered(&counter.data_nodes, &key, name).range(..replicas).any(|(_, data_node)| *data_node == node)
+            let is_on_node = |mount: DataMount<'_>| {
+                mount.is_written
+                    && homes(view, &revision.spec, name, &mount).range(..replicas).any(|(_, home)| home.node == node)
             };
-            if service.reschedule != Reschedule::Always && written_keys(&revision.spec, service).any(is_on_node) {
+            if service.reschedule != Reschedule::Always && data_mounts(&revision.spec, service).any(is_on_node) {
                 services.insert(format!("{}/{name}", deployment.name));
             }
         }

@@ -98,18 +98,24 @@ impl<'a> DeploymentPlanner<'a> {
             return Planned { transactions: vec![abort], ..Planned::default() };
         }
         let counter = pass.view.get::<RevisionCounter>(deployment.name.as_str());
-        let mut data_nodes = counter.map(|counter| data::nodes_after(counter, spec, &services)).unwrap_or_default();
+        let remembered = counter.map(|counter| counter.data_nodes.clone()).unwrap_or_default();
+        let mut data_nodes = data::nodes_after(&data::without_recorded(pass.view, spec, remembered), spec, &services);
         let jobs = plan_jobs(
             &JobsInput { pass, deployment, spec, services: &services, pre_deploy: &self.pre_deploy },
             cluster,
             &runs,
             &mut data_nodes,
         );
-        if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
-            // In the first transaction: a replica that gives up its data must not be deleted before that is stored.
-            // Otherwise the next pass could create it beside its old data again.
-            changes.insert(0, Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
+        let mut of_data = Vec::new();
+        if pass.view.records_volumes() {
+            of_data = data::record(pass.view, cluster, spec, &services, &mut data_nodes);
         }
+        if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
+            of_data.push(Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
+        }
+        // These come first: a replica that gives up its data must not be deleted before that is stored. Otherwise the next pass could
+        // create it beside its old data again.
+        changes.splice(..0, of_data);
         let record = self.updated_record(cluster, &services);
         let awaited_jobs = self.pre_deploy.awaited.iter().copied().cloned().collect();
         let mut planned =
@@ -118,8 +124,10 @@ impl<'a> DeploymentPlanner<'a> {
             planned.open |= plan.needs_another_pass;
             planned.again_at = planned.again_at.into_iter().chain(plan.again_at).min();
             planned.wake_at_ms = planned.wake_at_ms.into_iter().chain(plan.wake_at_ms).min();
-            if let Some(Obstacle::Shortage(shortage)) = plan.obstacle {
-                planned.unplaced.insert(name.clone(), shortage.nodes);
+            match plan.obstacle {
+                Some(Obstacle::Shortage(shortage)) => drop(planned.unplaced.insert(name.clone(), shortage.nodes)),
+                Some(Obstacle::DataMissing(why)) => drop(planned.unplaced.insert(name.clone(), why)),
+                Some(Obstacle::NameTaken(_)) | None => {}
             }
             changes
                 .extend(plan.rollout.filter(|rollout| pass.view.get(&rollout.key()) != Some(rollout)).map(Change::put));

@@ -24,6 +24,7 @@ mod projects;
 mod rollback;
 mod rollouts;
 mod routes;
+mod volume_copies;
 mod volumes;
 
 pub use access::{Founding, NewToken, found, issue_token, revoke_token};
@@ -41,6 +42,7 @@ pub use projects::{check_projects_level, find_secret, label_node};
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};
+pub use volume_copies::{CopyChoice, forget_copy};
 pub use volumes::{VolumeMove, data_nodes, one_off_node};
 
 use jaco_state::View;

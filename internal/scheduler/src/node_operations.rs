@@ -19,6 +19,8 @@ use jaco_types::{
 
 use crate::cluster::{Cluster, may_move};
 use crate::data;
+use crate::dependencies::{companions, planning_order};
+use crate::explain::Survey;
 use crate::facts::Facts;
 use crate::tombstone::replace_by_tombstone;
 
@@ -51,9 +53,10 @@ pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserErro
         reasons.push(format!("no other node can take {names}: add a node, or change the placement"));
     }
     if !with_data.is_empty() {
+        let bring = if is_alive(view, node.id) { "`jaco volume move` brings data along; " } else { "" };
         reasons.push(format!(
-            "data or `reschedule: never` keeps {with_data} there. `jaco volume move` brings data along; `reschedule: \
-             always`, or for all `jaco node remove --force`, lets a replica start elsewhere without its data"
+            "data or `reschedule: never` keeps {with_data} there. {bring}`reschedule: always` lets a replica start elsewhere without \
+             its data; after `jaco node remove --force` it waits until its named volumes are restored or given up"
         ));
     }
     Err(UserError::new(
@@ -77,7 +80,7 @@ pub(crate) fn check_stopped_data(view: &View, node: &Node) -> Result<(), UserErr
         ErrorCode::DrainNoPlacement,
         format!(
             "these services are stopped, and their data is on {}: {names}. Copy it first; or accept with \
-             `jaco node remove --force` that they start elsewhere with empty volumes",
+             `jaco node remove --force` that they wait until it is restored or given up",
             node.hostname
         ),
     )
@@ -161,13 +164,42 @@ pub fn has_vacated(view: &View, operation: &NodeOperation) -> bool {
     }
     let mut assigned = view.on_node::<ReplicaDesired>(node);
     if operation.force {
-        let stranded = stranded(view, node, true);
+        let mut stranded = stranded(view, node, true);
+        stranded.extend(waiting_for_volumes(view, node));
         let has_no_target = open_nodes(view, node).is_empty();
         return assigned.all(|replica| stranded.contains(&replica.id))
             && (has_no_target || operation.replicas.iter().all(|id| stranded.contains(id)));
     }
     let runs_any = || view.on_node::<ReplicaObserved>(node).next().is_some();
     assigned.next().is_none() && operation.replicas.is_empty() && (!is_alive(view, node) || !runs_any())
+}
+
+/// The replicas of a node that a forced removal leaves waiting for their volumes, and those that cannot run without them.
+fn waiting_for_volumes(view: &View, node: NodeId) -> BTreeSet<ReplicaId> {
+    let cluster = Cluster::new(view, &BTreeMap::new(), &Facts::default());
+    let deployments: BTreeSet<_> = view.on_node::<ReplicaDesired>(node).map(|replica| &replica.deployment).collect();
+    let mut waiting = BTreeSet::new();
+    for deployment in deployments {
+        let Some((spec, survey)) = view.active_spec(deployment).zip(Survey::of(view, &cluster, deployment)) else {
+            continue;
+        };
+        let mut services = BTreeSet::new();
+        for name in planning_order(spec) {
+            let Some((service, ties)) = spec.services.get(name).zip(survey.ties.get(name)) else { continue };
+            let follows = companions(service).iter().any(|companion| services.contains(companion));
+            let here = view.replicas_of(deployment).filter(|replica| replica.node == node && replica.service == *name);
+            for (replica, number) in here.filter_map(|replica| Some((replica, replica.index.number()?))) {
+                if follows
+                    || ties.missing_data(number).is_some()
+                    || ties.bound(number).is_some_and(|(only, _)| only == node)
+                {
+                    services.insert(name.clone());
+                    waiting.insert(replica.id.clone());
+                }
+            }
+        }
+    }
+    waiting
 }
 
 fn is_alive(view: &View, node: NodeId) -> bool {

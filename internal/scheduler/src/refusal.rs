@@ -84,16 +84,23 @@ impl PlacementRequest<'_> {
                 },
             ),
             Some(Exclusion::MissingPath(path)) => refused(format!("{path} does not exist there"), "create it"),
+            Some(Exclusion::OlderCopy(volume)) => refused(
+                format!("it has an older copy of the volume {volume}"),
+                "`jaco volume remove` deletes it, `jaco volume use` takes it",
+            ),
             Some(Exclusion::Undecided) => {
                 refused("the nodes have not looked for its paths yet", "they do after the apply")
             }
             None => {
                 let (only, by) = self.bound.filter(|(only, _)| *only != node.id)?;
+                let Some(only) = cluster.get(only) else {
+                    return refused("its data was on a node that has left the cluster", "see `jaco volume list`");
+                };
                 let remedy = match by {
                     BoundBy::Data => "`jaco volume move` brings the data along",
                     BoundBy::Services => "move those services",
                 };
-                refused(format!("the replica must be on {}, {}", cluster.get(only)?.hostname, by.described()), remedy)
+                refused(format!("the replica must be on {}, {}", only.hostname, by.described()), remedy)
             }
         }
     }

@@ -199,6 +199,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 (Some(replica), ..) => self.refresh(cluster, replica),
             }
         }
+        if let Some(why) = unplaced.iter().find_map(|place| self.input.ties.missing_data(place.number)) {
+            self.plan.obstacle = Some(Obstacle::DataMissing(why.clone()));
+        }
         let count = unplaced.len() - self.waiting;
         let nowhere_to_run = self.input.spec.placement == Placement::Global && self.plan.replicas.is_empty();
         if self.plan.obstacle.is_none() && (count > 0 || nowhere_to_run) {
@@ -277,7 +280,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     ) -> bool {
         let before = Need::of_replica(self.input.view, replica.record);
         let fits = cluster.get(replica.record.node).is_some_and(|node| node.lack(&self.need.beyond(&before)).is_none());
-        if replica.stays && fits {
+        if replica.stays && fits && self.input.ties.missing_data(place.number).is_none() {
             cluster.remove_load(replica.record.node, &before);
             cluster.add_load(replica.record.node, &self.need);
             let record = self.renewed(cluster, replica, replica.record.node);

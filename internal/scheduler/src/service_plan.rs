@@ -126,6 +126,8 @@ pub(crate) struct Put {
 pub(crate) enum Obstacle {
     /// No node can take it.
     Shortage(Shortage),
+    /// Its data is out of reach, for this reason.
+    DataMissing(String),
     /// Its id belongs to a replica of another service or deployment.
     NameTaken(ReplicaId),
 }

@@ -17,9 +17,11 @@ pub(crate) const WAITING: &str = "waiting";
 /// cannot be created, then a failure, then the code of a replica that does not run yet, then plain waiting. Of equally
 /// serious ones it is the first by service and index.
 pub(crate) fn judge(services: &BTreeMap<&ServiceName, ServicePlan<'_>>, pre_deploy: &PreDeploy<'_>) -> Judgement {
-    let reason = services
-        .iter()
-        .find_map(|(name, plan)| plan.obstacle.as_ref().map(|obstacle| obstacle_details(name, obstacle)))
+    let obstacles = services.iter().filter_map(|(name, plan)| Some((name, plan.obstacle.as_ref()?)));
+    // Missing data also holds back the services that must share its node.
+    let reason = obstacles
+        .min_by_key(|(_, obstacle)| !matches!(obstacle, Obstacle::DataMissing(_)))
+        .map(|(name, obstacle)| obstacle_details(name, obstacle))
         .or_else(|| {
             pre_deploy.failure().map(|(job, why)| {
                 details([("reason", ErrorCode::JobFailed.as_str()), ("service", job.as_str()), ("message", &why)])
@@ -72,6 +74,9 @@ fn obstacle_details(service: &ServiceName, obstacle: &Obstacle) -> BTreeMap<Stri
                 facts.extend(details(facts_of_lack));
             }
             facts
+        }
+        Obstacle::DataMissing(why) => {
+            details([("reason", ErrorCode::DataMissing.as_str()), ("service", service.as_str()), ("message", why)])
         }
         Obstacle::NameTaken(id) => details([
             ("reason", ErrorCode::NameConflict.as_str()),

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
-use jaco_types::{
-    DeploymentSpec, NodeId, ReplaceOrder, ReplicaDesired, Reschedule, RevisionCounter, ServiceName, ServiceSpec,
-};
+use jaco_types::{DeploymentSpec, NodeId, ReplaceOrder, ReplicaDesired, Reschedule, ServiceName, ServiceSpec};
 
 use crate::admission::{self, Excluded};
 use crate::affinity::{SharedNodes, is_placed_freely};
@@ -38,11 +36,10 @@ impl<'a> Ties<'a> {
         existing: &[&ReplicaDesired],
     ) -> BTreeMap<&'a ServiceName, Self> {
         let by_service = by_service(existing);
-        let counter = view.get::<RevisionCounter>(spec.name.as_str());
         let (mut data, mut excluded) = (BTreeMap::new(), BTreeMap::new());
         for (name, service) in &spec.services {
             let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
-            data.insert(name, data::nodes_of(view, counter, (spec, name, service), cluster, existing));
+            data.insert(name, data::nodes_of(view, (spec, name, service), cluster, existing));
             excluded.insert(name, admission::excluded(view, cluster, spec, service));
         }
         data::bind_companions(spec, &mut data);
@@ -68,6 +65,11 @@ impl<'a> Ties<'a> {
             && !self.is_awaited
             && self.data.is_empty()
             && self.shared_node.is_none()
+    }
+
+    /// Why the replica with this number gets no new container, if its data is out of reach.
+    pub(crate) fn missing_data(&self, number: u32) -> Option<&String> {
+        self.data.get(&number)?.missing.as_ref()
     }
 
     /// The only node for the replica with this number, if there is one, and why.

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 62] = [
+pub const AUDIT_TYPES: [&str; 64] = [
     "apply",
     "delete",
     "rollback",
@@ -56,6 +56,8 @@ pub const AUDIT_TYPES: [&str; 62] = [
     "volume_restore",
     "volume_move",
     "volume_remove",
+    "volume_start_empty",
+    "volume_use",
     "rollout_paused",
     "rollout_resumed",
     "job_run",

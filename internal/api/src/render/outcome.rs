@@ -92,7 +92,9 @@ impl<'a> Change<'a> {
                 format!("The rollout is paused until `jaco rollout resume {name}` or `jaco rollout abort {name}`");
             return self.failed_with(paused, &next);
         }
-        if let Some(error) = self.status_error(ErrorCode::JobFailed) {
+        if let Some(error) =
+            self.status_error(ErrorCode::JobFailed).or_else(|| self.status_error(ErrorCode::DataMissing))
+        {
             return Verdict::Failed(error);
         }
         // Spares and old copies are the cluster's own business, and runs have their jobs.

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use jaco_state::{Transaction, View};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, Placement, ReplicaDesired,
-    ReplicaObserved, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeName, store_key,
+    ReplicaObserved, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy, VolumeName, store_key,
 };
 
+use super::volume_copies::{mounts, replace_copy};
 use crate::affinity::engine_name;
 use crate::cluster::Cluster;
-use crate::data::own_key;
+use crate::data::{DataMount, homes, own_key};
 use crate::dependencies::companions;
 use crate::facts::Facts;
 
@@ -132,12 +133,21 @@ impl VolumeMove {
 
     fn has_data_on(&self, view: &View, node: NodeId) -> bool {
         let counter = view.get::<RevisionCounter>(self.deployment.as_str());
-        let mut nodes =
+        let mut remembered =
             self.data_keys.iter().filter_map(|key| counter?.data_nodes.get(key)).flat_map(|nodes| nodes.values());
-        nodes.any(|known| *known == node)
+        let mut copies = self.volumes.iter().filter_map(|volume| view.copy_on(volume, node));
+        copies.any(|copy| !copy.writers.is_empty()) || remembered.any(|known| *known == node)
     }
 
     fn check_replicas(&self, view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
+        let mut foreign =
+            view.on_node::<ReplicaDesired>(self.from).filter(|replica| replica.deployment != self.deployment);
+        if let Some(replica) = foreign.find(|replica| self.volumes.iter().any(|volume| mounts(view, replica, volume))) {
+            return Err(conflict(format!(
+                "{} of another deployment would stay on the old copy; stop its service first",
+                replica.id
+            )));
+        }
         for replica in
             self.replicas_on(view, self.from).filter(|replica| replica.role != jaco_types::ReplicaRole::EndedRun)
         {
@@ -168,6 +178,9 @@ impl VolumeMove {
             nodes.filter(|node| **node == self.from).for_each(|node| *node = self.to);
             transaction.put(counter);
         }
+        for old in self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from)) {
+            replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, is_older: false, ..old.clone() });
+        }
         for replica in self.replicas_on(view, self.from) {
             transaction.delete::<ReplicaDesired>(replica.id.as_str());
         }
@@ -197,9 +210,15 @@ fn data_keys_of(spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeNam
 
 /// The nodes where a service has, or will find, the data of a volume. This includes the data of stopped replicas.
 pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {
-    let counter = view.get::<RevisionCounter>(spec.name.as_str());
-    let nodes = data_keys_of(spec, service, volume).into_iter().find_map(|key| counter?.data_nodes.get(&key));
-    nodes.into_iter().flat_map(|nodes| nodes.values().copied()).collect()
+    let writes = |service: &ServiceSpec| {
+        service
+            .container
+            .mounts
+            .iter()
+            .any(|mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if source == volume))
+    };
+    let mount = DataMount::of_volume(spec, volume, spec.services.get(service).is_some_and(writes));
+    homes(view, spec, service, &mount).into_values().map(|home| home.node).collect()
 }
 
 /// The node for `jaco run`: that of the service's data, else one with a replica of it, else any that it may run on.

@@ -136,9 +136,9 @@ impl JobPlanner<'_> {
             outgoing_revision: None,
         };
         let node = record.node;
-        for key in data::written_keys(spec, service) {
-            let known = data.entry(key).or_default().entry(0).or_insert(node);
-            *known = if has_data(cluster, *known) { *known } else { node };
+        for mount in data::data_mounts(spec, service).filter(|mount| mount.is_written) {
+            let known = data.entry(mount.key.clone()).or_default().entry(0).or_insert(node);
+            *known = if has_data(cluster, service, &mount, *known) { *known } else { node };
         }
         cluster.add_load(node, &Need::of(service));
         self.put(record, Some(node));
@@ -183,14 +183,21 @@ impl JobPlanner<'_> {
     fn bound(&self, service: &ServiceSpec, cluster: &Cluster<'_>, data: &DataNodes) -> Option<(NodeId, BoundBy)> {
         let spec = self.input.spec;
         let owner = self.spec.copy_of.as_ref().unwrap_or(&self.job.name);
-        let mut data_nodes = data::data_mounts(spec, service)
-            .filter_map(|(key, _)| data::remembered(data, &key, owner).into_values().next());
+        let data_node = data::data_mounts(spec, service).find_map(|mount| {
+            let stored =
+                data::homes(self.input.pass.view, spec, owner, &mount).into_values().next().map(|home| home.node);
+            // The view lacks the replicas that this pass has placed.
+            let keys = [data::own_key(&mount.key, owner), mount.key.clone()];
+            let placed = keys.iter().find_map(|key| data.get(key)?.values().next().copied());
+            stored.into_iter().chain(placed).find(|node| has_data(cluster, service, &mount, *node))
+        });
         let shares_subnet = |other: &ServiceSpec| {
             spec.fixed_subnets_of(other).any(|subnet| spec.fixed_subnets_of(service).any(|own| own == subnet))
         };
         let mut neighbours =
             self.input.services.iter().filter(|(name, _)| spec.services.get(**name).is_some_and(shares_subnet));
-        (data_nodes.find(|node| has_data(cluster, *node)).map(|node| (node, BoundBy::Data)))
+        data_node
+            .map(|node| (node, BoundBy::Data))
             .or_else(|| neighbours.find_map(|(_, plan)| Some((plan.replicas.first()?.record.node, BoundBy::Services))))
     }
 
@@ -200,6 +207,10 @@ impl JobPlanner<'_> {
 }
 
 /// Whether the data on a node still counts: no operator has given it up.
-fn has_data(cluster: &Cluster<'_>, node: NodeId) -> bool {
-    cluster.availability(node) != Availability::Removed && !cluster.is_forced(node)
+fn has_data(cluster: &Cluster<'_>, service: &ServiceSpec, mount: &data::DataMount<'_>, node: NodeId) -> bool {
+    if mount.volume.is_some() && cluster.guards_volumes() && service.reschedule != jaco_types::Reschedule::Always {
+        !cluster.gives_up_volumes(node)
+    } else {
+        cluster.availability(node) != Availability::Removed && !cluster.is_forced(node)
+    }
 }

@@ -200,6 +200,22 @@ impl TrackedWorld {
     }
 
     /// Checks that every replica runs that should, that spread services are level, and that no old copies are left.
+    /// Does to the remembered nodes of this feature level what `jaco volume start-empty` does to the records.
+    fn give_up_lost_volumes(&self) {
+        let (view, mut transaction) = (self.world.view(), Transaction::new("test"));
+        let is_member = |node: &NodeId| view.get::<Node>(&node.to_string()).is_some();
+        let Some(mut counter) = view.get::<RevisionCounter>("shop").cloned() else { return };
+        counter.data_nodes.values_mut().for_each(|nodes| nodes.retain(|_, node| is_member(node)));
+        transaction.put(counter);
+        for replica in view
+            .list::<ReplicaDesired>()
+            .filter(|replica| replica.service.as_str() == "kind1" && !is_member(&replica.node))
+        {
+            transaction.delete::<ReplicaDesired>(replica.id.as_str());
+        }
+        self.world.commit(transaction).unwrap();
+    }
+
     fn check_settled(&self) {
         let view = self.world.view();
         let Some(shop) = view.get::<Deployment>("shop") else { return };
@@ -254,6 +270,8 @@ proptest! {
             tracked.world.set_node(name, NodeState::Ready);
             tracked.uncordon(name);
         }
+        tracked.settle();
+        tracked.give_up_lost_volumes();
         tracked.settle();
         tracked.check_settled();
     }

@@ -157,8 +157,8 @@ fn replicas_of_a_dead_node_move_when_they_have_no_data_there() {
     world.settle();
     assert_eq!(
         world.spread("shop"),
-        [("a".to_owned(), 1), ("b".to_owned(), 4)].into(),
-        "a node that is no member keeps nothing but what its guard may still run"
+        [("a".to_owned(), 2), ("b".to_owned(), 3)].into(),
+        "a node that is no member keeps nothing but what its guard may still run, and what waits for its volume"
     );
     let slot = world.view().get::<ExclusiveSlot>("shop-exclusive-0").cloned().unwrap();
     assert_eq!((slot.owner, slot.released), (node_id("a"), false));
@@ -177,7 +177,7 @@ fn replicas_of_a_dead_node_move_when_they_have_no_data_there() {
             )
         })
         .collect();
-    let expected = [("always", "node_down"), ("web", "node_down"), ("data", "node_removed"), ("never", "node_removed")];
+    let expected = [("always", "node_down"), ("web", "node_down"), ("never", "node_removed")];
     assert_eq!(moves, expected.map(|(service, why)| format!("system shop-{service}-0: a -> b, {why}")));
 }
 

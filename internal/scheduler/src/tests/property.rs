@@ -203,6 +203,22 @@ fn happen(world: &World, event: Event) {
     }
 }
 
+/// Ends the wait of a service whose `hosts` leave out the node with its data, as `volume start-empty` and `volume remove` do.
+fn leave_data_behind(world: &World) {
+    for name in NAMES {
+        let (view, volume) = (world.view(), format!("jaco_{name}_data"));
+        let details = view.get::<Deployment>(name).map(|deployment| &deployment.status_details);
+        if details.and_then(|details| details.get("message")).is_some_and(|message| message.contains("is on a, which"))
+        {
+            let instead_of = Some("a".to_owned());
+            let choice =
+                intent::CopyChoice { volume: volume.clone(), take: None, instead_of, absent_on: Default::default() };
+            world.commit(choice.plan(&view, "local").unwrap().0).unwrap();
+            world.commit(intent::forget_copy(&world.view(), &volume, node_id("a"), "local").unwrap()).unwrap();
+        }
+    }
+}
+
 /// Checks that every deployment has exactly the replicas that it should, all of its active revision.
 fn check_converged(world: &World) {
     let view = world.view();
@@ -244,6 +260,7 @@ proptest! {
         for _ in 0..100 {
             checked_plan(&world);
             world.start_all();
+            leave_data_behind(&world);
         }
         check_converged(&world);
     }

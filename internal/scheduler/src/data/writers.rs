@@ -1,0 +1,124 @@
+//! Keeps the writers in the records of a deployment's volumes, after each pass. Pure.
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, NodeId, Reschedule, ServiceName, ServiceSpec, VolumeCopy, VolumeName, Writer};
+
+use super::homes::{DataMount, DataNodes, Whose, copies, data_mounts, is_recorded, own_key};
+use crate::cluster::{Availability, Cluster};
+use crate::service_plan::{Change, ServicePlan};
+
+/// Removes the entries of volumes that have their records. A service that comes back must not revive what was remembered of it.
+pub(crate) fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: DataNodes) -> DataNodes {
+    for (name, service) in &spec.services {
+        for mount in data_mounts(spec, service).filter(|mount| is_recorded(&copies(view, spec, mount))) {
+            nodes.remove(&own_key(&mount.key, name));
+            nodes.remove(&mount.key);
+        }
+    }
+    nodes
+}
+
+/// Takes the entries of named volumes out of `nodes`, and returns the changes of the records that say the same.
+pub(crate) fn record(
+    view: &View,
+    cluster: &Cluster<'_>,
+    spec: &DeploymentSpec,
+    plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
+    nodes: &mut DataNodes,
+) -> Vec<Change> {
+    let mut volumes: BTreeMap<String, (DataMount<'_>, Vec<Service<'_>>)> = BTreeMap::new();
+    for (name, service) in &spec.services {
+        for mount in data_mounts(spec, service).filter(|mount| mount.is_written) {
+            volumes.entry(mount.key.clone()).or_insert((mount, Vec::new())).1.push((name, service));
+        }
+    }
+    let mut changes = Vec::new();
+    for (key, (mount, services)) in volumes {
+        let Some(volume) = mount.volume else { continue };
+        let before = copies(view, spec, &mount);
+        let after = before.iter().map(|copy| (copy.node, (*copy).clone())).collect();
+        let mut edit = Edit { view, cluster, spec, volume, key: &key, copies: after };
+        for (name, service) in &services {
+            for (number, node) in plans.get(name).into_iter().flat_map(|plan| &plan.abandoned_data) {
+                edit.leave((name, service), *number, *node, true);
+            }
+            for (number, node) in nodes.remove(&own_key(&key, name)).unwrap_or_default() {
+                edit.add((name, service), number, node);
+            }
+        }
+        // Jobs have no entries of their own, and an older version has kept none for renamed services.
+        let first = services.iter().min_by_key(|(_, service)| service.job.is_some());
+        for (number, node) in nodes.remove(&key).unwrap_or_default() {
+            if let Some(first) = first.filter(|_| !edit.has_writer(number) && !cluster.gives_up_volumes(node)) {
+                edit.add(*first, number, node);
+            }
+        }
+        changes.extend(edit.copies.into_values().filter(|copy| !before.contains(&copy)).map(Change::put));
+    }
+    changes
+}
+
+/// The copies of one volume while they are changed.
+struct Edit<'a> {
+    view: &'a View,
+    cluster: &'a Cluster<'a>,
+    spec: &'a DeploymentSpec,
+    volume: &'a VolumeName,
+    key: &'a str,
+    copies: BTreeMap<NodeId, VolumeCopy>,
+}
+
+type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
+
+impl Edit<'_> {
+    /// Whether a replica with this number has a copy that still counts.
+    fn has_writer(&self, number: u32) -> bool {
+        let mut kept = self.copies.values().filter(|copy| !self.cluster.gives_up_volumes(copy.node));
+        kept.any(|copy| copy.writers.iter().any(|writer| writer.number == number))
+    }
+
+    /// Makes the copy on a node that of a replica, and no other.
+    fn add(&mut self, service: Service<'_>, number: u32, node: NodeId) {
+        let Edit { view, spec, key, .. } = *self;
+        let writer = Writer { deployment: spec.name.clone(), service: service.0.clone(), number };
+        if self.copies.get(&node).is_some_and(|copy| copy.is_older) {
+            return;
+        }
+        let is_former =
+            |other: &Writer| other.number == number && Whose::of(view, spec, service.0, key, other) == Whose::Former;
+        // A renamed service takes the place of its former self, wherever that was.
+        let mut same_number =
+            self.copies.values().flat_map(|copy| &copy.writers).filter(|other| other.number == number);
+        let is_heir = same_number.all(is_former);
+        for other in Vec::from_iter(self.copies.keys().copied().filter(|other| *other != node)) {
+            self.leave(service, number, other, is_heir);
+        }
+        let generation = self.copies.values().map(|copy| copy.generation).max().unwrap_or(0) + 1;
+        // Nobody can look at the volume of a node that is gone.
+        let is_written = self.cluster.availability(node) == Availability::Removed;
+        let copy = self
+            .copies
+            .entry(node)
+            .or_insert_with(|| VolumeCopy { is_written, ..VolumeCopy::of_spec(spec, self.volume, node) });
+        if copy.writers.is_empty() {
+            copy.generation = generation;
+        }
+        copy.writers.retain(|other| !is_former(other));
+        copy.writers.insert(writer);
+    }
+
+    /// Takes a replica off the copy on a node, and `with_former` also the services that it may have been.
+    fn leave(&mut self, (name, service): Service<'_>, number: u32, node: NodeId, with_former: bool) {
+        let Edit { view, spec, key, .. } = *self;
+        let Some(copy) = self.copies.get_mut(&node).filter(|copy| !copy.writers.is_empty()) else { return };
+        copy.writers.retain(|writer| {
+            let whose = Whose::of(view, spec, name, key, writer);
+            writer.number != number || !(whose == Whose::Own || (with_former && whose == Whose::Former))
+        });
+        // Such a service may come back to any copy, and a share is the same on all nodes.
+        let stays_valid = service.reschedule == Reschedule::Always || !spec.holds_its_data(self.volume);
+        copy.is_older = copy.writers.is_empty() && !stays_valid;
+    }
+}

@@ -1,0 +1,163 @@
+//! Plans an operator's choice of the valid copy of a volume: another one, or none. It deletes no data.
+
+use std::collections::BTreeSet;
+
+use jaco_state::{Transaction, View};
+use jaco_types::{ErrorCode, NodeId, ReplicaDesired, ReplicaObserved, Stored, UserError, VolumeCopy};
+
+use crate::cluster::{Availability, Cluster};
+use crate::data::node_name;
+use crate::facts::Facts;
+
+/// Gives up a valid copy. Its replicas go on with another copy, or with an empty volume.
+#[derive(Debug, Clone)]
+pub struct CopyChoice {
+    /// The volume's name in the engine.
+    pub volume: String,
+    /// The copy to go on with, as its node has listed it.
+    pub take: Option<VolumeCopy>,
+    /// The host name of the copy to give up, if several come into question.
+    pub instead_of: Option<String>,
+    /// The nodes that have answered, and lack the volume.
+    pub absent_on: BTreeSet<NodeId>,
+}
+
+/// Whether a replica's container mounts a volume.
+pub(super) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> bool {
+    let spec = view.spec(&replica.deployment, replica.revision);
+    spec.is_some_and(|spec| {
+        spec.services.get(&replica.service).is_some_and(|service| spec.mounts_volume(service, volume))
+    })
+}
+
+fn put(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
+    transaction.check_unchanged::<VolumeCopy>(copy.key(), view.version::<VolumeCopy>(&copy.key())).put(copy);
+}
+
+fn put_newest(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
+    let generation = view.copies_of(&copy.volume).map(|copy| copy.generation).max().unwrap_or(0) + 1;
+    put(transaction, view, VolumeCopy { generation, is_older: false, ..copy });
+}
+
+/// Makes `new` the valid copy, and `old` an older one.
+pub(super) fn replace_copy(transaction: &mut Transaction, view: &View, old: &VolumeCopy, new: VolumeCopy) {
+    put(transaction, view, old.superseded());
+    put_newest(transaction, view, new);
+}
+
+/// Deletes the record of a copy that is gone; `None` if there is none.
+pub fn forget_copy(view: &View, volume: &str, node: NodeId, actor: &str) -> Option<Transaction> {
+    let (mut transaction, key) = (Transaction::new(actor), VolumeCopy::key_of(volume, node));
+    transaction.check_version::<VolumeCopy>(&key, view.version::<VolumeCopy>(&key)?).delete::<VolumeCopy>(key);
+    Some(transaction)
+}
+
+impl CopyChoice {
+    /// Returns the transaction, and the host name of the copy that it gives up.
+    ///
+    /// Errors: `usage` when several copies could be meant; `volume_not_found` when none; `conflict` when the choice would delete data.
+    pub fn plan(&self, view: &View, actor: &str) -> Result<(Transaction, Option<String>), UserError> {
+        if !view.records_volumes() {
+            return Err(UserError::new(
+                ErrorCode::VersionIncompatible,
+                "a node does not know this command: upgrade every node first",
+            ));
+        }
+        let cluster = Cluster::new(view, &Default::default(), &Facts::default());
+        let taken = self.take.as_ref().map(|listed| view.copy_on(&self.volume, listed.node).unwrap_or(listed));
+        if let Some(taken) = taken.filter(|taken| !taken.writers.is_empty()) {
+            let text = format!("the copy on {} is a valid one already", node_name(view, taken.node));
+            return Err(UserError::new(ErrorCode::Conflict, text));
+        }
+        let (mut transaction, old) = (Transaction::new(actor), self.to_give_up(view, &cluster)?);
+        match old {
+            Some(old) => self.give_up(&mut transaction, view, &cluster, old)?,
+            // No writer is known, and one must not find two copies.
+            None => self.other_valid(view).for_each(|other| put(&mut transaction, view, other.superseded())),
+        }
+        if let Some(taken) = taken {
+            let writers = old.map(|old| old.writers.clone()).unwrap_or_default();
+            put_newest(&mut transaction, view, VolumeCopy { writers, ..taken.clone() });
+        }
+        let given_up = old.map(|old| node_name(view, old.node));
+        let hosts = [("host", taken.map(|taken| node_name(view, taken.node))), ("instead_of", given_up.clone())];
+        let facts =
+            hosts.into_iter().filter_map(|(name, host)| Some((name, host?))).chain([("volume", self.volume.clone())]);
+        transaction.audit(if taken.is_some() { "volume_use" } else { "volume_start_empty" }, facts);
+        Ok((transaction, given_up))
+    }
+
+    fn other_valid<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v VolumeCopy> + use<'v> {
+        let taken = self.take.as_ref().map(|taken| taken.node);
+        view.copies_of(&self.volume).filter(move |copy| !copy.is_older && Some(copy.node) != taken)
+    }
+
+    fn is_absent(&self, copy: &VolumeCopy) -> bool {
+        !copy.is_external && self.absent_on.contains(&copy.node)
+    }
+
+    /// A missing copy comes before one that is there.
+    fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, UserError> {
+        let is_named = |copy: &VolumeCopy| {
+            self.instead_of.as_ref().is_none_or(|host| host.eq_ignore_ascii_case(&node_name(view, copy.node)))
+        };
+        let is_missing = |copy: &&VolumeCopy| self.is_absent(copy) || !cluster.availability(copy.node).is_alive();
+        let mut found = Vec::from_iter(
+            self.other_valid(view).filter(|copy| is_named(copy) && (self.take.is_none() || !copy.writers.is_empty())),
+        );
+        if found.iter().any(is_missing) {
+            found.retain(is_missing);
+        }
+        match found[..] {
+            [only] => Ok(Some(only)),
+            [] if self.take.is_some() && self.instead_of.is_none() => Ok(None),
+            [] => Err(UserError::new(
+                ErrorCode::VolumeNotFound,
+                "there is no such valid copy; `jaco volume list` shows those there are",
+            )),
+            _ => {
+                let hosts = Vec::from_iter(found.iter().map(|copy| node_name(view, copy.node))).join(", ");
+                let flag = if self.take.is_some() { "--instead-of" } else { "--node" };
+                Err(UserError::new(
+                    ErrorCode::Usage,
+                    format!("replicas have their copies on {hosts}; name the one to give up with {flag}"),
+                ))
+            }
+        }
+    }
+
+    fn give_up(
+        &self,
+        transaction: &mut Transaction,
+        view: &View,
+        cluster: &Cluster<'_>,
+        old: &VolumeCopy,
+    ) -> Result<(), UserError> {
+        let is_removed = cluster.availability(old.node) == Availability::Removed;
+        if is_removed || self.is_absent(old) {
+            transaction
+                .check_unchanged::<VolumeCopy>(old.key(), view.version::<VolumeCopy>(&old.key()))
+                .delete::<VolumeCopy>(old.key());
+        } else {
+            put(transaction, view, old.superseded());
+        }
+        // Nothing is in the way of a new volume there, so the replicas stay.
+        if self.is_absent(old) && self.take.is_none() {
+            return Ok(());
+        }
+        for replica in view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &self.volume)) {
+            if !is_removed
+                && view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes)
+            {
+                let text = format!(
+                    "{} also has data in a volume without a name, or in a project file, which it would lose; scale its service to 0 \
+                     to delete that data",
+                    replica.id
+                );
+                return Err(UserError::new(ErrorCode::Conflict, text));
+            }
+            transaction.delete::<ReplicaDesired>(replica.id.as_str());
+        }
+        Ok(())
+    }
+}
