@@ -35,6 +35,10 @@ impl Disk for OwnDisk {
         })
     }
 
+    fn open_for_restore<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_for_restore(spec, name).await?)) as Box<dyn OpenVolume>) })
+    }
+
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
         Box::pin(self.0.remove_volume(name))
     }

@@ -133,6 +133,7 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Upgrades/Get", Rule::Administer),
     ("/jaco.v1.Upgrades/Request", Rule::Administer),
     ("/jaco.v1.Volumes/Backup", Rule::Administer),
+    ("/jaco.v1.Volumes/Choose", Rule::Administer),
     ("/jaco.v1.Volumes/List", Rule::Read),
     ("/jaco.v1.Volumes/Move", Rule::Administer),
     ("/jaco.v1.Volumes/Remove", Rule::Administer),

@@ -114,6 +114,8 @@ calls! {
     pub node_labels = NodeLabelsClient.get(NodeLabelsRequest) -> NodeLabelsResponse, Read;
     /// The volumes of all nodes.
     pub volume_list = VolumesClient.list(ListRequest) -> ListVolumesResponse, Read;
+    /// Gives up a valid copy of a volume.
+    pub volume_choose = VolumesClient.choose(ChooseCopyRequest) -> ChooseCopyResponse, NotIdempotent;
     /// Why a replica is on its node, or on none.
     pub explain = SchedulerClient.explain(ExplainRequest) -> ExplainResponse, Read;
     /// Has a node install a release.

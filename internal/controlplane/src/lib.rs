@@ -41,10 +41,10 @@ pub use follow::wake_on_changes;
 pub use forwarded_writes::ClusterWrites;
 pub use founding::JoiningMachine;
 pub use jaco_scheduler::intent::{
-    AllowedBinds, NewToken, RolloutCommand, VolumeMove, check_projects_level, data_nodes, find_node, judge_exec,
-    judge_host_access, one_off_node,
+    AllowedBinds, CopyChoice, NewToken, RolloutCommand, VolumeMove, check_projects_level, data_nodes, find_node,
+    judge_exec, judge_host_access, one_off_node,
 };
-pub use jaco_scheduler::{Explanation, explain, staying};
+pub use jaco_scheduler::{Explanation, explain, node_name, staying};
 pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};
 pub use membership_loop::{
     LEADER_LOOPS, LeaderLoops, LivenessPass, MembershipPass, MembershipPassError, OperationsPass, RaftMembership,

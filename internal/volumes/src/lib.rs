@@ -21,7 +21,8 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
-use jaco_state::Store;
+use jaco_scheduler::intent::{VolumeMove, forget_copy};
+use jaco_state::{Retry, Store, UpdateError, View, update};
 use jaco_types::{ErrorCode, Hostname, NodeId, UserError};
 use tokio_util::task::TaskTracker;
 
@@ -115,7 +116,11 @@ impl Volumes {
         match &command.verb {
             Verb::Backup => output.while_wanted(self.back_up(name, output)).await,
             Verb::Restore => output.while_wanted(self.restore(name, archive, output)).await,
-            Verb::Remove => output.while_wanted(self.disk.remove(name)).await,
+            Verb::Remove => {
+                output.while_wanted(self.disk.remove(name)).await?;
+                let forget = |view: &View| Ok::<_, UserError>(forget_copy(view, name, self.node, &command.identity));
+                update(&*self.store, Retry::default(), forget).await.map(drop).map_err(UpdateError::into_user_error)
+            }
             Verb::Move(to) => {
                 let copied = output.while_wanted(sender::copy(self, name, to, output)).await?;
                 output.progress("committing the move", 0);
@@ -156,7 +161,12 @@ impl Volumes {
         archive: Pieces<'static>,
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
-        let mut volume = self.disk.open(name).await?;
+        let view = self.store.view();
+        let mut volume = match VolumeMove::owner(&view, name) {
+            Some(spec) => self.disk.open_for_restore(spec, name).await?,
+            None => self.disk.open(name).await?,
+        };
+        drop(view);
         let _hold = self.hold(&[name.to_owned()], output).await?;
         output.progress("copying, with its services stopped", 0);
         let archive = stream::try_unfold(archive, |mut archive| async move {

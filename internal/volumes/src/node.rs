@@ -27,6 +27,8 @@ pub trait Disk: Send + Sync + 'static {
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Makes an empty volume for a move, and pulls the images of its services. Refused if the node has earlier data in it.
     fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
+    /// Opens a volume of this spec, and makes it if it is missing. No container starts on a new one before it is restored.
+    fn open_for_restore<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Deletes a volume that no replica mounts.
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Stops the containers on open volumes. `report` is told what it waits for.

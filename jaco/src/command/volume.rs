@@ -1,17 +1,20 @@
-//! `volume`: lists, backs up, restores, moves and removes the volumes of deployments.
+//! `volume`: lists, backs up, restores, moves and removes the volumes of deployments, and chooses their valid copies.
+
+mod choice;
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jaco_archive::at_path;
 use jaco_client::Client;
-use jaco_proto::v1::{ListRequest, Volume};
+use jaco_proto::v1::{ChooseCopyRequest, ListRequest, Volume};
 use jaco_types::{ErrorCode, UserError};
 use tempfile::NamedTempFile;
 
+use self::choice::Choice;
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -36,13 +39,26 @@ pub enum Command {
         /// The file, compressed if it ends in .gz; - is standard output.
         file: PathBuf,
     },
-    /// Replace the content of a volume by a tar file. Its services stop meanwhile.
+    /// Replace the content of a volume by a tar file, or make a missing one from it. Its services stop meanwhile.
     Restore {
         #[command(flatten)]
         volume: Choice,
         /// The file, plain or gzipped; - is standard input.
         file: PathBuf,
+        /// The node whose missing copy it replaces, if several are missing.
+        #[arg(long, value_name = "NODE")]
+        instead_of: Option<String>,
     },
+    /// Go on with the copy on a node, in place of the valid one. Nothing is deleted.
+    Use {
+        #[command(flatten)]
+        volume: Choice,
+        /// The node whose copy it replaces, if replicas have several.
+        #[arg(long, value_name = "NODE")]
+        instead_of: Option<String>,
+    },
+    /// Give up the valid copy, so that its replicas start on an empty volume. Nothing is deleted.
+    StartEmpty(Choice),
     /// Move a volume and its services. They stop only for the last changes.
     #[command(alias = "mv")]
     Move {
@@ -55,47 +71,6 @@ pub enum Command {
     /// Delete a volume that no replica mounts, with its data.
     #[command(alias = "rm")]
     Remove(Choice),
-}
-
-/// A volume on one node.
-#[derive(Debug, Args)]
-pub struct Choice {
-    /// As `jaco volume list` names it: shop/db, or shop/./data.
-    volume: String,
-    /// Its node, if several have it.
-    #[arg(long, value_name = "NODE")]
-    node: Option<String>,
-}
-
-impl Choice {
-    /// With `prefers_used`, the only copy in use wins over those that a move has left behind.
-    fn find<'a>(&self, all: &'a [Volume], prefers_used: bool) -> Result<&'a Volume, UserError> {
-        let given = &self.volume;
-        let on_node = || {
-            all.iter().filter(|volume| self.node.as_ref().is_none_or(|node| node.eq_ignore_ascii_case(&volume.host)))
-        };
-        let wanted =
-            if all.iter().any(|volume| name(volume) == *given) { given.clone() } else { given.replacen('/', "/./", 1) };
-        let mut found: Vec<&Volume> =
-            on_node().filter(|volume| name(volume) == wanted || volume.engine_name == *given).collect();
-        if prefers_used && found.iter().any(|volume| !volume.services.is_empty()) {
-            found.retain(|volume| !volume.services.is_empty());
-        }
-        match found[..] {
-            [only] => Ok(only),
-            [] => Err(UserError::new(
-                ErrorCode::VolumeNotFound,
-                format!("there is no volume {given}; `jaco volume list` shows those there are"),
-            )),
-            _ => {
-                let hosts: Vec<&str> = found.iter().map(|volume| volume.host.as_str()).collect();
-                Err(UserError::new(
-                    ErrorCode::Usage,
-                    format!("{given} is on {}; choose one with --node", hosts.join(", ")),
-                ))
-            }
-        }
-    }
 }
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -127,8 +102,13 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             &VolumeDone { volume: name.to_owned(), host: host.to_owned() },
         ))
     };
+    let choose = async |volume: &Volume, take: &str, instead_of: Option<&String>| {
+        let (engine_name, instead_of) = (volume.engine_name.clone(), instead_of.cloned().unwrap_or_default());
+        let request = ChooseCopyRequest { engine_name, take: take.to_owned(), instead_of };
+        client.volume_choose(request, invocation.deadline(NORMAL)).await.map(|answer| answer.instead_of)
+    };
     match command {
-        Command::List => invocation.printer().show(&volume::list(&listed.volumes)),
+        Command::List => invocation.printer().show(&volume::list(&listed)),
         Command::Inspect(choice) => invocation.printer().show(&volume::detail(choice.find(&listed.volumes, true)?)),
         Command::Backup { volume, file } if file == Path::new("-") => {
             if io::stdout().is_terminal() {
@@ -148,18 +128,44 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             receive_file(transfer, partial, file).await?;
             done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host)
         }
-        Command::Restore { volume, file } => {
+        Command::Restore { volume, file, instead_of } => {
             let mut archive = volume_archive::open(file).map_err(at_path(file)).map_err(local)?;
-            let (name, host, transfer) = start(volume, VolumeCommand::Restore).await?;
-            transfer.send(move |output| io::copy(&mut archive, output).map(drop)).await?;
-            done(format!("Restored {name} on {host}."), &name, host)
+            let write = move |output: &mut dyn Write| io::copy(&mut archive, output).map(drop);
+            let Some((missing, host)) = volume.missing_one(&listed, instead_of.as_deref())? else {
+                let (name, host, transfer) = start(volume, VolumeCommand::Restore).await?;
+                transfer.send(write).await?;
+                return done(format!("Restored {name} on {host}."), &name, host);
+            };
+            let target = Volume { host: host.to_owned(), ..missing.clone() };
+            Transfer::of_volume(&client, &target, VolumeCommand::Restore, invocation).await?.send(write).await?;
+            // A copy that was gone from a node of the cluster is back now. Any other needs its successor named.
+            let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+            if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
+                choose(missing, host, Some(&missing.host)).await?;
+            }
+            done(
+                format!("Restored {} on {host}. Its replicas start there within a minute.", name(missing)),
+                &name(missing),
+                host,
+            )
+        }
+        Command::Use { volume, instead_of } => {
+            let copy = volume.find(&listed.volumes, false)?;
+            let (name, old) = (name(copy), choose(copy, &copy.host, instead_of.as_ref()).await?);
+            let replaced = if old.is_empty() { String::new() } else { format!(", in place of that of {old}") };
+            done(format!("The copy of {name} on {} is the valid one now{replaced}.", copy.host), &name, &copy.host)
+        }
+        Command::StartEmpty(volume) => {
+            let copy = volume.any_copy(&listed)?;
+            let (name, old) = (name(copy), choose(copy, "", volume.node.as_ref()).await?);
+            done(format!("Gave up {name} of {old}. Its replicas start on an empty volume."), &name, &old)
         }
         Command::Move { volume, to } => {
             let (name, host, mut transfer) = start(volume, VolumeCommand::MoveTo(to)).await?;
             transfer.next().await?;
             done(
                 format!(
-                    "Moved {name} to {to}, with all other volumes of its services.\nThey start there now; a service that had completed runs again.\n`jaco volume list` shows the old copies. Remove each, for example:\n  jaco volume remove {name} --node {host}"
+                    "Moved {name} to {to}, with all other volumes of its services.\nThey start there now; a service that had completed runs again.\n`jaco volume list` shows the older copies. Remove each, for example:\n  jaco volume remove {name} --node {host}"
                 ),
                 &name,
                 to,

@@ -183,6 +183,7 @@ pub struct SecretRemoved {
 #[derive(Serialize)]
 pub struct Volumes {
     pub volumes: Vec<VolumeFacts>,
+    pub missing: Vec<VolumeFacts>,
 }
 
 /// Of `volume inspect`.
@@ -194,9 +195,11 @@ pub struct VolumeFacts {
     pub engine_name: String,
     pub mountpoint: String,
     pub kept_files: Vec<String>,
+    pub state: String,
+    pub generation: u64,
 }
 
-/// Of `volume backup`, `restore`, `move` and `remove`.
+/// Of `volume backup`, `restore`, `move`, `remove`, `use` and `start-empty`.
 #[derive(Serialize)]
 pub struct VolumeDone {
     pub volume: String,

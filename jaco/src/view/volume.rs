@@ -1,6 +1,6 @@
 //! Formats volumes, and the plan for the paths of a project.
 
-use jaco_proto::v1::Volume;
+use jaco_proto::v1::{ListVolumesResponse, Volume};
 
 use super::facts::{VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
@@ -11,9 +11,26 @@ pub fn name(volume: &Volume) -> String {
     one_line(&format!("{}/{}", volume.deployment, volume.source))
 }
 
-pub fn list(volumes: &[Volume]) -> Listing {
-    let row = |volume: &Volume| (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services)]);
-    Listing::new(|volumes| Volumes { volumes }, ["VOLUME", "NODE", "USED_BY"], volumes.iter().map(row))
+pub fn list(all: &ListVolumesResponse) -> Listing {
+    let row = |volume: &Volume| {
+        (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services), state(volume).to_owned()])
+    };
+    let missing =
+        all.missing.iter().map(|volume| VolumeFacts { state: "missing".to_owned(), ..facts(volume) }).collect();
+    let note = |volume: &Volume| {
+        let users = if volume.services.is_empty() { "no service".to_owned() } else { listed(&volume.services) };
+        (true, format!("{} of {} is missing; it is used by {users}", name(volume), one_line(&volume.host)))
+    };
+    Listing::new(
+        |volumes| Volumes { volumes, missing },
+        ["VOLUME", "NODE", "USED_BY", "COPY"],
+        all.volumes.iter().map(row),
+    )
+    .with_notes(all.missing.iter().map(note))
+}
+
+fn state(volume: &Volume) -> &'static str {
+    if volume.is_older { "older" } else { "valid" }
 }
 
 pub fn detail(volume: &Volume) -> Sentence {
@@ -22,6 +39,7 @@ pub fn detail(volume: &Volume) -> Sentence {
         ("Volume:", &name(volume)),
         ("Node:", &host),
         ("Used by:", &listed(&services)),
+        ("Copy:", &format!("{}, generation {}", state(volume), volume.generation)),
         ("In Docker:", &engine_name),
         ("Directory:", &mountpoint),
     ];
@@ -34,8 +52,9 @@ pub fn detail(volume: &Volume) -> Sentence {
 }
 
 fn facts(volume: &Volume) -> VolumeFacts {
-    let Volume { engine_name, host, mountpoint, services, kept_files, .. } = volume.clone();
-    VolumeFacts { volume: name(volume), host, services, engine_name, mountpoint, kept_files }
+    let Volume { engine_name, host, mountpoint, services, kept_files, generation, .. } = volume.clone();
+    let state = state(volume).to_owned();
+    VolumeFacts { volume: name(volume), host, services, engine_name, mountpoint, kept_files, state, generation }
 }
 
 /// Each path with what it becomes.

@@ -72,8 +72,17 @@ verify_backups() {
 
 restore() { shifted jaco restore --input backup.tar.gz --name "$HOSTNAME" --recovery-key-file recovery.key --old-nodes-are-off; }
 
+# The database must not take orders before it has the old ones. Below level 5 no volume could be saved.
 restores_the_volume() {
-    ((LEVEL >= 5)) || return 0
-    jaco volume restore shop/orders orders.tar.gz
+    soon has_todays_level
+    soon says 'data_missing*shop/orders' jaco status shop
+    soon says 'shop/orders of host* is missing' jaco volume list
+    prints '' docker ps --all --quiet --filter name=shop-db
+    if ((LEVEL < 5)); then jaco volume start-empty shop/orders; return; fi
+    jaco volume restore shop/orders orders.tar.gz --node "$HOSTNAME"
     has_its_orders
 }
+
+# The release was stopped right after its restore, perhaps before it had placed the database anew.
+starts_its_database() { soon runs_or_starts_empty; }
+runs_or_starts_empty() { jaco exec shop/db true || { jaco volume start-empty shop/orders; false; }; }

@@ -3,8 +3,8 @@
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, NetworkMode, Placement, ReplicaDesired, ReplicaObserved,
-    ServiceSpec, UserError,
+    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, Mount, NetworkMode, Placement, ReplicaDesired,
+    ReplicaObserved, Reschedule, ServiceSpec, UserError,
 };
 
 use super::network::mesh_detail;
@@ -73,9 +73,19 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
             return None;
         }
         let (id, host) = (&replica.id, &replica.hostname);
-        let text = format!(
-            "{id} leaves {host} without its data: named volumes stay there, anonymous ones are deleted; it returns only when `hosts` names {host}"
+        let writes_volume = service.container.mounts.iter().any(
+            |mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if spec.holds_its_data(source)),
         );
+        let text = if writes_volume && view.records_volumes() && service.reschedule != Reschedule::Always {
+            format!(
+                "{id} stays on {host} with its data, until `jaco volume move` brings that along or `jaco volume start-empty` leaves it"
+            )
+        } else {
+            format!(
+                "{id} leaves {host} without its data: named volumes stay there, anonymous ones are deleted; it returns only when \
+                 `hosts` names {host}"
+            )
+        };
         let error = UserError::new(ErrorCode::ValidationFailed, text).with("replica_id", id);
         Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
     };
@@ -85,24 +95,28 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         .collect()
 }
 
-/// Warnings about volumes of project directories that the active revision has and this spec does not.
+/// Warnings about the volumes that the active revision mounts and this spec does not, such as one that was renamed.
 pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
-    let before = view.active_spec(&spec.name).into_iter().flat_map(|active| &active.volumes);
-    let dropped =
-        before.filter(|(key, _)| !spec.volumes.contains_key(*key)).filter_map(|(_, volume)| volume.project.as_ref());
-    dropped
-        .map(|volume| {
-            let text = format!(
-                "no service will see what was written to {} any more; the data stays, and `jaco volume list` shows \
-                 where",
-                volume.path
-            );
-            jaco_proto::remark_to_wire(
-                v1::remark::Severity::Warning,
-                UserError::new(ErrorCode::ValidationFailed, text).with("path", &volume.path),
-            )
-        })
-        .collect()
+    let Some(active) = view.active_spec(&spec.name) else { return Vec::new() };
+    let is_mounted =
+        |by: &DeploymentSpec, volume: &str| by.services.values().any(|service| by.mounts_volume(service, volume));
+    let mut remarks = Vec::new();
+    for (key, volume) in &active.volumes {
+        let (engine_name, source) = (active.engine_volume(key), active.volume_source(key));
+        if !active.holds_its_data(key) || !is_mounted(active, &engine_name) || is_mounted(spec, &engine_name) {
+            continue;
+        }
+        let (detail, way) = match volume.project {
+            Some(_) => ("path", String::new()),
+            None => ("volume", format!(". To take it along under another key, give that volume `name: {engine_name}`")),
+        };
+        let text = format!(
+            "no service will see what was written to {source} any more; the data stays, and `jaco volume list` shows where{way}"
+        );
+        let error = UserError::new(ErrorCode::ValidationFailed, text).with(detail, source);
+        remarks.push(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error));
+    }
+    remarks
 }
 
 /// The stored revisions of a deployment, newest first.

@@ -108,6 +108,7 @@ Upgrades/Finish         yes    -      -        -     -    -        -
 Upgrades/Get            yes    -      -        yes   -    -        -
 Upgrades/Request        yes    -      -        yes   -    -        -
 Volumes/Backup          yes    -      -        yes   -    -        -
+Volumes/Choose          yes    -      -        yes   -    -        -
 Volumes/List            yes    yes    yes      yes   -    -        yes
 Volumes/Move            yes    -      -        yes   -    -        -
 Volumes/Remove          yes    -      -        yes   -    -        -
@@ -341,6 +342,7 @@ fn every_call_that_writes_needs_a_majority() {
         "Upgrades/Get",
         "Upgrades/Request",
         "Volumes/Backup",
+        "Volumes/Choose",
         "Volumes/Move",
         "Volumes/Remove",
         "Volumes/Restore",

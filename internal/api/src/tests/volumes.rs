@@ -27,6 +27,10 @@ impl Disk for FakeDaemon {
         refused()
     }
 
+    fn open_for_restore<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        refused()
+    }
+
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()> {
         self.requests.lock().unwrap().push(format!("remove {name}"));
         Box::pin(async { Ok(()) })

@@ -62,16 +62,14 @@ impl Runtime {
     /// The cluster's volumes on this node, each with the project files that were kept as containers had changed them.
     pub async fn volumes(&self) -> Result<Vec<(Volume, Vec<String>)>, UserError> {
         const NAMED_FILES: usize = 100;
-        let mut volumes = Vec::new();
+        let (view, mut volumes) = (self.shared.store.view(), Vec::new());
         for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
-            let kept = self
-                .shared
-                .ledger(&Location::Volume(volume.name.clone()))
-                .await?
-                .kept_paths()
-                .take(NAMED_FILES)
-                .collect();
-            volumes.push((volume, kept));
+            let ledger = self.shared.ledger(&Location::Volume(volume.name.clone())).await?;
+            let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
+            // An empty volume in the place of a written one must show as missing.
+            if ledger.phase.has_content() || !had_data {
+                volumes.push((volume, ledger.kept_paths().take(NAMED_FILES).collect()));
+            }
         }
         Ok(volumes)
     }
@@ -125,6 +123,27 @@ impl Runtime {
         }
         drop(writing);
         volume.helper.write(0, Operation::Clear, nothing()).await.map(|_| volume)
+    }
+
+    /// Opens a volume, and makes it if it is missing. Such a volume counts as missing until a restore has filled it.
+    pub async fn open_for_restore(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
+        let (runner, key) = (&self.shared.runner, spec.volumes.keys().find(|key| spec.is_volume_of(key, name)));
+        let Some(key) = key.filter(|key| spec.engine_volume(key) == name && spec.holds_its_data(key)) else {
+            return self.open_volume(name).await;
+        };
+        if runner.files.has_content(name).await? {
+            return self.open_volume(name).await;
+        }
+        runner.ensure_volume(&self.cluster_id(), spec, key).await??;
+        let mut volume = self.open_volume(name).await?;
+        let writing = runner.files.writing.lock(name).await;
+        if !runner.files.has_content(name).await? {
+            // The archive takes the place of what `--copy-data` would put into a new volume.
+            let blob = spec.volumes.get(key).and_then(|volume| volume.project.as_ref()?.copied_data.clone());
+            volume.record(Ledger { blob, ..Ledger::in_phase(Phase::Receiving) }).await?;
+        }
+        drop(writing);
+        Ok(volume)
     }
 
     fn refuse_mounted(&self, volume: &str) -> Result<(), UserError> {

@@ -10,7 +10,7 @@ use jaco_state::{
     BoxFuture, Leadership, MemoryStore, ProposeError, TooManyWatchers, Transaction, View, WatchFrom, Watcher,
 };
 use jaco_testkit::{cluster_store, deployed, deployment_name, deployment_spec, service, service_name};
-use jaco_types::{DeploymentSpec, Mount, Node, RevisionCounter, VolumeName, store_key};
+use jaco_types::{ClusterMeta, DeploymentSpec, Mount, Node, VolumeCopy, VolumeName, Writer};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -73,6 +73,10 @@ impl Disk for MemoryDisk {
     fn open_for_move<'a>(&'a self, _: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         self.lock().volumes.insert(name.to_owned(), Vec::new());
         self.lock().incomplete.push(name.to_owned());
+        self.volume(name)
+    }
+
+    fn open_for_restore<'a>(&'a self, _: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         self.volume(name)
     }
 
@@ -280,12 +284,17 @@ fn data_node(store: &MemoryStore) -> NodeId {
 impl Rig {
     pub(super) fn new() -> Rig {
         let (cluster, deployed) = (cluster_store(&["old", "new"]), deployed(shop()));
-        let data_nodes = ["data", "wal"].map(|key| (store_key(key), [(0, OLD)].into())).into();
+        let meta = ClusterMeta {
+            feature_level: ClusterMeta::VOLUME_COPIES_LEVEL,
+            ..cluster.store.view().cluster().unwrap().clone()
+        };
         let fill = |transaction: &mut Transaction| {
-            transaction
-                .put(deployed.deployment)
-                .put(deployed.revision)
-                .put(RevisionCounter { data_nodes, ..deployed.counter });
+            transaction.put(meta).put(deployed.deployment).put(deployed.revision).put(deployed.counter);
+            for key in shop().volumes.keys() {
+                let writers =
+                    [Writer { deployment: deployment_name("shop"), service: service_name("db"), number: 0 }].into();
+                transaction.put(VolumeCopy { writers, is_written: true, ..VolumeCopy::of_spec(&shop(), key, OLD) });
+            }
         };
         cluster.write(fill).unwrap();
         let (store, commit) = (cluster.store, Arc::new(Mutex::new(Commit::Prompt)));

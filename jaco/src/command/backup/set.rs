@@ -133,6 +133,14 @@ async fn fill(
     if index.has_volumes {
         let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
         index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));
+        // Such a set must not push out the last one that has the volume.
+        let gone = listed
+            .missing
+            .iter()
+            .filter(|volume| !volume.services.is_empty() && !listed.unanswered.contains_key(&volume.host));
+        index.missing.extend(
+            gone.map(|volume| format!("{} of {}: it is missing", crate::view::volume::name(volume), volume.host)),
+        );
         let deadline = Deadline::after(VOLUMES_LIMIT);
         for volume in listed.volumes.iter().filter(|volume| !volume.services.is_empty()) {
             let share = Deadline::after(deadline.left().unwrap_or_default() / 2);

@@ -82,7 +82,7 @@ pub(super) fn the_snapshot_of_each_release_opens_whole(hosts: &mut Hosts) -> any
         let shift = unpack(stage, 100 * DAY)?;
         stage.run(SPARE, "cp -a restored/. /var/lib/jaco")?;
         stage.start(&[SPARE], |options| options.with_clock_shifted_by(shift))?;
-        stage.run(SPARE, "shows_the_same_on_other_nodes; admits_operators")
+        stage.run(SPARE, "starts_its_database; shows_the_same_on_other_nodes; admits_operators")
     })
 }
 
@@ -93,6 +93,6 @@ pub(super) fn the_backup_of_each_release_is_restored_whole(hosts: &mut Hosts) ->
         stage.run(SPARE, "verify_backups; restore")?;
         stage.start(&[SPARE], |options| options.with_clock_shifted_by(shift))?;
         stage.cluster().settled(&[SPARE])?;
-        stage.run(SPARE, "serves; shows_the_same_on_other_nodes; admits_operators; restores_the_volume")
+        stage.run(SPARE, "restores_the_volume; serves; shows_the_same_on_other_nodes; admits_operators")
     })
 }

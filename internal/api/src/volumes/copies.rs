@@ -1,0 +1,111 @@
+//! Holds what the nodes have against the records of volumes: for the list, and for an operator's choice of the valid copy.
+
+use std::collections::BTreeSet;
+
+use jaco_controlplane::{CopyChoice, data_nodes, find_node, node_name};
+use jaco_proto::{from_status, v1};
+use jaco_state::{Retry, UpdateError, View, update};
+use jaco_types::{
+    DeploymentName, ErrorCode, Hostname, Node, NodeId, ReplicaDesired, ServiceName, UserError, VolumeCopy,
+};
+
+use super::command::judge;
+use crate::Api;
+use crate::caller::Identity;
+use crate::replica_reports::is_lost;
+
+impl Api {
+    pub(super) async fn list_copies(&self, view: &View) -> v1::ListVolumesResponse {
+        let (mut list, mut answered) = (v1::ListVolumesResponse::default(), BTreeSet::new());
+        for (node, answer) in self.ask_all(view, v1::ListRequest {}).await {
+            match answer {
+                Ok(own) => {
+                    answered.insert(node.id);
+                    list.volumes.extend(own.volumes.into_iter().map(|volume| described(view, node.id, volume)));
+                }
+                Err(error) => drop(list.unanswered.insert(node.hostname.to_string(), error.message)),
+            }
+        }
+        let found: BTreeSet<_> = list.volumes.iter().map(|volume| (&volume.engine_name, &volume.host)).collect();
+        let is_missing = |copy: &&VolumeCopy| {
+            if answered.contains(&copy.node) {
+                copy.is_written && !copy.is_external && !found.contains(&(&copy.volume, &node_name(view, copy.node)))
+            } else {
+                is_lost(view, copy.node)
+            }
+        };
+        for copy in view.list::<VolumeCopy>().filter(|copy| !copy.is_older).filter(is_missing) {
+            let (engine_name, deployment, source) =
+                (copy.volume.clone(), copy.deployment.to_string(), copy.source.clone());
+            list.missing.push(described(
+                view,
+                copy.node,
+                v1::Volume { engine_name, deployment, source, ..Default::default() },
+            ));
+        }
+        list.volumes
+            .sort_by_cached_key(|volume| (volume.deployment.clone(), volume.source.clone(), volume.host.clone()));
+        list
+    }
+
+    pub(super) async fn choose_copy(
+        &self,
+        caller: &Identity,
+        request: &v1::ChooseCopyRequest,
+    ) -> Result<v1::ChooseCopyResponse, UserError> {
+        let (identity, volume) = (caller.name.to_string(), &request.engine_name);
+        let view = self.current_view().await.map_err(|status| from_status(&status))?;
+        judge(&view, &identity, volume)?;
+        let list = self.list_copies(&view).await;
+        let on = |node: &Node| {
+            list.volumes.iter().find(|found| found.engine_name == *volume && found.host == node.hostname.as_str())
+        };
+        let lacks_it = |node: &&Node| on(node).is_none() && !list.unanswered.contains_key(node.hostname.as_str());
+        let mut choice = CopyChoice {
+            volume: volume.clone(),
+            take: None,
+            instead_of: Some(request.instead_of.clone()).filter(|host| !host.is_empty()),
+            absent_on: view.list::<Node>().filter(lacks_it).map(|node| node.id).collect(),
+        };
+        if !request.take.is_empty() {
+            let node = find_node(&view, &Hostname::new(&request.take)?)?;
+            let text = format!("{} does not answer, or has no volume {volume}", node.hostname);
+            let found = on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
+            choice.take = Some(VolumeCopy::new(
+                volume.clone(),
+                node.id,
+                DeploymentName::new(&found.deployment)?,
+                found.source.clone(),
+            ));
+        }
+        let mut given_up = None;
+        let plan = |view: &View| {
+            let transaction;
+            (transaction, given_up) = choice.plan(view, &identity)?;
+            Ok::<_, UserError>(Some(transaction))
+        };
+        update(&*self.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
+        Ok(v1::ChooseCopyResponse { instead_of: given_up.unwrap_or_default() })
+    }
+}
+
+/// Adds what the store knows of a copy.
+fn described(view: &View, node: NodeId, mut volume: v1::Volume) -> v1::Volume {
+    volume.host = node_name(view, node);
+    if let Some(copy) = view.copy_on(&volume.engine_name, node) {
+        (volume.is_older, volume.generation) = (copy.is_older, copy.generation);
+    }
+    let spec = DeploymentName::new(&volume.deployment).ok().and_then(|name| view.active_spec(&name));
+    let Some(spec) = spec.filter(|_| !volume.is_older) else { return volume };
+    let runs_here = |service: &ServiceName| {
+        view.on_node::<ReplicaDesired>(node)
+            .any(|replica| replica.deployment == spec.name && replica.service == *service)
+    };
+    for (name, service) in &spec.services {
+        let mut keys = service.container.volumes().filter(|key| spec.is_volume_of(key, &volume.engine_name));
+        if keys.any(|key| runs_here(name) || data_nodes(view, spec, name, key).contains(&node)) {
+            volume.services.push(name.to_string());
+        }
+    }
+    volume
+}

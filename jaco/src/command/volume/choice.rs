@@ -1,0 +1,148 @@
+//! Finds the copy of a volume that a command means. Pure.
+
+use clap::Args;
+use jaco_proto::v1::{ListVolumesResponse, Volume};
+use jaco_types::{ErrorCode, UserError};
+
+use crate::view::volume::name;
+
+/// A volume on one node.
+#[derive(Debug, Args)]
+pub struct Choice {
+    /// As `jaco volume list` names it: shop/db, or shop/./data.
+    volume: String,
+    /// Its node, if several have it.
+    #[arg(long, value_name = "NODE")]
+    pub(super) node: Option<String>,
+}
+
+fn is_on(volume: &Volume, node: Option<&str>) -> bool {
+    node.is_none_or(|node| node.eq_ignore_ascii_case(&volume.host))
+}
+
+fn hosts(copies: &[&Volume]) -> String {
+    Vec::from_iter(copies.iter().map(|volume| volume.host.as_str())).join(", ")
+}
+
+impl Choice {
+    /// Its copies on any node.
+    fn copies<'a>(&self, all: impl Iterator<Item = &'a Volume> + Clone) -> Vec<&'a Volume> {
+        let given = &self.volume;
+        let wanted = if all.clone().any(|volume| name(volume) == *given) {
+            given.clone()
+        } else {
+            given.replacen('/', "/./", 1)
+        };
+        all.filter(|volume| name(volume) == wanted || volume.engine_name == *given).collect()
+    }
+
+    fn not_found(&self) -> UserError {
+        let place = self.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
+        let text = format!("there is no volume {}{place}; `jaco volume list` shows those there are", self.volume);
+        UserError::new(ErrorCode::VolumeNotFound, text)
+    }
+
+    /// With `prefers_used`, the only copy in use wins over those that a move has left behind.
+    pub(super) fn find<'a>(&self, all: &'a [Volume], prefers_used: bool) -> Result<&'a Volume, UserError> {
+        let mut found = self.copies(all.iter());
+        found.retain(|volume| is_on(volume, self.node.as_deref()));
+        if prefers_used && found.iter().any(|volume| !volume.services.is_empty()) {
+            found.retain(|volume| !volume.services.is_empty());
+        }
+        let usage = |text: String| Err(UserError::new(ErrorCode::Usage, text));
+        match found[..] {
+            [only] if prefers_used && only.is_older && self.node.is_none() => usage(format!(
+                "only an older copy of {} is there; pass `--node {}` if that is meant",
+                self.volume, only.host
+            )),
+            [only] => Ok(only),
+            [] => Err(self.not_found()),
+            _ => usage(format!("{} is on {}; choose one with --node", self.volume, hosts(&found))),
+        }
+    }
+
+    /// One of its copies, also a missing one.
+    pub(super) fn any_copy<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
+        self.copies(all.missing.iter().chain(&all.volumes)).first().copied().ok_or_else(|| self.not_found())
+    }
+
+    /// The missing copy that a restore replaces, and the node for the new one. `None` when the restore is of a copy that is there.
+    pub(super) fn missing_one<'a>(
+        &'a self,
+        all: &'a ListVolumesResponse,
+        instead_of: Option<&str>,
+    ) -> Result<Option<(&'a Volume, &'a str)>, UserError> {
+        let (node, usage) = (self.node.as_deref(), |text: String| Err(UserError::new(ErrorCode::Usage, text)));
+        let (mut missing, present) = (self.copies(all.missing.iter()), self.copies(all.volumes.iter()));
+        let is_in_use = present.iter().any(|volume| is_on(volume, node) && !volume.services.is_empty());
+        if instead_of.is_none() && (missing.is_empty() || (is_in_use && node.is_some())) {
+            return Ok(None);
+        }
+        let of_same_host = node.filter(|_| missing.iter().any(|volume| is_on(volume, node)));
+        missing.retain(|volume| is_on(volume, instead_of.or(of_same_host)));
+        match (&missing[..], node) {
+            ([], _) => usage(format!("no copy of {} is missing there; see `jaco volume list`", self.volume)),
+            _ if is_in_use && node.is_some() => {
+                usage("another replica has its data on that node; name another with --node".to_owned())
+            }
+            ([only], Some(node)) => Ok(Some((only, node))),
+            (_, None) => usage(format!(
+                "{} of {} is missing; name the node for the new copy with --node",
+                self.volume,
+                hosts(&missing)
+            )),
+            (_, Some(_)) => usage(format!(
+                "the copies of {} are missing; name the one to replace with --instead-of",
+                hosts(&missing)
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn copy(host: &str, is_used: bool) -> Volume {
+        let services = Vec::from_iter(is_used.then(|| "db".to_owned()));
+        Volume {
+            deployment: "shop".into(),
+            source: "data".into(),
+            host: host.into(),
+            services,
+            is_older: !is_used,
+            ..Default::default()
+        }
+    }
+
+    fn choice(node: Option<&str>) -> Choice {
+        Choice { volume: "shop/data".to_owned(), node: node.map(str::to_owned) }
+    }
+
+    #[test]
+    fn a_restore_replaces_a_missing_copy_only_when_it_is_clear_which_and_where() {
+        let volumes = vec![copy("live", true), copy("left", false)];
+        let all =
+            ListVolumesResponse { volumes, missing: vec![copy("a", true), copy("b", true)], ..Default::default() };
+        let replaced = |node, instead_of| {
+            let choice = choice(node);
+            let found = choice.missing_one(&all, instead_of).map_err(|error| error.code)?;
+            Ok(found.map(|(missing, host)| format!("{} on {host}", missing.host)))
+        };
+        assert_eq!(replaced(Some("live"), None), Ok(None));
+        assert_eq!(replaced(Some("b"), None), Ok(Some("b on b".to_owned())));
+        assert_eq!(replaced(Some("left"), Some("a")), Ok(Some("a on left".to_owned())));
+        for (node, instead_of) in
+            [(None, None), (Some("new"), None), (Some("new"), Some("live")), (Some("live"), Some("a"))]
+        {
+            assert_eq!(replaced(node, instead_of), Err(ErrorCode::Usage), "{node:?} {instead_of:?}");
+        }
+    }
+
+    #[test]
+    fn an_older_copy_is_not_backed_up_in_place_of_a_missing_one() {
+        let all = [copy("left", false)];
+        assert_eq!(choice(None).find(&all, true).unwrap_err().code, ErrorCode::Usage);
+        assert!(choice(Some("left")).find(&all, true).is_ok());
+    }
+}
