@@ -3,9 +3,11 @@
 //! Plans are committed to a [`MemoryStore`], and [`World`] acts for the nodes.
 
 mod affinity;
+mod copies;
 mod data;
 mod dependencies;
 mod exclusive;
+mod histories;
 mod host_access;
 mod intents;
 mod jobs;

@@ -6,7 +6,11 @@ use crate::projects;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs");
 
-pub(crate) const CASES: &[Case<Fixture>] = cases![self::a_shop_keeps_its_orders,];
+pub(crate) const CASES: &[Case<Fixture>] = cases![
+    self::a_shop_keeps_its_orders,
+    // It removes a node, so it comes last.
+    self::a_database_never_starts_empty_by_surprise,
+];
 
 /// The cluster of the suite `projects`, with the images of `tests/images`.
 pub(crate) struct Fixture(projects::Fixture);
@@ -36,4 +40,8 @@ impl Fixture {
 
 fn a_shop_keeps_its_orders(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.check("shop")
+}
+
+fn a_database_never_starts_empty_by_surprise(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.check("ledger")
 }

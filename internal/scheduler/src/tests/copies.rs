@@ -1,0 +1,232 @@
+//! Tests that replicas follow the records of their volumes, and wait when the valid copy is out of reach.
+
+use intent::{CopyChoice, VolumeMove};
+
+use super::moves::operate;
+use super::*;
+
+pub(super) const VOLUME: &str = "jaco_shop_data";
+
+pub(super) fn shop<const N: usize>(services: [(&str, ServiceSpec); N]) -> DeploymentSpec {
+    DeploymentSpec {
+        volumes: [(VolumeName::new("data").unwrap(), VolumeSpec::default())].into(),
+        ..spec("shop", services)
+    }
+}
+
+fn db() -> ServiceSpec {
+    with_volume(service(1))
+}
+
+fn deploy(world: &World, spec: DeploymentSpec) {
+    world.apply(spec);
+    world.settle();
+}
+
+/// The database runs on `a`.
+fn running() -> World {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, shop([("db", db())]));
+    assert_eq!(placed(&world), ["db a"]);
+    world
+}
+
+fn placed(world: &World) -> Vec<String> {
+    world.replicas("shop").iter().map(|replica| format!("{} {}", replica.service, replica.hostname)).collect()
+}
+
+pub(super) fn move_volume(world: &World, from: &str, to: &str) -> Result<(), UserError> {
+    let planned = VolumeMove::plan(&world.view(), VOLUME, node_id(from), &node(to))?;
+    world.commit(planned.transaction(&world.view(), "local")).unwrap();
+    Ok(())
+}
+
+pub(super) fn choice(take: Option<&str>) -> CopyChoice {
+    let take =
+        take.map(|host| VolumeCopy::new(VOLUME.to_owned(), node_id(host), deployment("shop"), "data".to_owned()));
+    CopyChoice { volume: VOLUME.to_owned(), take, instead_of: None, absent_on: Default::default() }
+}
+
+fn choose(world: &World, choice: &CopyChoice) -> Result<(), ErrorCode> {
+    world.commit(choice.plan(&world.view(), "local").map_err(|error| error.code)?.0).unwrap();
+    world.settle();
+    Ok(())
+}
+
+fn assert_waits(world: &World, why: &str) {
+    world.settle();
+    let details = world.deployment("shop").status_details;
+    assert!(details["reason"] == "data_missing" && details["message"].contains(why), "{details:?}");
+}
+
+#[test]
+fn a_moved_volume_has_one_valid_copy_whichever_service_asks_for_it() {
+    let world = running();
+    deploy(&world, shop([("db", db()), ("worker", db())]));
+    deploy(&world, shop([("postgres", db())]));
+    move_volume(&world, "a", "c").unwrap();
+    world.settle();
+    super::rollouts::roll_back(&world);
+    world.settle();
+    assert_eq!(placed(&world), ["db c", "worker c"]);
+}
+
+#[test]
+fn a_forced_removal_ends_and_leaves_the_database_and_its_sidecar_waiting() {
+    let world = running();
+    let mut sidecar = service(1);
+    sidecar.container.pid = Some("service:db".to_owned());
+    deploy(&world, shop([("db", db()), ("sidecar", sidecar)]));
+    world
+        .commit(intent::operate(&world.view(), &host("a"), NodeOperationKind::Remove, true, 1, "local").unwrap())
+        .unwrap();
+    assert_waits(&world, "shop/data was on a, which has left the cluster; restore it");
+    assert!(crate::has_vacated(&world.view(), world.view().list::<NodeOperation>().next().unwrap()));
+    world.remove_node("a");
+    assert_waits(&world, "start-empty");
+    choose(&world, &choice(Some("c"))).unwrap();
+    assert_eq!(placed(&world), ["db c", "sidecar c"]);
+}
+
+#[test]
+fn a_job_waits_for_a_lost_volume_as_well() {
+    let world = running();
+    let job = ServiceSpec { job: Some(JobSpec::default()), replicas: 0, ..db() };
+    deploy(&world, shop([("report", job)]));
+    world.remove_node("a");
+    let transaction =
+        intent::run_job(&world.view(), &deployment("shop"), &service_name("report"), &Requester::local(), 1).unwrap();
+    world.commit(transaction).unwrap();
+    world.plan_all();
+    assert_eq!(placed(&world), [""; 0]);
+    world.commit(choice(None).plan(&world.view(), "local").unwrap().0).unwrap();
+    world.plan_all();
+    assert_eq!(placed(&world), ["report b"]);
+    assert_eq!(world.view().copy_on(VOLUME, node_id("b")).unwrap().writers.len(), 1);
+}
+
+#[test]
+fn a_forced_drain_starts_empty_and_never_on_an_older_copy() {
+    let world = running();
+    move_volume(&world, "a", "b").unwrap();
+    world.settle();
+    operate(&world, "b", NodeOperationKind::Drain, true);
+    world.settle();
+    assert_eq!(placed(&world), ["db c"]);
+    let states = Vec::from_iter(world.view().copies_of(VOLUME).map(|copy| (copy.generation, copy.is_older)));
+    assert_eq!(states, [(1, true), (2, true), (3, false)]);
+}
+
+#[test]
+fn another_pin_waits_for_the_move_or_the_choice() {
+    let world = running();
+    deploy(&world, shop([("db", with_placement(db(), hosts(&["b"])))]));
+    assert_waits(&world, "which the service's `hosts` leave out");
+    assert_eq!(placed(&world), ["db a"], "it goes on serving");
+    move_volume(&world, "a", "b").unwrap();
+    world.settle();
+    assert_eq!(placed(&world), ["db b"]);
+    deploy(&world, shop([("db", with_placement(db(), hosts(&["a"])))]));
+    assert_waits(&world, "shop/data is on b");
+    choose(&world, &choice(Some("a"))).unwrap();
+    assert_eq!(placed(&world), ["db a"]);
+}
+
+#[test]
+fn a_service_does_not_start_on_an_empty_one_of_two_volumes() {
+    let world = running();
+    let with_log = |mut service: ServiceSpec| {
+        let (source, target) = (VolumeName::new("log").unwrap(), "/log".to_owned());
+        service.container.mounts.push(Mount::Volume { source, target, read_only: false, nocopy: false, subpath: None });
+        service
+    };
+    deploy(&world, shop([("db", db()), ("other", with_placement(with_log(service(1)), hosts(&["b"])))]));
+    let before = world.replica("shop-db-0");
+    deploy(&world, shop([("db", with_log(db()))]));
+    assert_waits(&world, "shop/log is on b, and the replica's other data is not");
+    assert_eq!(world.replica("shop-db-0"), before);
+}
+
+#[test]
+fn a_renamed_deployment_finds_its_volume_after_any_time() {
+    let world = World::current(&["a", "b"]);
+    let named = |name: &str, service, external| {
+        let volume = VolumeSpec { literal_name: Some("orders".to_owned()), external, ..VolumeSpec::default() };
+        DeploymentSpec { volumes: [(VolumeName::new("data").unwrap(), volume)].into(), ..spec(name, [("db", service)]) }
+    };
+    deploy(&world, named("old", with_placement(db(), hosts(&["b"])), false));
+    world.commit(intent::delete(&world.view(), &deployment("old"), "local").unwrap().transaction).unwrap();
+    world.settle();
+    world.wait(100 * 86_400);
+    deploy(&world, named("shop", db(), true));
+    assert_eq!(placed(&world), ["db b"]);
+}
+
+#[test]
+fn each_replica_has_its_own_copy_and_a_choice_must_name_one() {
+    let world = World::current(&["a", "b", "c", "d"]);
+    deploy(&world, shop([("db", with_volume(service(3)))]));
+    ["b", "c"].into_iter().for_each(|name| world.remove_node(name));
+    assert_waits(&world, "has left the cluster");
+    assert_eq!(choose(&world, &choice(Some("d"))), Err(ErrorCode::Usage));
+    assert_eq!(choose(&world, &choice(Some("a"))), Err(ErrorCode::Conflict));
+    choose(&world, &CopyChoice { instead_of: Some(node_id("c").to_string()), ..choice(Some("d")) }).unwrap();
+    assert_eq!(placed(&world), ["db a", "db b", "db d"]);
+    assert_waits(&world, "has left the cluster");
+}
+
+#[test]
+fn copies_that_only_their_nodes_know_are_taken_if_there_is_one_and_asked_about_otherwise() {
+    let world = World::current(&["a", "b", "c"]);
+    for host in ["b", "c"] {
+        world.put(VolumeCopy { is_written: true, ..choice(Some(host)).take.unwrap() });
+    }
+    deploy(&world, shop([("db", db())]));
+    assert_waits(&world, "has data on b, c");
+    choose(&world, &choice(Some("c"))).unwrap();
+    assert_eq!(placed(&world), ["db c"]);
+}
+
+#[test]
+fn what_an_older_cluster_remembers_becomes_records_and_is_not_revived() {
+    let world = World::current(&["a", "b"]);
+    let set_level = |feature_level| world.put(ClusterMeta { feature_level, ..cluster_meta() });
+    set_level(ClusterMeta::ROLLOUTS_LEVEL);
+    deploy(&world, shop([("db", db())]));
+    deploy(&world, shop([("postgres", db())]));
+    move_volume(&world, "a", "b").unwrap();
+    deploy(&world, shop([("postgres", with_volume(service(0)))]));
+    assert_eq!(world.view().count::<VolumeCopy>(), 0);
+    set_level(ClusterMeta::VOLUME_COPIES_LEVEL);
+    world.settle();
+    deploy(&world, shop([("db", with_volume(service(0)))]));
+    deploy(&world, shop([("db", db())]));
+    assert_eq!(placed(&world), ["db b"]);
+}
+
+#[test]
+fn the_only_node_of_a_restored_cluster_does_not_start_empty_before_the_level_has_risen() {
+    let world = World::new(&["a", "b"]);
+    deploy(&world, shop([("db", db())]));
+    world.put(RevisionCounter {
+        data_nodes: BTreeMap::new(),
+        ..world.view().get::<RevisionCounter>("shop").unwrap().clone()
+    });
+    world.remove_node("a");
+    assert_waits(&world, "has left the cluster");
+    world.put(ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..cluster_meta() });
+    assert_waits(&world, "has left the cluster");
+    assert!(world.view().copy_on(VOLUME, node_id("a")).unwrap().is_written);
+}
+
+#[test]
+fn a_service_that_may_leave_its_data_never_waits_and_may_come_back_to_it() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, shop([("db", ServiceSpec { reschedule: Reschedule::Always, ..db() })]));
+    world.set_node("a", NodeState::Down);
+    world.settle();
+    world.set_node("a", NodeState::Ready);
+    world.remove_node("b");
+    world.settle();
+    assert_eq!(placed(&world), ["db a"]);
+}
