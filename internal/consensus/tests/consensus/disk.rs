@@ -133,7 +133,9 @@ fn an_io_error_ends_the_store_with_the_reason() {
         }
         let mut watcher = store.watch(jaco_state::WatchFrom::Now);
         disk.cut_power();
-        assert_eq!(commit(&store, 20).await, Err(ProposeError::OutcomeUnknown));
+        // The index of the last commit is written behind its answer, and may meet the dead disk first.
+        let failed = commit(&store, 20).await;
+        assert!(matches!(failed, Err(ProposeError::OutcomeUnknown | ProposeError::Stopped)), "{failed:?}");
         let fatal = tokio::time::timeout(Duration::from_secs(10), store.fatal()).await.unwrap();
         assert!(fatal.reason.contains("os error 5") || fatal.reason.contains("Input/output"), "{}", fatal.reason);
         assert_eq!(commit(&store, 21).await, Err(ProposeError::Stopped));
