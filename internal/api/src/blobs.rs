@@ -64,21 +64,24 @@ impl blobs_server::Blobs for Api {
 }
 
 impl Api {
-    /// Binds the sent paths and secrets into the spec. Unless it is a dry run, it then copies the blobs to a majority of the nodes.
+    /// Binds the sent paths and secrets into the spec, and returns its warnings. Unless it is a dry run, it then copies the blobs to a
+    /// majority of the nodes.
     pub(crate) async fn complete_spec(
         &self,
         view: &View,
         spec: &mut DeploymentSpec,
         request: &v1::ApplyRequest,
-    ) -> Result<(), UserError> {
+    ) -> Result<Vec<v1::Remark>, UserError> {
         if !spec.needs_projects_level() {
-            return Ok(());
+            return Ok(Vec::new());
         }
         check_projects_level(view)?;
         let sent = request.paths.iter().filter_map(|(path, sent)| Some((path, sent.found.clone()?)));
-        let found =
+        let mut found =
             sent.map(|(path, sent)| Ok((path.clone(), found(sent)?))).collect::<Result<BTreeMap<_, _>, UserError>>()?;
-        bind(spec, &found, &existing(view, &spec.name))?;
+        let existing = existing(view, &spec.name);
+        let remarks = self.guard_seeds(view, &spec.name, request, &existing, &mut found).await?;
+        bind(spec, &found, &existing)?;
         let active = view
             .get::<Deployment>(spec.name.as_str())
             .and_then(|deployment| revision(view, &spec.name, deployment.active_revision));
@@ -90,7 +93,10 @@ impl Api {
             active.as_ref().map(|active| &*active.spec),
         )?;
         let blobs: Vec<BlobId> = spec.blobs().into_iter().cloned().collect();
-        if request.dry_run || blobs.is_empty() { Ok(()) } else { self.parts().blobs()?.replicate(&blobs).await }
+        if !request.dry_run && !blobs.is_empty() {
+            self.parts().blobs()?.replicate(&blobs).await?;
+        }
+        Ok(remarks)
     }
 }
 
@@ -98,7 +104,7 @@ fn found(sent: Sent) -> Result<Found, UserError> {
     Ok(match sent {
         Sent::File(blob) => Found::Files(ProjectContent::File(BlobId::new(blob)?)),
         Sent::Directory(blob) => Found::Files(ProjectContent::Directory(BlobId::new(blob)?)),
-        Sent::Seed(blob) => Found::Seed(BlobId::new(blob)?),
+        Sent::Seed(blob) | Sent::KeptSeed(blob) => Found::Seed(BlobId::new(blob)?),
         Sent::Nothing(_) => Found::Nothing,
         Sent::LiveData(why) => Found::LiveData(why),
         Sent::CopiedData(blob) => Found::CopiedData(BlobId::new(blob)?),

@@ -161,8 +161,10 @@ impl Api {
     async fn apply_manifest(&self, caller: &Identity, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
         let view = self.current_view().await?;
         let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
-        self.complete_spec(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
+        let of_paths =
+            self.complete_spec(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let mut remarks = resolved.remarks;
+        remarks.extend(of_paths);
         remarks.extend(render::pool_remark(&view));
         remarks.extend(render::certificate_remarks(&view, &resolved.spec));
         remarks.extend(render::host_port_remarks(&resolved.spec));

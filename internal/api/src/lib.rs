@@ -37,6 +37,7 @@ mod resource_usage;
 mod scheduler;
 mod scrape;
 mod secrets;
+mod seeds;
 mod serve;
 mod session_rights;
 mod status_watch;

@@ -20,7 +20,7 @@ mod tests;
 
 pub use entry::{Entry, EntryKind, at_path, walk};
 pub use room::Room;
-pub use seed::Seeded;
+pub use seed::{Seeded, changed_paths};
 pub use tarball::Packer;
 
 /// The name of the only entry in the archive of a single file.

@@ -78,6 +78,31 @@ pub(crate) fn seed(root: &Path, archive: impl Read, before: Option<Seeded>) -> i
     directory.finish().map(|()| after)
 }
 
+/// The paths that a merge of the archive `new` could change in a directory that was seeded with `old`. Owners do not count: they differ from
+/// checkout to checkout.
+pub fn changed_paths(old: Option<impl Read>, new: impl Read) -> io::Result<Vec<String>> {
+    let (old, new) = (old.map(index).transpose()?.unwrap_or_default(), index(new)?);
+    let paths: BTreeSet<&String> = old.keys().chain(new.keys()).collect();
+    Ok(paths.into_iter().filter(|path| old.get(*path) != new.get(*path)).cloned().collect())
+}
+
+/// The content and the mode of each path below the root.
+fn index(archive: impl Read) -> io::Result<BTreeMap<String, (Content, u32)>> {
+    let mut paths = BTreeMap::new();
+    tarball::read(archive, |entry, content| {
+        let content = match &entry.kind {
+            EntryKind::File => digest(content)?,
+            EntryKind::Directory => Content::Directory,
+            EntryKind::Link(target) => Content::Link(target.to_string_lossy().into_owned()),
+            EntryKind::HardLink(_) | EntryKind::Fifo => Content::Other,
+        };
+        paths.insert(entry.path.to_string_lossy().into_owned(), (content, entry.mode));
+        Ok(())
+    })?;
+    paths.remove("");
+    Ok(paths)
+}
+
 /// Whether no work of a container is lost. A directory may hold some, so it never becomes a file.
 fn may_replace(old: Option<&Shipped>, present: &Content, new: &Content) -> bool {
     present == new || (*present != Content::Directory && present == old.map_or(&Content::Absent, |old| &old.content))

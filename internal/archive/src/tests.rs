@@ -169,3 +169,13 @@ fn holes_and_further_names_take_no_room() {
     let room = crate::room::measure(root.path()).unwrap();
     assert!((1 << 20..3 << 19).contains(&room.used_bytes) && room.free_bytes > 0, "{room:?}");
 }
+
+#[test]
+fn two_seeds_differ_in_content_and_modes_but_not_in_owners_or_times() {
+    let old = packed(&tree("echo 1 | tee same edited gone run"));
+    let new = packed(&tree(
+        "echo 1 | tee same run added; echo 2 >edited; chmod +x run; chown 7 same; touch -d 2001-01-01 same",
+    ));
+    assert_eq!(crate::changed_paths(Some(&old[..]), &new[..]).unwrap(), ["added", "edited", "gone", "run"]);
+    assert_eq!(crate::changed_paths(None::<&[u8]>, &packed(&tree(""))[..]).unwrap(), [""; 0]);
+}

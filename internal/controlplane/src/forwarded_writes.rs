@@ -201,7 +201,7 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         // A node never says whose data a copy is, or that it is valid again.
         Kind::VolumeCopy => match (view.get::<VolumeCopy>(change.key), change.put::<VolumeCopy>()) {
             (Some(before), Some(put)) => {
-                before.node == from && *put == VolumeCopy { is_written: true, ..before.clone() }
+                before.node == from && *put == VolumeCopy { is_written: true, seed: put.seed.clone(), ..before.clone() }
             }
             (None, Some(put)) => put.node == from && put.writers.is_empty(),
             (before, None) => change.is_delete && before.is_some_and(|before| before.node == from && before.is_older),

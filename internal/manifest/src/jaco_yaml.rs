@@ -11,12 +11,15 @@ mod services;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+
 use jaco_types::DeploymentName;
 
 pub(crate) use jobs::JobEntry;
 pub use routes::Route;
 pub use services::ServiceOverride;
 
+use crate::project_paths::{SeedChoice, normal};
 use crate::reading::keys::{Key, Table, Verdict};
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
@@ -36,6 +39,8 @@ pub struct JacoFile {
     pub routes: Vec<Route>,
     /// Overrides of compose services; names are unique.
     pub services: Vec<ServiceOverride>,
+    /// What every apply does with the files of a seeded volume, by the path in the project.
+    pub seeds: BTreeMap<String, SeedChoice>,
     /// Jobs in the order written.
     pub(crate) jobs: Vec<JobEntry>,
 }
@@ -54,6 +59,7 @@ static FILE: Table = Table {
         key("routes"),
         key("services"),
         key("jobs"),
+        key("seeds"),
     ],
 };
 
@@ -81,6 +87,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "acme" => acme = switch(&mut report, &value).unwrap_or(true),
             "acme_email" => email = Some(value),
             "jobs" => file.jobs = jobs::read(&mut report, &value),
+            "seeds" => file.seeds = seeds(&mut report, &value),
             "routes" => routes = Some(value),
             _ => file.services = services::read(&mut report, &value),
         }
@@ -96,6 +103,16 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
 fn deployment(report: &mut Report<'_>, field: &Field<'_>) -> Option<DeploymentName> {
     let name = read::text(report, field)?;
     DeploymentName::new(name).map_err(|problem| report.invalid(field, problem.to_string())).ok()
+}
+
+fn seeds(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<String, SeedChoice> {
+    let word_of = |choice| if choice == SeedChoice::Merge { "merge" } else { "keep" };
+    let mut seeds = BTreeMap::new();
+    for entry in report.entries(field) {
+        let choice = read::variant(report, &field.child(entry), [SeedChoice::Merge, SeedChoice::Keep], word_of);
+        seeds.extend(choice.map(|choice| (normal(&entry.key), choice)));
+    }
+    seeds
 }
 
 /// `on` or `off`, with the other spellings of a boolean.

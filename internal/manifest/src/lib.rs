@@ -22,7 +22,7 @@ mod test_cpu_time;
 pub mod yaml;
 
 pub use diagnostic::{Diagnostic, Diagnostics, Severity};
-pub use resolve::{Checked, Resolution, SourceNames, check, resolve};
+pub use resolve::{Checked, Resolution, SourceNames, check, resolve, seed_choices};
 pub use source::{
     COMPOSE_NAMES, Disk, Files, MAX_TEXT_BYTES, MapFiles, Project, ProjectRequest, ReadError, read_project,
 };

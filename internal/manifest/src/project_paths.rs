@@ -22,6 +22,13 @@ pub enum Found {
     Files(ProjectContent),
     /// A directory that is written to, with its content.
     Seed(BlobId),
+    /// The same, but its volume is written and keeps what it has.
+    KeptSeed {
+        /// The seed of the active revision, which stays in the spec so that no container is replaced.
+        active: Option<BlobId>,
+        /// The content that was found.
+        declined: BlobId,
+    },
     /// Nothing, where a directory is written to.
     Nothing,
     /// Live data, for this reason. It stays on the client, so the cluster must have its volume already.
@@ -30,6 +37,15 @@ pub enum Found {
     CopiedData(BlobId),
     /// Live data with `--empty-data`.
     EmptiedData,
+}
+
+/// What an apply does when the project's files differ from those that a written volume has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SeedChoice {
+    /// It updates the files that no container has changed.
+    Merge,
+    /// It leaves the volume alone.
+    Keep,
 }
 
 /// The paths that services mount, each with its mounts.
@@ -55,7 +71,7 @@ pub fn below<'a>(path: &'a str, parent: &str) -> Option<&'a str> {
 }
 
 /// The key of a path's volume, such as `data-3f9a1c`. It must never change, because it leads to the data.
-fn volume_key(path: &str) -> Result<VolumeName, UserError> {
+pub fn volume_key(path: &str) -> Result<VolumeName, UserError> {
     let words: Vec<&str> = path.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
     let name = if words.is_empty() { "project".to_owned() } else { words.join("-") };
     VolumeName::new(format!("{name:.40}-{:.6}", store_key(path)))
@@ -95,7 +111,17 @@ pub fn bind(
             refused(ErrorCode::ProjectFileInvalid, &path, "the client has not sent it; upgrade `jaco`")
         })?;
         let Some(project) = project_volume(&path, found, existing)? else { continue };
-        let seed = if let (Found::Seed(seed), false) = (found, project.is_live_data) { Some(seed) } else { None };
+        let seed = match found {
+            Found::Seed(seed) | Found::KeptSeed { active: Some(seed), .. } => {
+                Some(seed).filter(|_| !project.is_live_data)
+            }
+            Found::KeptSeed { active: None, .. }
+            | Found::Files(_)
+            | Found::Nothing
+            | Found::LiveData(_)
+            | Found::CopiedData(_)
+            | Found::EmptiedData => None,
+        };
         let key = volume_key(&path)?;
         if spec.volumes.insert(key.clone(), VolumeSpec { project: Some(project), ..VolumeSpec::default() }).is_some() {
             return Err(refused(ErrorCode::NameConflict, &path, &format!("another volume is named {key}; rename it")));
@@ -140,7 +166,14 @@ fn add_inner_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<I
 /// The volume of a path; `None` for project files.
 fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<Option<ProjectVolume>, UserError> {
     let has_started = existing.started.contains(path);
-    let new = |is_live_data, copied_data| Ok(Some(ProjectVolume { path: path.to_owned(), is_live_data, copied_data }));
+    let declined_seed = if let Found::KeptSeed { declined, .. } = found {
+        Some(declined.clone())
+    } else {
+        existing.volumes.get(path).and_then(|known| known.declined_seed.clone())
+    };
+    let new = |is_live_data, copied_data| {
+        Ok(Some(ProjectVolume { path: path.to_owned(), is_live_data, copied_data, declined_seed }))
+    };
     let choose = |why: &str| {
         let text = format!(
             "{why}; apply once with `--copy-data {path}` to take this machine's content along, or with `--empty-data {path}` to start empty"
@@ -156,9 +189,10 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
         )),
         (Found::CopiedData(blob), _) => new(true, Some(blob.clone())),
         (Found::EmptiedData, _) => new(true, None),
-        (Found::Seed(_) | Found::Nothing | Found::LiveData(_), Some(known)) => {
+        (Found::Seed(_) | Found::KeptSeed { .. } | Found::Nothing | Found::LiveData(_), Some(known)) => {
             new(known.is_live_data, known.copied_data.clone().filter(|_| !has_started))
         }
+        (Found::KeptSeed { .. }, None) => new(false, None),
         (Found::LiveData(why), None) => choose(why),
         (Found::Seed(_) | Found::Nothing, None) => {
             match existing.started.iter().find(|outer| below(path, outer).is_some()) {

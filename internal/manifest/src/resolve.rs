@@ -89,6 +89,11 @@ pub fn check(files: &dyn Files, request: &ProjectRequest, options: &Options) -> 
     }
 }
 
+/// The `seeds` of a `jaco.yaml` that [`resolve`] has accepted. They are about an apply, and so are no part of the spec.
+pub fn seed_choices(jaco_yaml: &str) -> std::collections::BTreeMap<String, crate::project_paths::SeedChoice> {
+    read_jaco("jaco.yaml", jaco_yaml, &mut Diagnostics::default()).unwrap_or_default().seeds
+}
+
 fn read_jaco(name: &str, text: &str, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     match load(name, text.as_bytes(), Budget::default()) {
         Ok(node) => jaco_yaml::read(&node, diagnostics),

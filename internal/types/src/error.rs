@@ -198,7 +198,7 @@ codes! {
     VersionIncompatible = "version_incompatible", 7, false;
     /// A path of the project is missing, or cannot be sent to the nodes.
     ProjectFileInvalid = "project_file_invalid", 3, false;
-    /// A directory of the project looks like live data, and the cluster has no volume for it.
+    /// An apply needs to be told what becomes of the data in a directory of the project.
     DataChoiceNeeded = "data_choice_needed", 3, false;
     /// A replica waits, because the valid copy of its volume is gone or out of its reach.
     DataMissing = "data_missing", 7, false;

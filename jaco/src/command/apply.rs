@@ -108,13 +108,17 @@ async fn request(
     if !found.plan.is_empty() && invocation.speaks_text() {
         invocation.note(&crate::view::volume::plan(&found.plan));
     }
+    let sent = |(path, content): (String, _)| {
+        let may_merge = found.merged.contains(&path);
+        (path, ProjectPath { found: Some(content), may_merge })
+    };
     let request = ApplyRequest {
         jaco_yaml: texts.jaco_yaml,
         compose_yaml: texts.compose_yaml,
         dry_run: arguments.dry_run,
         strict: arguments.files.strict,
         request_id: None,
-        paths: found.paths.into_iter().map(|(path, found)| (path, ProjectPath { found: Some(found) })).collect(),
+        paths: found.paths.into_iter().map(sent).collect(),
         secrets: Some(SecretValues { values: found.secrets }),
     };
     Ok((request, found.blobs))

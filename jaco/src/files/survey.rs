@@ -31,6 +31,12 @@ pub struct PathChoices {
     /// Leave this directory's data behind; deletes nothing.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
     empty_data: Vec<String>,
+    /// Update this written directory from the project, file by file.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    merge_files: Vec<String>,
+    /// Leave this written directory in the cluster as it is.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    keep_files: Vec<String>,
     /// Also send files from outside of the project.
     #[arg(long)]
     allow_outside: bool,
@@ -43,6 +49,8 @@ pub struct PathChoices {
 #[derive(Default)]
 pub struct Survey {
     pub paths: BTreeMap<String, Found>,
+    /// The paths of `--merge-files`.
+    pub merged: BTreeSet<String>,
     pub blobs: Vec<Blob>,
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// Each path with what it becomes.
@@ -126,6 +134,8 @@ pub fn survey(
         .copy_data
         .iter()
         .chain(&choices.empty_data)
+        .chain(&choices.merge_files)
+        .chain(&choices.keep_files)
         .filter(|given| !volumes.iter().any(|path| surveyor.refers_to(given, path)))
     {
         errors.push(UserError::new(
@@ -253,11 +263,20 @@ impl Surveyor<'_> {
 
     fn plan_volume(&mut self, path: &str) -> Result<(), UserError> {
         let is_in = |given: &[String]| given.iter().any(|given| self.refers_to(given, path));
-        let (found, becomes) = match (is_in(&self.choices.copy_data), is_in(&self.choices.empty_data)) {
-            (true, true) => {
-                return Err(UserError::new(ErrorCode::Usage, format!("{path} has both --copy-data and --empty-data")));
-            }
-            (true, false) => self.copy_data(path)?,
+        let PathChoices { copy_data, empty_data, merge_files, keep_files, .. } = self.choices;
+        let flags = [
+            ("--copy-data", copy_data),
+            ("--empty-data", empty_data),
+            ("--merge-files", merge_files),
+            ("--keep-files", keep_files),
+        ];
+        if let [(first, _), (second, _), ..] = Vec::from_iter(flags.into_iter().filter(|(_, given)| is_in(given)))[..] {
+            return Err(UserError::new(ErrorCode::Usage, format!("{path} has both {first} and {second}")));
+        }
+        let [copies, empties, merges, keeps] = flags.map(|(_, given)| is_in(given));
+        self.survey.merged.extend(merges.then(|| path.to_owned()));
+        let (found, becomes) = match (copies, empties) {
+            (true, _) => self.copy_data(path)?,
             (false, true) => (Found::EmptiedData(true), "volume, without this machine's data".to_owned()),
             // A link without a target may lead to a disk that is not mounted.
             (false, false)
@@ -268,7 +287,7 @@ impl Surveyor<'_> {
             (false, false) => match self.seed_unless_live(&self.locate_allowed(path)?) {
                 Ok(tree) => {
                     let becomes = if tree.files().next().is_none() { "volume" } else { "seeded volume" };
-                    self.ship(path, tree, Found::Seed, becomes);
+                    self.ship(path, tree, if keeps { Found::KeptSeed } else { Found::Seed }, becomes);
                     return Ok(());
                 }
                 Err(why) => {

@@ -8,7 +8,9 @@ says 'No changes' jaco apply --dry-run
 
 inside app 'test -e /tmp/started && echo mine >/themes/dark.css && echo mine >/etc/settings.json'
 echo new | tee themes/dark.css themes/light.css settings.json
-says 'keeps what it has changed: ./settings.json, ./themes/dark.css' apply
+says 'Warning: ./themes: containers write' jaco apply --dry-run
+exits 3 'sent last ?dark.css, light.css?;*--merge-files ./themes*--keep-files ./themes' apply
+says 'keeps what it has changed: ./settings.json, ./themes/dark.css' apply --merge-files themes
 says 'mine?new?mine' inside app 'cat /themes/dark.css /themes/light.css /etc/settings.json /uploads/stopped'
 applies nginx.conf proxy /etc/nginx/nginx.conf app /uploads/photo
 test "$(inside app 'cat /uploads/log')" = migrated

@@ -45,6 +45,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     (
         "jaco-api",
         &[
+            "jaco-archive",
             "jaco-blobs",
             "jaco-certificates",
             "jaco-consensus",

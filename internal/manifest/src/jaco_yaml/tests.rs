@@ -174,3 +174,15 @@ fn options_that_would_not_protect_are_refused_without_repeating_a_password() {
         assert!(!diagnostics.is_empty() && !format!("{diagnostics:?}").contains("hunter2"), "{keys}: {diagnostics:?}");
     }
 }
+
+#[test]
+fn seeds_say_merge_or_keep_for_a_path_in_any_spelling() {
+    use crate::project_paths::SeedChoice;
+
+    let seeds = crate::seed_choices("deployment: a\nseeds: {site/: merge, ./x/../data: keep, .: merge}");
+    let expected = [(".", SeedChoice::Merge), ("./data", SeedChoice::Keep), ("./site", SeedChoice::Merge)];
+    assert_eq!(seeds, expected.map(|(path, choice)| (path.to_owned(), choice)).into());
+    for wrong in ["seeds: {./site: yes}", "seeds: [./site]"] {
+        assert!(!codes(wrong).is_empty(), "{wrong}");
+    }
+}

@@ -22,16 +22,16 @@ impl Volume {
 }
 
 impl Files {
-    /// The phase of a volume; `None` when the engine lacks it.
-    async fn find(&self, name: &str) -> Result<Option<(Volume, Phase)>, UserError> {
+    /// A volume with its ledger; `None` when the engine lacks it.
+    async fn find(&self, name: &str) -> Result<Option<(Volume, Ledger)>, UserError> {
         let Some(found) = self.engine.volume(name).await? else { return Ok(None) };
         let ledger = Ledger::read(&self.options.layout, &Location::Volume(name.to_owned())).await?;
-        Ok(Some((found, ledger.unwrap_or_default().phase)))
+        Ok(Some((found, ledger.unwrap_or_default())))
     }
 
     /// Whether the node has a volume, and that is not one that was made or emptied for content which has not arrived.
     pub(crate) async fn has_content(&self, name: &str) -> Result<bool, UserError> {
-        Ok(self.find(name).await?.is_some_and(|(_, phase)| phase.has_content()))
+        Ok(self.find(name).await?.is_some_and(|(_, ledger)| ledger.phase.has_content()))
     }
 
     /// Errors: `data_missing` when a volume of the service is an older copy, or had data and is gone.
@@ -60,16 +60,16 @@ impl Files {
             .chain(self.volumes_with_ledger())
             .collect();
         let mut result = Ok(());
-        for name in names {
+        let is_settled =
+            |name: &String| view.copy_on(name, self.node).is_some_and(|copy| copy.is_written && !copy.is_older);
+        for name in names.into_iter().filter(|name| !is_settled(name)) {
             result = result.and(self.report_volume(&name).await);
         }
         result
     }
 
     pub(super) async fn report_volume(&self, name: &str) -> Result<(), UserError> {
-        let is_settled =
-            |view: &View| view.copy_on(name, self.node).is_some_and(|copy| copy.is_written && !copy.is_older);
-        if !self.store.view().records_volumes() || is_settled(&self.store.view()) {
+        if !self.store.view().records_volumes() {
             return Ok(());
         }
         // A removal of the volume must not come between the look and the commit.
@@ -77,11 +77,11 @@ impl Files {
         let (view, found) = (self.store.view(), self.find(name).await?);
         let (key, before) = (VolumeCopy::key_of(name, self.node), view.copy_on(name, self.node));
         let after = match (before, found) {
-            (Some(before), None | Some((_, Phase::New))) if before.is_older => None,
-            (Some(before), Some((_, phase))) if phase.has_content() => {
-                Some(VolumeCopy { is_written: true, ..before.clone() })
+            (Some(before), None | Some((_, Ledger { phase: Phase::New, .. }))) if before.is_older => None,
+            (Some(before), Some((_, ledger))) if ledger.phase.has_content() => {
+                Some(VolumeCopy { is_written: true, seed: ledger.blob, ..before.clone() })
             }
-            (None, Some((volume, phase))) => self.first_record(&view, &volume, phase),
+            (None, Some((volume, ledger))) => self.first_record(&view, &volume, ledger),
             (before, _) => before.cloned(),
         };
         if after.as_ref() == before {
@@ -97,12 +97,12 @@ impl Files {
     }
 
     /// The record of a volume of the cluster that has none, if it may hold data.
-    fn first_record(&self, view: &View, volume: &Volume, phase: Phase) -> Option<VolumeCopy> {
+    fn first_record(&self, view: &View, volume: &Volume, ledger: Ledger) -> Option<VolumeCopy> {
         volume
             .labels
             .get(label::CLUSTER_ID)
             .filter(|id| view.cluster().is_some_and(|cluster| cluster.cluster_id == **id))?;
-        let is_older = match phase {
+        let is_older = match ledger.phase {
             Phase::InUse => false,
             // Both ends of a move look alike. This is the old one if the scheduler has found the data elsewhere.
             Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => true,
@@ -111,6 +111,6 @@ impl Files {
         let (deployment, source) = volume.origin();
         let copy =
             VolumeCopy::new(volume.name.clone(), self.node, DeploymentName::new(deployment).ok()?, source.to_owned());
-        Some(VolumeCopy { is_older, is_written: true, ..copy })
+        Some(VolumeCopy { is_older, is_written: true, seed: ledger.blob, ..copy })
     }
 }

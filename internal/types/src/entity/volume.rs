@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
-use crate::{DeploymentName, DeploymentSpec, NodeId, ServiceName, VolumeName};
+use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ServiceName, VolumeName};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
 /// up. A volume has several valid copies when several replicas write to it, each on its own node.
@@ -34,6 +34,9 @@ pub struct VolumeCopy {
     /// The cluster has not made it, so its node does not list it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_external: bool,
+    /// The archive of the project that its node has unpacked into it last.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub seed: Option<BlobId>,
     /// The replicas whose data it is, running or not. Empty for an older copy, and for one that no numbered replica is known to have used.
     #[serde(default, skip_serializing_if = "is_default")]
     pub writers: BTreeSet<Writer>,
@@ -67,6 +70,7 @@ impl VolumeCopy {
             is_older: false,
             is_written: false,
             is_external: false,
+            seed: None,
             writers: BTreeSet::new(),
         }
     }

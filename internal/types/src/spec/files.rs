@@ -56,6 +56,9 @@ pub struct ProjectVolume {
     /// The archive of `--copy-data`. Later revisions keep it until a container has run on the volume.
     #[serde(default, skip_serializing_if = "is_default")]
     pub copied_data: Option<BlobId>,
+    /// The project's files that an apply has chosen not to merge into it. The same files are not asked about again.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub declined_seed: Option<BlobId>,
 }
 
 /// A secret or a config of a deployment. Both are treated alike.

@@ -1,0 +1,2 @@
+deployment: development
+seeds: {.: merge}
