@@ -15,6 +15,7 @@ mod upkeep;
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use jaco_blobs::Blobs;
 use jaco_state::Store;
@@ -52,6 +53,8 @@ pub(crate) struct Files {
     pub(crate) writing: KeyedLock,
     /// Held for a volume during a backup, a restore, a move or its removal.
     pub(crate) volume_commands: KeyedLock,
+    /// All volumes that the engine had were reported once.
+    pub(crate) has_listed: AtomicBool,
 }
 
 pub(crate) fn copy_failed(reason: impl Display) -> UserError {

@@ -163,6 +163,7 @@ impl Runtime {
             node: options.node,
             writing: Default::default(),
             volume_commands: Default::default(),
+            has_listed: Default::default(),
         };
         let runner = StepRunner {
             files,

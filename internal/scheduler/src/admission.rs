@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use jaco_state::View;
-use jaco_types::{Constraint, DeploymentSpec, HostPaths, Node, NodeId, Placement, ServiceSpec};
+use jaco_types::{Constraint, DeploymentSpec, HostPaths, Node, NodeId, Placement, Reschedule, ServiceSpec};
 
 use crate::cluster::Cluster;
+use crate::data::is_left_behind;
 
 /// Why a node is excluded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,8 +32,12 @@ pub(crate) fn excluded<'a>(
     let paths: Vec<&String> = spec.host_paths(service).filter(|_| has_choice).collect();
     let mut excluded = Excluded::new();
     for key in service.container.volumes() {
-        let older =
-            view.copies_of(&spec.engine_volume(key)).filter(|copy| copy.is_older && cluster.get(copy.node).is_some());
+        let copies =
+            Vec::from_iter(view.copies_of(&spec.engine_volume(key)).filter(|copy| cluster.get(copy.node).is_some()));
+        // These become older in the pass that gives the valid copy up.
+        let is_given_up = service.reschedule != Reschedule::Always
+            && copies.iter().any(|copy| !copy.writers.is_empty() && cluster.gives_up_volumes(copy.node));
+        let older = copies.iter().filter(|copy| copy.is_older || (is_given_up && is_left_behind(view, copy)));
         excluded.extend(older.map(|copy| (copy.node, Exclusion::OlderCopy(spec.volume_source(key)))));
     }
     if paths.is_empty() && service.node_rules.constraints.is_empty() {

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{
     DeploymentSpec, Mount, NetworkName, NodeId, Placement, ReplicaDesired, Reschedule, ServiceName, ServiceSpec,
-    VolumeName,
 };
 
 use crate::admission::Excluded;
 use crate::cluster::{Availability, Cluster, may_move};
+use crate::data::engine_name;
 use crate::dependencies::companions;
 use crate::resources::Need;
 
@@ -145,12 +145,6 @@ fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&ServiceName, &Serv
 
 fn has_fixed_subnet(spec: &DeploymentSpec, service: &ServiceSpec) -> bool {
     spec.fixed_subnets_of(service).next().is_some()
-}
-
-/// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
-pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) -> &'a str {
-    let literal = spec.volumes.get(volume).and_then(|volume| volume.literal_name.as_deref());
-    literal.unwrap_or(volume.as_str())
 }
 
 fn volumes<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = &'a str> {

@@ -182,12 +182,6 @@ impl<'a> Cluster<'a> {
         self.get(id).is_none_or(|node| node.forced == Some(NodeOperationKind::Remove))
     }
 
-    /// Whether replicas wait for a volume that is out of their reach. A cluster of one node does so before its feature level has risen,
-    /// since it may just have been restored from an old backup.
-    pub(crate) fn guards_volumes(&self) -> bool {
-        self.view.records_volumes() || self.nodes.len() == 1
-    }
-
     /// Whether a node is down, and no operator has abandoned it. Its containers may well be running.
     pub(crate) fn is_missed(&self, id: NodeId) -> bool {
         self.get(id).is_some_and(|node| node.availability == Availability::Down && !node.is_abandoned)

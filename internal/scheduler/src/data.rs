@@ -16,7 +16,9 @@ use jaco_types::{
     ServiceName, ServiceSpec,
 };
 
-pub(crate) use self::homes::{DataMount, DataNodes, data_mounts, homes, own_key, written_keys};
+pub(crate) use self::homes::{
+    DataMount, DataNodes, data_mounts, engine_name, homes, is_left_behind, mounts, own_key, written_keys,
+};
 use self::homes::{Whose, without_writers};
 use self::missing::Missing;
 pub use self::missing::node_name;
@@ -120,13 +122,14 @@ pub(crate) fn nodes_of(
     if service.placement == Placement::Global {
         return data;
     }
-    let is_guarded = cluster.guards_volumes() && service.reschedule != Reschedule::Always;
+    let is_guarded = service.reschedule != Reschedule::Always;
     let (mut missing, mut own_volumes) = (BTreeMap::new(), Vec::new());
+    if let Some(ambiguous) = ambiguous(view, spec, name, service) {
+        missing.extend((0..service.replicas).map(|number| (number, ambiguous.clone())));
+    }
     for mount in data_mounts(spec, service) {
         let (homes, guarded) = (homes(view, spec, name, &mount), mount.volume.filter(|_| is_guarded));
         if homes.is_empty() {
-            let nodes = Vec::from_iter(without_writers(view, spec, &mount).iter().map(|copy| copy.node));
-            missing.extend(guarded.filter(|_| nodes.len() > 1).map(|volume| (0, Missing::Ambiguous(volume, nodes))));
             continue;
         }
         for number in 0..service.replicas {
@@ -137,7 +140,8 @@ pub(crate) fn nodes_of(
             };
             let (node, guarded) = (home.node, guarded.filter(|_| !cluster.gives_up_volumes(home.node)));
             let is_own = mount.is_written && matches!(home.whose, Whose::Own | Whose::Former);
-            let own = guarded.filter(|volume| is_own && spec.holds_its_data(volume));
+            // Below feature level 7 nobody could give up a copy that is there.
+            let own = guarded.filter(|volume| is_own && view.records_volumes() && spec.holds_its_data(volume));
             if let Some(volume) = guarded.filter(|_| cluster.is_leaving(node)) {
                 missing.insert(number, Missing::Lost(volume, node));
             } else if let Some(volume) = own.filter(|_| !is_in_manifest(node)) {
@@ -157,6 +161,14 @@ pub(crate) fn nodes_of(
     let first_volume =
         data_mounts(spec, service).find_map(|mount| mount.volume.filter(|_| is_guarded && mount.is_written));
     for (number, node) in writing_now(view, (spec, service), cluster, existing) {
+        // It was placed while a move committed, and its node does not start it.
+        if service
+            .container
+            .volumes()
+            .any(|key| view.copy_on(&spec.engine_volume(key), node).is_some_and(|copy| copy.is_older))
+        {
+            continue;
+        }
         let lost = first_volume.filter(|_| cluster.is_leaving(node) && !data.contains_key(&number));
         if number < service.replicas && (binds(node) || lost.is_some()) {
             data.entry(number).or_default().written = vec![node];
@@ -183,6 +195,20 @@ pub(crate) fn nodes_of(
         });
     }
     data
+}
+
+/// A volume of a service that several nodes have, while nothing says whose their copies are. Its first writer would settle that by chance.
+pub(crate) fn ambiguous<'a>(
+    view: &View,
+    spec: &'a DeploymentSpec,
+    name: &ServiceName,
+    service: &'a ServiceSpec,
+) -> Option<Missing<'a>> {
+    data_mounts(spec, service).filter(|_| service.reschedule != Reschedule::Always).find_map(|mount| {
+        let nodes = Vec::from_iter(without_writers(view, spec, &mount).iter().map(|copy| copy.node));
+        (nodes.len() > 1 && homes(view, spec, name, &mount).is_empty())
+            .then_some(Missing::Ambiguous(mount.volume?, nodes))
+    })
 }
 
 /// Binds companions to the data of the replicas that follow them: those go wherever their companion goes.

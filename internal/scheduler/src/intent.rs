@@ -43,7 +43,7 @@ pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};
 pub use volume_copies::{CopyChoice, forget_copy};
-pub use volumes::{VolumeMove, data_nodes, one_off_node};
+pub use volumes::{VolumeMove, data_nodes, needs_copy, one_off_node};
 
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, ErrorCode, UserError};

@@ -55,8 +55,8 @@ pub fn check_drain(view: &View, node: &Node, force: bool) -> Result<(), UserErro
     if !with_data.is_empty() {
         let bring = if is_alive(view, node.id) { "`jaco volume move` brings data along; " } else { "" };
         reasons.push(format!(
-            "data or `reschedule: never` keeps {with_data} there. {bring}`reschedule: always` lets a replica start elsewhere without \
-             its data; after `jaco node remove --force` it waits until its named volumes are restored or given up"
+            "data or `reschedule: never` keeps {with_data} there. {bring}`reschedule: always` lets a replica start \
+             elsewhere without its data; after `jaco node remove --force` it waits for its named volumes"
         ));
     }
     Err(UserError::new(

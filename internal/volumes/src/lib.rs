@@ -3,7 +3,7 @@
 //! The node's [`Disk`] and its [`Peers`] are behind traits, so the whole protocol of a move runs in one process.
 //!
 //! Invariants:
-//! - a command that is cut off anywhere changes nothing, and its services start again;
+//! - a command that is cut off anywhere changes no valid copy, and its services start again;
 //! - the old volume counts until one transaction commits a move. Its services stay stopped from the last round until it is certain
 //!   whether that has happened, also when the client has gone.
 

@@ -37,6 +37,11 @@ pub(crate) async fn receive(
     let spec = VolumeMove::owner(&view, &engine_name).cloned();
     let spec = spec.ok_or_else(|| UserError::new(ErrorCode::Conflict, format!("no service mounts {engine_name}")))?;
     drop(view);
+    // An older copy makes way for the move, but not for one that cannot fit.
+    if let Ok(mut older) = volumes.disk.open(&engine_name).await {
+        let room = older.measure().await?;
+        check_room(needed_bytes, room.free_bytes.saturating_add(room.used_bytes))?;
+    }
     let mut volume = volumes.disk.open_for_move(&spec, &engine_name).await?;
     check_room(needed_bytes, volume.measure().await?.free_bytes)?;
     output.send(confirmation(Step::Ready)).await;

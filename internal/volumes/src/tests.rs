@@ -75,9 +75,11 @@ async fn a_commit_without_an_answer_keeps_the_services_stopped_until_it_is_decid
 async fn a_new_node_without_room_for_all_volumes_gets_no_byte_and_nothing_stops() {
     let rig = Rig::new();
     rig.disk(NEW).lock().free_bytes = 2 * rig::FIRST_BYTES as u64;
+    let older = [(NAMES[0].to_owned(), vec![1])].into();
+    rig.disk(NEW).lock().volumes.clone_from(&older);
     let error = ended(rig.start(a_move(), [])).await.unwrap_err();
     assert!(error.code == ErrorCode::DiskFull && error.message.contains("make room"), "{error}");
-    assert!(rig.disk(NEW).lock().volumes.values().all(Vec::is_empty));
+    assert_eq!(rig.disk(NEW).lock().volumes, older);
     assert_eq!(rig.disk(OLD).lock().stops, 0);
     rig.assert_whole_on(OLD).await;
 }

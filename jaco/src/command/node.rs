@@ -277,6 +277,15 @@ async fn remove(hostname: &str, force: bool, no_wait: bool, invocation: &Invocat
         false => until_done(&client, &hostname, Goal::Removed, deadline).await.map(Some),
     };
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress?))?;
+    // The removal has succeeded, also if this client was connected to that node and gets no list any more.
+    if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
+        for volume in listed.missing.iter().filter(|volume| volume.host == hostname && !volume.services.is_empty()) {
+            let name = crate::view::volume::name(volume);
+            invocation.warn(&format!(
+                "{name} was on {hostname}; its replica waits for `jaco volume restore`, `use` or `start-empty`"
+            ));
+        }
+    }
     invocation.note(&format!(
         "{hostname} had a copy of the cluster's keys. If its disk may be in other hands, replace the certificate \
          authority: jaco cluster rotate-ca"

@@ -158,7 +158,13 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::StartEmpty(volume) => {
             let copy = volume.any_copy(&listed)?;
             let (name, old) = (name(copy), choose(copy, "", volume.node.as_ref()).await?);
-            done(format!("Gave up {name} of {old}. Its replicas start on an empty volume."), &name, &old)
+            done(
+                format!(
+                    "Gave up {name} of {old}. Its replicas start on an empty volume, on a node without an older copy."
+                ),
+                &name,
+                &old,
+            )
         }
         Command::Move { volume, to } => {
             let (name, host, mut transfer) = start(volume, VolumeCommand::MoveTo(to)).await?;

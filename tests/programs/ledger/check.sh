@@ -22,6 +22,7 @@ jaco volume move ledger/data host1
 is_on host1
 soon sql 'INSERT INTO entries VALUES (2)'
 jaco rollback ledger --wait --timeout 90s
+sed -i 's/^  postgres:/  db:/' compose.yml
 service=db
 has_rows '1 2'
 says 'host1=valid host2=older' copies
@@ -42,13 +43,16 @@ has_rows '1 2'
 # The node is removed by force. The older copy has the first row only.
 jaco volume move ledger/data host3
 is_on host3
-jaco node remove host3 --force
+says 'ledger/data was on host3' jaco node remove host3 --force
 soon says 'data_missing*was on host3' jaco status ledger
 jaco volume use ledger/data --node host2
 is_on host2
 has_rows 1
 
 jaco volume remove ledger/data --node host1
+exits 7 'no replica waits for it' jaco volume start-empty ledger/data
+echo '{deployment: ledger, services: [{name: db, placement: hosts, hosts: [host1]}]}' >jaco.yaml
+exits 9 'ledger/data is on host2' apply
 jaco volume start-empty ledger/data
 is_on host1
 soon refuses 'relation "entries" does not exist' sql 'SELECT * FROM entries'

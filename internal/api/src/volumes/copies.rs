@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use jaco_controlplane::{CopyChoice, data_nodes, find_node, node_name};
+use jaco_controlplane::{CopyChoice, data_nodes, find_node, needs_copy, node_name};
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
@@ -21,7 +21,7 @@ impl Api {
             match answer {
                 Ok(own) => {
                     answered.insert(node.id);
-                    list.volumes.extend(own.volumes.into_iter().map(|volume| described(view, node.id, volume)));
+                    list.volumes.extend(own.volumes.into_iter().map(|volume| described(view, node.id, volume, true)));
                 }
                 Err(error) => drop(list.unanswered.insert(node.hostname.to_string(), error.message)),
             }
@@ -41,6 +41,7 @@ impl Api {
                 view,
                 copy.node,
                 v1::Volume { engine_name, deployment, source, ..Default::default() },
+                false,
             ));
         }
         list.volumes
@@ -89,8 +90,8 @@ impl Api {
     }
 }
 
-/// Adds what the store knows of a copy.
-fn described(view: &View, node: NodeId, mut volume: v1::Volume) -> v1::Volume {
+/// Adds what the store knows of a copy. One that is there counts as used also if only a replica that was scaled away had it.
+fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) -> v1::Volume {
     volume.host = node_name(view, node);
     if let Some(copy) = view.copy_on(&volume.engine_name, node) {
         (volume.is_older, volume.generation) = (copy.is_older, copy.generation);
@@ -103,7 +104,14 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume) -> v1::Volume {
     };
     for (name, service) in &spec.services {
         let mut keys = service.container.volumes().filter(|key| spec.is_volume_of(key, &volume.engine_name));
-        if keys.any(|key| runs_here(name) || data_nodes(view, spec, name, key).contains(&node)) {
+        let uses = |key| {
+            if is_there {
+                runs_here(name) || data_nodes(view, spec, name, key).contains(&node)
+            } else {
+                needs_copy(view, spec, name, key, node)
+            }
+        };
+        if keys.any(uses) {
             volume.services.push(name.to_string());
         }
     }

@@ -1,6 +1,7 @@
 //! Holds this node's volumes against their records: it refuses a container on a copy that is not valid, and reports what is written.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
@@ -54,17 +55,30 @@ impl Files {
     /// Brings the records of all volumes up to date. So a cluster also gets those of volumes from before its feature level had any.
     pub(crate) async fn report_volumes(&self) -> Result<(), UserError> {
         let view = self.store.view();
-        let names: BTreeSet<String> = view
+        let mut names: BTreeSet<String> = view
             .on_node::<VolumeCopy>(self.node)
             .map(|copy| copy.volume.clone())
             .chain(self.volumes_with_ledger())
             .collect();
+        // A node that has joined anew has volumes without ledgers. None can be added while the daemon runs.
+        let unlisted =
+            view.cluster().filter(|cluster| cluster.records_volumes() && !self.has_listed.load(Ordering::Relaxed));
+        if let Some(cluster) = unlisted {
+            names.extend(
+                self.engine
+                    .volumes(label::CLUSTER_ID, &cluster.cluster_id)
+                    .await?
+                    .into_iter()
+                    .map(|volume| volume.name),
+            );
+        }
         let mut result = Ok(());
         let is_settled =
             |name: &String| view.copy_on(name, self.node).is_some_and(|copy| copy.is_written && !copy.is_older);
         for name in names.into_iter().filter(|name| !is_settled(name)) {
             result = result.and(self.report_volume(&name).await);
         }
+        self.has_listed.fetch_or(unlisted.is_some() && result.is_ok(), Ordering::Relaxed);
         result
     }
 

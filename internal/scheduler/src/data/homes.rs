@@ -7,15 +7,19 @@ use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentSpec, Mount, NodeId, Placeholder, Placement, RevisionCounter, ServiceName, ServiceSpec,
-    VolumeCopy, VolumeName, Writer, store_key,
+    Deployment, DeploymentSpec, Mount, Node, NodeId, Placeholder, Placement, ReplicaDesired, ReplicaId,
+    RevisionCounter, ServiceName, ServiceSpec, VolumeCopy, VolumeName, Writer, store_key,
 };
-
-use crate::affinity::engine_name;
 
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica. Each writing service has an entry of its own, and
 /// a common one serves readers, new services and renamed ones.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
+
+/// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
+pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) -> &'a str {
+    let literal = spec.volumes.get(volume).and_then(|volume| volume.literal_name.as_deref());
+    literal.unwrap_or(volume.as_str())
+}
 
 /// A volume or a host path that a service mounts.
 #[derive(Debug, Clone)]
@@ -109,6 +113,22 @@ pub(crate) fn homes(
     service: &ServiceName,
     mount: &DataMount<'_>,
 ) -> BTreeMap<u32, Home> {
+    let mut homes = stored_homes(view, spec, service, mount);
+    for [(first, first_node), (second, second_node)] in exchanges(view, spec, service, mount) {
+        homes.extend(
+            [(first, second_node), (second, first_node)]
+                .map(|(number, node)| (number, Home { node, whose: Whose::Own })),
+        );
+    }
+    homes
+}
+
+fn stored_homes(
+    view: &View,
+    spec: &DeploymentSpec,
+    service: &ServiceName,
+    mount: &DataMount<'_>,
+) -> BTreeMap<u32, Home> {
     let copies = copies(view, spec, mount);
     let mut found = Vec::new();
     for copy in &copies {
@@ -125,8 +145,41 @@ pub(crate) fn homes(
     if let ([], [only]) = (&found[..], &without_writers(view, spec, mount)[..]) {
         found.push((Whose::OtherService, only.generation, 0, only.node));
     }
-    found.sort_unstable();
+    let service = spec.services.get(service);
+    let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));
+    found.sort_unstable_by_key(|(whose, generation, _, node)| (*whose, is_listed(*node), *generation, *node));
     found.into_iter().map(|(whose, _, number, node)| (number, Home { node, whose })).collect()
+}
+
+fn is_listed(view: &View, service: &ServiceSpec, node: NodeId) -> bool {
+    let Placement::Hosts(hosts) = &service.placement else { return true };
+    view.get::<Node>(&node.to_string()).is_some_and(|node| hosts.contains(&node.hostname))
+}
+
+/// The pairs of replicas that exchange their copies, each with its number and its node so far.
+///
+/// When a host is struck from `hosts`, the replica with the highest number ends, wherever it is. So the replica of that host takes its place.
+pub(crate) fn exchanges(
+    view: &View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+    mount: &DataMount<'_>,
+) -> Vec<[(u32, NodeId); 2]> {
+    let Some(service) = spec.services.get(name).filter(|service| matches!(service.placement, Placement::Hosts(_)))
+    else {
+        return Vec::new();
+    };
+    let homes = stored_homes(view, spec, name, mount);
+    let own = || homes.iter().filter(|(_, home)| home.whose == Whose::Own).map(|(number, home)| (*number, home.node));
+    let is_there = |number, node| {
+        let id = ReplicaId::indexed(&spec.name, name, number).ok();
+        id.and_then(|id| view.get::<ReplicaDesired>(id.as_str())).is_some_and(|replica| replica.node == node)
+    };
+    let left_out = own().filter(|(number, node)| *number < service.replicas && !is_listed(view, service, *node));
+    let ending = own().filter(|(number, node)| {
+        *number >= service.replicas && is_listed(view, service, *node) && is_there(*number, *node)
+    });
+    left_out.zip(ending).map(<[_; 2]>::from).collect()
 }
 
 /// The written copies that a new writer could mean, if no writer of the volume is known: nodes have reported them, or a restore has made
@@ -144,4 +197,22 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
     }
     copies.retain(|copy| copy.is_written && !copy.is_older);
     copies
+}
+
+/// Whether a replica's container mounts a volume.
+pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> bool {
+    let spec = view.spec(&replica.deployment, replica.revision);
+    spec.is_some_and(|spec| {
+        spec.services.get(&replica.service).is_some_and(|service| spec.mounts_volume(service, volume))
+    })
+}
+
+/// Whether a copy has data that is nobody's, such as one that an earlier version has left. It must not pass for the data of replicas that
+/// are to start empty, or on another copy.
+pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
+    let mut here = view.on_node::<ReplicaDesired>(copy.node);
+    copy.is_written
+        && !copy.is_older
+        && copy.writers.is_empty()
+        && !here.any(|replica| mounts(view, replica, &copy.volume))
 }

@@ -3,9 +3,14 @@
 use std::collections::BTreeMap;
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, NodeId, Reschedule, ServiceName, ServiceSpec, VolumeCopy, VolumeName, Writer};
+use jaco_types::{
+    DeploymentSpec, NodeId, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec, VolumeCopy, VolumeName,
+    Writer,
+};
 
-use super::homes::{DataMount, DataNodes, Whose, copies, data_mounts, is_recorded, own_key};
+use super::homes::{
+    DataMount, DataNodes, Whose, copies, data_mounts, exchanges, is_left_behind, is_recorded, own_key, without_writers,
+};
 use crate::cluster::{Availability, Cluster};
 use crate::service_plan::{Change, ServicePlan};
 
@@ -41,6 +46,7 @@ pub(crate) fn record(
         let after = before.iter().map(|copy| (copy.node, (*copy).clone())).collect();
         let mut edit = Edit { view, cluster, spec, volume, key: &key, copies: after };
         for (name, service) in &services {
+            exchanges(view, spec, name, &mount).into_iter().for_each(|pair| edit.exchange(name, pair));
             for (number, node) in plans.get(name).into_iter().flat_map(|plan| &plan.abandoned_data) {
                 edit.leave((name, service), *number, *node, true);
             }
@@ -50,7 +56,12 @@ pub(crate) fn record(
         }
         // Jobs have no entries of their own, and an older version has kept none for renamed services.
         let first = services.iter().min_by_key(|(_, service)| service.job.is_some());
-        for (number, node) in nodes.remove(&key).unwrap_or_default() {
+        let mut common = nodes.remove(&key).unwrap_or_default();
+        // The first replica must still find the only copy when another replica has become a writer before it.
+        if let [only] = without_writers(view, spec, &mount)[..] {
+            common.entry(0).or_insert(only.node);
+        }
+        for (number, node) in common {
             if let Some(first) = first.filter(|_| !edit.has_writer(number) && !cluster.gives_up_volumes(node)) {
                 edit.add(*first, number, node);
             }
@@ -83,7 +94,10 @@ impl Edit<'_> {
     fn add(&mut self, service: Service<'_>, number: u32, node: NodeId) {
         let Edit { view, spec, key, .. } = *self;
         let writer = Writer { deployment: spec.name.clone(), service: service.0.clone(), number };
-        if self.copies.get(&node).is_some_and(|copy| copy.is_older) {
+        let mut elsewhere = self.copies.values().filter(|copy| copy.node != node && copy.writers.contains(&writer));
+        if self.copies.get(&node).is_some_and(|copy| copy.is_older)
+            || elsewhere.any(|copy| !self.may_leave(service, number, copy))
+        {
             return;
         }
         let is_former =
@@ -109,16 +123,61 @@ impl Edit<'_> {
         copy.writers.insert(writer);
     }
 
-    /// Takes a replica off the copy on a node, and `with_former` also the services that it may have been.
+    fn exchange(&mut self, name: &ServiceName, [first, second]: [(u32, NodeId); 2]) {
+        let writer = |number| Writer { deployment: self.spec.name.clone(), service: name.clone(), number };
+        for ((old, node), (new, _)) in [(first, second), (second, first)] {
+            if let Some(copy) = self.copies.get_mut(&node).filter(|copy| copy.writers.contains(&writer(old))) {
+                copy.writers.remove(&writer(old));
+                copy.writers.insert(writer(new));
+            }
+        }
+    }
+
+    /// Such a service may come back to any copy, and a share is the same on all nodes.
+    fn stays_valid(&self, service: &ServiceSpec) -> bool {
+        service.reschedule == Reschedule::Always || !self.spec.holds_its_data(self.volume)
+    }
+
+    /// Whether a replica may part with a copy: somebody has chosen that, or another replica of its service keeps the copy.
+    fn may_leave(&self, (name, service): Service<'_>, number: u32, copy: &VolumeCopy) -> bool {
+        let is_sibling =
+            |writer: &Writer| writer.deployment == self.spec.name && writer.service == *name && writer.number != number;
+        self.cluster.gives_up_volumes(copy.node) || self.stays_valid(service) || copy.writers.iter().any(is_sibling)
+    }
+
+    /// Takes a replica off the copy on a node if it may leave, and `with_former` also the services that it may have been.
     fn leave(&mut self, (name, service): Service<'_>, number: u32, node: NodeId, with_former: bool) {
-        let Edit { view, spec, key, .. } = *self;
-        let Some(copy) = self.copies.get_mut(&node).filter(|copy| !copy.writers.is_empty()) else { return };
-        copy.writers.retain(|writer| {
-            let whose = Whose::of(view, spec, name, key, writer);
-            writer.number != number || !(whose == Whose::Own || (with_former && whose == Whose::Former))
-        });
-        // Such a service may come back to any copy, and a share is the same on all nodes.
-        let stays_valid = service.reschedule == Reschedule::Always || !spec.holds_its_data(self.volume);
-        copy.is_older = copy.writers.is_empty() && !stays_valid;
+        let Edit { view, spec, key, cluster, .. } = *self;
+        let Some(mut copy) =
+            self.copies.get(&node).filter(|copy| self.may_leave((name, service), number, copy)).cloned()
+        else {
+            return;
+        };
+        let whose = |writer: &Writer| Whose::of(view, spec, name, key, writer);
+        let leaves = |writer: &Writer| {
+            writer.number == number && (whose(writer) == Whose::Own || (with_former && whose(writer) == Whose::Former))
+        };
+        if !copy.writers.iter().any(leaves) {
+            return;
+        }
+        // A stopped service or a job that shares the volume must not come back to the copy that the others have given up.
+        let follows = |writer: &Writer| {
+            let mut here = view.on_node::<ReplicaDesired>(node).filter(|replica| replica.role != ReplicaRole::EndedRun);
+            let is_here =
+                here.any(|replica| replica.deployment == writer.deployment && replica.service == writer.service);
+            cluster.gives_up_volumes(node)
+                && writer.number == number
+                && whose(writer) == Whose::OtherService
+                && !is_here
+        };
+        copy.writers.retain(|writer| !leaves(writer) && !follows(writer));
+        copy.is_older = copy.writers.is_empty() && !self.stays_valid(service);
+        if copy.is_older {
+            self.copies
+                .values_mut()
+                .filter(|other| is_left_behind(view, other))
+                .for_each(|other| other.is_older = true);
+        }
+        self.copies.insert(node, copy);
     }
 }

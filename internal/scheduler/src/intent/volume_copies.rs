@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{ErrorCode, NodeId, ReplicaDesired, ReplicaObserved, Stored, UserError, VolumeCopy};
+use jaco_types::{Deployment, ErrorCode, NodeId, ReplicaDesired, ReplicaObserved, Stored, UserError, VolumeCopy};
 
 use crate::cluster::{Availability, Cluster};
-use crate::data::node_name;
+use crate::data::{is_left_behind, mounts, node_name};
 use crate::facts::Facts;
 
 /// Gives up a valid copy. Its replicas go on with another copy, or with an empty volume.
@@ -22,12 +22,8 @@ pub struct CopyChoice {
     pub absent_on: BTreeSet<NodeId>,
 }
 
-/// Whether a replica's container mounts a volume.
-pub(super) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> bool {
-    let spec = view.spec(&replica.deployment, replica.revision);
-    spec.is_some_and(|spec| {
-        spec.services.get(&replica.service).is_some_and(|service| spec.mounts_volume(service, volume))
-    })
+pub(super) fn waits_for_data(deployment: &Deployment) -> bool {
+    deployment.status_details.get("reason").is_some_and(|reason| reason == ErrorCode::DataMissing.as_str())
 }
 
 fn put(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
@@ -70,10 +66,13 @@ impl CopyChoice {
             return Err(UserError::new(ErrorCode::Conflict, text));
         }
         let (mut transaction, old) = (Transaction::new(actor), self.to_give_up(view, &cluster)?);
-        match old {
-            Some(old) => self.give_up(&mut transaction, view, &cluster, old)?,
-            // No writer is known, and one must not find two copies.
-            None => self.other_valid(view).for_each(|other| put(&mut transaction, view, other.superseded())),
+        if let Some(old) = old {
+            self.give_up(&mut transaction, view, &cluster, old)?;
+        }
+        // Without a known writer the operator may mean one of several, and gives up the others one by one.
+        if taken.is_some() || old.is_some_and(|old| !old.writers.is_empty()) {
+            let left_behind = self.other_valid(view).filter(|other| is_left_behind(view, other));
+            left_behind.for_each(|other| put(&mut transaction, view, other.superseded()));
         }
         if let Some(taken) = taken {
             let writers = old.map(|old| old.writers.clone()).unwrap_or_default();
@@ -134,6 +133,22 @@ impl CopyChoice {
         old: &VolumeCopy,
     ) -> Result<(), UserError> {
         let is_removed = cluster.availability(old.node) == Availability::Removed;
+        let mut users = view.list::<Deployment>().filter(|deployment| {
+            view.active_spec(&deployment.name)
+                .is_some_and(|spec| spec.services.values().any(|service| spec.mounts_volume(service, &self.volume)))
+        });
+        if self.take.is_none()
+            && cluster.availability(old.node).is_alive()
+            && !self.is_absent(old)
+            && !users.any(waits_for_data)
+        {
+            let text = format!(
+                "the copy on {} is there, and no replica waits for it; to empty the volume, stop its services and run `jaco volume \
+                 remove`",
+                node_name(view, old.node)
+            );
+            return Err(UserError::new(ErrorCode::Conflict, text));
+        }
         if is_removed || self.is_absent(old) {
             transaction
                 .check_unchanged::<VolumeCopy>(old.key(), view.version::<VolumeCopy>(&old.key()))

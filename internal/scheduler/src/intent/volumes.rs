@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use jaco_state::{Transaction, View};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, Placement, ReplicaDesired,
-    ReplicaObserved, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy, VolumeName, store_key,
+    ReplicaObserved, Reschedule, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy, VolumeName,
+    store_key,
 };
 
-use super::volume_copies::{mounts, replace_copy};
-use crate::affinity::engine_name;
+use super::volume_copies::{replace_copy, waits_for_data};
 use crate::cluster::Cluster;
-use crate::data::{DataMount, homes, own_key};
+use crate::data::{DataMount, engine_name, homes, mounts, own_key};
 use crate::dependencies::companions;
 use crate::facts::Facts;
 
@@ -107,14 +107,25 @@ impl VolumeMove {
         if !Cluster::new(view, &Default::default(), &Facts::default()).get(to.id).is_some_and(|node| node.eligible) {
             return Err(conflict(format!("{} takes no replicas now; see `jaco node list`", to.hostname)));
         }
+        // A service that was given the volumes of two nodes needs only those of one moved.
+        let is_elsewhere = |volume: &str| {
+            let nodes =
+                Vec::from_iter(view.copies_of(volume).filter(|copy| !copy.writers.is_empty()).map(|copy| copy.node));
+            !nodes.is_empty() && !nodes.contains(&from)
+        };
+        if is_elsewhere(volume) {
+            return Err(unused());
+        }
         let services = tied_services(spec, volume);
         let (mut volumes, mut data_keys) = (BTreeSet::new(), BTreeSet::new());
         for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
             if let Some(reason) = obstacle(view, spec, service, to) {
                 return Err(conflict(format!("service {name} cannot move to {}: {reason}", to.hostname)));
             }
-            volumes.extend(service.container.volumes().map(|key| spec.engine_volume(key)));
-            data_keys.extend(service.container.volumes().flat_map(|key| data_keys_of(spec, name, key)));
+            for key in service.container.volumes().filter(|key| !is_elsewhere(&spec.engine_volume(key))) {
+                volumes.insert(spec.engine_volume(key));
+                data_keys.extend(data_keys_of(spec, name, key));
+            }
         }
         let planned = VolumeMove { deployment: spec.name.clone(), from, to: to.id, volumes, services, data_keys };
         if planned.has_data_on(view, to.id) {
@@ -157,7 +168,10 @@ impl VolumeMove {
                     replica.id
                 )));
             }
-            if spec.services.get(&replica.service).is_none_or(|service| service.hash() != replica.spec_hash) {
+            let is_outdated =
+                spec.services.get(&replica.service).is_none_or(|service| service.hash() != replica.spec_hash);
+            // A rollout that waits for this very move is never over without it.
+            if is_outdated && !view.get::<Deployment>(self.deployment.as_str()).is_some_and(waits_for_data) {
                 return Err(conflict(format!("{} is being replaced; try again when the rollout is over", replica.id)));
             }
         }
@@ -210,6 +224,24 @@ fn data_keys_of(spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeNam
 
 /// The nodes where a service has, or will find, the data of a volume. This includes the data of stopped replicas.
 pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, volume: &VolumeName) -> Vec<NodeId> {
+    nodes_by_number(view, spec, service, volume).map(|(_, node)| node).collect()
+}
+
+/// Whether a service cannot do without the copy on this node. That of a replica which was scaled away does not count.
+pub fn needs_copy(view: &View, spec: &DeploymentSpec, name: &ServiceName, volume: &VolumeName, node: NodeId) -> bool {
+    let Some(service) = spec.services.get(name).filter(|service| service.reschedule != Reschedule::Always) else {
+        return false;
+    };
+    let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas);
+    nodes_by_number(view, spec, name, volume).any(|(number, home)| home == node && number < replicas.max(1))
+}
+
+fn nodes_by_number(
+    view: &View,
+    spec: &DeploymentSpec,
+    service: &ServiceName,
+    volume: &VolumeName,
+) -> impl Iterator<Item = (u32, NodeId)> {
     let writes = |service: &ServiceSpec| {
         service
             .container
@@ -218,7 +250,7 @@ pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, vol
             .any(|mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if source == volume))
     };
     let mount = DataMount::of_volume(spec, volume, spec.services.get(service).is_some_and(writes));
-    homes(view, spec, service, &mount).into_values().map(|home| home.node).collect()
+    homes(view, spec, service, &mount).into_iter().map(|(number, home)| (number, home.node))
 }
 
 /// The node for `jaco run`: that of the service's data, else one with a replica of it, else any that it may run on.

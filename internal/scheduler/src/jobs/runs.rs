@@ -107,6 +107,9 @@ impl JobPlanner<'_> {
         if let Some(awaited) = self.awaited(run, service, cluster) {
             return Err(format!("it waits for {awaited}"));
         }
+        if let Some(ambiguous) = data::ambiguous(pass.view, spec, &self.job.name, service) {
+            return Err(ambiguous.described(pass.view, spec));
+        }
         let excluded = admission::excluded(pass.view, cluster, spec, service);
         let request = PlacementRequest {
             service,
@@ -208,7 +211,7 @@ impl JobPlanner<'_> {
 
 /// Whether the data on a node still counts: no operator has given it up.
 fn has_data(cluster: &Cluster<'_>, service: &ServiceSpec, mount: &data::DataMount<'_>, node: NodeId) -> bool {
-    if mount.volume.is_some() && cluster.guards_volumes() && service.reschedule != jaco_types::Reschedule::Always {
+    if mount.volume.is_some() && service.reschedule != jaco_types::Reschedule::Always {
         !cluster.gives_up_volumes(node)
     } else {
         cluster.availability(node) != Availability::Removed && !cluster.is_forced(node)

@@ -166,7 +166,7 @@ fn a_refused_removal_names_the_replicas_that_cannot_move_and_changes_nothing() {
 }
 
 #[test]
-fn with_force_replicas_move_without_their_data_and_those_without_a_target_are_dropped() {
+fn with_force_a_removal_ends_although_replicas_wait_for_their_data_or_have_no_target() {
     let world = World::new(&["a", "b"]);
     let pinned = with_placement(service(2), hosts(&["a", "b"]));
     world.apply(spec("web", [("db", with_volume(service(2))), ("pinned", pinned)]));
@@ -178,8 +178,8 @@ fn with_force_replicas_move_without_their_data_and_those_without_a_target_are_dr
     let view = world.view();
     assert!(view.get::<Node>(&node_id("b").to_string()).is_none());
     let event = view.audit().find(|record| record.event == "node_remove").unwrap();
-    assert!(event.payload["migrated"].contains("web-db-"), "{:?}", event.payload);
-    assert!(event.payload["dropped"].contains("web-pinned-"), "{:?}", event.payload);
+    assert_eq!(event.payload["dropped"], "web-db-1,web-pinned-1");
+    assert_eq!(view.get::<Deployment>("web").unwrap().status_details["reason"], "data_missing");
 }
 
 #[test]

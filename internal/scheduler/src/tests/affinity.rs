@@ -163,7 +163,7 @@ fn a_service_waits_for_data_on_a_dead_node_and_moves_together_with_stateless_ser
     operate(&world, "a", NodeOperationKind::Drain, false);
     world.settle();
     assert_eq!(world.spread("light"), on("b", 3), "all of it has moved");
-    operate(&world, "a", NodeOperationKind::Remove, true);
+    operate(&world, "a", NodeOperationKind::Drain, true);
     world.settle();
     assert_eq!(world.spread("data"), on("b", 3), "by force the data stays behind");
 }

@@ -9,7 +9,7 @@ pub(super) const VOLUME: &str = "jaco_shop_data";
 
 pub(super) fn shop<const N: usize>(services: [(&str, ServiceSpec); N]) -> DeploymentSpec {
     DeploymentSpec {
-        volumes: [(VolumeName::new("data").unwrap(), VolumeSpec::default())].into(),
+        volumes: ["data", "log"].map(|key| (VolumeName::new(key).unwrap(), VolumeSpec::default())).into(),
         ..spec("shop", services)
     }
 }
@@ -145,6 +145,10 @@ fn a_service_does_not_start_on_an_empty_one_of_two_volumes() {
     deploy(&world, shop([("db", with_log(db()))]));
     assert_waits(&world, "shop/log is on b, and the replica's other data is not");
     assert_eq!(world.replica("shop-db-0"), before);
+    let planned = VolumeMove::plan(&world.view(), "jaco_shop_log", node_id("b"), &node("a")).unwrap();
+    world.commit(planned.transaction(&world.view(), "local")).unwrap();
+    world.settle();
+    assert_eq!((placed(&world), world.deployment("shop").status), (vec!["db a".to_owned()], DeploymentStatus::Active));
 }
 
 #[test]
@@ -205,8 +209,8 @@ fn what_an_older_cluster_remembers_becomes_records_and_is_not_revived() {
 }
 
 #[test]
-fn the_only_node_of_a_restored_cluster_does_not_start_empty_before_the_level_has_risen() {
-    let world = World::new(&["a", "b"]);
+fn a_database_whose_node_is_gone_does_not_start_empty_before_the_level_has_risen() {
+    let world = World::new(&["a", "b", "c"]);
     deploy(&world, shop([("db", db())]));
     world.put(RevisionCounter {
         data_nodes: BTreeMap::new(),
@@ -229,4 +233,120 @@ fn a_service_that_may_leave_its_data_never_waits_and_may_come_back_to_it() {
     world.remove_node("b");
     world.settle();
     assert_eq!(placed(&world), ["db a"]);
+}
+
+/// As the node reports a volume that an earlier version has left there.
+fn leave_behind(world: &World, host: &str) {
+    world.put(VolumeCopy { is_written: true, ..choice(Some(host)).take.unwrap() });
+}
+
+#[test]
+fn to_start_empty_never_leads_to_a_copy_that_was_left_behind() {
+    let ways: [fn(&World); 2] = [
+        |world| operate(world, "a", NodeOperationKind::Drain, true),
+        |world| {
+            world.remove_node("a");
+            choose(world, &choice(None)).unwrap();
+        },
+    ];
+    for give_up in ways {
+        let world = running();
+        leave_behind(&world, "b");
+        give_up(&world);
+        world.settle();
+        assert_eq!(placed(&world), ["db c"]);
+    }
+}
+
+#[test]
+fn neither_a_second_replica_nor_a_job_settles_which_copy_is_meant() {
+    let world = World::current(&["a", "b", "c"]);
+    ["b", "c"].into_iter().for_each(|host| leave_behind(&world, host));
+    let migrate = ServiceSpec { job: Some(JobSpec { pre_deploy: true, ..JobSpec::default() }), replicas: 0, ..db() };
+    deploy(&world, shop([("db", with_volume(service(2))), ("migrate", migrate)]));
+    assert_waits(&world, "has data on b, c");
+    assert_eq!(placed(&world), [""; 0]);
+}
+
+#[test]
+fn the_only_copy_stays_that_of_the_first_replica_while_its_node_is_down() {
+    let world = World::current(&["a", "b"]);
+    leave_behind(&world, "b");
+    world.set_node("b", NodeState::Down);
+    deploy(&world, shop([("db", with_volume(service(2)))]));
+    assert_eq!(world.ids("shop"), ["shop-db-1"]);
+}
+
+#[test]
+fn a_host_that_is_struck_from_the_list_takes_its_own_replica_along() {
+    for is_dead in [false, true] {
+        let world = World::current(&["a", "b"]);
+        let pinned =
+            |names: &[&str]| shop([("db", with_placement(with_volume(service(names.len() as u32)), hosts(names)))]);
+        deploy(&world, pinned(&["a", "b"]));
+        if is_dead {
+            world.set_node("a", NodeState::Down);
+        }
+        world.apply(pinned(&["b"]));
+        world.plan_once();
+        assert_ne!(world.reason("shop").as_deref(), Some("data_missing"));
+        world.settle();
+        assert_eq!(placed(&world), ["db b"]);
+        world.set_node("a", NodeState::Ready);
+        deploy(&world, pinned(&["a", "b"]));
+        assert_eq!(placed(&world), ["db b", "db a"], "each host has its copy again");
+    }
+}
+
+#[test]
+fn a_move_ends_the_wait_of_a_release_that_also_changes_the_pin() {
+    let world = running();
+    deploy(&world, shop([("db", with_placement(with_image(db(), "db:2"), hosts(&["b"])))]));
+    assert_waits(&world, "jaco volume move");
+    move_volume(&world, "a", "b").unwrap();
+    world.settle();
+    assert_eq!((placed(&world), world.deployment("shop").status), (vec!["db b".to_owned()], DeploymentStatus::Active));
+}
+
+#[test]
+fn a_stopped_writer_follows_a_forced_drain() {
+    let world = running();
+    for workers in [1, 0] {
+        deploy(&world, shop([("db", db()), ("worker", with_volume(service(workers)))]));
+    }
+    operate(&world, "a", NodeOperationKind::Drain, true);
+    world.settle();
+    world.commit(Transaction::new("test").delete::<NodeOperation>(node_id("a").to_string()).clone()).unwrap();
+    deploy(&world, shop([("db", db()), ("worker", db())]));
+    assert_eq!(placed(&world), ["db b", "worker b"]);
+}
+
+#[test]
+fn a_replica_that_was_placed_while_a_move_committed_follows_it() {
+    let world = running();
+    deploy(&world, shop([("db", with_volume(service(0)))]));
+    world.apply(shop([("db", db())]));
+    let planned_before = world.plan().transactions.remove(0);
+    move_volume(&world, "a", "b").unwrap();
+    world.commit(planned_before).unwrap();
+    world.settle();
+    assert_eq!(placed(&world), ["db b"]);
+}
+
+#[test]
+fn two_renamed_services_keep_their_separate_copies() {
+    let world = World::current(&["a", "b"]);
+    for [first, second] in [["x", "y"], ["v", "u"]] {
+        let pinned = |host| with_placement(db(), hosts(&[host]));
+        world.apply(shop([(first, pinned("a")), (second, pinned("b"))]));
+        world.plan_once();
+        assert_ne!(world.reason("shop").as_deref(), Some("data_missing"));
+        world.settle();
+    }
+    assert_eq!(placed(&world), ["u b", "v a"]);
+}
+
+#[test]
+fn a_copy_that_is_in_use_and_within_reach_is_not_given_up_for_an_empty_one() {
+    assert_eq!(choose(&running(), &choice(None)), Err(ErrorCode::Conflict));
 }

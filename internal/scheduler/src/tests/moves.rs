@@ -73,6 +73,9 @@ fn a_replica_with_data_moves_only_when_that_is_allowed_and_then_stop_first() {
     assert_eq!(hosts_of(&world), places(&[("shop-always-0", "b"), ("shop-data-0", "a"), ("shop-never-0", "a")]));
     operate(&world, "a", NodeOperationKind::Remove, true);
     world.settle();
+    assert_eq!(hosts_of(&world), places(&[("shop-always-0", "b"), ("shop-data-0", "a"), ("shop-never-0", "b")]));
+    operate(&world, "a", NodeOperationKind::Drain, true);
+    world.settle();
     assert_eq!(hosts_of(&world), places(&[("shop-always-0", "b"), ("shop-data-0", "b"), ("shop-never-0", "b")]));
 }
 

@@ -204,9 +204,14 @@ impl TrackedWorld {
     fn give_up_lost_volumes(&self) {
         let (view, mut transaction) = (self.world.view(), Transaction::new("test"));
         let is_member = |node: &NodeId| view.get::<Node>(&node.to_string()).is_some();
-        let Some(mut counter) = view.get::<RevisionCounter>("shop").cloned() else { return };
+        let Some(mut counter) =
+            view.get::<RevisionCounter>("shop").filter(|_| view.get::<Deployment>("shop").is_some()).cloned()
+        else {
+            return;
+        };
         counter.data_nodes.values_mut().for_each(|nodes| nodes.retain(|_, node| is_member(node)));
-        transaction.put(counter);
+        // The planner looks again only at a deployment whose record was written.
+        transaction.put(counter).put(view.get::<Deployment>("shop").cloned().unwrap());
         for replica in view
             .list::<ReplicaDesired>()
             .filter(|replica| replica.service.as_str() == "kind1" && !is_member(&replica.node))

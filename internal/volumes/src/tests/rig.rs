@@ -67,6 +67,9 @@ impl Disk for MemoryDisk {
     }
 
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        if !self.lock().volumes.contains_key(name) {
+            return Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "there is none")) });
+        }
         self.volume(name)
     }
 

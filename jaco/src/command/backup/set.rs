@@ -138,9 +138,9 @@ async fn fill(
             .missing
             .iter()
             .filter(|volume| !volume.services.is_empty() && !listed.unanswered.contains_key(&volume.host));
-        index.missing.extend(
-            gone.map(|volume| format!("{} of {}: it is missing", crate::view::volume::name(volume), volume.host)),
-        );
+        index.missing.extend(gone.map(|volume| {
+            format!("{} of {}: it is missing; see `jaco status`", crate::view::volume::name(volume), volume.host)
+        }));
         let deadline = Deadline::after(VOLUMES_LIMIT);
         for volume in listed.volumes.iter().filter(|volume| !volume.services.is_empty()) {
             let share = Deadline::after(deadline.left().unwrap_or_default() / 2);

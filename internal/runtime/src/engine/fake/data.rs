@@ -24,8 +24,10 @@ impl EngineData for FakeEngine {
     fn import_empty_image(&self, _: &str) -> Call<'_, ()> {
         refused()
     }
-    fn volumes(&self, _: &str, _: &str) -> Call<'_, Vec<Volume>> {
-        refused()
+    fn volumes(&self, label: &str, value: &str) -> Call<'_, Vec<Volume>> {
+        let has_label = |volume: &&Volume| volume.labels.get(label).is_some_and(|found| found == value);
+        let found = self.state().volumes.values().filter(has_label).cloned().collect();
+        Box::pin(async { Ok(found) })
     }
     fn remove_volume(&self, _: &str) -> Call<'_, ()> {
         refused()

@@ -78,6 +78,12 @@ async fn an_older_copy_gets_no_container_and_its_record_goes_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_with_older_nodes_gets_no_record() {
-    assert_eq!(record(&stopped(ClusterMeta::ROLLOUTS_LEVEL).await), None);
+async fn a_volume_gets_its_record_when_the_last_node_is_upgraded() {
+    let fixture = stopped(ClusterMeta::ROLLOUTS_LEVEL).await;
+    fixture.runtime.tend_files().await.unwrap();
+    assert_eq!(record(&fixture), None);
+    let meta = fixture.bench.store.view().cluster().unwrap().clone();
+    put(&fixture, ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..meta });
+    fixture.runtime.tend_files().await.unwrap();
+    assert!(record(&fixture).is_some_and(|copy| copy.is_written && copy.name() == "shop/data"));
 }
