@@ -58,8 +58,12 @@ const OPTIONS: &[(&[&str], &str)] = &[
     (&["-n", "--namespace", "-A", "--all-namespaces"], "there are no namespaces: a deployment is found by its name"),
     (&["--scale"], "`jaco scale <deployment>/<service>=<number>` changes the number of replicas"),
     (&["--build"], "images are built elsewhere: `docker build`, `docker push`, then `jaco apply`"),
-    (&["-p"], "`name:` in the compose file names a deployment; `registry login` has --password-stdin"),
-    (&["--project-name"], "`name:` in the compose file or `deployment:` in jaco.yaml names the deployment"),
+    (
+        &["-p"],
+        "`deployment:` in jaco.yaml names a deployment, or else `name:` in the compose file; `registry login` has \
+         --password-stdin",
+    ),
+    (&["--project-name"], "`deployment:` in jaco.yaml names the deployment, or else `name:` in the compose file"),
     (&["-l", "--selector"], "write a service as deployment/service"),
     (&["-t", "--timestamps"], "`-o json` shows the time of each line"),
     (&["-R", "--recursive", "-k", "--kustomize"], "name one file or folder for each deployment"),
