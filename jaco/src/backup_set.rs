@@ -20,6 +20,9 @@ pub struct Index {
     pub volumes: Vec<SavedVolume>,
     /// The volumes and nodes that could not be read, each with the reason.
     pub missing: Vec<String>,
+    /// Data that no backup has, in words. It does not make the set incomplete.
+    #[serde(default)]
+    pub left_out: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -4,6 +4,7 @@ mod command;
 mod copies;
 mod messages;
 mod through_exec;
+mod unlisted;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1::restore_volume_request::Message;

@@ -46,7 +46,7 @@ impl Api {
         }
         list.volumes
             .sort_by_cached_key(|volume| (volume.deployment.clone(), volume.source.clone(), volume.host.clone()));
-        list
+        v1::ListVolumesResponse { unlisted: super::unlisted::unlisted(view), ..list }
     }
 
     pub(super) async fn choose_copy(

@@ -76,6 +76,7 @@ pub(super) async fn run(settings: &Settings, invocation: &Invocation<'_>) -> Res
         .map_err(at_path(&set))
         .map_err(local)?;
     let removed = remove_old(directory, &set, &index, settings.keep.into()).map_err(local)?;
+    index.left_out.iter().for_each(|data| invocation.warn(&format!("the backup leaves out {data}")));
     if !index.missing.is_empty() {
         let text = format!("{} was written, but lacks {}", set.display(), index.missing.join("; "));
         return Err(UserError::new(ErrorCode::CopyFailed, text).with("path", set.display()).into());
@@ -133,6 +134,7 @@ async fn fill(
     if index.has_volumes {
         let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
         index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));
+        index.left_out.clone_from(&listed.unlisted);
         // Such a set must not push out the last one that has the volume.
         let gone = listed
             .missing

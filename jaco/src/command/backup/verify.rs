@@ -93,7 +93,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let mut words: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
     words.extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
     let mut content: Content = restore::ask(words).await?;
-    let Index { volumes, missing, .. } = index.unwrap_or_default();
+    let Index { volumes, missing, left_out, .. } = index.unwrap_or_default();
+    left_out.iter().for_each(|data| invocation.warn(&format!("the backup leaves out {data}")));
     for saved in volumes {
         invocation.note(&one_line(&format!("Reading {}", saved.file)));
         let (folder, file) = (path.clone(), saved.file.clone());

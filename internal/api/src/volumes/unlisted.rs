@@ -1,0 +1,61 @@
+//! Names the data of replicas that no command on volumes reaches, so that a backup can say what it leaves out. Pure.
+
+use std::collections::BTreeSet;
+
+use jaco_state::View;
+use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole};
+
+/// What is below these belongs to the running system.
+const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
+
+pub(super) fn unlisted(view: &View) -> Vec<String> {
+    let mut found = BTreeSet::new();
+    for replica in view.list::<ReplicaDesired>().filter(|replica| replica.role == ReplicaRole::Current) {
+        let Some(spec) = view.spec(&replica.deployment, replica.revision) else { continue };
+        let host = &replica.hostname;
+        if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes) {
+            found.insert(format!("the anonymous volumes and changed project files of {} on {host}", replica.id));
+        }
+        let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
+        found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
+            Mount::Bind { source, .. }
+                if !SYSTEM_PATHS.iter().any(|system| std::path::Path::new(source).starts_with(system)) =>
+            {
+                Some(format!("the path {source} of {host}"))
+            }
+            Mount::Volume { source, .. } if spec.volumes.get(source).is_some_and(|volume| volume.external) => {
+                Some(format!("the external volume {} of {host}", spec.engine_volume(source)))
+            }
+            Mount::Bind { .. }
+            | Mount::Volume { .. }
+            | Mount::Anonymous { .. }
+            | Mount::Tmpfs(_)
+            | Mount::Project(_) => None,
+        }));
+    }
+    found.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_state::Store;
+    use jaco_testkit::{cluster_store, deployed, deployment_spec, replica_desired, replica_observed, service};
+    use jaco_types::{Node, ReplicaState};
+
+    use super::*;
+
+    #[test]
+    fn anonymous_volumes_and_written_paths_are_named_but_sockets_and_read_paths_are_not() {
+        let mut db = service("db:1", 1);
+        for (source, read_only) in [("/srv/db", false), ("/etc/hosts", true), ("/var/run/docker.sock", false)] {
+            let bind = serde_json::json!({"type": "bind", "source": source, "target": source, "read_only": read_only});
+            db.container.mounts.push(serde_json::from_value(bind).unwrap());
+        }
+        let (cluster, shop) = (cluster_store(&["a"]), deployed(deployment_spec("shop", [("db", db)])));
+        let desired = replica_desired(&shop.revision, "db", 0, cluster.store.view().list::<Node>().next().unwrap());
+        let seen = ReplicaObserved { has_anonymous_volumes: true, ..replica_observed(&desired, ReplicaState::Running) };
+        cluster.write(|transaction| _ = transaction.put(shop.revision).put(desired).put(seen)).unwrap();
+        let expected = ["the anonymous volumes and changed project files of shop-db-0 on a", "the path /srv/db of a"];
+        assert_eq!(unlisted(&cluster.store.view()), expected);
+    }
+}
