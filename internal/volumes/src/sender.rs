@@ -6,7 +6,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
 use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
 use jaco_proto::v1::receive_volume_response::Step;
-use jaco_types::{Hostname, Node, UserError};
+use jaco_types::{ErrorCode, Hostname, Node, UserError};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -76,7 +76,10 @@ pub(crate) async fn copy(
 async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Transfer>, UserError> {
     let (mut opened, mut needed_bytes) = (Vec::new(), 0);
     for name in names {
-        let mut volume = volumes.disk.open(name).await?;
+        let mut volume = match volumes.disk.open(name).await {
+            Err(error) if error.code == ErrorCode::VolumeNotFound && is_still_to_make(volumes, name, to) => continue,
+            opened => opened?,
+        };
         needed_bytes += volume.measure().await?.used_bytes;
         opened.push((name, volume));
     }
@@ -91,6 +94,13 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
         transfers.push(Transfer { volume, receiver: Receiver { messages, answers } });
     }
     Ok(transfers)
+}
+
+/// Whether a volume has never had data on either node, such as one that a release adds. Its replica makes it on the new node.
+fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
+    let view = volumes.store.view();
+    view.records_volumes()
+        && [volumes.node, to.id].iter().all(|node| view.copy_on(name, *node).is_none_or(|copy| !copy.is_written))
 }
 
 /// Sends the changes of all volumes, and returns how long that took.

@@ -121,3 +121,13 @@ async fn a_restore_changes_nothing_unless_its_archive_arrives_whole() {
     ended(rig.start(Verb::Restore, [piece(), piece()])).await.unwrap();
     assert!(rig.disk(OLD).lock().volumes[NAMES[0]].starts_with(b"newnew"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_move_goes_on_without_a_volume_only_if_that_never_had_data() {
+    for (is_written, node) in [(true, OLD), (false, NEW)] {
+        let rig = Rig::new();
+        rig.lose(NAMES[1], is_written);
+        assert_eq!(ended(rig.start(a_move(), [])).await.is_ok(), !is_written);
+        assert_eq!(rig.data_node(), node);
+    }
+}

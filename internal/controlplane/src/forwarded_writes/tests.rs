@@ -299,3 +299,29 @@ fn a_node_cannot_have_the_addresses_of_another_routed_to_it() {
         [true, false, false]
     );
 }
+
+#[test]
+fn a_node_reports_its_own_volumes_but_decides_nothing_about_them() {
+    let scene = scene();
+    let copy =
+        |volume: &str, node| VolumeCopy::new(volume.to_owned(), node, deployment_name("shop"), "data".to_owned());
+    let older = copy("older", FROM).superseded();
+    scene.store.write(|all| done(all.put(copy("valid", FROM)).put(older.clone()))).unwrap();
+    let writer =
+        jaco_types::Writer { deployment: deployment_name("shop"), service: scene.own.service.clone(), number: 0 };
+    let puts = [
+        (VolumeCopy { is_written: true, ..copy("valid", FROM) }, true),
+        (copy("new", FROM), true),
+        (copy("new", OTHER), false),
+        (VolumeCopy { writers: [writer].into(), ..copy("new", FROM) }, false),
+        (VolumeCopy { is_written: true, ..copy("older", FROM) }, false),
+    ];
+    let actor = Actor::Runtime;
+    for (put, is_allowed) in puts {
+        assert_eq!(judged(&scene, actor.as_str(), |t| done(t.put(put.clone()))).is_ok(), is_allowed, "{put:?}");
+    }
+    let may_delete = |volume| {
+        judged(&scene, actor.as_str(), |t| done(t.delete::<VolumeCopy>(VolumeCopy::key_of(volume, FROM)))).is_ok()
+    };
+    assert_eq!(["older", "valid"].map(may_delete), [true, false]);
+}

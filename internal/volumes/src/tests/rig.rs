@@ -336,6 +336,13 @@ impl Rig {
         data_node(&self.store)
     }
 
+    /// Deletes a volume of the old node, and says whether it ever had data.
+    pub(super) fn lose(&self, name: &str, is_written: bool) {
+        self.disk(OLD).lock().volumes.remove(name);
+        let copy = VolumeCopy { is_written, ..self.store.view().copy_on(name, OLD).unwrap().clone() };
+        self.store.commit(Transaction::new("test").put(copy).clone()).unwrap();
+    }
+
     pub(super) fn delete_deployment(&self) {
         self.store
             .commit(intent::delete(&self.store.view(), &deployment_name("shop"), "local").unwrap().transaction)
