@@ -48,7 +48,10 @@ impl Deploy for Api {
             diff: Some(manifest::diff(&view, &applied)),
             index: applied.index,
             attempt: applied.attempt,
-            remarks: render::certificate_remarks(&view, &applied.after),
+            remarks: [render::certificate_remarks, render::left_data_remarks, render::unmounted_data_remarks]
+                .iter()
+                .flat_map(|remarks| remarks(&view, &applied.after))
+                .collect(),
         }))
     }
 

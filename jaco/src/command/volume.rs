@@ -80,7 +80,19 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         invocation.warn(&format!("the volumes of {host} are missing: {reason}"));
     }
     let start = async |choice: &Choice, command: VolumeCommand<'_>| {
-        let volume = choice.find(&listed.volumes, command != VolumeCommand::Remove)?;
+        let volume = choice.find(&listed.volumes, command != VolumeCommand::Remove).map_err(|error| {
+            choice.as_missing(&listed).filter(|_| error.code == ErrorCode::VolumeNotFound).unwrap_or(error)
+        })?;
+        if volume.services.is_empty() && matches!(command, VolumeCommand::Backup | VolumeCommand::Restore) {
+            invocation.warn(&format!(
+                "no service uses {} of {}; `jaco volume list` shows the volumes in use",
+                name(volume),
+                volume.host
+            ));
+        }
+        if !volume.services.is_empty() && command == VolumeCommand::Remove {
+            invocation.warn(&format!("this is the valid copy; without it {} starts empty", volume.services.join(", ")));
+        }
         if choice.node.is_none()
             && !listed.unanswered.is_empty()
             && (volume.services.is_empty() || command == VolumeCommand::Remove)
@@ -144,7 +156,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 choose(missing, host, Some(&missing.host)).await?;
             }
             done(
-                format!("Restored {} on {host}. Its replicas start there within a minute.", name(missing)),
+                format!("Restored {} on {host}. `jaco status` shows whether its replicas start.", name(missing)),
                 &name(missing),
                 host,
             )

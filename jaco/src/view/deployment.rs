@@ -89,6 +89,9 @@ impl Summary {
         if let [Some(reason), Some(service), Some(nodes)] = ["reason", "service", "nodes"].map(|key| others.get(key)) {
             return format!("{reason}: no node takes a replica of {service}. {nodes}");
         }
+        if others.get("reason").is_some_and(|reason| reason == jaco_types::ErrorCode::DataMissing.as_str()) {
+            return self.details();
+        }
         match (others.remove("reason"), others.is_empty()) {
             (None, _) => pairs(&others),
             (Some(reason), true) => reason,

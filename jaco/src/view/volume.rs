@@ -30,7 +30,11 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
 }
 
 fn state(volume: &Volume) -> &'static str {
-    if volume.is_older { "older" } else { "valid" }
+    match (volume.is_older, volume.is_unassigned) {
+        (true, _) => "older",
+        (false, true) => "unassigned",
+        (false, false) => "valid",
+    }
 }
 
 pub fn detail(volume: &Volume) -> Sentence {

@@ -44,7 +44,7 @@ has_rows '1 2'
 jaco volume move ledger/data host3
 is_on host3
 says 'ledger/data was on host3' jaco node remove host3 --force
-soon says 'data_missing*was on host3' jaco status ledger
+soon says 'was on host3*start-empty' replicas db message
 jaco volume use ledger/data --node host2
 is_on host2
 has_rows 1

@@ -111,7 +111,7 @@ fn desired_replica(view: &View, desired: &ReplicaDesired, report: &v1::ReplicaRe
         fill_waiting(&mut replica, &desired.waiting_on);
     }
     if is_lost(view, desired.node) {
-        fill_lost(&mut replica, desired);
+        fill_lost(&mut replica, view, desired);
     }
     fill_report(&mut replica, report);
     replica
@@ -163,11 +163,22 @@ fn fill_waiting(replica: &mut v1::Replica, waiting_on: &[ServiceName]) {
     replica.details = BTreeMap::from([("waiting_on".to_owned(), names.join(","))]);
 }
 
-fn fill_lost(replica: &mut v1::Replica, desired: &ReplicaDesired) {
+fn fill_lost(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
     replica.state = v1::ReplicaState::Pending.into();
     replica.code = Some(ErrorCode::NodeDown.as_str().to_owned());
     replica.message = Some(format!("waits for {}, which is down", desired.hostname));
     replica.details = BTreeMap::from([("hostname".to_owned(), desired.hostname.to_string())]);
+    if view.get::<Node>(&desired.node.to_string()).is_some() {
+        return;
+    }
+    replica.message = Some(format!("was on {}, which has left the cluster", desired.hostname));
+    let status = view.get::<Deployment>(desired.deployment.as_str()).map(|deployment| &deployment.status_details);
+    let is = |key: &str, value: &str| status.and_then(|details| details.get(key)).is_some_and(|found| found == value);
+    if is("reason", ErrorCode::DataMissing.as_str()) {
+        replica.code = Some(ErrorCode::DataMissing.as_str().to_owned());
+        let own = status.and_then(|details| details.get("message")).filter(|_| is("service", desired.service.as_str()));
+        replica.message = own.cloned().or(replica.message.take());
+    }
 }
 
 fn fill_report(replica: &mut v1::Replica, report: &v1::ReplicaReport) {

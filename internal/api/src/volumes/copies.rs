@@ -1,13 +1,11 @@
 //! Holds what the nodes have against the records of volumes: for the list, and for an operator's choice of the valid copy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_controlplane::{CopyChoice, data_nodes, find_node, needs_copy, node_name};
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
-use jaco_types::{
-    DeploymentName, ErrorCode, Hostname, Node, NodeId, ReplicaDesired, ServiceName, UserError, VolumeCopy,
-};
+use jaco_types::{DeploymentName, ErrorCode, Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
 
 use super::command::judge;
 use crate::Api;
@@ -93,27 +91,39 @@ impl Api {
 /// Adds what the store knows of a copy. One that is there counts as used also if only a replica that was scaled away had it.
 fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) -> v1::Volume {
     volume.host = node_name(view, node);
-    if let Some(copy) = view.copy_on(&volume.engine_name, node) {
+    let copy = view.copy_on(&volume.engine_name, node);
+    if let Some(copy) = copy {
         (volume.is_older, volume.generation) = (copy.is_older, copy.generation);
     }
-    let spec = DeploymentName::new(&volume.deployment).ok().and_then(|name| view.active_spec(&name));
-    let Some(spec) = spec.filter(|_| !volume.is_older) else { return volume };
-    let runs_here = |service: &ServiceName| {
-        view.on_node::<ReplicaDesired>(node)
-            .any(|replica| replica.deployment == spec.name && replica.service == *service)
-    };
-    for (name, service) in &spec.services {
-        let mut keys = service.container.volumes().filter(|key| spec.is_volume_of(key, &volume.engine_name));
-        let uses = |key| {
-            if is_there {
-                runs_here(name) || data_nodes(view, spec, name, key).contains(&node)
-            } else {
-                needs_copy(view, spec, name, key, node)
+    if volume.is_older {
+        return volume;
+    }
+    // Another deployment may have taken the volume over by its name.
+    let own = DeploymentName::new(&volume.deployment).ok().and_then(|name| view.active_spec(&name));
+    let writers =
+        copy.into_iter().flat_map(|copy| &copy.writers).filter_map(|writer| view.active_spec(&writer.deployment));
+    let specs: BTreeMap<_, _> = own.into_iter().chain(writers).map(|spec| (&spec.name, spec)).collect();
+    for spec in specs.into_values() {
+        for (name, service) in &spec.services {
+            let runs_here = || {
+                view.on_node::<ReplicaDesired>(node)
+                    .any(|replica| replica.deployment == spec.name && replica.service == *name)
+            };
+            let uses = |key| {
+                if is_there {
+                    runs_here() || data_nodes(view, spec, name, key).contains(&node)
+                } else {
+                    needs_copy(view, spec, name, key, node)
+                }
+            };
+            if service.container.volumes().filter(|key| spec.is_volume_of(key, &volume.engine_name)).any(uses) {
+                let is_own = spec.name.as_str() == volume.deployment;
+                volume.services.push(if is_own { name.to_string() } else { format!("{}/{name}", spec.name) });
             }
-        };
-        if keys.any(uses) {
-            volume.services.push(name.to_string());
         }
     }
+    volume.is_unassigned = volume.services.is_empty()
+        && copy.is_none_or(|copy| copy.writers.is_empty())
+        && view.copies_of(&volume.engine_name).any(|other| !other.writers.is_empty());
     volume
 }

@@ -16,6 +16,11 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes) {
             found.insert(format!("the anonymous volumes and changed project files of {} on {host}", replica.id));
         }
+        // The cluster lists a volume that it has made, also if this deployment calls it external.
+        let is_foreign = |key| {
+            spec.volumes.get(key).is_some_and(|volume| volume.external)
+                && view.copy_on(&spec.engine_volume(key), replica.node).is_none_or(|copy| copy.is_external)
+        };
         let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
         found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
             Mount::Bind { source, .. }
@@ -23,7 +28,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
             {
                 Some(format!("the path {source} of {host}"))
             }
-            Mount::Volume { source, .. } if spec.volumes.get(source).is_some_and(|volume| volume.external) => {
+            Mount::Volume { source, .. } if is_foreign(source) => {
                 Some(format!("the external volume {} of {host}", spec.engine_volume(source)))
             }
             Mount::Bind { .. }

@@ -16,12 +16,17 @@ pub(crate) enum Missing<'a> {
     Ambiguous(&'a VolumeName, Vec<NodeId>),
 }
 
-/// The name of a node, also of one that was removed.
+/// The name of a node, also of one that was removed. That is marked if a member has its name, as after a restore of the cluster.
 pub fn node_name(view: &View, node: NodeId) -> String {
     let key = node.to_string();
-    let hostname =
-        view.get::<Node>(&key).map(|node| &node.hostname).or_else(|| Some(&view.get::<Tombstone>(&key)?.hostname));
-    hostname.map_or(key, ToString::to_string)
+    match (view.get::<Node>(&key), view.get::<Tombstone>(&key)) {
+        (Some(member), _) => member.hostname.to_string(),
+        (None, Some(gone)) if view.list::<Node>().any(|member| member.hostname == gone.hostname) => {
+            format!("{} (removed)", gone.hostname)
+        }
+        (None, Some(gone)) => gone.hostname.to_string(),
+        (None, None) => key,
+    }
 }
 
 impl Missing<'_> {

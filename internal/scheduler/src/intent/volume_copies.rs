@@ -98,7 +98,10 @@ impl CopyChoice {
     /// A missing copy comes before one that is there.
     fn to_give_up<'v>(&self, view: &'v View, cluster: &Cluster<'_>) -> Result<Option<&'v VolumeCopy>, UserError> {
         let is_named = |copy: &VolumeCopy| {
-            self.instead_of.as_ref().is_none_or(|host| host.eq_ignore_ascii_case(&node_name(view, copy.node)))
+            let name = node_name(view, copy.node);
+            self.instead_of.as_ref().is_none_or(|host| {
+                *host == name || name.split(' ').next().is_some_and(|plain| host.eq_ignore_ascii_case(plain))
+            })
         };
         let is_missing = |copy: &&VolumeCopy| self.is_absent(copy) || !cluster.availability(copy.node).is_alive();
         let mut found = Vec::from_iter(

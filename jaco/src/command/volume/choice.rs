@@ -16,8 +16,9 @@ pub struct Choice {
     pub(super) node: Option<String>,
 }
 
+/// The name of a removed node may have a remark behind it.
 fn is_on(volume: &Volume, node: Option<&str>) -> bool {
-    node.is_none_or(|node| node.eq_ignore_ascii_case(&volume.host))
+    node.is_none_or(|node| volume.host.split(' ').next().is_some_and(|host| node.eq_ignore_ascii_case(host)))
 }
 
 fn hosts(copies: &[&Volume]) -> String {
@@ -61,6 +62,18 @@ impl Choice {
         }
     }
 
+    /// The error for a command that needs a copy, if one that it may mean is missing.
+    pub(super) fn as_missing(&self, all: &ListVolumesResponse) -> Option<UserError> {
+        let copy = self.copies(all.missing.iter()).into_iter().find(|copy| is_on(copy, self.node.as_deref()))?;
+        let text = format!(
+            "{} of {} is missing, or its node is down; `jaco volume restore` or `use` replace that copy, and `start-empty` \
+             gives it up",
+            name(copy),
+            copy.host
+        );
+        Some(UserError::new(ErrorCode::VolumeNotFound, text))
+    }
+
     /// One of its copies, also a missing one.
     pub(super) fn any_copy<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         self.copies(all.missing.iter().chain(&all.volumes)).first().copied().ok_or_else(|| self.not_found())
@@ -73,7 +86,11 @@ impl Choice {
         instead_of: Option<&str>,
     ) -> Result<Option<(&'a Volume, &'a str)>, UserError> {
         let (node, usage) = (self.node.as_deref(), |text: String| Err(UserError::new(ErrorCode::Usage, text)));
-        let (mut missing, present) = (self.copies(all.missing.iter()), self.copies(all.volumes.iter()));
+        // Copies that different deployments have made go by different names.
+        let named = self.copies(all.missing.iter().chain(&all.volumes));
+        let is_meant = |volume: &&Volume| named.iter().any(|copy| copy.engine_name == volume.engine_name);
+        let [mut missing, present] =
+            [&all.missing, &all.volumes].map(|copies| Vec::from_iter(copies.iter().filter(is_meant)));
         let is_in_use = present.iter().any(|volume| is_on(volume, node) && !volume.services.is_empty());
         if instead_of.is_none() && (missing.is_empty() || (is_in_use && node.is_some())) {
             return Ok(None);
@@ -110,6 +127,7 @@ mod tests {
             source: "data".into(),
             host: host.into(),
             services,
+            engine_name: "jaco_shop_data".into(),
             is_older: !is_used,
             ..Default::default()
         }
