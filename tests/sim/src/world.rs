@@ -211,8 +211,13 @@ impl World {
         let (inner, now) = (self.lock(), tokio::time::Instant::now());
         match program {
             Program::Other => None,
-            Program::Web { version, .. } => (!inner.migrated.contains(&version))
-                .then(|| format!("the migration of release {version} has not ended")),
+            Program::Web { version, .. } => {
+                // `migrated` follows the clock in steps, and a node may have reported the end before the next one.
+                let mut all = inner.containers.values().flat_map(BTreeMap::values);
+                let has_ended = inner.migrated.contains(&version)
+                    || all.any(|other| other.program == Program::Migration(version) && other.done_at <= now);
+                (!has_ended).then(|| format!("the migration of release {version} has not ended"))
+            }
             Program::Migration(_) if inner.given_up.contains(&node) => None,
             Program::Migration(_) => {
                 let counted = inner.containers.iter().filter(|(node, _)| !inner.given_up.contains(node));
