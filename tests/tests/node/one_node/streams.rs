@@ -15,7 +15,7 @@ fn talker(value: &str) -> String {
 
 pub(crate) fn logs_are_read_and_followed_over_a_replacement(node: &mut Node) -> anyhow::Result<()> {
     let cli = node.daemon.cli();
-    let project = Project::new(&web_jaco("talk", 1), &talker("one"))?;
+    let project = Project::new("deployment: talk\n", &talker("one"))?;
     node.apply(&project)?;
     let text = cli.run(&["logs", "talk/web"])?;
     ensure!(text.lines().any(|line| line == "[talk-web-0@node-a] begin one"), "{text}");
