@@ -40,6 +40,15 @@ impl Run {
     }
 }
 
+/// The port of a route on which a run on trial does not accept connections.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ClosedPort {
+    run: Run,
+    pub(super) port: u16,
+    /// The monotonic time of the run's first refusal. A wall clock that is set must not fail a trial.
+    pub(super) since_ms: u64,
+}
+
 /// Whether the image of the wanted generation is on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ImageState {
@@ -165,8 +174,8 @@ pub struct Memory {
     pub running_since: Option<(Run, u64)>,
     /// The run that was found alive after the time of its trial.
     pub passed: Option<Run>,
-    /// A run on trial, and the port of a route on which it did not accept a connection at the last try.
-    pub(super) refusal: Option<(Run, u16)>,
+    /// What the last try of the routes' ports has found, if one was closed.
+    pub(super) closed: Option<ClosedPort>,
     /// Containers that were taken out of routing before their stop, with the monotonic time of that.
     pub withdrawing: BTreeMap<String, u64>,
     /// Containers that the runtime or the guard stops: their next end is no failure.
@@ -215,7 +224,7 @@ impl Memory {
         if self.generation != desired.generation {
             self.restart_count = 0;
             self.passed = None;
-            self.refusal = None;
+            self.closed = None;
             self.image = ImageState::Unknown;
         } else if self.image == ImageState::Failed {
             self.image = ImageState::Unknown;
@@ -385,14 +394,16 @@ impl Memory {
     /// A [`Step::Examine`] found a port closed. It is tried again soon, as the old container waits for it.
     pub fn port_refused(&mut self, step: &Step, port: u16, now: Now) {
         if let Step::Examine { run, .. } = step {
-            self.refusal = Some((run.clone(), port));
+            let earlier = self.closed.take().filter(|closed| closed.run == *run);
+            let since_ms = earlier.map_or(now.mono_ms, |closed| closed.since_ms);
+            self.closed = Some(ClosedPort { run: run.clone(), port, since_ms });
             self.retry_at = Some(now.mono_ms + PORT_PAUSE_MS);
         }
     }
 
     /// The port of a route on which this container does not accept connections yet.
-    pub(super) fn closed_port(&self, container: &Container) -> Option<u16> {
-        self.refusal.as_ref().filter(|(run, _)| *run == Run::of(container)).map(|(_, port)| *port)
+    pub(super) fn closed_port(&self, container: &Container) -> Option<&ClosedPort> {
+        self.closed.as_ref().filter(|closed| closed.run == Run::of(container))
     }
 
     /// A pull failed.
@@ -415,7 +426,7 @@ impl Memory {
                 self.withdrawing.remove(container);
                 self.restart_count = self.restart_count.saturating_add(u32::from(*again));
             }
-            Step::Examine { run, .. } => (self.passed, self.refusal) = (Some(run.clone()), None),
+            Step::Examine { run, .. } => (self.passed, self.closed) = (Some(run.clone()), None),
             Step::Create
             | Step::Rename { .. }
             | Step::Withdraw { .. }

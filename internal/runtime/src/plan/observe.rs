@@ -194,7 +194,7 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
             "it failed several times within a minute and is held back for 10 s",
         );
     }
-    if let Some(port) = memory.closed_port(current) {
+    if let Some(port) = memory.closed_port(current).map(|closed| closed.port) {
         let text = format!("port {port} of its route accepts no connection; it must listen there on all addresses");
         return Status::because(ReplicaState::Running, text);
     }

@@ -16,7 +16,7 @@ const FAILED_STEPS: u32 = 3;
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Added to the time that a slower health check needs.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
-/// Time from a container's start until the ports of its routes must accept connections, unless its `monitor` is longer.
+/// Time from the end of a container's `monitor` until the ports of its routes must accept connections.
 const PORT_TIMEOUT_MS: u64 = 120_000;
 /// The engine's defaults for a health check.
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(30);
@@ -69,9 +69,8 @@ pub(super) fn judge(
         if left_ms > 0 {
             return Some(Verdict::new(state, Some(left_ms)));
         }
-        let is_late = memory.closed_port(current).is_some()
-            && current.started_at_ms.is_some_and(|started| left(started, PORT_TIMEOUT_MS) == 0);
-        let state = if is_late { TrialState::Failed } else { state };
+        let closed_ms = memory.closed_port(current).map_or(0, |closed| now.mono_ms.saturating_sub(closed.since_ms));
+        let state = if closed_ms >= PORT_TIMEOUT_MS { TrialState::Failed } else { state };
         let has_passed = memory.passed.as_ref() == Some(&Run::of(current));
         return (!has_passed).then_some(Verdict { needs_examination: true, ..Verdict::new(state, None) });
     }

@@ -2,6 +2,7 @@
 
 use std::sync::Mutex;
 
+use jaco_state::Clock;
 use jaco_types::{Domain, ReplicaDesired, RouteSpec, RouteTls, Trial, TrialState};
 use tokio::time::sleep;
 
@@ -119,7 +120,7 @@ async fn a_trial_lasts_until_the_port_of_every_route_accepts_a_connection() {
 #[tokio::test(start_paused = true)]
 async fn a_port_that_stays_closed_fails_the_trial_unless_a_health_check_decides() {
     let fixture = on_trial(with_open_ports().0, &[80], false).await;
-    sleep(Duration::from_secs(115)).await;
+    sleep(Duration::from_secs(125)).await;
     assert_eq!(standing(&fixture), (Some(TrialState::Open), true));
     sleep(Duration::from_secs(10)).await;
     assert_eq!(standing(&fixture), (Some(TrialState::Failed), true));
@@ -127,4 +128,36 @@ async fn a_port_that_stays_closed_fails_the_trial_unless_a_health_check_decides(
     let fixture = on_trial(with_open_ports().0, &[80], true).await;
     sleep(Duration::from_secs(12)).await;
     assert_eq!(standing(&fixture), (None, false));
+}
+
+struct SetClock {
+    right: Arc<TokioClock>,
+    by_ms: Mutex<i64>,
+}
+
+impl Clock for SetClock {
+    fn now_ms(&self) -> u64 {
+        self.right.now_ms().saturating_add_signed(*self.by_ms.lock().unwrap())
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.right.monotonic()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_takes_no_time_from_a_port() {
+    for by_ms in [-3_600_000, 3_600_000] {
+        let clock = Arc::new(SetClock { right: TokioClock::start(), by_ms: Mutex::new(0) });
+        let fixture = Fixture::with(|options| {
+            options.clock = clock.clone();
+            options.probe_port = Arc::new(|_| Box::pin(std::future::ready(false)));
+        });
+        let fixture = on_trial(fixture, &[80], false).await;
+        *clock.by_ms.lock().unwrap() = by_ms;
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(standing(&fixture), (Some(TrialState::Open), true), "{by_ms}");
+        sleep(Duration::from_secs(80)).await;
+        assert_eq!(standing(&fixture), (Some(TrialState::Failed), true), "{by_ms}");
+    }
 }
