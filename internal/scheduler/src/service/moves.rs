@@ -254,8 +254,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     }
 
     fn move_kind(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>) -> MoveKind {
-        if !cluster.availability(replica.record.node).is_alive() {
-            return MoveKind::AtOnce;
+        let is_alive = |node: NodeId| cluster.availability(node).is_alive();
+        if !is_alive(replica.record.node) {
+            // The node that it had before may be back, with its container.
+            let last_seen = self.input.view.get::<ReplicaObserved>(replica.record.id.as_str());
+            let is_still_there = last_seen.is_some_and(|observed| is_alive(observed.node));
+            let must_stop = is_still_there && self.order == ReplaceOrder::StopFirst;
+            return if must_stop { MoveKind::StopFirst } else { MoveKind::AtOnce };
         }
         match self.order {
             ReplaceOrder::StopFirst => MoveKind::StopFirst,

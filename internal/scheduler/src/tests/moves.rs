@@ -295,3 +295,20 @@ fn an_old_copy_that_an_older_leader_wrote_is_read_with_its_role() {
     let global = ReplicaDesired { index: ReplicaIndex::Host(hostname("db.old")), ..without_role };
     assert_eq!(stored(&global), ReplicaRole::Current);
 }
+
+#[test]
+fn a_stop_first_replica_that_loses_a_second_node_waits_for_its_container_on_the_first() {
+    let world = World::new(&["a", "b", "c"]);
+    world.apply(spec("shop", [("db", ServiceSpec { reschedule: Reschedule::Always, ..with_volume(service(1)) })]));
+    world.settle();
+    world.set_node("a", NodeState::Down);
+    world.plan_once();
+    assert_eq!(world.replica("shop-db-0").hostname, host("b"));
+    world.set_node("b", NodeState::Down);
+    world.set_node("a", NodeState::Ready);
+    operate(&world, "a", NodeOperationKind::Drain, false);
+    world.plan_once();
+    assert!(world.replicas("shop").is_empty(), "its container on a is still there");
+    world.settle();
+    assert_eq!(world.replica("shop-db-0").hostname, host("c"));
+}
