@@ -65,7 +65,7 @@ pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
 pub(crate) enum Whose {
     /// That of another deployment, which still exists.
     OtherDeployment,
-    /// That of a service which is gone, or writes there no more. It may be this one under an earlier name.
+    /// That of a service which is gone, unknown, or writes there no more. It may be this one under an earlier name.
     Former,
     /// That of another service of its deployment.
     OtherService,
@@ -143,7 +143,7 @@ fn stored_homes(
         }
     }
     if let ([], [only]) = (&found[..], &without_writers(view, spec, mount)[..]) {
-        found.push((Whose::OtherService, only.generation, 0, only.node));
+        found.push((Whose::Former, only.generation, 0, only.node));
     }
     let service = spec.services.get(service);
     let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));

@@ -152,6 +152,14 @@ impl CopyChoice {
             );
             return Err(UserError::new(ErrorCode::Conflict, text));
         }
+        let replicas = Vec::from_iter(
+            view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &self.volume)),
+        );
+        // Nothing is in the way of a new volume there, so the replicas stay, and are its writers.
+        if self.is_absent(old) && self.take.is_none() && !replicas.is_empty() {
+            put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
+            return Ok(());
+        }
         if is_removed || self.is_absent(old) {
             transaction
                 .check_unchanged::<VolumeCopy>(old.key(), view.version::<VolumeCopy>(&old.key()))
@@ -159,11 +167,7 @@ impl CopyChoice {
         } else {
             put(transaction, view, old.superseded());
         }
-        // Nothing is in the way of a new volume there, so the replicas stay.
-        if self.is_absent(old) && self.take.is_none() {
-            return Ok(());
-        }
-        for replica in view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &self.volume)) {
+        for replica in replicas {
             if !is_removed
                 && view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes)
             {

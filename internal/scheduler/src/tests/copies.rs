@@ -350,3 +350,23 @@ fn two_renamed_services_keep_their_separate_copies() {
 fn a_copy_that_is_in_use_and_within_reach_is_not_given_up_for_an_empty_one() {
     assert_eq!(choose(&running(), &choice(None)), Err(ErrorCode::Conflict));
 }
+
+#[test]
+fn a_service_that_is_pinned_away_from_the_only_copy_waits_also_when_no_writer_is_known() {
+    let world = World::current(&["a", "b", "c"]);
+    let copy = VolumeCopy::new(VOLUME.to_owned(), node_id("a"), deployment("shop"), "data".to_owned());
+    world.put(VolumeCopy { is_written: true, ..copy });
+    world.apply(shop([("db", with_placement(db(), hosts(&["b"])))]));
+    assert_waits(&world, "is on a, which the service's `hosts` leave out");
+    assert!(placed(&world).is_empty());
+}
+
+#[test]
+fn a_replica_that_starts_empty_on_its_node_stays_the_writer_there() {
+    let world = running();
+    let written = VolumeCopy { is_written: true, ..world.view().copy_on(VOLUME, node_id("a")).unwrap().clone() };
+    world.put(written.clone());
+    let start_empty = CopyChoice { absent_on: [node_id("a")].into(), ..choice(None) };
+    world.commit(start_empty.plan(&world.view(), "local").unwrap().0).unwrap();
+    assert_eq!(world.view().copy_on(VOLUME, node_id("a")), Some(&VolumeCopy { is_written: false, ..written }));
+}

@@ -78,8 +78,13 @@ impl History {
     fn choose(&mut self, take: Option<&str>) {
         let absent = NODES.into_iter().filter(|name| self.is_up(name) && !self.disks.contains_key(&node_id(name)));
         let choice = intent::CopyChoice { absent_on: absent.map(node_id).collect(), ..choice(take) };
-        if let Ok((transaction, _)) = choice.plan(&self.world.view(), "local") {
+        if let Ok((transaction, given_up)) = choice.plan(&self.world.view(), "local") {
+            let home = self.home.map(|home| crate::data::node_name(&self.world.view(), home));
             self.world.commit(transaction).unwrap();
+            // The command names the copy that it gives up. That may be a missing one which the database had left before.
+            if take.is_none() && home.is_some() && given_up != home {
+                return;
+            }
             self.home = take.map(node_id);
             self.rows = self.home.map(|node| self.disks[&node].clone()).unwrap_or_default();
             self.home.into_iter().for_each(|node| self.report(node));
