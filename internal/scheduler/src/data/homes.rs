@@ -159,27 +159,36 @@ fn is_listed(view: &View, service: &ServiceSpec, node: NodeId) -> bool {
 /// The pairs of replicas that exchange their copies, each with its number and its node so far.
 ///
 /// When a host is struck from `hosts`, the replica with the highest number ends, wherever it is. So the replica of that host takes its place.
+/// If the host is allowed again before its replica has left, the two exchange their copies once more.
 pub(crate) fn exchanges(
     view: &View,
     spec: &DeploymentSpec,
     name: &ServiceName,
     mount: &DataMount<'_>,
 ) -> Vec<[(u32, NodeId); 2]> {
-    let Some(service) = spec.services.get(name).filter(|service| matches!(service.placement, Placement::Hosts(_)))
-    else {
+    let Some(service) = spec.services.get(name) else { return Vec::new() };
+    let own = stored_homes(view, spec, name, mount).into_iter().filter(|(_, home)| home.whose == Whose::Own);
+    let (wanted, mut surplus): (Vec<_>, Vec<_>) =
+        own.map(|(number, home)| (number, home.node)).partition(|(number, _)| *number < service.replicas);
+    surplus.retain(|(_, node)| is_listed(view, service, *node));
+    if surplus.is_empty() {
         return Vec::new();
-    };
-    let homes = stored_homes(view, spec, name, mount);
-    let own = || homes.iter().filter(|(_, home)| home.whose == Whose::Own).map(|(number, home)| (*number, home.node));
-    let is_there = |number, node| {
-        let id = ReplicaId::indexed(&spec.name, name, number).ok();
-        id.and_then(|id| view.get::<ReplicaDesired>(id.as_str())).is_some_and(|replica| replica.node == node)
-    };
-    let left_out = own().filter(|(number, node)| *number < service.replicas && !is_listed(view, service, *node));
-    let ending = own().filter(|(number, node)| {
-        *number >= service.replicas && is_listed(view, service, *node) && is_there(*number, *node)
-    });
-    left_out.zip(ending).map(<[_; 2]>::from).collect()
+    }
+    let replica = |number| view.get::<ReplicaDesired>(ReplicaId::indexed(&spec.name, name, number).ok()?.as_str());
+    let volume = mount.volume.map(|volume| spec.engine_volume(volume));
+    let mut pairs = Vec::new();
+    for (number, home) in wanted {
+        let writer =
+            replica(number).filter(|replica| volume.as_ref().is_some_and(|volume| mounts(view, replica, volume)));
+        let is_in_use = |(_, node): &(u32, NodeId)| *node != home && writer.is_some_and(|writer| writer.node == *node);
+        let is_ending = |(number, node): &(u32, NodeId)| replica(*number).is_some_and(|replica| replica.node == *node);
+        let mut other = surplus.iter().position(is_in_use);
+        if other.is_none() && !is_listed(view, service, home) {
+            other = surplus.iter().position(is_ending);
+        }
+        pairs.extend(other.map(|position| [(number, home), surplus.remove(position)]));
+    }
+    pairs
 }
 
 /// The written copies that a new writer could mean, if no writer of the volume is known: nodes have reported them, or a restore has made

@@ -370,3 +370,16 @@ fn a_replica_that_starts_empty_on_its_node_stays_the_writer_there() {
     world.commit(start_empty.plan(&world.view(), "local").unwrap().0).unwrap();
     assert_eq!(world.view().copy_on(VOLUME, node_id("a")), Some(&VolumeCopy { is_written: false, ..written }));
 }
+
+#[test]
+fn a_replica_keeps_its_copy_when_its_host_is_allowed_again_before_it_has_left() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, shop([("db", with_volume(service(2)))]));
+    world.set_node("b", NodeState::Unreachable);
+    world.apply(shop([("db", with_placement(db(), hosts(&["b"])))]));
+    world.plan_once();
+    assert_eq!(world.replica("shop-db-0").hostname, host("a"));
+    world.set_node("b", NodeState::Ready);
+    deploy(&world, shop([("db", with_image(db(), "next"))]));
+    assert_eq!((placed(&world), world.deployment("shop").status), (vec!["db a".to_owned()], DeploymentStatus::Active));
+}
