@@ -258,9 +258,13 @@ proptest! {
             world.set_node(node, NodeState::Ready);
         }
         for _ in 0..100 {
+            let before = world.view().index();
             checked_plan(&world);
             world.start_all();
             leave_data_behind(&world);
+            if world.view().index() == before {
+                break;
+            }
         }
         check_converged(&world);
     }
