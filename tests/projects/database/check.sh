@@ -45,3 +45,16 @@ apply --keep-files data
 says "precious*3145728" inside db 'cat /data/table; wc -c </data/large'
 says 'No changes' jaco apply --dry-run
 apply
+
+# A missing volume is restored as it was saved, without the project's files that the containers had deleted.
+echo stale >data/journal
+apply --merge-files data
+inside db 'rm /data/journal'
+jaco volume backup database/data - >without-journal.tar.gz
+[ "$(replicas db host)" = "$HOSTNAME" ] || jaco volume move database/data "$HOSTNAME"
+soon says "$HOSTNAME" replicas db host; soon says running replicas db state
+jaco stop database --wait
+soon docker volume rm jaco_database_data-c2bbd0
+jaco volume restore database/data without-journal.tar.gz --node "$HOSTNAME"
+jaco start database --wait
+says precious inside db 'test ! -e /data/journal && cat /data/table'

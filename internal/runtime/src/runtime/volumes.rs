@@ -138,8 +138,10 @@ impl Runtime {
         let mut volume = self.open_volume(name).await?;
         let writing = runner.files.writing.lock(name).await;
         if !runner.files.has_content(name).await? {
-            // The archive takes the place of what `--copy-data` would put into a new volume.
-            let blob = spec.volumes.get(key).and_then(|volume| volume.project.as_ref()?.copied_data.clone());
+            // The archive takes the place of what `--copy-data` or the seed would put into a new volume.
+            let copied = spec.volumes.get(key).and_then(|volume| volume.project.as_ref()?.copied_data.as_ref());
+            let seed = spec.services.values().find_map(|service| service.container.seeds.get(key));
+            let blob = copied.or(seed).cloned();
             volume.record(Ledger { blob, ..Ledger::in_phase(Phase::Receiving) }).await?;
         }
         drop(writing);
