@@ -36,6 +36,8 @@ struct Written {
 enum Verdict {
     Seed,
     Keep,
+    /// Keep, and take back the active seed too, which the node would merge at the next start.
+    CancelMerge,
     /// Ask, unless the two archives have the same files.
     Ask,
 }
@@ -50,7 +52,8 @@ impl Written {
     ) -> Result<Option<Self>, UserError> {
         let (key, known) = (volume_key(path)?, existing.volumes.get(path));
         let copies = view.copies_of(&volume_name(deployment, &key, &VolumeSpec::default()));
-        let newest = copies.filter(|copy| copy.is_written && !copy.is_older).max_by_key(|copy| copy.generation);
+        // An older copy counts if it is the only one with data, since `volume use` can bring it back.
+        let newest = copies.filter(|copy| copy.is_written).max_by_key(|copy| (!copy.is_older, copy.generation));
         if known.is_some_and(|known| known.is_live_data) || (newest.is_none() && !existing.started.contains(path)) {
             return Ok(None);
         }
@@ -67,7 +70,9 @@ impl Written {
     }
 
     fn judge(&self, sent: &BlobId, choice: Option<SeedChoice>) -> Verdict {
+        let is_merge_due = self.active.as_ref().zip(self.unpacked.as_ref()).is_some_and(|(new, old)| new != old);
         match choice {
+            Some(SeedChoice::Keep) if is_merge_due => Verdict::CancelMerge,
             _ if self.last_sent() == Some(sent) => Verdict::Seed,
             Some(SeedChoice::Merge) => Verdict::Seed,
             Some(SeedChoice::Keep) => Verdict::Keep,
@@ -123,10 +128,11 @@ impl Api {
         let mut questions = Vec::new();
         for (path, found) in found {
             let Found::Seed(sent) = found.clone() else { continue };
-            let Some(written) = Written::of(view, deployment, existing, path)? else { continue };
+            let Some(mut written) = Written::of(view, deployment, existing, path)? else { continue };
             match written.judge(&sent, request.paths.get(path).and_then(flag).or(for_good.get(path).copied())) {
                 Verdict::Seed => continue,
                 Verdict::Keep => {}
+                Verdict::CancelMerge => written.active = None,
                 Verdict::Ask if request.dry_run => {
                     remarks.push(warning(path, question(path, None)));
                     continue;

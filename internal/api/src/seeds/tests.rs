@@ -12,13 +12,19 @@ fn blob(number: u8) -> BlobId {
 
 #[test]
 fn other_files_than_the_last_ones_need_a_choice_and_a_declined_one_is_remembered() {
-    let written = Written { active: Some(blob(1)), unpacked: Some(blob(4)), declined: Some(blob(2)) };
+    let written = Written { active: Some(blob(1)), unpacked: Some(blob(1)), declined: Some(blob(2)) };
     let (merge, keep) = (Some(SeedChoice::Merge), Some(SeedChoice::Keep));
     let verdicts = |sent| [None, merge, keep].map(|choice| written.judge(&blob(sent), choice));
     assert_eq!(verdicts(1), [Verdict::Seed; 3]);
     assert_eq!(verdicts(2), [Verdict::Keep, Verdict::Seed, Verdict::Keep]);
     assert_eq!(verdicts(3), [Verdict::Ask, Verdict::Seed, Verdict::Keep]);
-    assert_eq!(verdicts(4), verdicts(3), "the node is about to unpack the active one");
+}
+
+#[test]
+fn keeping_cancels_a_merge_that_the_node_has_not_made_yet() {
+    let written = Written { active: Some(blob(1)), unpacked: Some(blob(2)), declined: None };
+    assert_eq!([1, 2, 3].map(|sent| written.judge(&blob(sent), Some(SeedChoice::Keep))), [Verdict::CancelMerge; 3]);
+    assert_eq!([1, 2].map(|sent| written.judge(&blob(sent), None)), [Verdict::Seed, Verdict::Ask]);
 }
 
 #[test]
@@ -29,8 +35,10 @@ fn the_record_guards_the_volume_of_a_deleted_deployment() {
     let put = |copy: VolumeCopy| cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
     put(copy.clone());
     assert!(written().is_none(), "no container has run on it");
-    put(VolumeCopy { is_written: true, seed: Some(blob(1)), ..copy });
-    assert_eq!([1, 2].map(|sent| written().unwrap().judge(&blob(sent), None)), [Verdict::Seed, Verdict::Ask]);
+    for is_older in [false, true] {
+        put(VolumeCopy { is_written: true, is_older, seed: Some(blob(1)), ..copy.clone() });
+        assert_eq!([1, 2].map(|sent| written().unwrap().judge(&blob(sent), None)), [Verdict::Seed, Verdict::Ask]);
+    }
 }
 
 #[test]

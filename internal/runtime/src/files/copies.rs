@@ -73,8 +73,10 @@ impl Files {
             );
         }
         let mut result = Ok(());
-        let is_settled =
-            |name: &String| view.copy_on(name, self.node).is_some_and(|copy| copy.is_written && !copy.is_older);
+        // The report of a merge may have failed, so a record with a seed is never final.
+        let is_settled = |name: &String| {
+            view.copy_on(name, self.node).is_some_and(|copy| copy.is_written && !copy.is_older && copy.seed.is_none())
+        };
         for name in names.into_iter().filter(|name| !is_settled(name)) {
             result = result.and(self.report_volume(&name).await);
         }

@@ -87,3 +87,12 @@ async fn a_volume_gets_its_record_when_the_last_node_is_upgraded() {
     fixture.runtime.tend_files().await.unwrap();
     assert!(record(&fixture).is_some_and(|copy| copy.is_written && copy.name() == "shop/data"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_names_another_seed_than_the_volume_has_is_corrected() {
+    let fixture = stopped(ClusterMeta::VOLUME_COPIES_LEVEL).await;
+    let right = record(&fixture).unwrap();
+    put(&fixture, VolumeCopy { seed: Some(jaco_types::BlobId::of([1; 32], 1)), ..right.clone() });
+    fixture.runtime.tend_files().await.unwrap();
+    assert_eq!(record(&fixture), Some(right));
+}
