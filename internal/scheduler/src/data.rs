@@ -17,7 +17,7 @@ use jaco_types::{
 };
 
 pub(crate) use self::homes::{
-    DataMount, DataNodes, data_mounts, engine_name, homes, is_left_behind, mounts, own_key, written_keys,
+    DataMount, DataNodes, data_mounts, engine_name, homes, is_left_behind, is_listed, mounts, own_key, written_keys,
 };
 use self::homes::{Whose, without_writers};
 use self::missing::Missing;

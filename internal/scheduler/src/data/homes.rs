@@ -151,7 +151,8 @@ fn stored_homes(
     found.into_iter().map(|(whose, _, number, node)| (number, Home { node, whose })).collect()
 }
 
-fn is_listed(view: &View, service: &ServiceSpec, node: NodeId) -> bool {
+/// Whether the service's `hosts` allow a node.
+pub(crate) fn is_listed(view: &View, service: &ServiceSpec, node: NodeId) -> bool {
     let Placement::Hosts(hosts) = &service.placement else { return true };
     view.get::<Node>(&node.to_string()).is_some_and(|node| hosts.contains(&node.hostname))
 }

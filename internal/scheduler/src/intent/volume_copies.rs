@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Deployment, ErrorCode, NodeId, ReplicaDesired, ReplicaObserved, Stored, UserError, VolumeCopy};
+use jaco_types::{
+    Deployment, ErrorCode, NodeId, ReplicaDesired, ReplicaObserved, ReplicaRole, Stored, UserError, VolumeCopy,
+};
 
 use crate::cluster::{Availability, Cluster};
-use crate::data::{is_left_behind, mounts, node_name};
+use crate::data::{is_left_behind, is_listed, mounts, node_name};
 use crate::facts::Facts;
 
 /// Gives up a valid copy. Its replicas go on with another copy, or with an empty volume.
@@ -46,6 +48,12 @@ pub fn forget_copy(view: &View, volume: &str, node: NodeId, actor: &str) -> Opti
     let (mut transaction, key) = (Transaction::new(actor), VolumeCopy::key_of(volume, node));
     transaction.check_version::<VolumeCopy>(&key, view.version::<VolumeCopy>(&key)?).delete::<VolumeCopy>(key);
     Some(transaction)
+}
+
+/// Whether a replica will start on its node again: it is no ended run, and the active revision's `hosts` allow the node.
+fn belongs_there(view: &View, replica: &ReplicaDesired) -> bool {
+    let service = view.active_spec(&replica.deployment).and_then(|spec| spec.services.get(&replica.service));
+    replica.role != ReplicaRole::EndedRun && service.is_some_and(|service| is_listed(view, service, replica.node))
 }
 
 impl CopyChoice {
@@ -156,7 +164,7 @@ impl CopyChoice {
             view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &self.volume)),
         );
         // Nothing is in the way of a new volume there, so the replicas stay, and are its writers.
-        if self.is_absent(old) && self.take.is_none() && !replicas.is_empty() {
+        if self.is_absent(old) && self.take.is_none() && replicas.iter().any(|replica| belongs_there(view, replica)) {
             put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
             return Ok(());
         }

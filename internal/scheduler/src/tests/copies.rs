@@ -383,3 +383,12 @@ fn a_replica_keeps_its_copy_when_its_host_is_allowed_again_before_it_has_left() 
     deploy(&world, shop([("db", with_image(db(), "next"))]));
     assert_eq!((placed(&world), world.deployment("shop").status), (vec!["db a".to_owned()], DeploymentStatus::Active));
 }
+
+#[test]
+fn starting_empty_ends_the_wait_for_a_volume_that_is_gone_from_a_host_which_is_left_out() {
+    let world = running();
+    world.apply(shop([("db", with_placement(db(), hosts(&["b"])))]));
+    assert_waits(&world, "is on a, which");
+    choose(&world, &CopyChoice { absent_on: [node_id("a")].into(), ..choice(None) }).unwrap();
+    assert_eq!(placed(&world), ["db b"]);
+}
