@@ -53,12 +53,13 @@ pub(crate) fn a_node_loses_power_during_an_upload_and_a_move(fixture: &mut Fixtu
     let megabytes = repeats(50, 400);
     let fill = format!("head -c {megabytes}000000 /dev/urandom >/data/file; md5sum /data/file >/data/sum");
     fixture.script(1, "moving", &format!("apply -e NOT=host3; apply -e NOT=none; inside web '{fill}'"))?;
-    // The client is stopped as soon as a part of its upload has arrived.
+    // The client is stopped as soon as a part of its upload has arrived. The name ends with the size, which tells it from other parts.
     fixture.script(
         3,
         "upload",
         "head -c 60M /dev/urandom >large.bin; \
-         jaco apply >/dev/null 2>&1 & until [ -s /var/lib/jaco/blobs/*.part ]; do kill -0 $!; done; kill -9 $!",
+         jaco apply >/dev/null 2>&1 & \
+         until [ -s /var/lib/jaco/blobs/*-629?????.part ]; do kill -0 $!; done; kill -9 $!",
     )?;
     let moving = fixture.lab.host(1).spawn(&["jaco", "volume", "move", "moving/data", "host3"])?;
     // The receiver is stopped as soon as it has a part, so that the move cannot end before the power does.
