@@ -24,7 +24,7 @@ use jaco_ingress::{
 };
 use jaco_types::{DeploymentName, Protocol, ServiceName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
@@ -61,7 +61,7 @@ impl Replica {
         F: Fn(Request<Incoming>) -> R + Clone + Send + 'static,
         R: Future<Output = Response<TestBody>> + Send + 'static,
     {
-        let listener = TcpListener::bind(address).await.unwrap();
+        let listener = Self::listen(address);
         let address = listener.local_addr().unwrap();
         let requests = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&requests);
@@ -88,6 +88,17 @@ impl Replica {
             }
         });
         Replica { address, requests, connections, _tasks: tasks }
+    }
+
+    /// Listens for the hundreds of connections that some tests open at once.
+    fn listen(address: SocketAddr) -> TcpListener {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }.unwrap();
+        socket.set_reuseaddr(true).unwrap();
+        // By default each unread answer takes megabytes, until the kernel is short of memory and drops packets.
+        socket.set_send_buffer_size(64 * 1024).unwrap();
+        socket.bind(address).unwrap();
+        // Beyond the default of 128 the kernel ignores connections, and the ingress gives them up.
+        socket.listen(1024).unwrap()
     }
 
     /// A replica that answers with the request it got: the request line, then one line per header, then the body.
