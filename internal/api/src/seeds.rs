@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::io::BufReader;
 
-use jaco_manifest::project_paths::{Existing, Found, SeedChoice, volume_key};
+use jaco_manifest::project_paths::{Existing, Found, Reseed, SeedChoice, volume_key};
 use jaco_proto::v1::{self, project_path::Found as Sent};
 use jaco_state::View;
 use jaco_types::{BlobId, DeploymentName, ErrorCode, UserError, VolumeSpec, volume_name};
@@ -21,65 +21,83 @@ const NAMED_FILES: usize = 5;
 /// Larger archives are not compared, since the apply waits meanwhile. They count as different.
 const COMPARED_BYTES: u64 = 256 << 20;
 
-/// What the cluster knows of a seeded volume that is written.
+/// What the cluster knows of a seeded volume.
 #[derive(Debug, Default)]
-struct Written {
-    /// The seed of the active revision.
-    active: Option<BlobId>,
+struct Known {
+    /// What the active revision says.
+    active: Reseed,
     /// The last archive that a node has unpacked there. It outlives the revisions.
     unpacked: Option<BlobId>,
-    declined: Option<BlobId>,
+    /// A container has had it.
+    is_written: bool,
 }
 
-/// What becomes of the files that a client has sent for a written volume.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
-    Seed,
-    Keep,
-    /// Keep, and take back the active seed too, which the node would merge at the next start.
-    CancelMerge,
-    /// Ask, unless the two archives have the same files.
-    Ask,
-}
-
-impl Written {
-    /// `None` when a seed cannot harm the volume of this path: it is not written, or never gets one.
+impl Known {
+    /// `None` when the volume of this path is still to be made.
     fn of(
         view: &View,
         deployment: &DeploymentName,
         existing: &Existing<'_>,
         path: &str,
     ) -> Result<Option<Self>, UserError> {
-        let (key, known) = (volume_key(path)?, existing.volumes.get(path));
+        let key = volume_key(path)?;
         let copies = view.copies_of(&volume_name(deployment, &key, &VolumeSpec::default()));
         // An older copy counts if it is the only one with data, since `volume use` can bring it back.
         let newest = copies.filter(|copy| copy.is_written).max_by_key(|copy| (!copy.is_older, copy.generation));
-        if known.is_some_and(|known| known.is_live_data) || (newest.is_none() && !existing.started.contains(path)) {
-            return Ok(None);
-        }
-        let mut services = view.active_spec(deployment).into_iter().flat_map(|spec| spec.services.values());
-        Ok(Some(Written {
-            active: services.find_map(|service| service.container.seeds.get(&key)).cloned(),
-            unpacked: newest.and_then(|copy| copy.seed.clone()),
-            declined: known.and_then(|known| known.declined_seed.clone()),
-        }))
+        let services = view.active_spec(deployment).into_iter().flat_map(|spec| spec.services.values());
+        let seeded = services.map(|service| &service.container).find(|container| container.seeds.contains_key(&key));
+        let active = Reseed {
+            seed: seeded.and_then(|container| container.seeds.get(&key)).cloned(),
+            choice: seeded.and_then(|container| container.seed_choices.get(&key)).copied(),
+            declined: existing.volumes.get(path).and_then(|known| known.declined_seed.clone()),
+        };
+        let is_written = newest.is_some() || existing.started.contains(path);
+        let known = Known { active, unpacked: newest.and_then(|copy| copy.seed.clone()), is_written };
+        Ok((is_written || seeded.is_some()).then_some(known))
     }
 
+    /// The archive that the volume has, or gets at the next start.
     fn last_sent(&self) -> Option<&BlobId> {
-        self.active.as_ref().or(self.unpacked.as_ref())
+        let unpacked = self.unpacked.as_ref().filter(|_| self.active.choice != Some(SeedChoice::Merge));
+        unpacked.or(self.active.seed.as_ref())
     }
 
-    fn judge(&self, sent: &BlobId, choice: Option<SeedChoice>) -> Verdict {
-        let is_merge_due = self.active.as_ref().zip(self.unpacked.as_ref()).is_some_and(|(new, old)| new != old);
+    /// What becomes of the files that a client has sent; `None` when it must be asked.
+    fn judge(&self, sent: &BlobId, choice: Option<SeedChoice>) -> Option<Reseed> {
+        let choice = if self.is_written { choice } else { Some(SeedChoice::Merge) };
+        let seed = Some(sent.clone());
         match choice {
-            Some(SeedChoice::Keep) if is_merge_due => Verdict::CancelMerge,
-            _ if self.last_sent() == Some(sent) => Verdict::Seed,
-            Some(SeedChoice::Merge) => Verdict::Seed,
-            Some(SeedChoice::Keep) => Verdict::Keep,
-            None if self.declined.as_ref() == Some(sent) => Verdict::Keep,
-            None => Verdict::Ask,
+            Some(SeedChoice::Keep) if self.may_still_merge() => Some(Reseed { choice, ..self.unchanged(sent) }),
+            _ if self.last_sent() == Some(sent) => {
+                let choice = self.active.choice.filter(|_| self.active.seed == seed);
+                Some(Reseed { seed, choice, declined: self.active.declined.clone() })
+            }
+            Some(SeedChoice::Merge) => Some(Reseed { seed, choice, declined: None }),
+            Some(SeedChoice::Keep) => Some(self.unchanged(sent)),
+            None => (self.active.declined == seed).then(|| self.unchanged(sent)),
         }
     }
+
+    /// Whether the volume has not got the active seed, so that its node may merge that at the next start.
+    fn may_still_merge(&self) -> bool {
+        self.active.seed.as_ref().zip(self.unpacked.as_ref()).is_some_and(|(new, old)| new != old)
+    }
+
+    /// The active seed stays in the spec, so that no container is replaced. Without one, the sent files still fill new volumes.
+    fn unchanged(&self, sent: &BlobId) -> Reseed {
+        let declined = Some(sent.clone());
+        if self.active.seed.is_some() {
+            Reseed { declined, ..self.active.clone() }
+        } else {
+            Reseed { seed: Some(sent.clone()), choice: Some(SeedChoice::Keep), declined }
+        }
+    }
+}
+
+/// The same for nodes below feature level 7. They merge any seed that they get, and would compute another hash of a spec with a choice.
+fn without_choice(reseed: Reseed) -> Reseed {
+    let seed = reseed.seed.filter(|_| reseed.choice != Some(SeedChoice::Keep));
+    Reseed { seed, choice: None, declined: reseed.declined }
 }
 
 fn flag(path: &v1::ProjectPath) -> Option<SeedChoice> {
@@ -110,7 +128,7 @@ fn warning(path: &str, text: String) -> v1::Remark {
 }
 
 impl Api {
-    /// Takes the seeds out of `found` that must not reach their volumes. A dry run has sent no file, and gets a warning for each question.
+    /// Says in `found` which seeds may reach their volumes. A dry run has sent no file, and gets a warning for each question.
     ///
     /// Errors: `data_choice_needed`, for all paths at once.
     pub(crate) async fn guard_seeds(
@@ -128,23 +146,30 @@ impl Api {
         let mut questions = Vec::new();
         for (path, found) in found {
             let Found::Seed(sent) = found.clone() else { continue };
-            let Some(mut written) = Written::of(view, deployment, existing, path)? else { continue };
-            match written.judge(&sent, request.paths.get(path).and_then(flag).or(for_good.get(path).copied())) {
-                Verdict::Seed => continue,
-                Verdict::Keep => {}
-                Verdict::CancelMerge => written.active = None,
-                Verdict::Ask if request.dry_run => {
+            let choice = request.paths.get(path).and_then(flag).or(for_good.get(path).copied());
+            if existing.volumes.get(path.as_str()).is_some_and(|volume| volume.is_live_data) {
+                if choice == Some(SeedChoice::Merge) {
+                    let text = format!("{path} came with --copy-data or --empty-data, so no files are merged into it");
+                    remarks.push(warning(path, text));
+                }
+                continue;
+            }
+            let Some(known) = Known::of(view, deployment, existing, path)? else { continue };
+            let reseed = match known.judge(&sent, choice) {
+                Some(reseed) => reseed,
+                None if request.dry_run => {
                     remarks.push(warning(path, question(path, None)));
                     continue;
                 }
-                Verdict::Ask => {
-                    let changed = self.changed_files(written.last_sent(), &sent).await;
+                None => {
+                    let changed = self.changed_files(known.last_sent(), &sent).await;
                     if changed.as_ref().is_none_or(|changed| !changed.is_empty()) {
                         questions.push((path, question(path, changed.as_deref())));
                     }
+                    known.unchanged(&sent)
                 }
-            }
-            *found = Found::KeptSeed { active: written.active, declined: sent };
+            };
+            *found = Found::Reseed(if view.records_volumes() { reseed } else { without_choice(reseed) });
         }
         let Some((first, _)) = questions.first() else { return Ok(remarks) };
         let text = Vec::from_iter(questions.iter().map(|(_, question)| question.as_str())).join(". ");

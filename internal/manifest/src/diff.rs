@@ -203,10 +203,13 @@ fn without_contents(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpe
             files.extend(mount.content.take().map(|content| (mount.source.clone(), digest(content.blob()))));
         }
     }
+    let choices = std::mem::take(&mut settings.container.seed_choices);
     for (key, seed) in std::mem::take(&mut settings.container.seeds) {
-        files.extend(
-            spec.volumes.get(&key).and_then(|volume| Some((volume.project.as_ref()?.path.clone(), digest(&seed)))),
-        );
+        let value = match choices.get(&key) {
+            Some(jaco_types::SeedChoice::Keep) => visible(format!("{:.12}, for new volumes", seed.as_str())),
+            choice => FieldValue { text: format!("{seed} {choice:?}"), ..digest(&seed) },
+        };
+        files.extend(spec.volumes.get(&key).and_then(|volume| Some((volume.project.as_ref()?.path.clone(), value))));
     }
     settings.container.secrets.iter_mut().for_each(|mount| mount.version = 0);
     (settings, files)

@@ -7,6 +7,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use jaco_types::SeedChoice;
 use jaco_types::{
     BlobId, ContainerSpec, DeploymentSpec, ErrorCode, Mount, ProjectContent, ProjectMount, ProjectVolume, UserError,
     VolumeName, VolumeSpec, store_key,
@@ -22,13 +23,8 @@ pub enum Found {
     Files(ProjectContent),
     /// A directory that is written to, with its content.
     Seed(BlobId),
-    /// The same, but its volume is written and keeps what it has.
-    KeptSeed {
-        /// The seed of the active revision, which stays in the spec so that no container is replaced.
-        active: Option<BlobId>,
-        /// The content that was found.
-        declined: BlobId,
-    },
+    /// The same, when the cluster has its volume already.
+    Reseed(Reseed),
     /// Nothing, where a directory is written to.
     Nothing,
     /// Live data, for this reason. It stays on the client, so the cluster must have its volume already.
@@ -39,13 +35,15 @@ pub enum Found {
     EmptiedData,
 }
 
-/// What an apply does when the project's files differ from those that a written volume has got.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SeedChoice {
-    /// It updates the files that no container has changed.
-    Merge,
-    /// It leaves the volume alone.
-    Keep,
+/// What a revision says of a seeded volume that exists.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reseed {
+    /// Its entry in [`ContainerSpec::seeds`].
+    pub seed: Option<BlobId>,
+    /// Its entry in [`ContainerSpec::seed_choices`].
+    pub choice: Option<SeedChoice>,
+    /// As [`ProjectVolume::declined_seed`].
+    pub declined: Option<BlobId>,
 }
 
 /// The paths that services mount, each with its mounts.
@@ -111,30 +109,28 @@ pub fn bind(
             refused(ErrorCode::ProjectFileInvalid, &path, "the client has not sent it; upgrade `jaco`")
         })?;
         let Some(project) = project_volume(&path, found, existing)? else { continue };
-        let seed = match found {
-            Found::Seed(seed) | Found::KeptSeed { active: Some(seed), .. } => {
-                Some(seed).filter(|_| !project.is_live_data)
+        let (seed, choice) = match found {
+            _ if project.is_live_data => (None, None),
+            Found::Seed(seed) => (Some(seed), None),
+            Found::Reseed(Reseed { seed, choice, .. }) => (seed.as_ref(), *choice),
+            Found::Files(_) | Found::Nothing | Found::LiveData(_) | Found::CopiedData(_) | Found::EmptiedData => {
+                (None, None)
             }
-            Found::KeptSeed { active: None, .. }
-            | Found::Files(_)
-            | Found::Nothing
-            | Found::LiveData(_)
-            | Found::CopiedData(_)
-            | Found::EmptiedData => None,
         };
         let key = volume_key(&path)?;
         if spec.volumes.insert(key.clone(), VolumeSpec { project: Some(project), ..VolumeSpec::default() }).is_some() {
             return Err(refused(ErrorCode::NameConflict, &path, &format!("another volume is named {key}; rename it")));
         }
-        volumes.insert(path, (key, seed));
+        volumes.insert(path, (key, seed, choice));
     }
     let is_file = |path: &str| matches!(found.get(path), Some(Found::Files(ProjectContent::File(_))));
     for service in spec.services.values_mut() {
         add_inner_volumes(&mut service.container, volumes.keys());
         for mount in &mut service.container.mounts {
             let Mount::Project(project) = mount else { continue };
-            if let Some((key, seed)) = volumes.get(&project.source) {
+            if let Some((key, seed, choice)) = volumes.get(&project.source) {
                 service.container.seeds.extend(seed.map(|seed| (key.clone(), seed.clone())));
+                service.container.seed_choices.extend(choice.map(|choice| (key.clone(), choice)));
                 // `nocopy`, because a bind hides the image's files as well.
                 *mount = Mount::Volume {
                     source: key.clone(),
@@ -166,8 +162,8 @@ fn add_inner_volumes<'a>(container: &mut ContainerSpec, volumes: impl Iterator<I
 /// The volume of a path; `None` for project files.
 fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<Option<ProjectVolume>, UserError> {
     let has_started = existing.started.contains(path);
-    let declined_seed = if let Found::KeptSeed { declined, .. } = found {
-        Some(declined.clone())
+    let declined_seed = if let Found::Reseed(reseed) = found {
+        reseed.declined.clone()
     } else {
         existing.volumes.get(path).and_then(|known| known.declined_seed.clone())
     };
@@ -189,10 +185,10 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
         )),
         (Found::CopiedData(blob), _) => new(true, Some(blob.clone())),
         (Found::EmptiedData, _) => new(true, None),
-        (Found::Seed(_) | Found::KeptSeed { .. } | Found::Nothing | Found::LiveData(_), Some(known)) => {
+        (Found::Seed(_) | Found::Reseed(_) | Found::Nothing | Found::LiveData(_), Some(known)) => {
             new(known.is_live_data, known.copied_data.clone().filter(|_| !has_started))
         }
-        (Found::KeptSeed { .. }, None) => new(false, None),
+        (Found::Reseed(_), None) => new(false, None),
         (Found::LiveData(why), None) => choose(why),
         (Found::Seed(_) | Found::Nothing, None) => {
             match existing.started.iter().find(|outer| below(path, outer).is_some()) {

@@ -141,6 +141,7 @@ impl HostAccess {
             stdin_open: _,
             platform: _,
             seeds: _,
+            seed_choices: _,
             secrets: _,
             hooks: _,
             // Networks, names and addresses. The process could write names and addresses into its own files as well.

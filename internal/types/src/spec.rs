@@ -32,7 +32,7 @@ pub use deployment::{
 };
 pub use files::{
     MAX_SECRET_BYTES, OnSecretChange, ProjectContent, ProjectMount, ProjectVolume, SECRETS_DIRECTORY, SecretMount,
-    SecretSource, SecretSpec,
+    SecretSource, SecretSpec, SeedChoice,
 };
 pub use hash::SpecHash;
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};

@@ -10,34 +10,59 @@ fn blob(number: u8) -> BlobId {
     BlobId::of([number; 32], 1)
 }
 
-#[test]
-fn other_files_than_the_last_ones_need_a_choice_and_a_declined_one_is_remembered() {
-    let written = Written { active: Some(blob(1)), unpacked: Some(blob(1)), declined: Some(blob(2)) };
-    let (merge, keep) = (Some(SeedChoice::Merge), Some(SeedChoice::Keep));
-    let verdicts = |sent| [None, merge, keep].map(|choice| written.judge(&blob(sent), choice));
-    assert_eq!(verdicts(1), [Verdict::Seed; 3]);
-    assert_eq!(verdicts(2), [Verdict::Keep, Verdict::Seed, Verdict::Keep]);
-    assert_eq!(verdicts(3), [Verdict::Ask, Verdict::Seed, Verdict::Keep]);
+const MERGE: Option<SeedChoice> = Some(SeedChoice::Merge);
+const KEEP: Option<SeedChoice> = Some(SeedChoice::Keep);
+
+fn reseed(seed: u8, choice: Option<SeedChoice>, declined: Option<u8>) -> Option<Reseed> {
+    Some(Reseed { seed: Some(blob(seed)), choice, declined: declined.map(blob) })
+}
+
+fn written(active: Option<Reseed>, unpacked: u8) -> Known {
+    Known { active: active.unwrap_or_default(), unpacked: Some(blob(unpacked)), is_written: true }
 }
 
 #[test]
-fn keeping_cancels_a_merge_that_the_node_has_not_made_yet() {
-    let written = Written { active: Some(blob(1)), unpacked: Some(blob(2)), declined: None };
-    assert_eq!([1, 2, 3].map(|sent| written.judge(&blob(sent), Some(SeedChoice::Keep))), [Verdict::CancelMerge; 3]);
-    assert_eq!([1, 2].map(|sent| written.judge(&blob(sent), None)), [Verdict::Seed, Verdict::Ask]);
+fn other_files_than_the_last_ones_need_a_choice_and_a_declined_one_is_remembered() {
+    let known = written(reseed(1, None, Some(2)), 1);
+    let verdicts = |sent| [None, MERGE, KEEP].map(|choice| known.judge(&blob(sent), choice));
+    assert_eq!(verdicts(1), [(); 3].map(|()| reseed(1, None, Some(2))));
+    assert_eq!(verdicts(2), [reseed(1, None, Some(2)), reseed(2, MERGE, None), reseed(1, None, Some(2))]);
+    assert_eq!(verdicts(3), [None, reseed(3, MERGE, None), reseed(1, None, Some(3))]);
+}
+
+#[test]
+fn a_merge_that_is_due_stays_due_until_it_is_called_off() {
+    let due = written(reseed(2, MERGE, None), 1);
+    assert_eq!([1, 2].map(|sent| due.judge(&blob(sent), None)), [None, reseed(2, MERGE, None)]);
+    let called_off = written(due.judge(&blob(2), KEEP), 1);
+    assert_eq!(called_off.judge(&blob(2), None), reseed(2, KEEP, Some(2)));
+    assert_eq!(called_off.judge(&blob(2), MERGE), reseed(2, MERGE, None));
+}
+
+#[test]
+fn files_that_are_kept_out_of_a_volume_still_fill_new_ones_unless_a_node_would_merge_them() {
+    let kept = written(None, 1).judge(&blob(2), KEEP);
+    assert_eq!(kept, reseed(2, KEEP, Some(2)));
+    assert_eq!(without_choice(kept.unwrap()), Reseed { declined: Some(blob(2)), ..Reseed::default() });
+}
+
+#[test]
+fn a_volume_that_no_container_has_had_follows_the_project() {
+    let known = Known { active: reseed(1, None, None).unwrap(), ..Known::default() };
+    assert_eq!([1, 2].map(|sent| known.judge(&blob(sent), None)), [reseed(1, None, None), reseed(2, MERGE, None)]);
 }
 
 #[test]
 fn the_record_guards_the_volume_of_a_deleted_deployment() {
     let (cluster, shop) = (cluster_store(&["a"]), deployment_name("shop"));
-    let written = || Written::of(&cluster.store.view(), &shop, &Existing::default(), "./data").unwrap();
+    let known = || Known::of(&cluster.store.view(), &shop, &Existing::default(), "./data").unwrap();
     let copy = VolumeCopy::new("jaco_shop_data-c2bbd0".to_owned(), NodeId(1), shop.clone(), "./data".to_owned());
     let put = |copy: VolumeCopy| cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
     put(copy.clone());
-    assert!(written().is_none(), "no container has run on it");
+    assert!(known().is_none(), "no container has run on it");
     for is_older in [false, true] {
         put(VolumeCopy { is_written: true, is_older, seed: Some(blob(1)), ..copy.clone() });
-        assert_eq!([1, 2].map(|sent| written().unwrap().judge(&blob(sent), None)), [Verdict::Seed, Verdict::Ask]);
+        assert_eq!([1, 2].map(|sent| known().unwrap().judge(&blob(sent), None)), [reseed(1, None, None), None]);
     }
 }
 

@@ -15,6 +15,9 @@ use super::layout::{Layout, Location};
 /// Longest path of a kept file in an observation, characters.
 const PATH_LETTERS: usize = 200;
 
+/// Number of earlier archives that a ledger remembers. A deployment keeps fewer revisions.
+const EARLIER_BLOBS: usize = 32;
+
 /// Where a location is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) enum Phase {
@@ -47,6 +50,8 @@ pub(crate) struct Ledger {
     pub(crate) path: String,
     /// The archive that was unpacked last.
     pub(crate) blob: Option<BlobId>,
+    /// The archives before that one, the newest first. A rollback may merge them again.
+    pub(crate) earlier_blobs: Vec<BlobId>,
     pub(crate) seeded: Seeded,
     /// For a replica's copy of a file: its [`stamp`] when it was written.
     pub(crate) copy_stamp: Option<[i64; 3]>,
@@ -69,6 +74,14 @@ pub(super) fn make_private(directory: &Path) -> io::Result<()> {
 impl Ledger {
     pub(crate) fn in_phase(phase: Phase) -> Self {
         Ledger { phase, ..Ledger::default() }
+    }
+
+    /// The ledger after this archive has been unpacked.
+    pub(super) fn with_blob(mut self, blob: &BlobId) -> Self {
+        self.earlier_blobs.retain(|earlier| earlier != blob);
+        self.earlier_blobs.splice(..0, self.blob.replace(blob.clone()));
+        self.earlier_blobs.truncate(EARLIER_BLOBS);
+        self
     }
 
     pub(crate) async fn read(layout: &Layout, location: &Location) -> Result<Option<Self>, UserError> {

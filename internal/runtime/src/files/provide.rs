@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jaco_archive::helper::Operation;
-use jaco_types::{BlobId, ContainerSpec, DeploymentSpec, ProjectContent, ReplicaDesired, UserError};
+use jaco_types::{BlobId, ContainerSpec, DeploymentSpec, ProjectContent, ReplicaDesired, SeedChoice, UserError};
 
 use super::helper::{nothing, pieces_of};
 use super::layout::{Location, is_copied};
@@ -24,8 +24,8 @@ pub(crate) enum Moment {
 enum Content<'a> {
     /// Exactly this archive, at first: read-only files, and the data of `--copy-data`.
     Once(&'a BlobId),
-    /// This archive, apart from the changes of containers.
-    Seed(&'a BlobId),
+    /// This archive at first. Later the choice says whether it is merged with the changes of containers.
+    Seed(&'a BlobId, Option<SeedChoice>),
     /// Whatever containers write.
     Any,
 }
@@ -39,7 +39,7 @@ fn next_write<'a>(
     let is_new = ledger.phase == Phase::New;
     Ok(match content {
         Content::Any => None,
-        Content::Once(blob) | Content::Seed(blob) if ledger.blob.as_ref() == Some(blob) => None,
+        Content::Once(blob) | Content::Seed(blob, _) if ledger.blob.as_ref() == Some(blob) => None,
         Content::Once(blob) if is_new => Some((Operation::Fill, blob)),
         Content::Once(_) => {
             let path = &ledger.path;
@@ -49,8 +49,12 @@ fn next_write<'a>(
             ))
             .with(jaco_types::PERMANENT_DETAIL, true));
         }
-        Content::Seed(blob) if is_new => Some((Operation::Seed(None), blob)),
-        Content::Seed(blob) => (moment == Moment::Start).then(|| (Operation::Seed(Some(ledger.seeded.clone())), blob)),
+        Content::Seed(blob, _) if is_new => Some((Operation::Seed(None), blob)),
+        Content::Seed(blob, choice) => {
+            // Without a choice the volume may be a restored one or an older copy, whose seed nobody has compared with this one.
+            let may_merge = choice.map_or(ledger.earlier_blobs.contains(blob), |choice| choice == SeedChoice::Merge);
+            (may_merge && moment == Moment::Start).then(|| (Operation::Seed(Some(ledger.seeded.clone())), blob))
+        }
     })
 }
 
@@ -67,7 +71,7 @@ impl Files {
         let (mut writes, mut locks) = (Vec::new(), Vec::new());
         // The locks are taken in the order of the map, so two replicas cannot wait for each other.
         for (location, (path, content)) in self.contents(replica, spec, &service.container) {
-            if let (Content::Once(blob) | Content::Seed(blob), Location::Volume(_), Moment::Create) =
+            if let (Content::Once(blob) | Content::Seed(blob, _), Location::Volume(_), Moment::Create) =
                 (content, &location, moment)
             {
                 // The predecessor is stopped only once the archive is on this node.
@@ -79,12 +83,9 @@ impl Files {
             locks.push(self.writing.lock(&location.source()).await);
             let ledger = Ledger { path: path.to_owned(), ..self.settled_ledger(replica, spec, &location).await? };
             match next_write(&ledger, content, moment)? {
-                Some((operation, blob)) => writes.push((
-                    location,
-                    Ledger { blob: Some(blob.clone()), ..ledger },
-                    operation,
-                    self.open_blob(blob).await?,
-                )),
+                Some((operation, blob)) => {
+                    writes.push((location, ledger.with_blob(blob), operation, self.open_blob(blob).await?))
+                }
                 None if ledger.phase == Phase::InUse => {}
                 None => Ledger { phase: Phase::InUse, ..ledger }.write(&self.options.layout, &location).await?,
             }
@@ -117,16 +118,20 @@ impl Files {
     ) -> BTreeMap<Location, (&'a str, Content<'a>)> {
         let files = container.project_mounts().filter_map(|mount| {
             let blob = mount.content.as_ref()?.blob();
-            let content = if is_copied(mount) { Content::Seed(blob) } else { Content::Once(blob) };
+            let content =
+                if is_copied(mount) { Content::Seed(blob, Some(SeedChoice::Merge)) } else { Content::Once(blob) };
             Some((
                 Location::Directory(self.options.layout.project_directory(replica, mount)),
                 (mount.source.as_str(), content),
             ))
         });
+        let has_choices = self.store.view().records_volumes();
         let volumes = container.volumes().map(|key| {
             let project = spec.volumes.get(key).and_then(|volume| volume.project.as_ref());
             let copied = project.and_then(|project| project.copied_data.as_ref()).map(Content::Once);
-            let content = copied.or(container.seeds.get(key).map(Content::Seed)).unwrap_or(Content::Any);
+            let choice = if has_choices { container.seed_choices.get(key).copied() } else { Some(SeedChoice::Merge) };
+            let seed = container.seeds.get(key).map(|seed| Content::Seed(seed, choice));
+            let content = copied.or(seed).unwrap_or(Content::Any);
             (Location::Volume(spec.engine_volume(key)), (project.map_or("", |project| project.path.as_str()), content))
         });
         files.chain(volumes).collect()
@@ -197,5 +202,25 @@ impl Files {
             Ledger { phase: Phase::InUse, seeded, copy_stamp, ..ledger }.write(&self.options.layout, &location).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_reaches_a_volume_in_use_only_by_a_choice_or_on_the_way_back_from_one() {
+        let [first, second, other] = [1, 2, 3].map(|number| BlobId::of([number; 32], 1));
+        let merges = |ledger: &Ledger, seed| {
+            [None, Some(SeedChoice::Merge), Some(SeedChoice::Keep)]
+                .map(|choice| next_write(ledger, Content::Seed(seed, choice), Moment::Start).unwrap().is_some())
+        };
+        let merged = Ledger::default().with_blob(&first).with_blob(&second);
+        assert_eq!(merges(&merged, &second), [false; 3]);
+        assert_eq!(merges(&merged, &first), [true, true, false]);
+        assert_eq!(merges(&merged, &other), [false, true, false]);
+        assert_eq!(merges(&Ledger::default(), &first), [false, true, false], "a volume without a ledger");
+        assert_eq!(merges(&Ledger::in_phase(Phase::New), &first), [true; 3]);
     }
 }

@@ -42,6 +42,7 @@ const TABLE: &[(&str, &str)] = &[
     (r#"{"network_mode": "host"}"#, "network_mode=host"),
     (r#"{"network_mode": "none"}"#, ""),
     (r#"{"hooks": {"post_start": [{"command": ["a"], "user": "root"}]}, "secrets": [], "seeds": {}}"#, ""),
+    (r#"{"seed_choices": {"data": "merge"}}"#, ""),
     (r#"{"network_mode": {"service": "db"}}"#, ""),
     (r#"{"cap_add": ["CHOWN", "cap_net_raw", "mknod"]}"#, ""),
     (r#"{"cap_add": ["NET_ADMIN", "CAP_SYS_ADMIN", "all", "CHOWN"]}"#, "cap_add=NET_ADMIN,CAP_SYS_ADMIN,all"),

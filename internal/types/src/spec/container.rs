@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::serde_help::{is_default, nanos};
-use super::{Hooks, Mount, SecretMount, VolumesFrom};
+use super::{Hooks, Mount, SecretMount, SeedChoice, VolumesFrom};
 use crate::name::{BlobId, NetworkName, ServiceName, VolumeName};
 
 /// Maximum number of container ports of `expose` that are passed to the engine; with more, none is. They open nothing: other programs
@@ -170,6 +170,10 @@ pub struct ContainerSpec {
     /// The project's content for its seeded volumes. It is here so that a changed file rolls the service.
     #[serde(skip_serializing_if = "is_default")]
     pub seeds: BTreeMap<VolumeName, BlobId>,
+    /// What an apply has chosen for these seeds. Without a choice a seed fills a new volume, and is merged only into one that had it before,
+    /// as at a rollback. Empty below feature level 7, where every seed is merged.
+    #[serde(skip_serializing_if = "is_default")]
+    pub seed_choices: BTreeMap<VolumeName, SeedChoice>,
     /// Secrets and configs.
     #[serde(skip_serializing_if = "is_default")]
     pub secrets: Vec<SecretMount>,

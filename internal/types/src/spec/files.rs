@@ -61,6 +61,16 @@ pub struct ProjectVolume {
     pub declined_seed: Option<BlobId>,
 }
 
+/// What happens when the project's files differ from those that a written volume has got.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SeedChoice {
+    /// The files that no container has changed are updated.
+    Merge,
+    /// The volume is left alone.
+    Keep,
+}
+
 /// A secret or a config of a deployment. Both are treated alike.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecretSpec {

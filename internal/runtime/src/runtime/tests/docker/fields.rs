@@ -157,6 +157,7 @@ fn everything(lab: &Lab) -> ContainerSpec {
         hooks: Default::default(),
         secrets: Default::default(),
         seeds: Default::default(),
+        seed_choices: Default::default(),
     }
 }
 
