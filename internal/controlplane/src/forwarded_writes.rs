@@ -198,14 +198,7 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
                 && may_take(view, from, change, view.get::<MeshPeer>(change.key).map(|peer| peer.node))
         }
         Kind::Claim => is_own_range(view, from, change, all),
-        // A node never says whose data a copy is, or that it is valid again.
-        Kind::VolumeCopy => match (view.get::<VolumeCopy>(change.key), change.put::<VolumeCopy>()) {
-            (Some(before), Some(put)) => {
-                before.node == from && *put == VolumeCopy { is_written: true, seed: put.seed.clone(), ..before.clone() }
-            }
-            (None, Some(put)) => put.node == from && put.writers.is_empty(),
-            (before, None) => change.is_delete && before.is_some_and(|before| before.node == from && before.is_older),
-        },
+        Kind::VolumeCopy => is_own_copy(view, from, change),
         Kind::ExclusiveSlot => {
             let held = view.get::<ExclusiveSlot>(change.key).filter(|slot| slot.owner == from);
             let put = change.put::<ExclusiveSlot>();
@@ -268,6 +261,27 @@ fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
         .list_prefix::<DeploymentRevision>(&prefix)
         .filter_map(|revision| revision.spec.networks.get(&subnet.scope.network)?.fixed);
     fixed.any(|fixed| fixed.subnet == subnet.cidr)
+}
+
+/// A node never says that a copy is valid again, or whose data a named volume is. Only it knows the owners of its data without a name.
+fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
+    let before = view.get::<VolumeCopy>(change.key);
+    let Some(put) = change.put::<VolumeCopy>() else {
+        let is_spent = |copy: &VolumeCopy| copy.is_older || (copy.owner.is_some() && !copy.is_written);
+        return change.is_delete && before.is_some_and(|before| before.node == from && is_spent(before));
+    };
+    if put.node != from {
+        return false;
+    }
+    match before {
+        _ if put.owner.is_some() => {
+            jaco_types::is_random_name(&put.volume)
+                && before.is_none_or(|before| before.owner.is_some() && before.is_older == put.is_older)
+                && (put.writers.is_empty() || (!put.is_older && *put == put.clone().attached()))
+        }
+        Some(before) => *put == VolumeCopy { is_written: true, seed: put.seed.clone(), ..before.clone() },
+        None => put.writers.is_empty(),
+    }
 }
 
 /// Whether a claim is for the range of a subnet that the node takes or gives back in the same command, and that no

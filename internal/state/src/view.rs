@@ -212,6 +212,11 @@ impl View {
         self.below(volume)
     }
 
+    /// A record of the anonymous volume or the file with this name, on any node. `None` for a named volume.
+    pub fn unnamed_copy(&self, volume: &str) -> Option<&VolumeCopy> {
+        self.copies_of(volume).filter(|copy| copy.owner.is_some()).min_by_key(|copy| copy.is_older)
+    }
+
     /// The copy of a volume on a node.
     pub fn copy_on(&self, volume: &str, node: NodeId) -> Option<&VolumeCopy> {
         self.get(&VolumeCopy::key_of(volume, node))

@@ -44,4 +44,4 @@ pub use rollout::{RevisionOutcomes, Rollout, Trial, TrialState, service_key};
 pub use rules::{KindRules, Part, Visibility};
 pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};
-pub use volume::{VolumeCopy, Writer};
+pub use volume::{DataOwner, VolumeCopy, Writer, is_random_name};

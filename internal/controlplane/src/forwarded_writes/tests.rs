@@ -325,3 +325,17 @@ fn a_node_reports_its_own_volumes_but_decides_nothing_about_them() {
     };
     assert_eq!(["older", "valid"].map(may_delete), [true, false]);
 }
+
+#[test]
+fn a_node_names_the_owners_of_its_anonymous_volumes_but_of_no_named_one() {
+    let scene = scene();
+    let (service, index) = (scene.own.service.clone(), scene.own.index.clone());
+    let owner = jaco_types::DataOwner { service, index, path: "/data".to_owned(), is_file: false };
+    let copy =
+        |volume: String, node| VolumeCopy::unnamed(volume, node, deployment_name("shop"), owner.clone()).attached();
+    let [new, older] = ["a", "b"].map(|digit| digit.repeat(64));
+    scene.store.write(|all| done(all.put(copy(older.clone(), FROM).superseded()))).unwrap();
+    let puts = [copy(new.clone(), FROM), copy(new, OTHER), copy("jaco_shop_data".to_owned(), FROM), copy(older, FROM)];
+    let allowed = puts.map(|put| judged(&scene, Actor::Runtime.as_str(), |t| done(t.put(put.clone()))).is_ok());
+    assert_eq!(allowed, [true, false, false, false]);
+}

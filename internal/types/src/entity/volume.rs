@@ -1,4 +1,4 @@
-//! Defines the record of one copy of a named volume.
+//! Defines the record of one copy of a volume: a named one, an anonymous one, or a file of the project that a container has changed.
 //!
 //! The rule that these records hold: **a container starts only on a valid copy.** If that is missing, its replica waits and names the
 //! ways out. Only an explicit choice starts it on an empty volume.
@@ -8,19 +8,19 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
-use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ServiceName, VolumeName};
+use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
 /// up. A volume has several valid copies when several replicas write to it, each on its own node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeCopy {
-    /// The volume's name in the engine.
+    /// The volume's name in the engine. A file gets a random name of the same form as an anonymous volume's.
     pub volume: String,
     /// The node.
     pub node: NodeId,
     /// The deployment that had it first.
     pub deployment: DeploymentName,
-    /// Its key in the compose file, or its directory in the project.
+    /// Its key in the compose file, its directory in the project, or its [`DataOwner`].
     pub source: String,
     /// Counts the copies of the volume, in the order in which they became valid; 0 when that is not known.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -40,6 +40,28 @@ pub struct VolumeCopy {
     /// The replicas whose data it is, running or not. Empty for an older copy, and for one that no numbered replica is known to have used.
     #[serde(default, skip_serializing_if = "is_default")]
     pub writers: BTreeSet<Writer>,
+    /// Present for data without a name. The owner is the only writer then, until its containers stop mounting the data.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub owner: Option<DataOwner>,
+}
+
+/// The replica and the path by which data without a name is found.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct DataOwner {
+    /// The replica's service.
+    pub service: ServiceName,
+    /// Its number, or its host.
+    pub index: ReplicaIndex,
+    /// An anonymous volume's path in the container, or a file's path in the project.
+    pub path: String,
+    /// Whether it is a file.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_file: bool,
+}
+
+/// Whether a name has the form that the engine makes up for anonymous volumes: 64 hexadecimal digits.
+pub fn is_random_name(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// A replica that writes to a copy.
@@ -72,7 +94,56 @@ impl VolumeCopy {
             is_external: false,
             seed: None,
             writers: BTreeSet::new(),
+            owner: None,
         }
+    }
+
+    /// The same for data without a name.
+    pub fn unnamed(volume: String, node: NodeId, deployment: DeploymentName, owner: DataOwner) -> Self {
+        let source = format!("{}-{}:{}", owner.service, owner.index, owner.path);
+        VolumeCopy { owner: Some(owner), ..VolumeCopy::new(volume, node, deployment, source) }
+    }
+
+    /// The record of data without a name, once its owner mounts it.
+    pub fn attached(self) -> Self {
+        let writer = |owner: &DataOwner| Writer {
+            deployment: self.deployment.clone(),
+            service: owner.service.clone(),
+            number: owner.index.number().unwrap_or(0),
+        };
+        VolumeCopy { writers: self.owner.iter().map(writer).collect(), ..self.clone() }
+    }
+
+    /// Whether it is a file of the project.
+    pub fn is_file(&self) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner.is_file)
+    }
+
+    /// Whether this replica is its owner. The runs of jobs own nothing.
+    pub fn is_owned_by(&self, replica: &ReplicaDesired) -> bool {
+        let is_replica = |owner: &DataOwner| owner.service == replica.service && owner.index == replica.index;
+        self.deployment == replica.deployment && !replica.is_run() && self.owner.as_ref().is_some_and(is_replica)
+    }
+
+    /// Whether it is data without a name that a service of this spec would mount, in the replica with the owner's index.
+    ///
+    /// A file is known by its path in the project, so a renamed service finds it. Nothing tells whose heir an anonymous volume would be.
+    pub fn is_for(&self, spec: &DeploymentSpec, service: &ServiceName) -> bool {
+        let Some(owner) = self.owner.as_ref().filter(|_| self.deployment == spec.name) else { return false };
+        if !owner.is_file {
+            return owner.service == *service;
+        }
+        let writes = |name: &ServiceName| {
+            let mut mounts = spec.services.get(name).into_iter().flat_map(|service| service.container.project_mounts());
+            mounts.any(|mount| mount.source == owner.path && !mount.read_only)
+        };
+        writes(service) && (owner.service == *service || !writes(&owner.service))
+    }
+
+    /// Whether a replica takes either this copy or the other. An anonymous volume that has started empty has another name than its forerunner.
+    pub fn is_rival_of(&self, other: &VolumeCopy) -> bool {
+        self.volume == other.volume
+            || (self.owner.is_some() && self.owner == other.owner && self.deployment == other.deployment)
     }
 
     /// The same for a volume of a spec.
