@@ -123,7 +123,7 @@ impl Demand {
                 // A missing measurement is no proof of idleness.
                 None => is_uncertain |= seen.is_none_or(|seen| seen.state != ReplicaState::Failed),
             }
-            // Anonymous volumes would be deleted with their replica.
+            // The service would go on without the data in its anonymous volumes.
             if seen.is_some_and(|seen| seen.has_anonymous_volumes) {
                 demand.floor = demand.floor.max(replica.index.number().unwrap_or(0) + 1);
             }

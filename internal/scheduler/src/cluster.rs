@@ -130,7 +130,7 @@ impl<'a> Cluster<'a> {
         service.is_stateful() || self.has_anonymous_volumes(record)
     }
 
-    /// Whether the replica has volumes that a move would delete.
+    /// Whether the replica has anonymous volumes or changed files, also if they have no records yet.
     pub(crate) fn has_anonymous_volumes(&self, record: &ReplicaDesired) -> bool {
         self.view
             .get::<ReplicaObserved>(record.id.as_str())

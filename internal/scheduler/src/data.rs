@@ -6,6 +6,7 @@
 
 mod homes;
 mod missing;
+pub(crate) mod unnamed;
 mod writers;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentSpec, Node, NodeId, Placement, ReplicaDesired, ReplicaIndex, Reschedule,
-    ServiceName, ServiceSpec,
+    ServiceName, ServiceSpec, VolumeCopy,
 };
 
 pub(crate) use self::homes::{
@@ -96,7 +97,7 @@ fn writing_now(
 
 /// Finds the data that binds the replicas of a service, by their number. `existing` are its desired replicas.
 ///
-/// A named volume binds until an operator or `reschedule: always` gives it up. Other data does not bind to nodes that the manifest
+/// Data with a record binds until an operator or `reschedule: always` gives it up. Other data does not bind to nodes that the manifest
 /// excludes, or that leave the cluster.
 pub(crate) fn nodes_of(
     view: &View,
@@ -124,6 +125,7 @@ pub(crate) fn nodes_of(
     }
     let is_guarded = service.reschedule != Reschedule::Always;
     let (mut missing, mut own_volumes) = (BTreeMap::new(), Vec::new());
+    let copy_of = |volume, node| missing::copy_of(view, spec, volume, node);
     if let Some(ambiguous) = ambiguous(view, spec, name, service) {
         missing.extend((0..service.replicas).map(|number| (number, ambiguous.clone())));
     }
@@ -143,18 +145,34 @@ pub(crate) fn nodes_of(
             // Below feature level 7 nobody could give up a copy that is there.
             let own = guarded.filter(|volume| is_own && view.records_volumes() && spec.holds_its_data(volume));
             if let Some(volume) = guarded.filter(|_| cluster.is_leaving(node)) {
-                missing.insert(number, Missing::Lost(volume, node));
+                missing.insert(number, Missing::Lost(copy_of(volume, node)));
             } else if let Some(volume) = own.filter(|_| !is_in_manifest(node)) {
-                missing.entry(number).or_insert(Missing::LeftOut(volume, node));
+                missing.entry(number).or_insert_with(|| Missing::LeftOut(copy_of(volume, node)));
             } else if !binds(node) || (home.whose == Whose::OtherDeployment && !meets_constraints(node)) {
                 continue;
             }
-            own_volumes.extend(own.map(|volume| (number, volume, node)));
+            own_volumes.extend(own.map(|volume| (number, copy_of(volume, node))));
             let nodes = data.entry(number).or_default();
             let nodes = if mount.is_written { &mut nodes.written } else { &mut nodes.read };
             if !nodes.contains(&node) {
                 nodes.push(node);
             }
+        }
+    }
+    let unnamed = unnamed::copies_for(view, spec, name);
+    for (number, copy) in unnamed.into_iter().filter(|(number, copy)| *number < service.replicas && copy.is_written) {
+        let is_guarded = is_guarded && !cluster.gives_up_volumes(copy.node);
+        if is_guarded && cluster.is_leaving(copy.node) {
+            missing.entry(number).or_insert_with(|| Missing::Lost(copy.clone()));
+        } else if is_guarded && !is_in_manifest(copy.node) {
+            missing.entry(number).or_insert_with(|| Missing::LeftOut(copy.clone()));
+        } else if !binds(copy.node) {
+            continue;
+        }
+        own_volumes.extend(is_guarded.then(|| (number, copy.clone())));
+        let written = &mut data.entry(number).or_default().written;
+        if !written.contains(&copy.node) {
+            written.push(copy.node);
         }
     }
     // A replica that writes has its data where it is, whatever was remembered. The first feature level has remembered nothing.
@@ -172,16 +190,16 @@ pub(crate) fn nodes_of(
         let lost = first_volume.filter(|_| cluster.is_leaving(node) && !data.contains_key(&number));
         if number < service.replicas && (binds(node) || lost.is_some()) {
             data.entry(number).or_default().written = vec![node];
-            missing.extend(lost.map(|volume| (number, Missing::Lost(volume, node))));
+            missing.extend(lost.map(|volume| (number, Missing::Lost(copy_of(volume, node)))));
         }
     }
-    for (number, volume, node) in own_volumes {
-        if data.get(&number).and_then(ReplicaData::node) != Some(node) {
-            missing.entry(number).or_insert(Missing::Apart(volume, node));
+    for (number, copy) in own_volumes {
+        if data.get(&number).and_then(ReplicaData::node) != Some(copy.node) {
+            missing.entry(number).or_insert(Missing::Apart(copy));
         }
     }
     for (number, why) in missing {
-        data.entry(number).or_default().missing = Some(why.described(view, spec));
+        data.entry(number).or_default().missing = Some(why.described(view));
     }
     if let Placement::Hosts(_) = service.placement {
         // A pinned service has one replica on each host. When a host has the data of several replicas, only the first
@@ -198,16 +216,16 @@ pub(crate) fn nodes_of(
 }
 
 /// A volume of a service that several nodes have, while nothing says whose their copies are. Its first writer would settle that by chance.
-pub(crate) fn ambiguous<'a>(
+pub(crate) fn ambiguous(
     view: &View,
-    spec: &'a DeploymentSpec,
+    spec: &DeploymentSpec,
     name: &ServiceName,
-    service: &'a ServiceSpec,
-) -> Option<Missing<'a>> {
+    service: &ServiceSpec,
+) -> Option<Missing> {
     data_mounts(spec, service).filter(|_| service.reschedule != Reschedule::Always).find_map(|mount| {
-        let nodes = Vec::from_iter(without_writers(view, spec, &mount).iter().map(|copy| copy.node));
-        (nodes.len() > 1 && homes(view, spec, name, &mount).is_empty())
-            .then_some(Missing::Ambiguous(mount.volume?, nodes))
+        let copies = without_writers(view, spec, &mount);
+        (copies.len() > 1 && homes(view, spec, name, &mount).is_empty())
+            .then(|| Missing::Ambiguous(copies.into_iter().cloned().collect()))
     })
 }
 
@@ -321,7 +339,11 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
                 mount.is_written
                     && homes(view, &revision.spec, name, &mount).range(..replicas).any(|(_, home)| home.node == node)
             };
-            if service.reschedule != Reschedule::Always && data_mounts(&revision.spec, service).any(is_on_node) {
+            let is_here =
+                |(number, copy): (u32, &VolumeCopy)| number < replicas && copy.node == node && copy.is_written;
+            let has_data = data_mounts(&revision.spec, service).any(is_on_node)
+                || unnamed::copies_for(view, &revision.spec, name).into_iter().any(is_here);
+            if service.reschedule != Reschedule::Always && has_data {
                 services.insert(format!("{}/{name}", deployment.name));
             }
         }

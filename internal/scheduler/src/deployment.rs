@@ -109,6 +109,7 @@ impl<'a> DeploymentPlanner<'a> {
         let mut of_data = Vec::new();
         if pass.view.records_volumes() {
             of_data = data::record(pass.view, cluster, spec, &services, &mut data_nodes);
+            of_data.extend(data::unnamed::leave_behind(pass.view, cluster, spec, &services));
         }
         if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
             of_data.push(Change::put(RevisionCounter { data_nodes, ..counter.clone() }));
@@ -146,7 +147,10 @@ impl<'a> DeploymentPlanner<'a> {
             !self.pre_deploy.awaited.is_empty() && !self.pre_deploy.needs_new_service(&self.release);
         let stays = |record: &ReplicaDesired| {
             self.release.before(&record.service).is_some_and(|service| {
-                keeps_until_migrated || (!service.has_named_data() && self.release.keeps(cluster, record))
+                let mut added = self.spec.services.iter().filter(|(name, _)| self.release.before(name).is_none());
+                let may_have_heir =
+                    service.has_named_data() || added.any(|(_, new)| data::unnamed::write_same_file(service, new));
+                keeps_until_migrated || (!may_have_heir && self.release.keeps(cluster, record))
             })
         };
         let removed: Vec<_> = replicas.iter().filter(|record| is_dropped(&record.service) && !stays(record)).collect();

@@ -25,6 +25,7 @@ mod scale;
 mod scaling;
 mod spares;
 mod status;
+mod unnamed;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

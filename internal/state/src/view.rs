@@ -217,6 +217,19 @@ impl View {
         self.copies_of(volume).filter(|copy| copy.owner.is_some()).min_by_key(|copy| copy.is_older)
     }
 
+    /// Whether a service of a spec mounts the volume with this name, or would take it as an anonymous volume or a file.
+    pub fn has_data_in(
+        &self,
+        spec: &jaco_types::DeploymentSpec,
+        service: &jaco_types::ServiceName,
+        volume: &str,
+    ) -> bool {
+        match self.unnamed_copy(volume) {
+            Some(copy) => copy.is_for(spec, service),
+            None => spec.services.get(service).is_some_and(|service| spec.mounts_volume(service, volume)),
+        }
+    }
+
     /// The copy of a volume on a node.
     pub fn copy_on(&self, volume: &str, node: NodeId) -> Option<&VolumeCopy> {
         self.get(&VolumeCopy::key_of(volume, node))

@@ -97,10 +97,12 @@ async fn begin(volumes: &Volumes, names: &[String], to: &Node) -> Result<Vec<Tra
 }
 
 /// Whether a volume has never had data on either node, such as one that a release adds. Its replica makes it on the new node.
+/// An anonymous volume that no container mounts does not hold up the move either.
 fn is_still_to_make(volumes: &Volumes, name: &str, to: &Node) -> bool {
     let view = volumes.store.view();
-    view.records_volumes()
-        && [volumes.node, to.id].iter().all(|node| view.copy_on(name, *node).is_none_or(|copy| !copy.is_written))
+    let is_needed =
+        |copy: &jaco_types::VolumeCopy| copy.is_written && (copy.owner.is_none() || !copy.writers.is_empty());
+    view.records_volumes() && ![volumes.node, to.id].iter().any(|node| view.copy_on(name, *node).is_some_and(is_needed))
 }
 
 /// Sends the changes of all volumes, and returns how long that took.

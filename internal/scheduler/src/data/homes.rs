@@ -211,10 +211,11 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
 
 /// Whether a replica's container mounts a volume.
 pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> bool {
-    let spec = view.spec(&replica.deployment, replica.revision);
-    spec.is_some_and(|spec| {
-        spec.services.get(&replica.service).is_some_and(|service| spec.mounts_volume(service, volume))
-    })
+    let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return false };
+    if let Some(copy) = view.copy_on(volume, replica.node).filter(|copy| copy.owner.is_some()) {
+        return !copy.writers.is_empty() && copy.is_taken_by(spec, replica);
+    }
+    spec.services.get(&replica.service).is_some_and(|service| spec.mounts_volume(service, volume))
 }
 
 /// Whether a copy has data that is nobody's, such as one that an earlier version has left. It must not pass for the data of replicas that

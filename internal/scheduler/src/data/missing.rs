@@ -5,15 +5,21 @@ use jaco_types::{DeploymentSpec, Node, NodeId, Tombstone, VolumeCopy, VolumeName
 
 /// Why no node can give a replica all of its volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Missing<'a> {
-    /// The volume's node has left the cluster, or is leaving it.
-    Lost(&'a VolumeName, NodeId),
-    /// The service's `hosts` leave out the volume's node.
-    LeftOut(&'a VolumeName, NodeId),
-    /// The volume is on another node than the replica's other data.
-    Apart(&'a VolumeName, NodeId),
-    /// These nodes have a copy, and nothing says which is meant.
-    Ambiguous(&'a VolumeName, Vec<NodeId>),
+pub(crate) enum Missing {
+    /// The copy's node has left the cluster, or is leaving it.
+    Lost(VolumeCopy),
+    /// The service's `hosts` leave out the copy's node.
+    LeftOut(VolumeCopy),
+    /// The copy is on another node than the replica's other data.
+    Apart(VolumeCopy),
+    /// Nothing says which of these copies is meant.
+    Ambiguous(Vec<VolumeCopy>),
+}
+
+/// The record of a named volume on a node, also if none is stored.
+pub(super) fn copy_of(view: &View, spec: &DeploymentSpec, volume: &VolumeName, node: NodeId) -> VolumeCopy {
+    let stored = view.copy_on(&spec.engine_volume(volume), node).cloned();
+    stored.unwrap_or_else(|| VolumeCopy::of_spec(spec, volume, node))
 }
 
 /// The name of a node, also of one that was removed. That is marked if a member has its name, as after a restore of the cluster.
@@ -29,29 +35,25 @@ pub fn node_name(view: &View, node: NodeId) -> String {
     }
 }
 
-impl Missing<'_> {
-    pub(crate) fn described(&self, view: &View, spec: &DeploymentSpec) -> String {
-        let copy = |volume: &VolumeName, node: NodeId| {
-            let stored = view.copy_on(&spec.engine_volume(volume), node).cloned();
-            stored.unwrap_or_else(|| VolumeCopy::of_spec(spec, volume, node))
-        };
-        let elsewhere = |volume: &VolumeName, node: NodeId, obstacle: &str| {
-            let (name, host) = (copy(volume, node).name(), node_name(view, node));
+impl Missing {
+    pub(crate) fn described(&self, view: &View) -> String {
+        let elsewhere = |copy: &VolumeCopy, obstacle: &str| {
+            let (name, host) = (copy.name(), node_name(view, copy.node));
             format!(
                 "the volume {name} is on {host}, {obstacle}; bring it along with `jaco volume move {name} NODE`, or leave it with \
                  `jaco volume start-empty {name}`"
             )
         };
         match self {
-            Missing::Lost(volume, node) => {
-                let (copy, host) = (copy(volume, *node), node_name(view, *node));
+            Missing::Lost(copy) => {
+                let host = node_name(view, copy.node);
                 format!("the volume {} was on {host}, which has left the cluster; {}", copy.name(), copy.ways_out())
             }
-            Missing::LeftOut(volume, node) => elsewhere(volume, *node, "which the service's `hosts` leave out"),
-            Missing::Apart(volume, node) => elsewhere(volume, *node, "and the replica's other data is not"),
-            Missing::Ambiguous(volume, nodes) => {
-                let name = nodes.first().map(|node| copy(volume, *node).name()).unwrap_or_default();
-                let hosts = Vec::from_iter(nodes.iter().map(|node| node_name(view, *node))).join(", ");
+            Missing::LeftOut(copy) => elsewhere(copy, "which the service's `hosts` leave out"),
+            Missing::Apart(copy) => elsewhere(copy, "and the replica's other data is not"),
+            Missing::Ambiguous(copies) => {
+                let name = copies.first().map(VolumeCopy::name).unwrap_or_default();
+                let hosts = Vec::from_iter(copies.iter().map(|copy| node_name(view, copy.node))).join(", ");
                 format!("the volume {name} has data on {hosts}; choose one with `jaco volume use {name} --node NODE`")
             }
         }

@@ -36,13 +36,16 @@ impl ServiceChange {
         }
     }
 
-    /// Refuses a stop that would delete data. Anonymous volumes are deleted with their replica, and users expect them
-    /// back after the start.
+    /// Refuses a stop that would delete data. Below feature level 7 anonymous volumes are deleted with their replica, and users expect
+    /// them back after the start.
     ///
     /// # Errors
     /// `validation_failed` with the service.
     pub fn check_data(&self, view: &View, deployment: &DeploymentName) -> Result<(), UserError> {
         let ServiceChange::Stop(names) = self else { return Ok(()) };
+        if view.records_volumes() {
+            return Ok(());
+        }
         let with_data = view
             .list::<ReplicaObserved>()
             .filter(|replica| replica.has_anonymous_volumes)

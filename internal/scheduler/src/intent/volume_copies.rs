@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{
-    Deployment, ErrorCode, NodeId, ReplicaDesired, ReplicaObserved, ReplicaRole, Stored, UserError, VolumeCopy,
-};
+use jaco_types::{Deployment, ErrorCode, NodeId, ReplicaDesired, ReplicaRole, Stored, UserError, VolumeCopy};
 
 use crate::cluster::{Availability, Cluster};
 use crate::data::{is_left_behind, is_listed, mounts, node_name};
@@ -84,7 +82,11 @@ impl CopyChoice {
         }
         if let Some(taken) = taken {
             let writers = old.map(|old| old.writers.clone()).unwrap_or_default();
-            put_newest(&mut transaction, view, VolumeCopy { writers, ..taken.clone() });
+            let owner = view.unnamed_copy(&self.volume).and_then(|copy| copy.owner.clone());
+            // Data without a name binds its replica only while it counts as written.
+            let is_written = taken.is_written || owner.is_some();
+            let taken = VolumeCopy { writers, owner, is_written, ..taken.clone() };
+            put_newest(&mut transaction, view, if taken.owner.is_some() { taken.attached() } else { taken });
         }
         let given_up = old.map(|old| node_name(view, old.node));
         let hosts = [("host", taken.map(|taken| node_name(view, taken.node))), ("instead_of", given_up.clone())];
@@ -95,12 +97,15 @@ impl CopyChoice {
     }
 
     fn other_valid<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v VolumeCopy> + use<'v> {
-        let taken = self.take.as_ref().map(|taken| taken.node);
-        view.copies_of(&self.volume).filter(move |copy| !copy.is_older && Some(copy.node) != taken)
+        let (volume, unnamed) = (self.volume.clone(), view.unnamed_copy(&self.volume));
+        let taken = self.take.as_ref().map(Stored::key);
+        let is_rival =
+            move |copy: &&VolumeCopy| copy.volume == volume || unnamed.is_some_and(|own| own.is_rival_of(copy));
+        view.list::<VolumeCopy>().filter(is_rival).filter(move |copy| !copy.is_older && Some(copy.key()) != taken)
     }
 
     fn is_absent(&self, copy: &VolumeCopy) -> bool {
-        !copy.is_external && self.absent_on.contains(&copy.node)
+        !copy.is_external && copy.volume == self.volume && self.absent_on.contains(&copy.node)
     }
 
     /// A missing copy comes before one that is there.
@@ -146,7 +151,7 @@ impl CopyChoice {
         let is_removed = cluster.availability(old.node) == Availability::Removed;
         let mut users = view.list::<Deployment>().filter(|deployment| {
             view.active_spec(&deployment.name)
-                .is_some_and(|spec| spec.services.values().any(|service| spec.mounts_volume(service, &self.volume)))
+                .is_some_and(|spec| spec.services.keys().any(|name| view.has_data_in(spec, name, &old.volume)))
         });
         if self.take.is_none()
             && cluster.availability(old.node).is_alive()
@@ -161,7 +166,7 @@ impl CopyChoice {
             return Err(UserError::new(ErrorCode::Conflict, text));
         }
         let replicas = Vec::from_iter(
-            view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &self.volume)),
+            view.on_node::<ReplicaDesired>(old.node).filter(|replica| mounts(view, replica, &old.volume)),
         );
         // Nothing is in the way of a new volume there, so the replicas stay, and are its writers.
         if self.is_absent(old) && self.take.is_none() && replicas.iter().any(|replica| belongs_there(view, replica)) {
@@ -176,16 +181,6 @@ impl CopyChoice {
             put(transaction, view, old.superseded());
         }
         for replica in replicas {
-            if !is_removed
-                && view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes)
-            {
-                let text = format!(
-                    "{} also has data in a volume without a name, or in a project file, which it would lose; scale its service to 0 \
-                     to delete that data",
-                    replica.id
-                );
-                return Err(UserError::new(ErrorCode::Conflict, text));
-            }
             transaction.delete::<ReplicaDesired>(replica.id.as_str());
         }
         Ok(())

@@ -34,8 +34,8 @@ fn conflict(text: String) -> UserError {
 }
 
 /// The services that are tied to a volume, directly or through each other.
-fn tied_services(spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
-    let mut waiting: Vec<_> = spec.services.iter().filter(|(_, service)| spec.mounts_volume(service, volume)).collect();
+fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
+    let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
     let mut tied: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
     while let Some((name, service)) = waiting.pop() {
         for (other_name, other) in &spec.services {
@@ -88,6 +88,9 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
 impl VolumeMove {
     /// The active spec that a volume belongs to.
     pub fn owner<'a>(view: &'a View, volume: &str) -> Option<&'a DeploymentSpec> {
+        if let Some(copy) = view.unnamed_copy(volume) {
+            return view.active_spec(&copy.deployment);
+        }
         let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
         let keys = specs
             .flat_map(|spec| spec.volumes.iter().filter(|(_, own)| !own.external).map(move |(key, _)| (spec, key)));
@@ -116,7 +119,7 @@ impl VolumeMove {
         if is_elsewhere(volume) {
             return Err(unused());
         }
-        let services = tied_services(spec, volume);
+        let services = tied_services(view, spec, volume);
         let (mut volumes, mut data_keys) = (BTreeSet::new(), BTreeSet::new());
         for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
             if let Some(reason) = obstacle(view, spec, service, to) {
@@ -126,12 +129,15 @@ impl VolumeMove {
                 volumes.insert(spec.engine_volume(key));
                 data_keys.extend(data_keys_of(spec, name, key));
             }
+            // Also those that its present image does without: a rollback must find them.
+            let unnamed = view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_older && copy.is_for(spec, name));
+            volumes.extend(unnamed.map(|copy| copy.volume.clone()));
         }
         let planned = VolumeMove { deployment: spec.name.clone(), from, to: to.id, volumes, services, data_keys };
         if planned.has_data_on(view, to.id) {
             return Err(conflict(format!("{} has data in {volume} already", to.hostname)));
         }
-        if !planned.has_data_on(view, from) {
+        if !planned.has_data_on(view, from) || !planned.volumes.contains(volume) {
             return Err(unused());
         }
         planned.check_replicas(view, spec).map(|()| planned)
@@ -159,12 +165,25 @@ impl VolumeMove {
                 replica.id
             )));
         }
+        let mut former =
+            view.on_node::<ReplicaDesired>(self.from).filter(|replica| !self.services.contains(&replica.service));
+        let has_unnamed = |replica: &&ReplicaDesired| {
+            self.volumes.iter().any(|volume| view.unnamed_copy(volume).is_some() && mounts(view, replica, volume))
+        };
+        if let Some(replica) = former.find(has_unnamed) {
+            return Err(conflict(format!("{} is being replaced; try again when the rollout is over", replica.id)));
+        }
         for replica in
             self.replicas_on(view, self.from).filter(|replica| replica.role != jaco_types::ReplicaRole::EndedRun)
         {
-            if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| observed.has_anonymous_volumes) {
+            let seen = view.get::<ReplicaObserved>(replica.id.as_str());
+            let mut copies = view.on_node::<VolumeCopy>(self.from);
+            if seen.is_some_and(|seen| seen.has_anonymous_volumes)
+                && !copies.any(|copy| copy.is_taken_by(spec, replica))
+            {
                 return Err(conflict(format!(
-                    "{} also has data in a volume without a name, or in a project file, which a move would lose; put it into a named volume",
+                    "{} also has an anonymous volume or a changed file without a record, which a move would leave behind; try again \
+                     when it runs, and every node has version 0.0.3",
                     replica.id
                 )));
             }

@@ -108,7 +108,7 @@ impl JobPlanner<'_> {
             return Err(format!("it waits for {awaited}"));
         }
         if let Some(ambiguous) = data::ambiguous(pass.view, spec, &self.job.name, service) {
-            return Err(ambiguous.described(pass.view, spec));
+            return Err(ambiguous.described(pass.view));
         }
         let excluded = admission::excluded(pass.view, cluster, spec, service);
         let request = PlacementRequest {

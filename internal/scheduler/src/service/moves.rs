@@ -165,11 +165,12 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         still_there
             || may_still_work
             || self.may_write_beside_another(node)
+            || self.awaits_forerunners_file(cluster)
             || self.must_wait_for_slot(exclusive::may_start(slot, node, self.input.facts))
     }
 
     /// Whether this node still runs a container of another service that is to end. That may be this service under its
-    /// earlier name, which writes to the same volume.
+    /// earlier name, which writes to the same volume or file.
     fn may_write_beside_another(&self, node: NodeId) -> bool {
         let ServiceInput { view, deployment, spec, services, .. } = self.input;
         let prefix = format!("{}-", deployment.name);
@@ -178,13 +179,31 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             let had_data = self.input.release.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
             desired.is_none_or(|desired| !services.contains_key(&observed.service) && had_data && !desired.is_run())
         };
-        spec.is_stateful()
+        (spec.is_stateful() || self.input.ties.data.values().any(|data| data.written_node() == Some(node)))
             && view.list_prefix::<ReplicaObserved>(&prefix).any(|observed| {
                 observed.node == node
                     && observed.deployment == deployment.name
                     && observed.service != *self.input.name
                     && is_to_end(observed)
             })
+    }
+
+    /// Whether this service is new, and one that it may have been still has a file of theirs on any node. Only after that one's end do the
+    /// records say whether the file is data, and where.
+    fn awaits_forerunners_file(&self, cluster: &Cluster<'_>) -> bool {
+        let ServiceInput { view, deployment, spec, services, release, name, .. } = self.input;
+        let is_forerunner = |observed: &ReplicaObserved| {
+            observed.deployment == deployment.name
+                && !services.contains_key(&observed.service)
+                && cluster.availability(observed.node).is_alive()
+                && view.get::<ReplicaDesired>(observed.id.as_str()).is_none_or(|desired| !desired.is_run())
+                && release
+                    .before(&observed.service)
+                    .is_some_and(|before| crate::data::unnamed::write_same_file(before, spec))
+        };
+        release.before(name).is_none()
+            && spec.container.project_mounts().any(|mount| !mount.read_only)
+            && view.list_prefix::<ReplicaObserved>(deployment.name.as_str()).any(is_forerunner)
     }
 
     /// The slot that must be stored together with this record; `None` when the stored one is right, or the service is

@@ -18,7 +18,7 @@ fn db() -> ServiceSpec {
     with_volume(service(1))
 }
 
-fn deploy(world: &World, spec: DeploymentSpec) {
+pub(super) fn deploy(world: &World, spec: DeploymentSpec) {
     world.apply(spec);
     world.settle();
 }
@@ -31,7 +31,7 @@ fn running() -> World {
     world
 }
 
-fn placed(world: &World) -> Vec<String> {
+pub(super) fn placed(world: &World) -> Vec<String> {
     world.replicas("shop").iter().map(|replica| format!("{} {}", replica.service, replica.hostname)).collect()
 }
 
@@ -47,13 +47,13 @@ pub(super) fn choice(take: Option<&str>) -> CopyChoice {
     CopyChoice { volume: VOLUME.to_owned(), take, instead_of: None, absent_on: Default::default() }
 }
 
-fn choose(world: &World, choice: &CopyChoice) -> Result<(), ErrorCode> {
+pub(super) fn choose(world: &World, choice: &CopyChoice) -> Result<(), ErrorCode> {
     world.commit(choice.plan(&world.view(), "local").map_err(|error| error.code)?.0).unwrap();
     world.settle();
     Ok(())
 }
 
-fn assert_waits(world: &World, why: &str) {
+pub(super) fn assert_waits(world: &World, why: &str) {
     world.settle();
     let details = world.deployment("shop").status_details;
     assert!(details["reason"] == "data_missing" && details["message"].contains(why), "{details:?}");

@@ -119,10 +119,11 @@ impl VolumeCopy {
         self.owner.as_ref().is_some_and(|owner| owner.is_file)
     }
 
-    /// Whether this replica is its owner. The runs of jobs own nothing.
-    pub fn is_owned_by(&self, replica: &ReplicaDesired) -> bool {
-        let is_replica = |owner: &DataOwner| owner.service == replica.service && owner.index == replica.index;
-        self.deployment == replica.deployment && !replica.is_run() && self.owner.as_ref().is_some_and(is_replica)
+    /// Whether it is data without a name that this replica of the spec would mount. The runs of jobs keep no such data.
+    pub fn is_taken_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner.index == replica.index)
+            && !replica.is_run()
+            && self.is_for(spec, &replica.service)
     }
 
     /// Whether it is data without a name that a service of this spec would mount, in the replica with the owner's index.

@@ -1,0 +1,57 @@
+//! Binds replicas to their anonymous volumes and changed files, and says when they have left those behind. Pure.
+//!
+//! The nodes write these records. A copy binds while it has a writer and is not known to be empty.
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{DataOwner, DeploymentSpec, NodeId, Reschedule, ServiceName, ServiceSpec, VolumeCopy};
+
+use crate::cluster::Cluster;
+use crate::service_plan::{Change, ServicePlan};
+
+/// The copies that the replicas of a service mount, running or not, each with the number of its replica.
+pub(crate) fn copies_for<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> Vec<(u32, &'v VolumeCopy)> {
+    let attached = view.list::<VolumeCopy>().filter(|copy| !copy.writers.is_empty() && copy.is_for(spec, name));
+    let owned: Vec<(&DataOwner, &VolumeCopy)> =
+        Vec::from_iter(attached.filter_map(|copy| Some((copy.owner.as_ref()?, copy))));
+    let has_own = |former: &DataOwner| {
+        owned.iter().any(|(own, _)| **own == DataOwner { service: name.clone(), ..former.clone() })
+    };
+    // A replica with a file of its own does not inherit that of a former service.
+    let taken = owned.iter().filter(|(owner, _)| owner.service == *name || !has_own(owner));
+    taken.filter_map(|(owner, copy)| Some((owner.index.number()?, *copy))).collect()
+}
+
+/// Whether two services write to the same file of the project. A database may change its file only when it stops, so no record need say so.
+pub(crate) fn write_same_file(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let mut written = one.container.project_mounts().filter(|mount| !mount.read_only);
+    written.any(|own| other.container.project_mounts().any(|mount| !mount.read_only && mount.source == own.source))
+}
+
+/// Makes older the copies whose replicas have gone to another node without them.
+pub(crate) fn leave_behind(
+    view: &View,
+    cluster: &Cluster<'_>,
+    spec: &DeploymentSpec,
+    plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
+) -> Vec<Change> {
+    let mut left = BTreeMap::new();
+    for (name, service) in &spec.services {
+        let Some(plan) = plans.get(name) else { continue };
+        let copies = copies_for(view, spec, name);
+        for (number, copy) in &copies {
+            let mut replicas = plan.replicas.iter().map(|replica| &replica.record);
+            let replica = replicas.find(|replica| replica.index.number() == Some(*number) && !replica.is_old_copy());
+            let elsewhere: Option<NodeId> = replica.map(|replica| replica.node).filter(|node| *node != copy.node);
+            let is_gone = elsewhere.is_some() || plan.abandoned_data.get(number) == Some(&copy.node);
+            let is_chosen = service.reschedule == Reschedule::Always || cluster.gives_up_volumes(copy.node);
+            // A node without a leader reports a copy late. By then the replica may work with another one.
+            let is_overtaken = copies.iter().any(|(_, other)| Some(other.node) == elsewhere && other.is_rival_of(copy));
+            if (is_gone && is_chosen) || is_overtaken {
+                left.insert((&copy.volume, copy.node), copy.superseded());
+            }
+        }
+    }
+    left.into_values().map(Change::put).collect()
+}

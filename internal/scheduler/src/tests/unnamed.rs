@@ -1,0 +1,114 @@
+//! Tests that replicas follow the records of their anonymous volumes and changed files.
+
+use intent::{CopyChoice, VolumeMove};
+
+use super::copies::{VOLUME, assert_waits, choose, deploy, placed, shop};
+use super::moves::operate;
+use super::*;
+
+/// The record that a node writes for the first replica of a service. `digit` makes its name.
+pub(super) fn reported(digit: usize, host: &str, service: &str, path: &str) -> VolumeCopy {
+    let (service, is_file) = (service_name(service), path.starts_with('.'));
+    let owner = DataOwner { service, index: ReplicaIndex::Index(0), path: path.to_owned(), is_file };
+    let copy = VolumeCopy::unnamed(format!("{digit:064}"), node_id(host), deployment("shop"), owner);
+    VolumeCopy { is_written: true, ..copy.attached() }
+}
+
+fn choice(of: &VolumeCopy, take: Option<&str>) -> CopyChoice {
+    let take =
+        take.map(|host| VolumeCopy::new(of.volume.clone(), node_id(host), deployment("shop"), of.source.clone()));
+    CopyChoice { volume: of.volume.clone(), take, instead_of: None, absent_on: Default::default() }
+}
+
+pub(super) fn with_file(mut service: ServiceSpec) -> ServiceSpec {
+    let file = ProjectMount { source: "./app.db".into(), target: "/app.db".into(), read_only: false, content: None };
+    service.container.mounts.push(Mount::Project(file));
+    service
+}
+
+/// The service `db` runs on `c`, which the scheduler would choose last, and has data at this path.
+fn running(db: ServiceSpec, path: &str) -> (World, VolumeCopy) {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, shop([("db", with_placement(db.clone(), hosts(&["c"])))]));
+    let copy = reported(1, "c", "db", path);
+    world.put(copy.clone());
+    deploy(&world, shop([("db", db)]));
+    assert_eq!(placed(&world), ["db c"]);
+    (world, copy)
+}
+
+#[test]
+fn a_replica_returns_to_its_anonymous_volume_after_scaling_and_after_a_rename() {
+    let (world, _) = running(service(1), "/data");
+    for (between, runs) in
+        [(shop([("db", service(0))]), vec![]), (shop([("postgres", service(1))]), vec!["postgres a"])]
+    {
+        deploy(&world, between);
+        assert_eq!(placed(&world), runs);
+        deploy(&world, shop([("db", service(1))]));
+        assert_eq!(placed(&world), ["db c"]);
+    }
+}
+
+#[test]
+fn a_renamed_service_goes_to_its_file_once_its_forerunner_has_stopped() {
+    let (world, file) = running(with_file(service(1)), "./app.db");
+    // The file is changed only at the stop.
+    world.commit(Transaction::new("test").delete::<VolumeCopy>(file.key()).clone()).unwrap();
+    world.apply(shop([("app", with_file(service(1)))]));
+    world.plan_all();
+    assert_eq!(placed(&world), [""; 0]);
+    world.put(file);
+    world.settle();
+    assert_eq!(placed(&world), ["app c"]);
+}
+
+#[test]
+fn a_replica_waits_for_a_lost_anonymous_volume_unless_that_was_empty() {
+    let (world, copy) = running(service(1), "/data");
+    world.remove_node("c");
+    assert_waits(&world, "has left the cluster; restore it with `jaco volume restore shop/db-0:/data");
+    choose(&world, &choice(&copy, Some("b"))).unwrap();
+    assert_eq!(placed(&world), ["db b"]);
+    world.put(VolumeCopy { is_written: false, ..reported(1, "b", "db", "/data") });
+    world.remove_node("b");
+    world.settle();
+    assert_eq!(placed(&world), ["db a"]);
+}
+
+#[test]
+fn a_move_takes_the_named_and_the_anonymous_volumes_of_a_service_together() {
+    let (world, copy) = running(with_volume(service(1)), "/cache");
+    for (volume, from, to) in [(copy.volume.as_str(), "c", "b"), (VOLUME, "b", "a")] {
+        let planned = VolumeMove::plan(&world.view(), volume, node_id(from), &node(to)).unwrap();
+        assert_eq!(Vec::from_iter(&planned.volumes), [&copy.volume, VOLUME]);
+        world.commit(planned.transaction(&world.view(), "local")).unwrap();
+        world.settle();
+        assert_eq!(placed(&world), [format!("db {to}")]);
+    }
+}
+
+#[test]
+fn the_volume_that_a_forced_drain_has_left_can_take_the_place_of_its_successor() {
+    let (world, first) = running(service(1), "/data");
+    operate(&world, "c", NodeOperationKind::Drain, true);
+    world.settle();
+    assert_eq!(placed(&world), ["db a"]);
+    let second = reported(2, "a", "db", "/data");
+    world.put(second.clone());
+    world.commit(Transaction::new("test").delete::<NodeOperation>(node_id("c").to_string()).clone()).unwrap();
+    world.report_ready("c");
+    let are_older = || [&first, &second].map(|copy| world.view().copy_on(&copy.volume, copy.node).unwrap().is_older);
+    assert_eq!(are_older(), [true, false]);
+    choose(&world, &choice(&first, Some("c"))).unwrap();
+    assert_eq!((placed(&world), are_older()), (vec!["db c".to_owned()], [false, true]));
+}
+
+#[test]
+fn a_replica_that_is_pinned_away_from_its_anonymous_volume_waits_for_a_choice() {
+    let (world, copy) = running(service(1), "/data");
+    world.apply(shop([("db", with_placement(service(1), hosts(&["b"])))]));
+    assert_waits(&world, "shop/db-0:/data is on c, which the service's `hosts` leave out");
+    choose(&world, &choice(&copy, None)).unwrap();
+    assert_eq!(placed(&world), ["db b"]);
+}
