@@ -41,12 +41,16 @@ pub enum Operation {
     Pack,
     /// Replaces its content by the body, all or nothing.
     Restore,
+    /// The same for the directory of a single file. Any other archive is refused.
+    RestoreFile,
     /// Completes or undoes a restore that was cut off.
     FinishRestore,
     /// Answers with the changes since the last such request; at first with everything.
     SendChanges,
     /// Applies an answer to [`Operation::SendChanges`].
     ReceiveChanges,
+    /// The same for the directory of a single file. It keeps its owner: the daemon's user has another number on each node.
+    ReceiveFileChanges,
 }
 
 /// The result of an operation. Only that of [`Operation::Seed`] is not empty.
@@ -89,8 +93,14 @@ fn perform(
     let mut seeded = Seeded::default();
     // The lock waits for the helper of a daemon that has died. Other operations skip it, because a running container may hold it.
     // A failure is ignored, because network file systems cannot lock a directory.
-    let is_exclusive =
-        matches!(operation, Operation::Fill | Operation::Seed(None) | Operation::Restore | Operation::FinishRestore);
+    let is_exclusive = matches!(
+        operation,
+        Operation::Fill
+            | Operation::Seed(None)
+            | Operation::Restore
+            | Operation::RestoreFile
+            | Operation::FinishRestore
+    );
     let _lock = File::open(&root).ok().filter(|root| is_exclusive && root.lock().is_ok());
     match operation {
         Operation::Clear => clear(&root)?,
@@ -100,9 +110,11 @@ fn perform(
         Operation::Measure => serde_json::to_writer(&mut answer, &room::measure(&root)?)?,
         Operation::Pack => tarball::pack(&root, &mut answer)?,
         Operation::Restore => restore::restore(&root, &mut body)?,
+        Operation::RestoreFile => restore::restore_file(&root, &mut body)?,
         Operation::FinishRestore => restore::finish(&root)?,
         Operation::SendChanges => sender.round(&root, &mut answer)?,
         Operation::ReceiveChanges => mirror::receive(&root, &mut body)?,
+        Operation::ReceiveFileChanges => restore::keeping_metadata(&root, || mirror::receive(&root, &mut body))?,
     }
     io::copy(&mut body, &mut io::sink())?;
     answer.flush().map(|()| seeded)

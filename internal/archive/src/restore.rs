@@ -9,8 +9,8 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use crate::directory::{remove, set_metadata, sync};
-use crate::entry::Entry;
-use crate::tarball;
+use crate::entry::{Entry, invalid};
+use crate::{SINGLE_FILE, tarball};
 
 /// The old content counts.
 const UNPACKING: &str = ".jaco-restore-unpacking";
@@ -20,7 +20,29 @@ pub(crate) const UNPACKED: &str = ".jaco-restore-unpacked";
 pub(crate) const MOVING: &str = ".jaco-restore-moving";
 
 /// An earlier restore must have been finished.
-pub(crate) fn restore(root: &Path, mut archive: impl Read) -> io::Result<()> {
+pub(crate) fn restore(root: &Path, archive: impl Read) -> io::Result<()> {
+    exchange(root, archive, |_| Ok(()))
+}
+
+/// The same for the directory of a single file. That keeps its owner, as the daemon must be able to enter it.
+pub(crate) fn restore_file(root: &Path, archive: impl Read) -> io::Result<()> {
+    exchange(root, archive, |folder| {
+        let is_file = folder.join(SINGLE_FILE).symlink_metadata().is_ok_and(|found| found.is_file());
+        if !is_file || fs::read_dir(folder)?.count() != 1 {
+            return Err(invalid("this is the archive of a volume, and not of a single file; nothing was changed"));
+        }
+        copy_metadata(root, folder)
+    })
+}
+
+/// Does some work on a directory, which then gets its own owner and mode back.
+pub(crate) fn keeping_metadata(root: &Path, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let before = Entry::read(root, Path::new(""), &root.metadata()?, &mut HashMap::new())?;
+    work().and(before.map_or(Ok(()), |entry| set_metadata(root, &entry)))
+}
+
+/// `check` sees the new content before it counts.
+fn exchange(root: &Path, mut archive: impl Read, check: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     remove_markers(root)?;
     let folder = root.join(UNPACKING);
     fs::create_dir(&folder)?;
@@ -29,6 +51,7 @@ pub(crate) fn restore(root: &Path, mut archive: impl Read) -> io::Result<()> {
         // The sender ends the input properly only when its checksum was right.
         .and_then(|()| io::copy(&mut archive, &mut io::sink()))
         .and_then(|_| remove_markers(&folder))
+        .and_then(|()| check(&folder))
         .and_then(|()| fs::rename(&folder, root.join(UNPACKED)));
     unpacked.and(finish(root))
 }

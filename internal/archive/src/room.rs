@@ -19,6 +19,8 @@ pub struct Room {
     pub used_bytes: u64,
     /// What programs without privileges may still write to its file system.
     pub free_bytes: u64,
+    /// Whether the directory has no entry.
+    pub is_empty: bool,
 }
 
 pub(crate) fn measure(root: &Path) -> io::Result<Room> {
@@ -30,5 +32,6 @@ pub(crate) fn measure(root: &Path) -> io::Result<Room> {
         Ok(true)
     })?;
     let system = rustix::fs::statvfs(root)?;
-    Ok(Room { used_bytes, free_bytes: system.f_bavail.saturating_mul(system.f_frsize) })
+    let is_empty = std::fs::read_dir(root)?.next().is_none();
+    Ok(Room { used_bytes, free_bytes: system.f_bavail.saturating_mul(system.f_frsize), is_empty })
 }

@@ -72,6 +72,17 @@ fn neither_zeros_nor_false_markers_make_a_restore_lose_data() {
 }
 
 #[test]
+fn a_file_is_restored_only_from_the_archive_of_a_file_and_its_directory_stays_private() {
+    let target = tree("echo old >file; chmod 700 .");
+    for other in ["echo 1 >a", "echo 1 >file; touch more", "ln -s /etc/passwd file"] {
+        assert!(restore::restore_file(target.path(), &packed(&tree(other))[..]).is_err(), "{other}");
+        assert_eq!(shell(&target, "ls -A; cat file"), "file\nold\n");
+    }
+    restore::restore_file(target.path(), &packed(&tree("echo new >file; chmod 777 ."))[..]).unwrap();
+    assert_eq!(shell(&target, "stat -c %a .; cat file"), "700\nnew\n");
+}
+
+#[test]
 fn no_archive_reaches_outside() {
     let outside = tree("echo 1 >file");
     let before = listing(&outside);

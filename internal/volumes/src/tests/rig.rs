@@ -109,7 +109,7 @@ struct MemoryVolume {
 impl OpenVolume for MemoryVolume {
     fn measure(&mut self) -> Call<'_, Room> {
         let disk = self.disk.lock();
-        done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes })
+        done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes, is_empty: false })
     }
 
     fn pack(&mut self) -> Call<'_, Pieces<'_>> {
