@@ -15,7 +15,7 @@ use jaco_types::{BlobId, Node, Part, UserError, store_key};
 use crate::config::Config;
 use crate::other_nodes::OtherDaemons;
 
-pub(crate) const FILE_LOOPS: [&str; 4] = ["files", "host-paths", "blobs", "blob-cleanup"];
+pub(crate) const FILE_LOOPS: [&str; 5] = ["files", "idle-volumes", "host-paths", "blobs", "blob-cleanup"];
 const TICK: Duration = Duration::from_secs(10);
 const PASS_LIMIT: Duration = Duration::from_secs(60);
 const CLEANUP_TICK: Duration = Duration::from_secs(600);
@@ -51,8 +51,9 @@ pub(crate) fn options(config: &Config, blobs: Arc<Blobs>) -> std::io::Result<Fil
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, blobs: &Arc<Blobs>) {
-    let [files, host_paths, fetching, cleanup] = FILE_LOOPS;
+    let [files, idle_volumes, host_paths, fetching, cleanup] = FILE_LOOPS;
     spawn_woken(supervisor, store, files, runtime, |runtime| Box::pin(runtime.tend_files()));
+    spawn_woken(supervisor, store, idle_volumes, runtime, |runtime| Box::pin(runtime.tend_idle_volumes()));
     spawn_woken(supervisor, store, host_paths, runtime, |runtime| Box::pin(runtime.report_host_paths()));
     spawn_woken(supervisor, store, fetching, blobs, |blobs| Box::pin(blobs.fetch_missing()));
     let parts = (Arc::clone(runtime), Arc::clone(blobs));

@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 use crate::anonymous_volumes;
 use crate::container::{self, CreateError, CreateInput, CreateRequest};
 use crate::engine::{ApiVersion, Container, Engine, EngineError, ExecCommand, Image};
+use crate::files::holding::Holding;
 use crate::files::{Files, Moment};
 use crate::hooks::{self, HOOKS_LIMIT};
 use crate::last_output;
@@ -52,6 +53,8 @@ pub(crate) struct Job {
     pub(crate) addresses: Vec<IpAddr>,
     /// Anonymous volumes that stay when the step removes its container.
     pub(crate) kept_volumes: BTreeSet<String>,
+    /// The anonymous volumes and files of the container that the step starts or removes.
+    pub(crate) holding: Option<Holding>,
     /// The hooks of the container that the step stops.
     pub(crate) pre_stop: Vec<Hook>,
 }
@@ -295,6 +298,10 @@ impl StepRunner {
                 touched.push(container.clone());
                 // After a boot the firewall is gone, and a user may have removed the networks.
                 self.prepare_networks(job).await?;
+                // A node without a leader must still start its containers. It reports their data when it has one.
+                if let Err(error) = self.report_holding(job, true).await {
+                    tracing::debug!(replica = %job.id, %error, "its anonymous volumes are not recorded yet");
+                }
                 self.confirm_right(job).await.map_err(|denied| denied_step(job, &denied))?;
                 self.engine.start(container).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_starts);
@@ -319,11 +326,19 @@ impl StepRunner {
                 touched.push(container.clone());
                 self.prepare_stop(job, container).await;
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
+                // The container is the last thing that knows whose the data is.
+                self.report_holding(job, false).await.map_err(|error| StepError::Denied(error.message))?;
                 self.engine.remove(container, &job.kept_volumes).await.map_err(|error| step_error(job, &error))?;
                 count(&self.stats.container_stops);
                 Ok(())
             }
         }
+    }
+
+    async fn report_holding(&self, job: &Job, is_up: bool) -> Result<(), UserError> {
+        let Some(mut holding) = job.holding.clone() else { return Ok(()) };
+        holding.is_up = is_up;
+        self.files.report_holding(&holding).await
     }
 
     /// Checks that an exclusive replica may be started now; any other replica may. The start must follow at once, because the right may

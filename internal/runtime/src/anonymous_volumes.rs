@@ -1,11 +1,10 @@
 //! Carries a replica's anonymous volumes over when its container is replaced.
 //!
-//! An anonymous volume has no name in the spec, or is declared by the image. The engine deletes it with the container that it was made
-//! for, but not once a later container mounts it by the engine's name. So a label on that mount marks the volume as anonymous, and the
-//! runtime deletes it with the last container that has it.
+//! An anonymous volume has no name in the spec, or is declared by the image. A later container mounts it by the engine's name, and a label
+//! on that mount marks it as anonymous.
 //!
-//! A newer image may declare its volume at another path. The old volume is then mounted nowhere; a label on the container remembers it, so
-//! that a rollback finds its data.
+//! From feature level 7 on it has a record, and outlives its containers. Below, the runtime deletes it with the last container that has it.
+//! If a newer image declares its volume at another path, a label on the container then remembers the old one for a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,11 +12,15 @@ use bollard::models::{
     ContainerCreateBody, ContainerInspectResponse, HostConfig, Mount as EngineMount, MountPoint, MountType,
     MountVolumeOptions,
 };
-use jaco_types::label;
+use jaco_types::{is_random_name, label};
 
 /// Mounts the anonymous `volumes` of the previous container, given by their path, in the new one: where its spec has an anonymous volume,
-/// and where its image declares a volume and the spec mounts nothing else. A label on the new container remembers the rest.
-pub(crate) fn take_over(body: &mut ContainerCreateBody, declared: &[String], volumes: &BTreeMap<String, String>) {
+/// and where its image declares a volume and the spec mounts nothing else. Returns the rest.
+pub(crate) fn take_over<'a>(
+    body: &mut ContainerCreateBody,
+    declared: &[String],
+    volumes: &'a BTreeMap<String, String>,
+) -> BTreeMap<&'a String, &'a String> {
     let HostConfig { mounts, binds, tmpfs, .. } = body.host_config.get_or_insert_default();
     let bound = binds.iter().flatten().filter_map(|bind| bind.split(':').nth(1));
     let occupied: BTreeSet<&str> =
@@ -43,6 +46,11 @@ pub(crate) fn take_over(body: &mut ContainerCreateBody, declared: &[String], vol
             None => drop(unmounted.insert(target, volume)),
         }
     }
+    unmounted
+}
+
+/// Lets a label on the new container remember volumes that it does not mount.
+pub(crate) fn remember(body: &mut ContainerCreateBody, mut unmounted: BTreeMap<&String, &String>) {
     // A line break in a path would add a line to the label, which could name any volume of the engine.
     unmounted.retain(|target, _| !target.contains(char::is_control));
     if !unmounted.is_empty() {
@@ -55,7 +63,7 @@ pub(crate) fn take_over(body: &mut ContainerCreateBody, declared: &[String], vol
 pub(crate) fn left_volumes(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     let lines = labels.get(label::LEFT_VOLUMES).into_iter().flat_map(|text| text.lines());
     // These volumes are deleted with the container, so a named volume must never be among them, even if the label names one.
-    let volumes = lines.filter_map(|line| line.split_once(' ')).filter(|(volume, _)| has_engines_name(volume));
+    let volumes = lines.filter_map(|line| line.split_once(' ')).filter(|(volume, _)| is_random_name(volume));
     volumes.map(|(volume, target)| (target.to_owned(), volume.to_owned())).collect()
 }
 
@@ -102,15 +110,10 @@ pub(crate) fn anonymous(found: &[MountPoint], host: Option<&HostConfig>) -> BTre
     let volumes = found.iter().filter(|mount| mount.typ.as_deref() == Some("volume"));
     volumes
         .filter_map(|mount| {
-            let name = mount.name.as_ref().filter(|name| has_engines_name(name) && !named.contains(name))?;
+            let name = mount.name.as_ref().filter(|name| is_random_name(name) && !named.contains(name))?;
             Some((mount.destination.clone()?, name.clone()))
         })
         .collect()
-}
-
-/// Whether the engine has made up this volume name: 64 hexadecimal digits.
-pub(crate) fn has_engines_name(name: &str) -> bool {
-    name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 #[cfg(test)]
@@ -138,7 +141,8 @@ mod tests {
         let places = ["/asked", "/named", "/bound", "/memory", "/declared", "/gone"];
         let before = places.map(|place| (place.to_owned(), format!("{:0>64}", place.len()))).into();
         let declared = ["/named", "/bound", "/memory", "/declared/"].map(str::to_owned);
-        take_over(&mut body, &declared, &before);
+        let unmounted = take_over(&mut body, &declared, &before);
+        remember(&mut body, unmounted);
         let host = body.host_config.unwrap();
         let mounts: Vec<_> =
             host.mounts.iter().flatten().map(|m| (m.target.as_deref().unwrap(), m.source.clone())).collect();
@@ -156,7 +160,7 @@ mod tests {
     #[test]
     fn a_path_cannot_add_a_foreign_volume_to_the_label() {
         let mut body = ContainerCreateBody::default();
-        take_over(&mut body, &[], &[(format!("/x\n{} /loot", "a".repeat(64)), "b".repeat(64))].into());
+        remember(&mut body, [(&format!("/x\n{} /loot", "a".repeat(64)), &"b".repeat(64))].into());
         assert_eq!(body.labels, None);
     }
 

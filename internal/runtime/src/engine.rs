@@ -145,6 +145,8 @@ pub struct Container {
     pub anonymous: BTreeMap<String, String>,
     /// Anonymous volumes of earlier containers of its replica that it does not mount, by their path there.
     pub left_volumes: BTreeMap<String, String>,
+    /// Whether it has the volumes of other containers, so that some of `anonymous` may not be its own.
+    pub borrows_volumes: bool,
     /// Whether its output goes through a terminal.
     pub tty: bool,
     /// What its last health check printed, shortened.
@@ -161,6 +163,10 @@ pub struct Container {
 pub struct ContainerFiles {
     /// The daemon's directories that it mounts. They are not among [`Container::sources`].
     pub directories: BTreeSet<std::path::PathBuf>,
+    /// Those of them that hold its own copy of a project file.
+    pub copies: BTreeSet<std::path::PathBuf>,
+    /// The names under which such copies are recorded as data.
+    pub copy_names: BTreeSet<String>,
     /// Whether it has changed its copy of a project file, which makes the copy data.
     pub has_changed_copy: bool,
     /// Project files that were not updated, because a container had changed them.
@@ -171,6 +177,18 @@ impl Container {
     /// The anonymous volumes that it mounts or remembers, by their path.
     pub fn kept_volumes(&self) -> BTreeMap<&String, &String> {
         self.left_volumes.iter().chain(&self.anonymous).collect()
+    }
+
+    /// The names of the anonymous volumes and recorded files that it mounts.
+    pub fn unnamed_data(&self) -> impl Iterator<Item = &String> {
+        self.anonymous.values().chain(&self.files.copy_names)
+    }
+
+    /// Whether it mounts one of these volumes. A file is given by its directory.
+    pub fn mounts_any(&self, volumes: &BTreeSet<String>) -> bool {
+        let files = self.files.copies.iter().filter_map(|directory| directory.to_str());
+        let mut mounted = self.sources.iter().chain(self.anonymous.values()).map(String::as_str).chain(files);
+        mounted.any(|source| volumes.contains(source))
     }
 
     /// A label's value, or the empty text.

@@ -3,13 +3,16 @@
 //! [`layout`] names the directories, a [`Ledger`] records what each of them holds, and a [`helper`] container does the writing. Nothing
 //! here needs a leader, except for the first start on a volume whose move was cut off.
 
+mod changed_files;
 mod copies;
 pub(crate) mod helper;
+pub(crate) mod holding;
 mod host_paths;
 pub(crate) mod layout;
 pub(crate) mod ledger;
 mod provide;
 mod secrets;
+mod unnamed;
 mod upkeep;
 
 use std::fmt::Display;
@@ -76,6 +79,10 @@ impl Files {
             if let layout::Location::Directory(directory) = location {
                 container.sources.remove(source);
                 container.files.has_changed_copy |= ledger.is_changed_copy(&directory);
+                if ledger.copy_stamp.is_some() || ledger.name.is_some() {
+                    container.files.copies.insert(directory.clone());
+                }
+                container.files.copy_names.extend(ledger.name);
                 container.files.directories.insert(directory);
             }
         }

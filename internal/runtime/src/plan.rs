@@ -110,7 +110,7 @@ pub enum Step {
         /// Time between its stop signal and SIGKILL.
         grace: Duration,
     },
-    /// Stop a container and remove it with its anonymous volumes.
+    /// Stop a container and remove it, with the anonymous volumes that get no record.
     Retire {
         /// Engine id.
         container: String,

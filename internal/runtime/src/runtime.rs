@@ -27,6 +27,7 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::act::StepRunner;
 use crate::engine::{Engine, EngineError, LogOptions};
+use crate::files::holding::Holding;
 use crate::files::{FileOptions, Files};
 use crate::lease::{Exclusive, StartRight};
 use crate::logs::{self, LogLine};
@@ -135,6 +136,8 @@ pub(crate) struct Shared {
     interventions: watch::Sender<interventions::Interventions>,
     /// The daemon's directories that containers mount; `None` while the containers are not all known.
     mounted: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
+    /// The anonymous volumes and files of the containers; `None` while the containers are not all known.
+    holdings: watch::Sender<Option<Vec<Holding>>>,
 }
 
 impl Shared {
@@ -197,6 +200,7 @@ impl Runtime {
                 usage: UsageMeter::default(),
                 interventions: watch::Sender::default(),
                 mounted: watch::Sender::default(),
+                holdings: watch::Sender::default(),
             }),
         }
     }
@@ -241,7 +245,15 @@ impl Runtime {
                 || shared.mounted.borrow().as_ref().is_none_or(|mounted| mounted.contains(path))
         };
         let files = &shared.runner.files;
-        files.refresh_secrets().await.and(files.remove_unused(is_mounted).await).and(files.report_volumes().await)
+        let tended = files.refresh_secrets().await.and(files.remove_unused(is_mounted).await);
+        let holdings = shared.holdings.borrow().clone().unwrap_or_default();
+        tended.and(files.report_holdings(&holdings).await).and(files.report_volumes().await)
+    }
+
+    /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has.
+    pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
+        let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
+        self.shared.runner.files.look_into_idle(&holdings).await
     }
 
     /// Removes helper containers that were never started.

@@ -8,7 +8,7 @@ use crate::container::DEFAULT_GRACE;
 use crate::engine::{Engine, EngineError};
 
 /// Stops and removes every container of a cluster, all at once and each with its own grace period, and then its networks. Volumes stay,
-/// and so does everything without the cluster's id.
+/// also anonymous ones, and so does everything without the cluster's id.
 ///
 /// An object that is already gone is no failure. After a failure the rest is removed all the same, and the first error is returned; a
 /// repeated call continues.
@@ -19,10 +19,12 @@ pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineErr
     let containers = engine.list(label::CLUSTER_ID, cluster_id).await?;
     let removals = containers.iter().map(|container| async move {
         let found = engine.inspect(container).await.ok().flatten();
+        let kept: BTreeSet<String> =
+            found.iter().flat_map(|found| found.kept_volumes().into_values()).cloned().collect();
         let grace = found.and_then(|found| found.stop_grace).unwrap_or(DEFAULT_GRACE);
         // The result does not matter: the removal kills a process that still runs, and reports a failure.
         let _ = engine.stop(container, grace).await;
-        engine.remove(container, &BTreeSet::new()).await
+        engine.remove(container, &kept).await
     });
     let mut first_error = Ok(());
     for removed in futures_util::future::join_all(removals).await {

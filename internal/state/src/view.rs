@@ -235,6 +235,11 @@ impl View {
         self.get(&VolumeCopy::key_of(volume, node))
     }
 
+    /// Whether another copy has taken the place of the one on this node.
+    pub fn is_older_copy(&self, volume: &str, node: NodeId) -> bool {
+        self.copy_on(volume, node).is_some_and(|copy| copy.is_older)
+    }
+
     /// Whether the cluster has records of the copies of volumes.
     pub fn records_volumes(&self) -> bool {
         self.cluster().is_some_and(ClusterMeta::records_volumes)

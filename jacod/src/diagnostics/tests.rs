@@ -30,6 +30,7 @@ fn container() -> Container {
         shares: Vec::new(),
         sources: Default::default(),
         anonymous: Default::default(),
+        borrows_volumes: false,
         left_volumes: Default::default(),
         tty: false,
         health_output: "PLANTED".into(),

@@ -2,4 +2,6 @@ refuses './app.db: it does not exist' apply
 touch app.db
 apply
 applies app.toml app /app.toml app /app.db
-refuses 'keeps data in a project file' jaco stop sqlite
+jaco stop sqlite --wait
+jaco start sqlite --wait
+says precious inside app 'cat /app.db'

@@ -43,7 +43,13 @@ impl StepRunner {
         }
         if !target.volumes.is_empty() {
             let image = self.image_of(job, &body).await?;
-            anonymous_volumes::take_over(&mut body, &image.volumes, &target.volumes);
+            let unmounted = anonymous_volumes::take_over(&mut body, &image.volumes, &target.volumes);
+            for (_, volume) in target.volumes.iter().filter(|(path, _)| !unmounted.contains_key(path)) {
+                self.files.check_taken_over(volume, service).await?;
+            }
+            if !job.cluster.records_volumes() {
+                anonymous_volumes::remember(&mut body, unmounted);
+            }
         }
         let id = match self.engine.create_container(&name, platform.as_deref(), body).await {
             Ok(id) => id,

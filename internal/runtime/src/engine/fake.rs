@@ -48,7 +48,7 @@ pub struct State {
     pub uses_nftables: bool,
     /// Ranges that the engine refuses for networks.
     pub refused_ranges: Vec<String>,
-    /// Volumes by name; anonymous ones are not kept.
+    /// Volumes by name.
     pub volumes: BTreeMap<String, Volume>,
     /// Local images.
     pub images: Vec<String>,
@@ -229,6 +229,10 @@ impl State {
                 return Err(EngineError::Refused { status: 400, message });
             }
         }
+        for name in anonymous.values() {
+            let (labels, mountpoint, options) = Default::default();
+            self.volumes.entry(name.clone()).or_insert(Volume { name: name.clone(), labels, mountpoint, options });
+        }
         self.next += 1;
         let id = format!("{:064x}", self.next);
         let joined = body.networking_config.and_then(|config| config.endpoints_config).unwrap_or_default();
@@ -260,6 +264,7 @@ impl State {
             sources,
             anonymous,
             left_volumes,
+            borrows_volumes: !volumes_from.is_empty(),
             tty: body.tty.unwrap_or_default(),
             health_output: String::new(),
             last_log: String::new(),
@@ -397,12 +402,17 @@ impl Engine for FakeEngine {
     fn remove<'a>(
         &'a self,
         container: &'a str,
-        _kept_volumes: &'a BTreeSet<String>,
+        kept_volumes: &'a BTreeSet<String>,
     ) -> BoxFuture<'a, Result<(), EngineError>> {
         let removed = self.answer(|state, _| {
             let Ok(found) = state.find(container) else { return Ok(()) };
             let (id, name) = (found.id.clone(), found.name.clone());
+            let mut ended: BTreeSet<String> = found.kept_volumes().into_values().cloned().collect();
             state.containers.remove(&id);
+            let is_in_use =
+                |volume: &String| state.containers.values().any(|other| other.unnamed_data().any(|own| own == volume));
+            ended.retain(|volume| !kept_volumes.contains(volume) && !is_in_use(volume));
+            state.volumes.retain(|volume, _| !ended.contains(volume));
             state.calls.push(format!("remove {name}"));
             Ok(())
         });

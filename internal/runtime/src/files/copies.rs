@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, DeploymentName, DeploymentSpec, ErrorCode, Reschedule, ServiceSpec, UserError, VolumeCopy, label,
+    Actor, DeploymentName, DeploymentSpec, ErrorCode, ReplicaDesired, Reschedule, UserError, VolumeCopy, label,
 };
 
 use super::Files;
@@ -22,34 +22,95 @@ impl Volume {
     }
 }
 
+/// A volume or a recorded file that this node has.
+pub(crate) struct Found {
+    pub(crate) location: Location,
+    pub(crate) volume: Volume,
+    pub(crate) ledger: Ledger,
+}
+
 impl Files {
-    /// A volume with its ledger; `None` when the engine lacks it.
-    async fn find(&self, name: &str) -> Result<Option<(Volume, Ledger)>, UserError> {
-        let Some(found) = self.engine.volume(name).await? else { return Ok(None) };
-        let ledger = Ledger::read(&self.options.layout, &Location::Volume(name.to_owned())).await?;
-        Ok(Some((found, ledger.unwrap_or_default())))
+    /// `None` when this node lacks it.
+    pub(crate) async fn find(&self, name: &str) -> Result<Option<Found>, UserError> {
+        let view = self.store.view();
+        let found = if view.unnamed_copy(name).is_some_and(VolumeCopy::is_file) {
+            self.find_file(&view, name).await?.map(|directory| {
+                let (mountpoint, labels, options) =
+                    (directory.display().to_string(), Default::default(), Default::default());
+                (Location::Directory(directory), Volume { name: name.to_owned(), mountpoint, labels, options })
+            })
+        } else {
+            self.engine.volume(name).await?.map(|volume| (Location::Volume(name.to_owned()), volume))
+        };
+        let Some((location, volume)) = found else { return Ok(None) };
+        let ledger = Ledger::read(&self.options.layout, &location).await?.unwrap_or_default();
+        Ok(Some(Found { location, volume, ledger }))
     }
 
     /// Whether the node has a volume, and that is not one that was made or emptied for content which has not arrived.
     pub(crate) async fn has_content(&self, name: &str) -> Result<bool, UserError> {
-        Ok(self.find(name).await?.is_some_and(|(_, ledger)| ledger.phase.has_content()))
+        Ok(self.find(name).await?.is_some_and(|found| found.ledger.phase.has_content()))
     }
 
-    /// Errors: `data_missing` when a volume of the service is an older copy, or had data and is gone.
+    /// Errors: `data_missing` when a volume of the replica is an older copy, is elsewhere, or had data and is gone.
     pub(super) async fn check_copies(
         &self,
         view: &View,
         spec: &DeploymentSpec,
-        service: &ServiceSpec,
+        replica: &ReplicaDesired,
     ) -> Result<(), UserError> {
-        for key in service.container.volumes() {
-            let Some(copy) = view.copy_on(&spec.engine_volume(key), self.node) else { continue };
-            let may_be_new = service.reschedule == Reschedule::Always || !spec.holds_its_data(key);
+        let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
+        let named = service
+            .container
+            .volumes()
+            .filter_map(|key| Some((view.copy_on(&spec.engine_volume(key), self.node)?, spec.holds_its_data(key))));
+        let copies =
+            Vec::from_iter(named.chain(self.unnamed_of(view, spec, replica).into_iter().map(|copy| (copy, true))));
+        for (copy, holds_its_data) in copies {
+            let may_be_new = service.reschedule == Reschedule::Always || !holds_its_data;
             if let Some(why) = copy.objection(may_be_new || self.has_content(&copy.volume).await?) {
                 return Err(UserError::new(ErrorCode::DataMissing, why));
             }
         }
-        Ok(())
+        // The replica may have been placed while a move committed. No older copy would be in the way of a new, empty one here.
+        let here = self.unnamed_of(view, spec, replica);
+        let path = |copy: &VolumeCopy| copy.owner.as_ref().map(|owner| owner.path.clone());
+        let is_missed = |copy: &&VolumeCopy| {
+            copy.is_written
+                && !copy.writers.is_empty()
+                && copy.is_taken_by(spec, replica)
+                && here.iter().all(|own| path(own) != path(copy))
+        };
+        match view.list::<VolumeCopy>().find(is_missed).filter(|_| service.reschedule != Reschedule::Always) {
+            Some(copy) => Err(UserError::new(
+                ErrorCode::DataMissing,
+                format!("the volume {} is on another node; {}", copy.name(), copy.ways_out()),
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// The same for an anonymous volume that a container is about to mount. Only the image tells of one that the container before did without.
+    pub(crate) async fn check_taken_over(
+        &self,
+        name: &str,
+        service: &jaco_types::ServiceSpec,
+    ) -> Result<(), UserError> {
+        let view = self.store.view();
+        let Some(copy) = view.copy_on(name, self.node) else { return Ok(()) };
+        let objection = copy.objection(service.reschedule == Reschedule::Always || self.has_content(name).await?);
+        objection.map_or(Ok(()), |why| Err(UserError::new(ErrorCode::DataMissing, why)))
+    }
+
+    /// The anonymous volumes and files on this node that a replica mounts.
+    pub(super) fn unnamed_of<'v>(
+        &self,
+        view: &'v View,
+        spec: &DeploymentSpec,
+        replica: &ReplicaDesired,
+    ) -> Vec<&'v VolumeCopy> {
+        let copies = view.on_node::<VolumeCopy>(self.node);
+        copies.filter(|copy| !copy.writers.is_empty() && copy.is_taken_by(spec, replica)).collect()
     }
 
     /// Brings the records of all volumes up to date. So a cluster also gets those of volumes from before its feature level had any.
@@ -90,12 +151,18 @@ impl Files {
         }
         // A removal of the volume must not come between the look and the commit.
         let _writing = self.writing.lock(name).await;
+        self.report_locked(name).await
+    }
+
+    /// The same for a caller that holds the volume's lock.
+    pub(super) async fn report_locked(&self, name: &str) -> Result<(), UserError> {
         let (view, found) = (self.store.view(), self.find(name).await?);
-        let (key, before) = (VolumeCopy::key_of(name, self.node), view.copy_on(name, self.node));
-        let after = match (before, found) {
+        let before = view.copy_on(name, self.node);
+        let after = match (before, found.map(|found| (found.volume, found.ledger))) {
             (Some(before), None | Some((_, Ledger { phase: Phase::New, .. }))) if before.is_older => None,
             (Some(before), Some((_, ledger))) if ledger.phase.has_content() => {
-                Some(VolumeCopy { is_written: true, seed: ledger.blob, ..before.clone() })
+                let is_written = ledger.look.is_none_or(|look| !look.is_empty);
+                Some(VolumeCopy { is_written, seed: ledger.blob.filter(|_| before.owner.is_none()), ..before.clone() })
             }
             (None, Some((volume, ledger))) => self.first_record(&view, &volume, ledger),
             (before, _) => before.cloned(),
@@ -103,7 +170,17 @@ impl Files {
         if after.as_ref() == before {
             return Ok(());
         }
-        let mut transaction = Transaction::new(Actor::Runtime);
+        self.commit_record(&view, name, after).await
+    }
+
+    /// Writes or deletes this node's record of a volume, unless that has changed since the view.
+    pub(super) async fn commit_record(
+        &self,
+        view: &View,
+        name: &str,
+        after: Option<VolumeCopy>,
+    ) -> Result<(), UserError> {
+        let (mut transaction, key) = (Transaction::new(Actor::Runtime), VolumeCopy::key_of(name, self.node));
         transaction.check_unchanged::<VolumeCopy>(&key, view.version::<VolumeCopy>(&key));
         match after {
             Some(after) => transaction.put(after),

@@ -9,8 +9,8 @@ use bollard::models::{ContainerCreateBody, HostConfig, HostConfigLogConfig, Moun
 use bytes::{Buf, Bytes, BytesMut};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_archive::Seeded;
 use jaco_archive::helper::{MAX_FRAME_BYTES, Operation, Reply, Request};
+use jaco_archive::{Room, Seeded};
 use jaco_types::{ErrorCode, UserError, label};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -127,6 +127,11 @@ impl Helper {
             self.output.reply().await
         };
         tokio::try_join!(reply, send(&mut self.input, index, operation, body)).map(|(seeded, ())| seeded)
+    }
+
+    pub(crate) async fn measure(&mut self, index: usize) -> Result<Room, UserError> {
+        let pieces: Vec<_> = self.read(index, Operation::Measure).await?.try_collect().await?;
+        serde_json::from_slice(&pieces.concat()).map_err(copy_failed)
     }
 
     /// Runs an operation that gives data.

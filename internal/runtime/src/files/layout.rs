@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 use bollard::models::{Mount as EngineMount, MountType};
 use jaco_archive::SINGLE_FILE;
 use jaco_types::{
-    ContainerSpec, ProjectContent, ProjectMount, ReplicaDesired, SECRETS_DIRECTORY, SecretMount, store_key,
+    ContainerSpec, DataOwner, DeploymentName, ProjectContent, ProjectMount, ReplicaDesired, ReplicaIndex,
+    SECRETS_DIRECTORY, SecretMount, ServiceName, store_key,
 };
 
 /// The folder in a replica's directory of secrets that becomes `/run/secrets`.
@@ -50,7 +51,11 @@ pub(crate) fn bind(source: &Path, target: &str, read_only: bool) -> EngineMount 
 
 /// The name of a directory that belongs to one replica and its old copy.
 fn own_name(replica: &ReplicaDesired, subject: &str) -> String {
-    format!("{}@{}@{}", replica.deployment, replica.service, store_key(&format!("{} {subject}", replica.index)))
+    directory_name(&replica.deployment, &replica.service, &replica.index, subject)
+}
+
+fn directory_name(deployment: &DeploymentName, service: &ServiceName, index: &ReplicaIndex, subject: &str) -> String {
+    format!("{deployment}@{service}@{}", store_key(&format!("{index} {subject}")))
 }
 
 /// The path of a secret in its replica's directory.
@@ -71,6 +76,16 @@ impl Layout {
             Some(shared) => format!("{}@{}", replica.deployment, shared.blob()),
             None => own_name(replica, &mount.source),
         })
+    }
+
+    /// The [`Layout::project_directory`] of the replica that owns a file.
+    pub(super) fn owned_file(&self, deployment: &DeploymentName, owner: &DataOwner) -> PathBuf {
+        self.files.join(directory_name(deployment, &owner.service, &owner.index, &owner.path))
+    }
+
+    /// The directory of a recorded file that no replica mounts yet, or any more.
+    pub(crate) fn parked_file(&self, name: &str) -> PathBuf {
+        self.files.join(name)
     }
 
     pub(super) fn secrets_directory(&self, replica: &ReplicaDesired) -> PathBuf {

@@ -55,10 +55,22 @@ pub(crate) struct Ledger {
     pub(crate) seeded: Seeded,
     /// For a replica's copy of a file: its [`stamp`] when it was written.
     pub(crate) copy_stamp: Option<[i64; 3]>,
+    /// For such a copy that has become data: the name of its record.
+    pub(crate) name: Option<String>,
+    /// For a volume without a name of its own: what it held when it was last looked into. A start makes that void.
+    pub(crate) look: Option<Look>,
     /// For secrets: the versions in the files.
     pub(crate) versions: Vec<u64>,
     /// For secrets: the running container has not been told of these versions.
     pub(crate) signal_pending: bool,
+}
+
+/// What a volume holds while no container runs on it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Look {
+    pub(crate) is_empty: bool,
+    /// `None` when it has too many files to count.
+    pub(crate) bytes: Option<u64>,
 }
 
 /// Size and modification time (seconds, nanoseconds) of the single file in a directory; `None` if that is no regular file.
@@ -67,7 +79,7 @@ pub(super) fn stamp(directory: &Path) -> Option<[i64; 3]> {
     Some([file.len().cast_signed(), file.mtime(), file.mtime_nsec()])
 }
 
-pub(super) fn make_private(directory: &Path) -> io::Result<()> {
+pub(crate) fn make_private(directory: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(at_path(directory))
 }
 
@@ -119,7 +131,8 @@ impl Ledger {
     }
 
     pub(super) fn is_changed_copy(&self, directory: &Path) -> bool {
-        self.copy_stamp.is_some() && (self.copy_stamp != stamp(directory) || !self.seeded.kept.is_empty())
+        let has_changed = || self.copy_stamp != stamp(directory) || !self.seeded.kept.is_empty();
+        self.phase != Phase::Receiving && (self.name.is_some() || (self.copy_stamp.is_some() && has_changed()))
     }
 
     /// The files that the last update left as a container had changed them, by their paths in the project.

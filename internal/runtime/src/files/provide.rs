@@ -67,7 +67,8 @@ impl Files {
         moment: Moment,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
-        self.check_copies(&self.store.view(), spec, service).await?;
+        self.check_copies(&self.store.view(), spec, replica).await?;
+        self.place_files(replica, spec).await?;
         let (mut writes, mut locks) = (Vec::new(), Vec::new());
         // The locks are taken in the order of the map, so two replicas cannot wait for each other.
         for (location, (path, content)) in self.contents(replica, spec, &service.container) {
@@ -125,7 +126,8 @@ impl Files {
                 (mount.source.as_str(), content),
             ))
         });
-        let has_choices = self.store.view().records_volumes();
+        let view = self.store.view();
+        let has_choices = view.records_volumes();
         let volumes = container.volumes().map(|key| {
             let project = spec.volumes.get(key).and_then(|volume| volume.project.as_ref());
             let copied = project.and_then(|project| project.copied_data.as_ref()).map(Content::Once);
@@ -134,7 +136,9 @@ impl Files {
             let content = copied.or(seed).unwrap_or(Content::Any);
             (Location::Volume(spec.engine_volume(key)), (project.map_or("", |project| project.path.as_str()), content))
         });
-        files.chain(volumes).collect()
+        let anonymous = self.unnamed_of(&view, spec, replica).into_iter().filter(|copy| !copy.is_file());
+        let anonymous = anonymous.map(|copy| (Location::Volume(copy.volume.clone()), ("", Content::Any)));
+        files.chain(volumes).chain(anonymous).collect()
     }
 
     async fn open_blob(&self, blob: &BlobId) -> Result<std::fs::File, UserError> {
@@ -168,9 +172,7 @@ impl Files {
             }
             Phase::Moved => {
                 let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
-                if let Some(service) = spec.services.get(&replica.service) {
-                    self.check_copies(&view, spec, service).await?;
-                }
+                self.check_copies(&view, spec, replica).await?;
                 if !view
                     .on_node::<ReplicaDesired>(self.node)
                     .any(|here| here.deployment == replica.deployment && here.service == replica.service)

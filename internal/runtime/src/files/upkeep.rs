@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use jaco_archive::helper::Operation;
 use jaco_types::{ReplicaState, UserError, label};
@@ -10,7 +11,7 @@ use super::helper::nothing;
 use super::layout::Location;
 use super::ledger::{Ledger, Phase};
 use super::{Files, copy_failed};
-use crate::engine::ProcessState;
+use crate::engine::{EngineError, ProcessState};
 use crate::plan::Records;
 
 /// A helper that has not been started after this time was left behind by a daemon that died.
@@ -79,15 +80,41 @@ impl Files {
         let Some(_writing) = self.writing.try_lock(&location.source()) else { return Ok(()) };
         let is_unused =
             path.is_dir() && !is_mounted && self.wanted_directories().is_some_and(|wanted| !wanted.contains(&path));
-        if !is_unused || Ledger::read(layout, &location).await?.is_some_and(|ledger| ledger.is_changed_copy(&path)) {
+        if !is_unused {
             return Ok(());
         }
-        Ledger::remove(layout, &location)?;
-        if tokio::fs::remove_dir_all(&path).await.is_err() {
-            self.start_helper(vec![location]).await?.write(0, Operation::Clear, nothing()).await?;
-            std::fs::remove_dir(&path).map_err(copy_failed)?;
+        let ledger = Ledger::read(layout, &location).await?.unwrap_or_default();
+        let is_arriving = || ledger.name.as_ref().is_some_and(|name| self.volume_commands.try_lock(name).is_none());
+        if ledger.is_changed_copy(&path) || is_arriving() {
+            return Ok(());
         }
-        Ok(())
+        self.delete_data(&location).await
+    }
+
+    /// Deletes a location with its ledger. The caller holds its lock.
+    pub(crate) async fn delete_data(&self, location: &Location) -> Result<(), UserError> {
+        let layout = &self.options.layout;
+        match location {
+            Location::Directory(path) => {
+                Ledger::remove(layout, location)?;
+                if tokio::fs::remove_dir_all(path).await.is_err() {
+                    self.start_helper(vec![location.clone()]).await?.write(0, Operation::Clear, nothing()).await?;
+                    std::fs::remove_dir(path).map_err(copy_failed)?;
+                }
+                Ok(())
+            }
+            Location::Volume(name) => {
+                // The container of a replica or a helper that has just ended is removed a moment later, and no event tells of a helper.
+                let mut attempts = tokio::time::interval(Duration::from_millis(250));
+                let deadline = tokio::time::Instant::now() + crate::container::DEFAULT_GRACE * 2;
+                while let Err(error) = self.engine.remove_volume(name).await {
+                    if !matches!(error, EngineError::Conflict { .. }) || attempts.tick().await > deadline {
+                        return Err(error.into());
+                    }
+                }
+                Ledger::remove(layout, location)
+            }
+        }
     }
 
     /// Removes what a move that has failed left here.

@@ -40,6 +40,6 @@ pub struct Facts<'a> {
 
 impl Facts<'_> {
     pub(super) fn is_on_held_volume(&self, container: &Container) -> bool {
-        !container.sources.is_disjoint(self.held_volumes)
+        container.mounts_any(self.held_volumes)
     }
 }

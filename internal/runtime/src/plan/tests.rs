@@ -249,6 +249,7 @@ impl Sim {
             shares: Vec::new(),
             sources: Default::default(),
             anonymous: self.volumes.clone(),
+            borrows_volumes: false,
             left_volumes: Default::default(),
             tty: false,
             health_output: String::new(),

@@ -135,6 +135,12 @@ fn matches_spec(world: &World<'_>, wanted: &Wanted<'_>, container: &Container) -
         && is_of_epoch(world, wanted, container)
         && (container.is_up() || is_connected(wanted, container))
         && has_its_namespaces
+        && (wanted.desired.is_old_copy() || !has_older_data(world, container))
+}
+
+/// Whether an operator has put another copy in the place of an anonymous volume or a file that the container mounts.
+fn has_older_data(world: &World<'_>, container: &Container) -> bool {
+    container.unnamed_data().any(|volume| world.records.view.is_older_copy(volume, world.records.node))
 }
 
 /// Whether the container was made in the epoch of the slot that this node has. Without a slot any epoch is accepted.

@@ -51,7 +51,7 @@ impl Interventions {
         let mut has_changed = false;
         for (volumes, hold) in self.holds.iter_mut().filter(|(_, hold)| **hold != Hold::Idle) {
             let is_starting = |id: &ReplicaId| users.busy.contains(id) || self.one_offs.contains(id);
-            let mounting = users.containers.values().filter(|container| !container.sources.is_disjoint(volumes));
+            let mounting = users.containers.values().filter(|container| container.mounts_any(volumes));
             let active: Vec<Option<ReplicaId>> = mounting
                 .map(|container| (container.is_up(), replica_of(container)))
                 .filter_map(|(is_up, id)| (is_up || id.as_ref().is_some_and(is_starting)).then_some(id))

@@ -6,12 +6,13 @@ use std::sync::Arc;
 
 use jaco_types::{
     ClusterMeta, DeploymentSpec, Mount, NodeOperation, NodeOperationKind, Placement, ReplicaId, ReplicaIndex,
-    ServiceName, label, volume_name,
+    ServiceName, VolumeCopy, label, volume_name,
 };
 
 use crate::act::{Job, Target};
 use crate::container::peer_services;
 use crate::engine::{ApiVersion, Container};
+use crate::files::holding::Holding;
 use crate::labels::replica_of;
 use crate::plan::{OLD_SUFFIX, Step, Wanted, World, split};
 
@@ -24,7 +25,7 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         spec: Arc::new(wanted.deployment.clone()),
         limited_binds: wanted.limited_binds,
         one_off: None,
-        volumes: if step == Step::Create { volumes_to_take_over(world, &id) } else { BTreeMap::new() },
+        volumes: if step == Step::Create { volumes_to_take_over(world, wanted) } else { BTreeMap::new() },
         peers: peer_services(&wanted.service.container)
             .into_iter()
             .filter_map(|service| {
@@ -51,7 +52,16 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         None
     };
     let pre_stop = stopped.map(crate::hooks::pre_stop).unwrap_or_default();
-    Job { id, step, cluster: cluster.clone(), api, target, addresses, kept_volumes, pre_stop }
+    let holding = if let Step::Start { container, .. } | Step::Retire { container, .. } = &step {
+        holding(world, container)
+    } else {
+        None
+    };
+    Job { id, step, cluster: cluster.clone(), api, target, addresses, kept_volumes, holding, pre_stop }
+}
+
+fn holding(world: &World<'_>, container: &str) -> Option<Holding> {
+    Holding::of(world.records.view, world.records.node, world.facts.containers.get(container)?)
 }
 
 /// The addresses of a container that is up.
@@ -60,9 +70,22 @@ fn addresses(world: &World<'_>, container: &str) -> Vec<IpAddr> {
     container.into_iter().flat_map(|container| container.networks.values().flatten().copied()).collect()
 }
 
-/// The anonymous volumes that the next container of a replica takes over from the previous one, by their path in it. Volumes that the
-/// previous container shared with another replica stay with that replica.
-fn volumes_to_take_over(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, String> {
+/// The anonymous volumes that the next container of a replica takes over, by their path in it. The records say which, and the previous
+/// container for those that have none yet.
+fn volumes_to_take_over(world: &World<'_>, wanted: &Wanted<'_>) -> BTreeMap<String, String> {
+    let (view, node) = (world.records.view, world.records.node);
+    let mut volumes = volumes_of_previous(world, &wanted.desired.id);
+    volumes.retain(|_, volume| view.copy_on(volume, node).is_none());
+    let mut recorded = Vec::from_iter(view.on_node::<VolumeCopy>(node));
+    recorded.retain(|copy| !copy.is_older && !copy.is_file() && copy.is_taken_by(wanted.deployment, wanted.desired));
+    recorded.sort_by_key(|copy| !copy.writers.is_empty());
+    volumes
+        .extend(recorded.into_iter().filter_map(|copy| Some((copy.owner.as_ref()?.path.clone(), copy.volume.clone()))));
+    volumes
+}
+
+/// Volumes that the previous container shared with another replica stay with that replica.
+fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, String> {
     let Some(previous) = split(world, id).outgoing.into_iter().next() else { return BTreeMap::new() };
     let of_others = world.facts.containers.values().filter(|container| replica_of(container) != replica_of(previous));
     let shared: BTreeSet<&String> = of_others.flat_map(|container| container.anonymous.values()).collect();
@@ -70,14 +93,18 @@ fn volumes_to_take_over(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, S
     own.map(|(target, volume)| (target.clone(), volume.clone())).collect()
 }
 
-/// The anonymous volumes that other containers of the replica mount or remember: they stay when the container `removed` is removed.
+/// The anonymous volumes that stay when the container `removed` is removed: those that have a record or get one, and those that other
+/// containers of the replica mount or remember.
 fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<String> {
     // A forced drain moves replicas without their data, and promises that the data stays.
     let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
-    let keeps_all = operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
+    let keeps_all = holding(world, removed).is_some()
+        || operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
+    let mounted = world.facts.containers.get(removed).into_iter().flat_map(|container| container.anonymous.values());
+    let recorded = mounted.filter(|volume| world.records.view.copy_on(volume, world.records.node).is_some());
     let remaining =
         world.by_replica.get(id).into_iter().flatten().filter(|container| keeps_all || container.id != removed);
-    remaining.flat_map(|container| container.kept_volumes().into_values().cloned()).collect()
+    remaining.flat_map(|container| container.kept_volumes().into_values()).chain(recorded).cloned().collect()
 }
 
 /// The container of a service on this node whose namespaces or volumes the wanted replica shares. It is up and not outgoing, and belongs to

@@ -80,6 +80,7 @@ impl Runtime {
             target: Some(target),
             addresses: Vec::new(),
             kept_volumes: BTreeSet::new(),
+            holding: None,
             pre_stop: Vec::new(),
         };
         self.pull(spec).await?;

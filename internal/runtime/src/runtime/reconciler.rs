@@ -24,6 +24,7 @@ use super::job::job;
 use super::{RuntimeError, Shared, relevance, report};
 use crate::act::{Inspection, Job, Outcome};
 use crate::engine::{Container, EngineError};
+use crate::files::holding::Holding;
 use crate::network::NetworkStatus;
 use crate::now::Now;
 use crate::plan::{Facts, Memory, Records, Signals, Step, World, plan};
@@ -193,9 +194,10 @@ impl Reconciler {
         records.blocked.extend(self.shared.interventions.borrow().one_offs.iter().cloned());
         self.follow_logins(&view);
         let mounted = self.containers.values().flat_map(|container| container.files.directories.iter().cloned());
-        self.shared
-            .mounted
-            .send_replace((self.engine.is_listed() && self.knows_all_containers()).then(|| mounted.collect()));
+        let holdings = self.containers.values().filter_map(|container| Holding::of(&view, self.shared.node, container));
+        let knows_all = self.engine.is_listed() && self.knows_all_containers();
+        self.shared.mounted.send_replace(knows_all.then(|| mounted.collect()));
+        self.shared.holdings.send_replace(knows_all.then(|| holdings.collect()));
         self.follow_engine(cluster);
         self.catch_up(now);
         self.list_all(cluster, now);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use jaco_state::{Change, Event};
 use jaco_types::{
     DeploymentName, DeploymentRevision, ExclusiveSlot, Kind, NodeId, ReplicaDesired, ReplicaObserved, Stored,
+    VolumeCopy,
 };
 
 /// Whether the runtime of this node must look again. `deployments` are those with replicas here.
@@ -33,6 +34,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
             is_either(change, |revision: &DeploymentRevision| deployments.contains(&revision.deployment))
         }
         Kind::ExclusiveSlot => is_either(change, |slot: &ExclusiveSlot| slot.owner == node),
+        Kind::VolumeCopy => is_either(change, |copy: &VolumeCopy| copy.node == node && copy.is_older),
         Kind::Node
         | Kind::Deployment
         | Kind::RevisionCounter
@@ -54,7 +56,6 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::Secret
         | Kind::HostPaths
         | Kind::Upgrade
-        | Kind::VolumeCopy
         | Kind::Token
         | Kind::JoinToken
         | Kind::Authority

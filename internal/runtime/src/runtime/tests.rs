@@ -8,6 +8,7 @@ mod exclusive;
 mod holds;
 mod host_access;
 mod trials;
+mod unnamed;
 
 use std::time::Duration;
 

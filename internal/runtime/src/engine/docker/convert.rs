@@ -121,6 +121,11 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         networks: addresses(answer.network_settings),
         shares: shares(answer.host_config.as_ref()),
         anonymous: anonymous_volumes::anonymous(&mounts, answer.host_config.as_ref()),
+        borrows_volumes: answer
+            .host_config
+            .as_ref()
+            .and_then(|host| host.volumes_from.as_ref())
+            .is_some_and(|from| !from.is_empty()),
         left_volumes: anonymous_volumes::left_volumes(&labels),
         labels,
         sources: mounts.into_iter().filter_map(source).collect(),
@@ -189,7 +194,7 @@ fn shares(host: Option<&HostConfig>) -> Vec<String> {
 fn source(mount: MountPoint) -> Option<String> {
     match mount.typ.as_deref() {
         Some("tmpfs") => None,
-        Some("volume") => mount.name.filter(|name| !anonymous_volumes::has_engines_name(name)),
+        Some("volume") => mount.name.filter(|name| !jaco_types::is_random_name(name)),
         Some(_) | None => mount.source,
     }
 }

@@ -1,0 +1,85 @@
+//! Says which anonymous volumes and files the containers have, and what their records should be. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use jaco_state::View;
+use jaco_types::{DataOwner, DeploymentName, Node, NodeId, ReplicaId, ReplicaIndex, ServiceName, VolumeCopy, label};
+
+use crate::engine::Container;
+
+/// The data without a name of one container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Holding {
+    pub(super) deployment: DeploymentName,
+    service: ServiceName,
+    index: ReplicaIndex,
+    /// The anonymous volumes that it mounts, by their path.
+    pub(super) mounted: BTreeMap<String, String>,
+    /// Those that its label remembers from before feature level 7.
+    pub(super) remembered: BTreeMap<String, String>,
+    /// The directories of its copies of project files, changed or not.
+    pub(super) files: BTreeSet<PathBuf>,
+    borrows_volumes: bool,
+    /// It runs, or is about to.
+    pub(crate) is_up: bool,
+}
+
+impl Holding {
+    /// `None` below feature level 7, and for a container whose data ends with it: a spare, the run of a job, or that of `jaco run`.
+    pub(crate) fn of(view: &View, node: NodeId, container: &Container) -> Option<Self> {
+        if !view.records_volumes() {
+            return None;
+        }
+        let deployment = DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?;
+        let service = ServiceName::new(container.label(label::SERVICE)).ok()?;
+        let (id, index) = match container.label(label::REPLICA_INDEX).parse() {
+            Ok(number) => (ReplicaId::indexed(&deployment, &service, number), ReplicaIndex::Index(number)),
+            Err(_) => {
+                let host = &view.get::<Node>(&node.to_string())?.hostname;
+                (ReplicaId::global(&deployment, &service, host), ReplicaIndex::Host(host.clone()))
+            }
+        };
+        (id.ok()?.as_str() == container.label(label::REPLICA_ID)).then(|| Holding {
+            deployment,
+            service,
+            index,
+            mounted: container.anonymous.clone(),
+            remembered: container.left_volumes.clone(),
+            files: container.files.copies.clone(),
+            borrows_volumes: container.borrows_volumes,
+            is_up: container.is_up(),
+        })
+    }
+
+    pub(super) fn owner(&self, path: &str, is_file: bool) -> DataOwner {
+        DataOwner { service: self.service.clone(), index: self.index.clone(), path: path.to_owned(), is_file }
+    }
+
+    fn is_owner_of(&self, copy: &VolumeCopy) -> bool {
+        let is_same = |owner: &DataOwner| owner.service == self.service && owner.index == self.index;
+        copy.deployment == self.deployment && copy.owner.as_ref().is_some_and(is_same)
+    }
+
+    /// The record to write for data that this container has; `None` if `stored` is to stay. `own` is the record as if it were the first.
+    pub(super) fn record(&self, stored: Option<&VolumeCopy>, own: VolumeCopy) -> Option<VolumeCopy> {
+        let Some(stored) = stored else { return Some(own) };
+        let is_lent = self.borrows_volumes && !own.is_file() && !self.is_owner_of(stored);
+        // At an upgrade the borrower may have reported first, and the lender may never run again.
+        let is_reclaimed = !self.borrows_volumes && !own.is_file() && !self.is_owner_of(stored);
+        if stored.is_older || is_lent || !(self.is_up || is_reclaimed) || own.writers.is_empty() {
+            return None;
+        }
+        Some(VolumeCopy { generation: stored.generation, ..own }).filter(|record| record != stored)
+    }
+}
+
+/// Whether the owner of an anonymous volume runs without it: its image declares another path now, or its spec mounts something else there.
+pub(super) fn is_passed_over(view: &View, holdings: &[Holding], copy: &VolumeCopy) -> bool {
+    let mut own = holdings.iter().filter(|holding| holding.is_owner_of(copy));
+    // A container on an older copy is about to be replaced by one that mounts the valid copy.
+    let mut mounted = own.clone().flat_map(|holding| holding.mounted.values());
+    !copy.is_file()
+        && own.any(|holding| holding.is_up)
+        && !mounted.any(|volume| *volume == copy.volume || view.is_older_copy(volume, copy.node))
+}

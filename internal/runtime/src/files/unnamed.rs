@@ -1,0 +1,134 @@
+//! Keeps the records of this node's anonymous volumes and changed files, and deletes the anonymous volumes that are left empty.
+//!
+//! The rule: **nothing deletes written data unasked.** An anonymous volume counts as written from its first start until a look with its
+//! containers stopped finds it empty. No container is removed before its data has a record.
+
+use std::time::Duration;
+
+use jaco_types::{ReplicaDesired, UserError, VolumeCopy};
+
+use super::Files;
+use super::holding::{Holding, is_passed_over};
+use super::layout::Location;
+use super::ledger::{Ledger, Look};
+
+/// A volume that takes longer to measure is listed without its size.
+const MEASURE_LIMIT: Duration = Duration::from_secs(30);
+
+impl Files {
+    /// Brings the records of one container's data up to date.
+    pub(crate) async fn report_holding(&self, holding: &Holding) -> Result<(), UserError> {
+        let layout = &self.options.layout;
+        let first = |name: &str, path: &str, is_file| {
+            let owner = holding.owner(path, is_file);
+            let copy = VolumeCopy::unnamed(name.to_owned(), self.node, holding.deployment.clone(), owner);
+            VolumeCopy { is_written: true, ..copy }
+        };
+        for (path, name) in &holding.mounted {
+            let (_writing, location) = (self.writing.lock(name).await, Location::Volume(name.clone()));
+            let ledger = Ledger::read(layout, &location).await?;
+            if let Some(ledger) = ledger.filter(|ledger| holding.is_up && ledger.look.is_some()) {
+                Ledger { look: None, ..ledger }.write(layout, &location).await?;
+            }
+            self.report_own(holding, first(name, path, false).attached()).await?;
+        }
+        for (path, name) in &holding.remembered {
+            let _writing = self.writing.lock(name).await;
+            self.report_own(holding, first(name, path, false)).await?;
+        }
+        for directory in &holding.files {
+            let Some((name, path)) = self.name_changed_file(holding, directory).await? else { continue };
+            let _writing = self.writing.lock(&name).await;
+            self.report_own(holding, first(&name, &path, true).attached()).await?;
+        }
+        Ok(())
+    }
+
+    async fn report_own(&self, holding: &Holding, own: VolumeCopy) -> Result<(), UserError> {
+        let (view, name) = (self.store.view(), own.volume.clone());
+        let Some(record) = holding.record(view.copy_on(&name, self.node), own) else { return Ok(()) };
+        // The container may be gone by now, and its volume removed.
+        if record.is_file() || self.engine.volume(&name).await?.is_some() {
+            self.commit_record(&view, &name, Some(record)).await?;
+        }
+        Ok(())
+    }
+
+    /// The same for all containers of the node. A failure for one does not hold up the others.
+    pub(crate) async fn report_holdings(&self, holdings: &[Holding]) -> Result<(), UserError> {
+        let mut result = Ok(());
+        for holding in holdings {
+            result = result.and(self.report_holding(holding).await);
+        }
+        let view = self.store.view();
+        for copy in view.on_node::<VolumeCopy>(self.node).filter(|copy| !copy.writers.is_empty()) {
+            if is_passed_over(&view, holdings, copy) {
+                let detached = VolumeCopy { writers: Default::default(), ..copy.clone() };
+                result = result.and(self.commit_record(&view, &copy.volume, Some(detached)).await);
+            }
+        }
+        result
+    }
+
+    /// Looks once into each anonymous volume on which no container runs.
+    pub(crate) async fn look_into_idle(&self, holdings: &[Holding]) -> Result<(), UserError> {
+        let (view, mut result) = (self.store.view(), Ok(()));
+        for copy in view.on_node::<VolumeCopy>(self.node).filter(|copy| copy.owner.is_some() && !copy.is_file()) {
+            let mounts_it = |holding: &&Holding| holding.mounted.values().any(|own| *own == copy.volume);
+            let users = Vec::from_iter(holdings.iter().filter(mounts_it));
+            let is_wanted = |replica: &ReplicaDesired| {
+                view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_taken_by(spec, replica))
+            };
+            let is_needed = !users.is_empty()
+                || (!copy.writers.is_empty() && view.on_node::<ReplicaDesired>(self.node).any(is_wanted));
+            if !users.iter().any(|holding| holding.is_up) {
+                result = result.and(self.look_into(&copy.volume, is_needed).await);
+            }
+        }
+        result
+    }
+
+    /// Notes the size of a volume. An empty one does not count as written any more, and is deleted unless it `is_needed`.
+    async fn look_into(&self, name: &str, is_needed: bool) -> Result<(), UserError> {
+        let (layout, location) = (&self.options.layout, Location::Volume(name.to_owned()));
+        if self.engine.volume(name).await?.is_none() {
+            return if is_needed { Ok(()) } else { self.forget_unwritten(name).await };
+        }
+        let is_busy = || self.volume_commands.try_lock(name).is_none();
+        let before = Ledger::read(layout, &location).await?.unwrap_or_default();
+        let is_known = before.look.is_some_and(|look| is_needed || !look.is_empty);
+        if is_known || !before.phase.has_content() || before.restore_pending || is_busy() {
+            return Ok(());
+        }
+        // No lock is held for this, so that it delays no start and refuses no command.
+        let mut helper = self.start_helper(vec![location.clone()]).await?;
+        let mut room = tokio::time::timeout(MEASURE_LIMIT, helper.measure(0)).await.ok().transpose()?;
+        let writing = self.writing.lock(name).await;
+        if room.is_some_and(|room| room.is_empty) {
+            room = Some(helper.measure(0).await?);
+        }
+        drop(helper);
+        let ledger = Ledger::read(layout, &location).await?.unwrap_or_default();
+        if ledger != before || is_busy() {
+            return Ok(());
+        }
+        let look = Look { is_empty: room.is_some_and(|room| room.is_empty), bytes: room.map(|room| room.used_bytes) };
+        Ledger { look: Some(look), ..ledger }.write(layout, &location).await?;
+        // The record comes first: a written volume that is gone would make its replica wait.
+        self.report_locked(name).await?;
+        if !look.is_empty || is_needed {
+            return Ok(());
+        }
+        self.delete_data(&location).await?;
+        drop(writing);
+        self.forget_unwritten(name).await
+    }
+
+    async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {
+        let view = self.store.view();
+        if view.copy_on(name, self.node).is_some_and(|copy| copy.is_older || !copy.is_written) {
+            self.commit_record(&view, name, None).await?;
+        }
+        Ok(())
+    }
+}
