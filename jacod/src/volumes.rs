@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
 use jaco_proto::v1;
-use jaco_runtime::Runtime;
+use jaco_runtime::{ListedVolume, Runtime};
 use jaco_types::{DeploymentSpec, Node};
 use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room};
 
@@ -24,15 +24,7 @@ impl Disk for OwnDisk {
     }
 
     fn open_for_move<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
-        Box::pin(async {
-            // A missing image must show before the services are stopped.
-            for service in spec.services.values() {
-                if spec.mounts_volume(service, name) {
-                    self.0.pull(service).await?;
-                }
-            }
-            Ok(Box::new(OwnVolume(self.0.open_for_move(spec, name).await?)) as Box<dyn OpenVolume>)
-        })
+        Box::pin(async { Ok(Box::new(OwnVolume(self.0.open_for_move(spec, name).await?)) as Box<dyn OpenVolume>) })
     }
 
     fn open_for_restore<'a>(&'a self, spec: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
@@ -52,7 +44,7 @@ impl Disk for OwnDisk {
     }
 }
 
-fn describe((volume, kept_files): (jaco_runtime::engine::Volume, Vec<String>)) -> v1::Volume {
+fn describe(ListedVolume { volume, kept_files, bytes }: ListedVolume) -> v1::Volume {
     let (deployment, source) = volume.origin();
     let (deployment, source) = (deployment.to_owned(), source.to_owned());
     v1::Volume {
@@ -61,6 +53,7 @@ fn describe((volume, kept_files): (jaco_runtime::engine::Volume, Vec<String>)) -
         source,
         mountpoint: volume.mountpoint,
         kept_files,
+        bytes,
         ..Default::default()
     }
 }

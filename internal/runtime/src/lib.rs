@@ -52,7 +52,9 @@ pub use now::Now;
 pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan};
 pub use port_probe::PortProbe;
 pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};
-pub use runtime::{ExecHandle, Execution, HangUp, Intervention, OpenVolume, Options, Runtime, RuntimeError};
+pub use runtime::{
+    ExecHandle, Execution, HangUp, Intervention, ListedVolume, OpenVolume, Options, Runtime, RuntimeError,
+};
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Machine, NodeUsage, Usage};

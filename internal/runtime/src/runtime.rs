@@ -42,7 +42,7 @@ use crate::usage::{Machine, NodeUsage, UsageMeter};
 pub use exec::{ExecHandle, Execution};
 pub use hang_up::HangUp;
 pub use interventions::Intervention;
-pub use volumes::OpenVolume;
+pub use volumes::{ListedVolume, OpenVolume};
 
 /// The parts and settings of a runtime.
 pub struct Options {

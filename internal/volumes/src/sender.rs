@@ -50,7 +50,9 @@ pub(crate) async fn copy(
 ) -> Result<Copied, UserError> {
     let decision = Decision::new(&volumes.store.view(), name, volumes.node, to)?;
     let names = Vec::from_iter(decision.planned.volumes.iter().cloned());
-    output.progress(&format!("preparing {} on {to}", names.join(", ")), 0);
+    let shown =
+        |name: &String| volumes.store.view().unnamed_copy(name).map_or_else(|| name.clone(), |copy| copy.name());
+    output.progress(&format!("preparing {} on {to}", Vec::from_iter(names.iter().map(shown)).join(", ")), 0);
     let mut transfers = begin(volumes, &names, &decision.to).await?;
     let mut previous = Duration::MAX;
     for _ in 0..LIVE_ROUNDS {

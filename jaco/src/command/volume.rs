@@ -162,7 +162,11 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             )
         }
         Command::Use { volume, instead_of } => {
-            let copy = volume.find(&listed.volumes, false)?;
+            // The copies of an anonymous volume may share a node. The one in use cannot be meant then.
+            let unused = Vec::from_iter(listed.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
+            let copy = volume
+                .find(&listed.volumes, false)
+                .or_else(|error| volume.find(&unused, false).ok().filter(|_| volume.node.is_some()).ok_or(error))?;
             let (name, old) = (name(copy), choose(copy, &copy.host, instead_of.as_ref()).await?);
             let replaced = if old.is_empty() { String::new() } else { format!(", in place of that of {old}") };
             done(format!("The copy of {name} on {} is the valid one now{replaced}.", copy.host), &name, &copy.host)

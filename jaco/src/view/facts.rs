@@ -197,6 +197,8 @@ pub struct VolumeFacts {
     pub kept_files: Vec<String>,
     pub state: String,
     pub generation: u64,
+    pub kind: String,
+    pub bytes: Option<u64>,
 }
 
 /// Of `volume backup`, `restore`, `move`, `remove`, `use` and `start-empty`.

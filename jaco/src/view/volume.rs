@@ -4,7 +4,7 @@ use jaco_proto::v1::{ListVolumesResponse, Volume};
 
 use super::facts::{VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
-use crate::text::one_line;
+use crate::text::{bytes, one_line};
 
 /// The name by which commands take a volume.
 pub fn name(volume: &Volume) -> String {
@@ -13,7 +13,9 @@ pub fn name(volume: &Volume) -> String {
 
 pub fn list(all: &ListVolumesResponse) -> Listing {
     let row = |volume: &Volume| {
-        (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services), state(volume).to_owned()])
+        let size = volume.bytes.filter(|_| volume.services.is_empty()).map(|size| format!(", {}", bytes(size)));
+        let copy = format!("{}{}", state(volume), size.unwrap_or_default());
+        (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services), copy])
     };
     let missing =
         all.missing.iter().map(|volume| VolumeFacts { state: "missing".to_owned(), ..facts(volume) }).collect();
@@ -44,7 +46,7 @@ pub fn detail(volume: &Volume) -> Sentence {
         ("Node:", &host),
         ("Used by:", &listed(&services)),
         ("Copy:", &format!("{}, generation {}", state(volume), volume.generation)),
-        ("In Docker:", &engine_name),
+        (if volume.is_file { "Record:" } else { "In Docker:" }, &engine_name),
         ("Directory:", &mountpoint),
     ];
     let mut text = lines.map(|(label, value)| format!("{label:<11}{}", one_line(value))).join("\n");
@@ -58,7 +60,24 @@ pub fn detail(volume: &Volume) -> Sentence {
 fn facts(volume: &Volume) -> VolumeFacts {
     let Volume { engine_name, host, mountpoint, services, kept_files, generation, .. } = volume.clone();
     let state = state(volume).to_owned();
-    VolumeFacts { volume: name(volume), host, services, engine_name, mountpoint, kept_files, state, generation }
+    let kind = match (volume.is_anonymous, volume.is_file) {
+        (true, _) => "anonymous",
+        (false, true) => "file",
+        (false, false) => "named",
+    };
+    let (kind, bytes) = (kind.to_owned(), volume.bytes);
+    VolumeFacts {
+        volume: name(volume),
+        host,
+        services,
+        engine_name,
+        mountpoint,
+        kept_files,
+        state,
+        generation,
+        kind,
+        bytes,
+    }
 }
 
 /// Each path with what it becomes.

@@ -76,14 +76,19 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         let writes_volume = service.container.mounts.iter().any(
             |mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if spec.holds_its_data(source)),
         );
-        let text = if writes_volume && view.records_volumes() && service.reschedule != Reschedule::Always {
+        let has_unnamed =
+            view.on_node::<jaco_types::VolumeCopy>(replica.node).any(|copy| copy.is_taken_by(spec, replica));
+        let text = if (writes_volume || has_unnamed)
+            && view.records_volumes()
+            && service.reschedule != Reschedule::Always
+        {
             format!(
                 "{id} stays on {host} with its data, until `jaco volume move` brings that along or `jaco volume start-empty` leaves it"
             )
         } else {
             format!(
-                "{id} leaves {host} without its data: named volumes stay there, anonymous ones are deleted; it returns only when \
-                 `hosts` names {host}"
+                "{id} leaves {host} without its data{}; it returns only when `hosts` names {host}",
+                if view.records_volumes() { "" } else { ": named volumes stay there, anonymous ones are deleted" }
             )
         };
         let error = UserError::new(ErrorCode::ValidationFailed, text).with("replica_id", id);
@@ -116,7 +121,34 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
         let error = UserError::new(ErrorCode::ValidationFailed, text).with(detail, source);
         remarks.push(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error));
     }
+    remarks.extend(view.list::<jaco_types::VolumeCopy>().filter_map(|copy| unnamed_data_remark(active, spec, copy)));
     remarks
+}
+
+/// The warning about an anonymous volume or a file that the active revision mounts, if this spec does not.
+fn unnamed_data_remark(
+    active: &DeploymentSpec,
+    spec: &DeploymentSpec,
+    copy: &jaco_types::VolumeCopy,
+) -> Option<v1::Remark> {
+    let owner = copy.owner.as_ref().filter(|_| copy.is_written && !copy.writers.is_empty())?;
+    let is_mounted = |by: &DeploymentSpec| {
+        by.services.iter().filter(|(name, _)| copy.is_for(by, name)).any(|(_, service)| {
+            let mut others = service.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
+            owner.is_file
+                || others.all(|mount| mount.target().trim_end_matches('/') != owner.path.trim_end_matches('/'))
+        })
+    };
+    if !is_mounted(active) || is_mounted(spec) {
+        return None;
+    }
+    let name = copy.name();
+    let text = format!(
+        "no service will see what was written to {name} any more; the data stays, and a rollback brings it back. To take \
+         it along, run `jaco volume backup {name} FILE` and restore that into the new volume"
+    );
+    let error = UserError::new(ErrorCode::ValidationFailed, text).with("volume", &copy.source);
+    Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
 }
 
 /// The stored revisions of a deployment, newest first.

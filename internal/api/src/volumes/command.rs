@@ -88,8 +88,9 @@ pub(super) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
     // The name becomes a part of paths. Volumes and containers have the same rule for names.
     jaco_types::ReplicaId::new(volume)?;
     let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    let owner = view.unnamed_copy(volume).map(|copy| &copy.deployment);
     specs
-        .filter(|spec| spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
+        .filter(|spec| owner == Some(&spec.name) || spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
         .try_for_each(|spec| judge_host_access(spec, &by, &AllowedBinds::default()).map(drop))
 }
 

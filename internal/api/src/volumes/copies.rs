@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_controlplane::{CopyChoice, data_nodes, find_node, needs_copy, node_name};
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
-use jaco_types::{DeploymentName, ErrorCode, Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
+use jaco_types::{
+    Deployment, DeploymentName, ErrorCode, Hostname, Node, NodeId, Placement, ReplicaDesired, Reschedule, UserError,
+    VolumeCopy,
+};
 
 use super::command::judge;
 use crate::Api;
@@ -95,6 +98,13 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
     if let Some(copy) = copy {
         (volume.is_older, volume.generation) = (copy.is_older, copy.generation);
     }
+    if let Some(unnamed) = copy.filter(|copy| copy.owner.is_some()).or_else(|| view.unnamed_copy(&volume.engine_name)) {
+        (volume.deployment, volume.source) = (unnamed.deployment.to_string(), unnamed.source.clone());
+        (volume.is_anonymous, volume.is_file) = (!unnamed.is_file(), unnamed.is_file());
+        volume.services = copy.map(|copy| users_of_unnamed(view, copy, is_there)).unwrap_or_default();
+        volume.is_unassigned = copy.is_none();
+        return volume;
+    }
     if volume.is_older {
         return volume;
     }
@@ -126,4 +136,28 @@ fn described(view: &View, node: NodeId, mut volume: v1::Volume, is_there: bool) 
         && copy.is_none_or(|copy| copy.writers.is_empty())
         && view.copies_of(&volume.engine_name).any(|other| !other.writers.is_empty());
     volume
+}
+
+/// The services whose replica has an anonymous volume or a file, also if they are stopped.
+fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<String> {
+    let (deployment, spec) = (view.get::<Deployment>(copy.deployment.as_str()), view.active_spec(&copy.deployment));
+    let owner = copy.owner.as_ref().filter(|_| !copy.writers.is_empty());
+    let (Some(deployment), Some(spec), Some(owner)) = (deployment, spec, owner) else { return Vec::new() };
+    let users = spec.services.iter().filter(|(name, service)| {
+        let stopped = service.stopped.as_ref();
+        let is_global = *stopped.map_or(&service.placement, |stopped| &stopped.placement) == Placement::Global;
+        let replicas = stopped.map_or_else(|| deployment.replicas_of(name, service), |stopped| stopped.replicas);
+        let has_replica = owner.index.number().map_or(is_global, |number| !is_global && number < replicas);
+        let is_needed = !is_global && service.reschedule != Reschedule::Always && copy.is_written;
+        copy.is_for(spec, name) && has_replica && (is_there || is_needed)
+    });
+    let mut users = Vec::from_iter(users.map(|(name, _)| name.to_string()));
+    // During a rollout the replica of a removed service may still run.
+    let has_it = |replica: &&ReplicaDesired| {
+        view.spec(&replica.deployment, replica.revision).is_some_and(|spec| copy.is_taken_by(spec, replica))
+    };
+    if users.is_empty() && is_there {
+        users.extend(view.on_node::<ReplicaDesired>(copy.node).find(has_it).map(|replica| replica.service.to_string()));
+    }
+    users
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use jaco_state::View;
-use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole};
+use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole, VolumeCopy};
 
 /// What is below these belongs to the running system.
 const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
@@ -13,7 +13,10 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
     for replica in view.list::<ReplicaDesired>().filter(|replica| replica.role == ReplicaRole::Current) {
         let Some(spec) = view.spec(&replica.deployment, replica.revision) else { continue };
         let host = &replica.hostname;
-        if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes) {
+        let is_recorded = || view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_taken_by(spec, replica));
+        if view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|seen| seen.has_anonymous_volumes)
+            && !is_recorded()
+        {
             found.insert(format!("the anonymous volumes and changed project files of {} on {host}", replica.id));
         }
         // The cluster lists a volume that it has made, also if this deployment calls it external.

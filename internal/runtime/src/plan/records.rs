@@ -30,7 +30,7 @@ impl Wanted<'_> {
     }
 
     /// Whether its container mounts the volume with this name in the engine.
-    pub fn mounts_volume(&self, volume: &str) -> bool {
+    fn mounts_volume(&self, volume: &str) -> bool {
         let name = |key| {
             jaco_types::Placeholder::fill(&self.deployment.engine_volume(key), |placeholder| {
                 placeholder.value(self.desired, 0)
@@ -81,6 +81,15 @@ impl<'a> Records<'a> {
             records.deployments.insert(desired.deployment.clone());
         }
         records
+    }
+
+    /// The replicas whose containers mount the volume, the anonymous volume or the file with this name.
+    pub fn mounting(&self, volume: &str) -> Vec<Wanted<'a>> {
+        let copy = self.view.copy_on(volume, self.node).filter(|copy| !copy.writers.is_empty());
+        let mounts_it = |wanted: &Wanted<'_>| {
+            wanted.mounts_volume(volume) || copy.is_some_and(|copy| copy.is_taken_by(wanted.deployment, wanted.desired))
+        };
+        self.wanted.values().copied().filter(mounts_it).collect()
     }
 
     /// Whether the replica is to run here.

@@ -4,20 +4,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::TryStreamExt;
+use bollard::models::VolumeCreateRequest;
 use jaco_archive::Room;
 use jaco_archive::helper::Operation;
-use jaco_types::{DeploymentSpec, ErrorCode, UserError, label};
+use jaco_types::{DeploymentSpec, ErrorCode, Node, UserError, VolumeCopy, label};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout_at};
 
 use super::interventions::{Hold, Intervention, Interventions};
 use super::{Runtime, Shared};
-use crate::engine::{EngineError, Volume};
+use crate::engine::Volume;
 use crate::files::copy_failed;
 use crate::files::helper::{Helper, Pieces, nothing};
 use crate::files::layout::Location;
-use crate::files::ledger::{Ledger, Phase};
+use crate::files::ledger::{Ledger, Phase, make_private};
 use crate::hooks;
 use crate::plan::Records;
 
@@ -34,6 +34,16 @@ pub struct OpenVolume {
     location: Location,
     helper: Helper,
     _command: OwnedMutexGuard<()>,
+}
+
+/// A volume or a recorded file of this node.
+pub struct ListedVolume {
+    /// Only a named volume has labels.
+    pub volume: Volume,
+    /// The project files that were kept as containers had changed them.
+    pub kept_files: Vec<String>,
+    /// The room that it takes, if that is known.
+    pub bytes: Option<u64>,
 }
 
 fn conflict(text: String) -> UserError {
@@ -59,42 +69,89 @@ impl Runtime {
         self.shared.store.view().cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default()
     }
 
-    /// The cluster's volumes on this node, each with the project files that were kept as containers had changed them.
-    pub async fn volumes(&self) -> Result<Vec<(Volume, Vec<String>)>, UserError> {
+    /// The cluster's volumes and recorded files on this node.
+    pub async fn volumes(&self) -> Result<Vec<ListedVolume>, UserError> {
         const NAMED_FILES: usize = 100;
-        let (view, mut volumes) = (self.shared.store.view(), Vec::new());
+        let (view, files, mut listed) = (self.shared.store.view(), &self.shared.runner.files, Vec::new());
+        let mut found = Vec::new();
         for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
             let ledger = self.shared.ledger(&Location::Volume(volume.name.clone())).await?;
+            found.push((volume, ledger));
+        }
+        let with_ledger: BTreeSet<String> = files.volumes_with_ledger().collect();
+        // A copy that has arrived here has no record of its own until it counts. That of a removed node may be on this machine.
+        let may_be_here = |copy: &&VolumeCopy| {
+            copy.node == self.shared.node
+                || copy.is_file()
+                || with_ledger.contains(&copy.volume)
+                || view.version::<Node>(&copy.node.to_string()).is_none()
+        };
+        let unnamed = view.list::<VolumeCopy>().filter(|copy| copy.owner.is_some()).filter(may_be_here);
+        let names = BTreeSet::from_iter(unnamed.map(|copy| &copy.volume));
+        for name in names {
+            let own = files.find(name).await?.filter(|own| own.ledger.phase.has_content());
+            found.extend(own.map(|own| (own.volume, own.ledger)));
+        }
+        for (volume, ledger) in found {
             let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
             // An empty volume in the place of a written one must show as missing.
             if ledger.phase.has_content() || !had_data {
-                volumes.push((volume, ledger.kept_paths().take(NAMED_FILES).collect()));
+                let (kept_files, bytes) =
+                    (ledger.kept_paths().take(NAMED_FILES).collect(), ledger.look.and_then(|look| look.bytes));
+                listed.push(ListedVolume { volume, kept_files, bytes });
             }
         }
-        Ok(volumes)
+        Ok(listed)
     }
 
-    async fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, UserError> {
-        let lock = self
-            .shared
-            .runner
-            .files
-            .volume_commands
-            .try_lock(name)
-            .ok_or_else(|| conflict(format!("another command works on {name}; wait until it ends")))?;
-        let found = self
-            .engine()
-            .volume(name)
-            .await?
-            .filter(|found| found.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id()));
-        found.map(|_| lock).ok_or_else(|| {
+    fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, UserError> {
+        let lock = self.shared.runner.files.volume_commands.try_lock(name);
+        lock.ok_or_else(|| conflict(format!("another command works on {name}; wait until it ends")))
+    }
+
+    /// Errors: `volume_not_found` unless the node has it, and it is the cluster's.
+    async fn locate(&self, name: &str) -> Result<Location, UserError> {
+        let is_recorded = self.shared.store.view().unnamed_copy(name).is_some();
+        let found = self.shared.runner.files.find(name).await?;
+        let found =
+            found.filter(|found| is_recorded || found.volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id()));
+        found.map(|found| found.location).ok_or_else(|| {
             UserError::new(ErrorCode::VolumeNotFound, format!("the node has no volume {name} of this cluster"))
         })
     }
 
+    /// Makes an empty volume, or the directory of a file, unless the node has it. No container starts on it.
+    async fn make(&self, spec: &DeploymentSpec, name: &str) -> Result<(), UserError> {
+        let (files, view) = (&self.shared.runner.files, self.shared.store.view());
+        let Some(copy) = view.unnamed_copy(name) else {
+            let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name);
+            let key = key.ok_or_else(|| conflict(format!("no service mounts {name}")))?;
+            return self.shared.runner.ensure_volume(&self.cluster_id(), spec, key).await?;
+        };
+        let (_writing, layout) = (files.writing.lock(name).await, &files.options.layout);
+        if files.find(name).await?.is_some() {
+            return Ok(());
+        }
+        if copy.is_file() {
+            let ledger = Ledger { name: Some(name.to_owned()), ..Ledger::in_phase(Phase::Receiving) };
+            ledger.write(layout, &Location::Directory(layout.parked_file(name))).await?;
+            make_private(&layout.parked_file(name)).map_err(copy_failed)
+        } else {
+            Ledger::in_phase(Phase::New).write(layout, &Location::Volume(name.to_owned())).await?;
+            Ok(self
+                .engine()
+                .create_volume(VolumeCreateRequest { name: Some(name.to_owned()), ..Default::default() })
+                .await?)
+        }
+    }
+
     /// Opens a volume of the cluster by its name in the engine.
     pub async fn open_volume(&self, name: &str) -> Result<OpenVolume, UserError> {
-        let (_command, location) = (self.lock_volume(name).await?, Location::Volume(name.to_owned()));
+        self.open_locked(name, self.lock_volume(name)?).await
+    }
+
+    async fn open_locked(&self, name: &str, _command: OwnedMutexGuard<()>) -> Result<OpenVolume, UserError> {
+        let location = self.locate(name).await?;
         let mut helper = self.shared.runner.files.start_helper(vec![location.clone()]).await?;
         if self.shared.ledger(&location).await?.restore_pending {
             helper.write(0, Operation::FinishRestore, nothing()).await?;
@@ -105,16 +162,21 @@ impl Runtime {
     /// Makes an empty volume for a move. Only what an earlier move has left is replaced.
     pub async fn open_for_move(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
         self.refuse_mounted(name)?;
-        let key = spec
-            .volumes
-            .keys()
-            .find(|key| spec.engine_volume(key) == name)
-            .ok_or_else(|| conflict(format!("no service mounts {name}")))?;
-        self.shared.runner.ensure_volume(&self.cluster_id(), spec, key).await??;
-        let mut volume = self.open_volume(name).await?;
+        let (view, command) = (self.shared.store.view(), self.lock_volume(name)?);
+        // A missing image must show before the services are stopped.
+        for (service_name, service) in &spec.services {
+            if view.has_data_in(spec, service_name, name) {
+                self.pull(service).await?;
+            }
+        }
+        self.make(spec, name).await?;
+        let mut volume = self.open_locked(name, command).await?;
         let writing = self.shared.runner.files.writing.lock(name).await;
-        match self.shared.ledger(&volume.location).await?.phase {
-            Phase::New | Phase::Receiving | Phase::Moved => volume.record(Ledger::in_phase(Phase::Receiving)).await?,
+        let ledger = self.shared.ledger(&volume.location).await?;
+        match ledger.phase {
+            Phase::New | Phase::Receiving | Phase::Moved => {
+                volume.record(Ledger { name: ledger.name, ..Ledger::in_phase(Phase::Receiving) }).await?;
+            }
             Phase::InUse => {
                 return Err(conflict(format!(
                     "the new node has earlier data in {name}; `jaco volume remove {name} --node NODE` deletes it"
@@ -127,22 +189,22 @@ impl Runtime {
 
     /// Opens a volume, and makes it if it is missing. Such a volume counts as missing until a restore has filled it.
     pub async fn open_for_restore(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
-        let (runner, key) = (&self.shared.runner, spec.volumes.keys().find(|key| spec.is_volume_of(key, name)));
-        let Some(key) = key.filter(|key| spec.engine_volume(key) == name && spec.holds_its_data(key)) else {
-            return self.open_volume(name).await;
-        };
-        if runner.files.has_content(name).await? {
-            return self.open_volume(name).await;
+        let (files, command) = (&self.shared.runner.files, self.lock_volume(name)?);
+        let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name && spec.holds_its_data(key));
+        let can_be_made = key.is_some() || self.shared.store.view().unnamed_copy(name).is_some();
+        if !can_be_made || files.has_content(name).await? {
+            return self.open_locked(name, command).await;
         }
-        runner.ensure_volume(&self.cluster_id(), spec, key).await??;
-        let mut volume = self.open_volume(name).await?;
-        let writing = runner.files.writing.lock(name).await;
-        if !runner.files.has_content(name).await? {
+        self.make(spec, name).await?;
+        let mut volume = self.open_locked(name, command).await?;
+        let writing = files.writing.lock(name).await;
+        let ledger = self.shared.ledger(&volume.location).await?;
+        if !ledger.phase.has_content() {
             // The archive takes the place of what `--copy-data` or the seed would put into a new volume.
-            let copied = spec.volumes.get(key).and_then(|volume| volume.project.as_ref()?.copied_data.as_ref());
-            let seed = spec.services.values().find_map(|service| service.container.seeds.get(key));
+            let copied = key.and_then(|key| spec.volumes.get(key)?.project.as_ref()?.copied_data.as_ref());
+            let seed = spec.services.values().find_map(|service| service.container.seeds.get(key?));
             let blob = copied.or(seed).cloned();
-            volume.record(Ledger { blob, ..Ledger::in_phase(Phase::Receiving) }).await?;
+            volume.record(Ledger { blob, name: ledger.name, ..Ledger::in_phase(Phase::Receiving) }).await?;
         }
         drop(writing);
         Ok(volume)
@@ -150,32 +212,25 @@ impl Runtime {
 
     fn refuse_mounted(&self, volume: &str) -> Result<(), UserError> {
         let view = self.shared.store.view();
-        match Records::read(&view, self.shared.node).wanted.iter().find(|(_, wanted)| wanted.mounts_volume(volume)) {
-            Some((replica, _)) => Err(conflict(format!("{replica} mounts {volume}; stop or delete its service first"))),
-            None => Ok(()),
-        }
+        let Some(wanted) = Records::read(&view, self.shared.node).mounting(volume).pop() else { return Ok(()) };
+        Err(conflict(format!("{} mounts {volume}; stop or delete its service first", wanted.desired.id)))
     }
 
     /// Deletes a volume that no replica mounts.
     pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
-        let _command = self.lock_volume(name).await?;
+        let (_command, location) = (self.lock_volume(name)?, self.locate(name).await?);
         self.refuse_mounted(name)?;
-        let _writing = self.shared.runner.files.writing.lock(name).await;
-        // The container of a replica or a helper that has just ended is removed a moment later, and no event tells of a helper.
-        let mut attempts = tokio::time::interval(Duration::from_millis(250));
-        let deadline = Instant::now() + crate::container::DEFAULT_GRACE * 2;
-        while let Err(error) = self.engine().remove_volume(name).await {
-            if !matches!(error, EngineError::Conflict { .. }) || attempts.tick().await > deadline {
-                return Err(error.into());
-            }
-        }
-        Ledger::remove(&self.shared.runner.files.options.layout, &Location::Volume(name.to_owned()))
+        let _writing = self.shared.runner.files.writing.lock(&location.source()).await;
+        self.shared.runner.files.delete_data(&location).await
     }
 
     /// Stops the containers on these open volumes, and keeps them stopped until the result is dropped. Before it stops any, it waits for
     /// the jobs, migrations and one-off containers on them. `report` is told what it is doing.
-    pub async fn hold(&self, volumes: &[String], report: impl Fn(&str)) -> Result<Intervention, UserError> {
-        let volumes: BTreeSet<String> = volumes.iter().cloned().collect();
+    pub async fn hold(&self, names: &[String], report: impl Fn(&str)) -> Result<Intervention, UserError> {
+        let (files, mut volumes) = (&self.shared.runner.files, BTreeSet::new());
+        for name in names {
+            volumes.insert(files.find(name).await?.map_or_else(|| name.clone(), |found| found.location.source()));
+        }
         let own = Interventions { holds: [(volumes.clone(), Hold::Requested)].into(), ..Default::default() };
         let intervention = Intervention::begin(&self.shared.interventions, own);
         let mut changes = self.shared.interventions.subscribe();
@@ -195,18 +250,26 @@ impl Runtime {
                     report("stopping its services");
                     deadline = Instant::now() + STOP_LIMIT;
                 }
-                Hold::Idle => return Ok(intervention),
+                Hold::Idle => break,
             }
         }
+        // A container may have changed a file just now. A move must learn of that before its commit.
+        let holdings = self.shared.holdings.borrow().clone().unwrap_or_default();
+        for holding in &holdings {
+            files.report_holding(holding).await?;
+        }
+        Ok(intervention)
     }
 
     /// Runs the `pre_backup` commands of the running replicas on a volume. Returns whether there was one.
     pub async fn run_pre_backup(&self, volume: &str) -> Result<bool, UserError> {
         let view = self.shared.store.view();
         let (records, mut has_run) = (Records::read(&view, self.shared.node), false);
-        for (id, wanted) in records.wanted.iter().filter(|(_, wanted)| wanted.mounts_volume(volume)) {
-            let running =
-                records.committed.get(id).filter(|observed| observed.state == jaco_types::ReplicaState::Running);
+        for wanted in records.mounting(volume) {
+            let running = records
+                .committed
+                .get(&wanted.desired.id)
+                .filter(|observed| observed.state == jaco_types::ReplicaState::Running);
             let Some(container) = running.and_then(|observed| observed.container_id.as_ref()) else { continue };
             let spec = self
                 .shared
@@ -236,10 +299,13 @@ impl OpenVolume {
         ledger.write(&self.shared.runner.files.options.layout, &self.location).await
     }
 
+    fn is_file(&self) -> bool {
+        matches!(self.location, Location::Directory(_))
+    }
+
     /// The room that it takes, and that its disk has left.
     pub async fn measure(&mut self) -> Result<Room, UserError> {
-        let pieces: Vec<_> = self.helper.read(0, Operation::Measure).await?.try_collect().await?;
-        serde_json::from_slice(&pieces.concat()).map_err(copy_failed)
+        self.helper.measure(0).await
     }
 
     /// Its content as a tar archive.
@@ -249,11 +315,12 @@ impl OpenVolume {
 
     /// Replaces its content, all or nothing. The volume must be held.
     pub async fn restore(&mut self, archive: Pieces<'_>) -> Result<(), UserError> {
-        let ledger = self.shared.ledger(&self.location).await?;
+        let ledger = Ledger { look: None, ..self.shared.ledger(&self.location).await? };
         // A restore that is cut off may still be completed, so a new volume must not be cleared any more. The guards of a move stay.
         let phase = if ledger.phase == Phase::New { Phase::InUse } else { ledger.phase };
         self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;
-        self.helper.write(0, Operation::Restore, archive).await?;
+        let operation = if self.is_file() { Operation::RestoreFile } else { Operation::Restore };
+        self.helper.write(0, operation, archive).await?;
         self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await
     }
 
@@ -264,7 +331,8 @@ impl OpenVolume {
 
     /// Writes the [`OpenVolume::changes`] of another node's volume, and returns when they are on the disk.
     pub async fn receive(&mut self, changes: Pieces<'_>) -> Result<(), UserError> {
-        self.helper.write(0, Operation::ReceiveChanges, changes).await.map(drop)
+        let operation = if self.is_file() { Operation::ReceiveFileChanges } else { Operation::ReceiveChanges };
+        self.helper.write(0, operation, changes).await.map(drop)
     }
 
     /// Ends a move on the old node: from now on a container starts here only if the leader confirms that it should. Returns the ledger for

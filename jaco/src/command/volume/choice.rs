@@ -9,7 +9,7 @@ use crate::view::volume::name;
 /// A volume on one node.
 #[derive(Debug, Args)]
 pub struct Choice {
-    /// As `jaco volume list` names it: shop/db, or shop/./data.
+    /// As `jaco volume list` names it: shop/db, shop/./data, or shop/cache-0:/data.
     volume: String,
     /// Its node, if several have it.
     #[arg(long, value_name = "NODE")]
@@ -58,6 +58,13 @@ impl Choice {
             )),
             [only] => Ok(only),
             [] => Err(self.not_found()),
+            [first, ..] if found.iter().all(|volume| volume.host == first.host) => {
+                let names = Vec::from_iter(found.iter().map(|volume| volume.engine_name.as_str())).join(", ");
+                usage(format!(
+                    "{} has several copies of {}; name one of them instead: {names}",
+                    first.host, self.volume
+                ))
+            }
             _ => usage(format!("{} is on {}; choose one with --node", self.volume, hosts(&found))),
         }
     }
