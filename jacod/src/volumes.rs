@@ -48,6 +48,7 @@ fn describe(ListedVolume { volume, kept_files, bytes }: ListedVolume) -> v1::Vol
     let (deployment, source) = volume.origin();
     let (deployment, source) = (deployment.to_owned(), source.to_owned());
     v1::Volume {
+        replaced_at_ms: volume.replaced_at_ms().unwrap_or(0),
         engine_name: volume.name,
         deployment,
         source,
@@ -65,6 +66,10 @@ impl OpenVolume for OwnVolume {
 
     fn pack(&mut self) -> Call<'_, Pieces<'_>> {
         Box::pin(self.0.pack())
+    }
+
+    fn keep_aside(&mut self) -> Call<'_, ()> {
+        Box::pin(self.0.keep_aside())
     }
 
     fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {

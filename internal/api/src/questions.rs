@@ -94,7 +94,9 @@ impl Answerable for v1::MeasureUsageRequest {
 
 impl Answerable for v1::ListRequest {
     async fn answer(self, api: &Api) -> Result<v1::ListVolumesResponse, UserError> {
-        Ok(v1::ListVolumesResponse { volumes: api.parts().volumes.list().await?, ..Default::default() })
+        let all = api.parts().volumes.list().await?;
+        let (volumes, replaced) = all.into_iter().partition(|volume| volume.replaced_at_ms == 0);
+        Ok(v1::ListVolumesResponse { volumes, replaced, ..Default::default() })
     }
 }
 

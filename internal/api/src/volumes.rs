@@ -44,7 +44,8 @@ impl Volumes for Api {
         let Some(Message::Volume(volume)) = requests.message().await?.and_then(|first| first.message) else {
             return Err(to_status(&messages::malformed()));
         };
-        self.serve_command(&caller, &volume, Verb::Restore, messages::archive(requests)).await
+        let verb = Verb::Restore { discards_content: volume.discards_content };
+        self.serve_command(&caller, &volume, verb, messages::archive(requests)).await
     }
 
     async fn r#move(&self, request: Request<v1::MoveVolumeRequest>) -> Answer<Events> {

@@ -250,10 +250,12 @@ impl Runtime {
         tended.and(files.report_holdings(&holdings).await).and(files.report_volumes().await)
     }
 
-    /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has.
+    /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has. Deletes the content that
+    /// restores have replaced, once it has had its time.
     pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
         let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
-        self.shared.runner.files.look_into_idle(&holdings).await
+        let files = &self.shared.runner.files;
+        files.look_into_idle(&holdings).await.and(files.remove_expired(self.shared.clock.now_ms()).await)
     }
 
     /// Removes helper containers that were never started.

@@ -50,7 +50,10 @@ pub enum Verb {
     /// Answers with the volume's archive.
     Backup,
     /// Replaces its content by an archive.
-    Restore,
+    Restore {
+        /// The content that it replaces is not kept.
+        discards_content: bool,
+    },
     /// Moves it to this node, with its services and their other volumes.
     Move(Hostname),
     /// Deletes it.
@@ -115,7 +118,9 @@ impl Volumes {
         let name = &command.volume;
         match &command.verb {
             Verb::Backup => output.while_wanted(self.back_up(name, output)).await,
-            Verb::Restore => output.while_wanted(self.restore(name, archive, output)).await,
+            Verb::Restore { discards_content } => {
+                output.while_wanted(self.restore(name, archive, *discards_content, output)).await
+            }
             Verb::Remove => {
                 output.while_wanted(self.disk.remove(name)).await?;
                 let forget = |view: &View| Ok::<_, UserError>(forget_copy(view, name, self.node, &command.identity));
@@ -159,6 +164,7 @@ impl Volumes {
         &self,
         name: &str,
         archive: Pieces<'static>,
+        discards_content: bool,
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
         let view = self.store.view();
@@ -168,6 +174,10 @@ impl Volumes {
         };
         drop(view);
         let _hold = self.hold(&[name.to_owned()], output).await?;
+        if !discards_content {
+            output.progress("keeping its content aside, with its services stopped", 0);
+            volume.keep_aside().await?;
+        }
         output.progress("copying, with its services stopped", 0);
         let archive = stream::try_unfold(archive, |mut archive| async move {
             let piece = tokio::time::timeout(SILENCE_LIMIT, archive.try_next()).await;

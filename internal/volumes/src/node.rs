@@ -43,6 +43,8 @@ pub trait OpenVolume: Send {
     fn measure(&mut self) -> Call<'_, Room>;
     /// Its content as a tar archive.
     fn pack(&mut self) -> Call<'_, Pieces<'_>>;
+    /// Copies its content aside, where it stays for a week.
+    fn keep_aside(&mut self) -> Call<'_, ()>;
     /// Replaces its content, all or nothing.
     fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()>;
     /// The changes since the last call; at first everything.

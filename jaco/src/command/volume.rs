@@ -1,6 +1,7 @@
 //! `volume`: lists, backs up, restores, moves and removes the volumes of deployments, and chooses their valid copies.
 
 mod choice;
+mod restore;
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use jaco_archive::at_path;
 use jaco_client::Client;
-use jaco_proto::v1::{ChooseCopyRequest, ListRequest, Volume};
+use jaco_proto::v1::{ChooseCopyRequest, ListRequest, ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, UserError};
 use tempfile::NamedTempFile;
 
@@ -22,7 +23,6 @@ use crate::transfer::{Transfer, VolumeCommand, local};
 use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
 use crate::view::volume::{self, name};
-use crate::volume_archive;
 
 /// The commands below `volume`.
 #[derive(Debug, Subcommand)]
@@ -40,15 +40,7 @@ pub enum Command {
         file: PathBuf,
     },
     /// Replace the content of a volume by a tar file, or make a missing one from it. Its services stop meanwhile.
-    Restore {
-        #[command(flatten)]
-        volume: Choice,
-        /// The file, plain or gzipped; - is standard input.
-        file: PathBuf,
-        /// The node whose missing copy it replaces, if several are missing.
-        #[arg(long, value_name = "NODE")]
-        instead_of: Option<String>,
-    },
+    Restore(restore::Arguments),
     /// Go on with the copy on a node, in place of the valid one. Nothing is deleted.
     Use {
         #[command(flatten)]
@@ -73,6 +65,49 @@ pub enum Command {
     Remove(Choice),
 }
 
+/// The copy that a command means, after the warnings about it.
+fn find_for<'a>(
+    choice: &Choice,
+    listed: &'a ListVolumesResponse,
+    command: VolumeCommand<'_>,
+    invocation: &Invocation<'_>,
+) -> Result<&'a Volume, UserError> {
+    let takes_replaced = matches!(command, VolumeCommand::Backup | VolumeCommand::Remove);
+    if let Some(replaced) = choice.find(&listed.replaced, false).ok().filter(|_| takes_replaced) {
+        return Ok(replaced);
+    }
+    let volume = choice.find(&listed.volumes, command != VolumeCommand::Remove).map_err(|error| {
+        choice.as_missing(listed).filter(|_| error.code == ErrorCode::VolumeNotFound).unwrap_or(error)
+    })?;
+    if volume.services.is_empty() && matches!(command, VolumeCommand::Backup | VolumeCommand::Restore { .. }) {
+        invocation.warn(&format!(
+            "no service uses {} of {}; `jaco volume list` shows the volumes in use",
+            name(volume),
+            volume.host
+        ));
+    }
+    if !volume.services.is_empty() && command == VolumeCommand::Remove {
+        invocation.warn(&format!("this is the valid copy; without it {} starts empty", volume.services.join(", ")));
+    }
+    if choice.node.is_none()
+        && !listed.unanswered.is_empty()
+        && (volume.services.is_empty() || command == VolumeCommand::Remove)
+    {
+        let text =
+            format!("a node that does not answer may have it too; pass `--node {}` if that copy is meant", volume.host);
+        return Err(UserError::new(ErrorCode::Usage, text));
+    }
+    Ok(volume)
+}
+
+fn done(text: String, name: &str, host: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    invocation.printer().show(&Sentence::new(
+        text,
+        name,
+        &VolumeDone { volume: name.to_owned(), host: host.to_owned() },
+    ))
+}
+
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
@@ -80,40 +115,14 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         invocation.warn(&format!("the volumes of {host} are missing: {reason}"));
     }
     let start = async |choice: &Choice, command: VolumeCommand<'_>| {
-        let volume = choice.find(&listed.volumes, command != VolumeCommand::Remove).map_err(|error| {
-            choice.as_missing(&listed).filter(|_| error.code == ErrorCode::VolumeNotFound).unwrap_or(error)
-        })?;
-        if volume.services.is_empty() && matches!(command, VolumeCommand::Backup | VolumeCommand::Restore) {
-            invocation.warn(&format!(
-                "no service uses {} of {}; `jaco volume list` shows the volumes in use",
-                name(volume),
-                volume.host
-            ));
-        }
-        if !volume.services.is_empty() && command == VolumeCommand::Remove {
-            invocation.warn(&format!("this is the valid copy; without it {} starts empty", volume.services.join(", ")));
-        }
-        if choice.node.is_none()
-            && !listed.unanswered.is_empty()
-            && (volume.services.is_empty() || command == VolumeCommand::Remove)
-        {
-            return Err(UserError::new(
-                ErrorCode::Usage,
-                format!(
-                    "a node that does not answer may have it too; pass `--node {}` if that copy is meant",
-                    volume.host
-                ),
-            ));
-        }
-        Ok((name(volume), &volume.host, Transfer::of_volume(&client, volume, command, invocation).await?))
-    };
-    let done = |text: String, name: &str, host: &str| {
-        invocation.printer().show(&Sentence::new(
-            text,
-            name,
-            &VolumeDone { volume: name.to_owned(), host: host.to_owned() },
+        let volume = find_for(choice, &listed, command, invocation)?;
+        Ok::<_, UserError>((
+            name(volume),
+            &volume.host,
+            Transfer::of_volume(&client, volume, command, invocation).await?,
         ))
     };
+    let done = |text: String, name: &str, host: &str| done(text, name, host, invocation);
     let choose = async |volume: &Volume, take: &str, instead_of: Option<&String>| {
         let (engine_name, instead_of) = (volume.engine_name.clone(), instead_of.cloned().unwrap_or_default());
         let request = ChooseCopyRequest { engine_name, take: take.to_owned(), instead_of };
@@ -121,7 +130,10 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
     };
     match command {
         Command::List => invocation.printer().show(&volume::list(&listed)),
-        Command::Inspect(choice) => invocation.printer().show(&volume::detail(choice.find(&listed.volumes, true)?)),
+        Command::Inspect(choice) => {
+            let found = choice.find(&listed.replaced, false).or_else(|_| choice.find(&listed.volumes, true))?;
+            invocation.printer().show(&volume::detail(found))
+        }
         Command::Backup { volume, file } if file == Path::new("-") => {
             if io::stdout().is_terminal() {
                 return Err(
@@ -140,27 +152,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             receive_file(transfer, partial, file).await?;
             done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host)
         }
-        Command::Restore { volume, file, instead_of } => {
-            let mut archive = volume_archive::open(file).map_err(at_path(file)).map_err(local)?;
-            let write = move |output: &mut dyn Write| io::copy(&mut archive, output).map(drop);
-            let Some((missing, host)) = volume.missing_one(&listed, instead_of.as_deref())? else {
-                let (name, host, transfer) = start(volume, VolumeCommand::Restore).await?;
-                transfer.send(write).await?;
-                return done(format!("Restored {name} on {host}."), &name, host);
-            };
-            let target = Volume { host: host.to_owned(), ..missing.clone() };
-            Transfer::of_volume(&client, &target, VolumeCommand::Restore, invocation).await?.send(write).await?;
-            // A copy that was gone from a node of the cluster is back now. Any other needs its successor named.
-            let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
-            if now.missing.iter().any(|still| still.engine_name == missing.engine_name && still.host == missing.host) {
-                choose(missing, host, Some(&missing.host)).await?;
-            }
-            done(
-                format!("Restored {} on {host}. `jaco status` shows whether its replicas start.", name(missing)),
-                &name(missing),
-                host,
-            )
-        }
+        Command::Restore(arguments) => restore::run(arguments, &client, &listed, invocation).await,
         Command::Use { volume, instead_of } => {
             // The copies of an anonymous volume may share a node. The one in use cannot be meant then.
             let unused = Vec::from_iter(listed.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VolumeCommand<'a> {
     Backup,
-    Restore,
+    Restore { discards_content: bool },
     MoveTo(&'a str),
     Remove,
 }
@@ -108,7 +108,9 @@ pub(super) async fn volume(
     command: VolumeCommand<'_>,
     deadline: Deadline,
 ) -> Result<Session, UserError> {
-    let copy = v1::VolumeOnNode { engine_name: volume.engine_name.clone(), host: volume.host.clone() };
+    let discards_content = command == VolumeCommand::Restore { discards_content: true };
+    let copy =
+        v1::VolumeOnNode { engine_name: volume.engine_name.clone(), host: volume.host.clone(), discards_content };
     let without_input = |events| (None, Answers::Volume(events));
     let (started, verb, to) = match command {
         VolumeCommand::Backup => (client.volume_backup(copy, deadline).await.map(without_input), Verb::Backup, ""),
@@ -117,7 +119,7 @@ pub(super) async fn volume(
             let request = v1::MoveVolumeRequest { volume: Some(copy), to: to.to_owned() };
             (client.volume_move(request, deadline).await.map(without_input), Verb::Move, to)
         }
-        VolumeCommand::Restore => {
+        VolumeCommand::Restore { .. } => {
             let started = client.volume_restore(copy, deadline).await;
             (started.map(|(input, events)| (Some(Input::Restore(input)), Answers::Volume(events))), Verb::Restore, "")
         }

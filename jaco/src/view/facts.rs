@@ -184,6 +184,7 @@ pub struct SecretRemoved {
 pub struct Volumes {
     pub volumes: Vec<VolumeFacts>,
     pub missing: Vec<VolumeFacts>,
+    pub replaced: Vec<VolumeFacts>,
 }
 
 /// Of `volume inspect`.

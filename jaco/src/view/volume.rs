@@ -4,11 +4,13 @@ use jaco_proto::v1::{ListVolumesResponse, Volume};
 
 use super::facts::{VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
-use crate::text::{bytes, one_line};
+use crate::text::{bytes, one_line, timestamp_seconds};
 
 /// The name by which commands take a volume.
 pub fn name(volume: &Volume) -> String {
-    one_line(&format!("{}/{}", volume.deployment, volume.source))
+    let time =
+        Some(volume.replaced_at_ms).filter(|at_ms| *at_ms > 0).map(|at_ms| format!("@{}", timestamp_seconds(at_ms)));
+    one_line(&format!("{}/{}{}", volume.deployment, volume.source, time.unwrap_or_default()))
 }
 
 pub fn list(all: &ListVolumesResponse) -> Listing {
@@ -24,15 +26,16 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
         (true, format!("{} of {} is missing; it is used by {users}", name(volume), one_line(&volume.host)))
     };
     Listing::new(
-        |volumes| Volumes { volumes, missing },
+        |mut volumes: Vec<VolumeFacts>| Volumes { replaced: volumes.split_off(all.volumes.len()), volumes, missing },
         ["VOLUME", "NODE", "USED_BY", "COPY"],
-        all.volumes.iter().map(row),
+        all.volumes.iter().chain(&all.replaced).map(row),
     )
     .with_notes(all.missing.iter().map(note))
 }
 
 fn state(volume: &Volume) -> &'static str {
     match (volume.is_older, volume.is_unassigned) {
+        _ if volume.replaced_at_ms > 0 => "replaced",
         (true, _) => "older",
         (false, true) => "unassigned",
         (false, false) => "valid",

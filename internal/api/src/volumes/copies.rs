@@ -23,6 +23,9 @@ impl Api {
                 Ok(own) => {
                     answered.insert(node.id);
                     list.volumes.extend(own.volumes.into_iter().map(|volume| described(view, node.id, volume, true)));
+                    let host = node_name(view, node.id);
+                    list.replaced
+                        .extend(own.replaced.into_iter().map(|volume| v1::Volume { host: host.clone(), ..volume }));
                 }
                 Err(error) => drop(list.unanswered.insert(node.hostname.to_string(), error.message)),
             }
@@ -47,6 +50,7 @@ impl Api {
         }
         list.volumes
             .sort_by_cached_key(|volume| (volume.deployment.clone(), volume.source.clone(), volume.host.clone()));
+        list.replaced.sort_by_key(|volume| volume.replaced_at_ms);
         v1::ListVolumesResponse { unlisted: super::unlisted::unlisted(view), ..list }
     }
 

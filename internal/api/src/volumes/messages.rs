@@ -88,7 +88,7 @@ fn parts(verb: &Verb, archive: Pieces<'static>) -> BoxStream<'static, Part> {
             None => Some((Part::End, None)),
         }
     };
-    stream::unfold((*verb == Verb::Restore).then_some(archive), next).boxed()
+    stream::unfold(matches!(verb, Verb::Restore { .. }).then_some(archive), next).boxed()
 }
 
 pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'static, v1::NodeVolumeRequest> {
@@ -100,7 +100,7 @@ pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'
     });
     let verb = Some(match command.verb {
         Verb::Backup => wire::Verb::Backup(wire::Backup {}),
-        Verb::Restore => wire::Verb::Restore(wire::Restore {}),
+        Verb::Restore { discards_content } => wire::Verb::Restore(wire::Restore { discards_content }),
         Verb::Move(to) => wire::Verb::MoveTo(to.into()),
         Verb::Remove => wire::Verb::Remove(wire::Remove {}),
     });
@@ -115,7 +115,7 @@ pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'
 pub(super) fn command(sent: node_volume_request::Command) -> Result<Command, UserError> {
     let verb = match sent.verb.ok_or_else(unknown_verb)? {
         wire::Verb::Backup(_) => Verb::Backup,
-        wire::Verb::Restore(_) => Verb::Restore,
+        wire::Verb::Restore(wire::Restore { discards_content }) => Verb::Restore { discards_content },
         wire::Verb::MoveTo(to) => Verb::Move(Hostname::new(to)?),
         wire::Verb::Remove(_) => Verb::Remove,
     };
@@ -142,7 +142,7 @@ pub(super) fn to_older_node(
     });
     let (verb, to) = match command.verb {
         Verb::Backup => (ActionVerb::Backup, String::new()),
-        Verb::Restore => (ActionVerb::Restore, String::new()),
+        Verb::Restore { .. } => (ActionVerb::Restore, String::new()),
         Verb::Move(to) => (ActionVerb::Move, to.into()),
         Verb::Remove => (ActionVerb::Remove, String::new()),
     };
@@ -157,7 +157,7 @@ pub(super) fn to_older_node(
 pub(super) fn verb(action: &v1::VolumeAction) -> Result<Verb, UserError> {
     match action.verb() {
         ActionVerb::Backup => Ok(Verb::Backup),
-        ActionVerb::Restore => Ok(Verb::Restore),
+        ActionVerb::Restore => Ok(Verb::Restore { discards_content: false }),
         ActionVerb::Move => Ok(Verb::Move(Hostname::new(&action.to)?)),
         ActionVerb::Remove => Ok(Verb::Remove),
         ActionVerb::Receive => {
@@ -203,7 +203,11 @@ mod tests {
 
     #[tokio::test]
     async fn an_archive_that_is_cut_off_does_not_reach_another_node_as_a_whole_one() {
-        let command = || Command { volume: "data".to_owned(), verb: Verb::Restore, identity: "local".to_owned() };
+        let command = || Command {
+            volume: "data".to_owned(),
+            verb: Verb::Restore { discards_content: false },
+            identity: "local".to_owned(),
+        };
         for (last, arrives) in [(Ok("b".into()), Some(b"ab".to_vec())), (Err(cut_off("gone")), None)] {
             let sent = || stream::iter([Ok("a".into()), last.clone()]).boxed();
             assert_eq!(after_the_command(to_node(command(), sent())).await.ok(), arrives);

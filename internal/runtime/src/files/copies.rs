@@ -196,6 +196,8 @@ impl Files {
             .get(label::CLUSTER_ID)
             .filter(|id| view.cluster().is_some_and(|cluster| cluster.cluster_id == **id))?;
         let is_older = match ledger.phase {
+            // Content that a restore has put aside is the copy of no volume.
+            Phase::InUse if ledger.look.is_some() => return None,
             Phase::InUse => false,
             // Both ends of a move look alike. This is the old one if the scheduler has found the data elsewhere.
             Phase::Moved if view.copies_of(&volume.name).any(|copy| !copy.writers.is_empty()) => true,

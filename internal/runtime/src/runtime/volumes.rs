@@ -31,6 +31,7 @@ const PRE_BACKUP_LIMIT: Duration = Duration::from_hours(6);
 /// A volume with a helper on it. One command at a time has a volume open.
 pub struct OpenVolume {
     shared: Arc<Shared>,
+    name: String,
     location: Location,
     helper: Helper,
     _command: OwnedMutexGuard<()>,
@@ -95,7 +96,7 @@ impl Runtime {
         for (volume, ledger) in found {
             let had_data = view.copy_on(&volume.name, self.shared.node).is_some_and(|copy| copy.is_written);
             // An empty volume in the place of a written one must show as missing.
-            if ledger.phase.has_content() || !had_data {
+            if ledger.phase.has_content() || !(had_data || volume.replaced_at_ms().is_some()) {
                 let (kept_files, bytes) =
                     (ledger.kept_paths().take(NAMED_FILES).collect(), ledger.look.and_then(|look| look.bytes));
                 listed.push(ListedVolume { volume, kept_files, bytes });
@@ -156,7 +157,7 @@ impl Runtime {
         if self.shared.ledger(&location).await?.restore_pending {
             helper.write(0, Operation::FinishRestore, nothing()).await?;
         }
-        Ok(OpenVolume { shared: Arc::clone(&self.shared), location, helper, _command })
+        Ok(OpenVolume { shared: Arc::clone(&self.shared), name: name.to_owned(), location, helper, _command })
     }
 
     /// Makes an empty volume for a move. Only what an earlier move has left is replaced.
@@ -311,6 +312,11 @@ impl OpenVolume {
     /// Its content as a tar archive.
     pub async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
         self.helper.read(0, Operation::Pack).await
+    }
+
+    /// Copies its content into a volume of its own, which stays for a week. The volume must be held.
+    pub async fn keep_aside(&mut self) -> Result<(), UserError> {
+        self.shared.runner.files.keep_aside(&self.name, &mut self.helper, self.shared.clock.now_ms()).await
     }
 
     /// Replaces its content, all or nothing. The volume must be held.

@@ -28,6 +28,7 @@ const TICK: Duration = Duration::from_millis(20);
 #[derive(Default)]
 pub(super) struct DiskState {
     pub(super) volumes: BTreeMap<String, Vec<u8>>,
+    pub(super) kept_aside: Vec<Vec<u8>>,
     pub(super) free_bytes: u64,
     /// Holds that are in force, and that there have been.
     pub(super) holds: u32,
@@ -114,6 +115,14 @@ impl OpenVolume for MemoryVolume {
 
     fn pack(&mut self) -> Call<'_, Pieces<'_>> {
         self.changes()
+    }
+
+    fn keep_aside(&mut self) -> Call<'_, ()> {
+        let mut disk = self.disk.lock();
+        assert_eq!(disk.holds, 1, "a copy of a running database is of no use");
+        let content = disk.volumes[&self.name].clone();
+        disk.kept_aside.push(content);
+        done(())
     }
 
     fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {

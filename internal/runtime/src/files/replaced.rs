@@ -1,0 +1,127 @@
+//! Keeps the content that a restore replaces in a volume of its own, and deletes that after a week.
+
+use std::time::Duration;
+
+use bollard::models::VolumeCreateRequest;
+use jaco_archive::Room;
+use jaco_archive::helper::Operation;
+use jaco_types::{ErrorCode, UserError, label, store_key};
+
+use super::Files;
+use super::helper::Helper;
+use super::layout::Location;
+use super::ledger::{Ledger, Look, Phase};
+use crate::engine::Volume;
+
+const PREFIX: &str = "jaco-replaced-";
+const KEPT_FOR: Duration = Duration::from_hours(7 * 24);
+/// The disk must have this share more than the content takes.
+const MARGIN: u64 = 10;
+
+/// When the content of a volume was put aside; `None` for any other volume.
+pub(super) fn replaced_at_ms(name: &str) -> Option<u64> {
+    let (time, key) = name.strip_prefix(PREFIX)?.split_once('-')?;
+    // A compose file may give its volume a similar name.
+    time.parse().ok().filter(|_| key.len() == store_key("").len() && key.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
+fn is_expired(name: &str, now_ms: u64) -> bool {
+    replaced_at_ms(name).is_some_and(|at_ms| Duration::from_millis(now_ms.saturating_sub(at_ms)) >= KEPT_FOR)
+}
+
+impl Volume {
+    /// When a restore has put its content aside; `None` for any other volume.
+    pub fn replaced_at_ms(&self) -> Option<u64> {
+        replaced_at_ms(&self.name)
+    }
+}
+
+impl Files {
+    /// Copies the content of a volume aside, if it has any. `source` is a helper on it.
+    pub(crate) async fn keep_aside(&self, name: &str, source: &mut Helper, now_ms: u64) -> Result<(), UserError> {
+        let Some(found) = self.find(name).await?.filter(|found| found.ledger.phase.has_content()) else {
+            return Ok(());
+        };
+        let room = source.measure(0).await?;
+        if room.is_empty {
+            return Ok(());
+        }
+        let view = self.store.view();
+        let (deployment, path) = match view.unnamed_copy(name) {
+            Some(copy) => (copy.deployment.as_str(), copy.source.as_str()),
+            None => found.volume.origin(),
+        };
+        let cluster = view.cluster().map_or("", |cluster| cluster.cluster_id.as_str());
+        let labels = [(label::CLUSTER_ID, cluster), (label::DEPLOYMENT, deployment), (label::PROJECT_PATH, path)];
+        let labels = Some(labels.into_iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect());
+        let aside = format!("{PREFIX}{now_ms}-{}", store_key(name));
+        let (_command, location) = (self.volume_commands.lock(&aside).await, Location::Volume(aside.clone()));
+        Ledger::in_phase(Phase::Receiving).write(&self.options.layout, &location).await?;
+        self.engine.create_volume(VolumeCreateRequest { name: Some(aside), labels, ..Default::default() }).await?;
+        self.copy_into(&location, source, room).await.map_err(|error| UserError {
+            message: format!(
+                "nothing was changed, since the present content cannot be kept: {}; `--discard` restores without that",
+                error.message
+            ),
+            ..error
+        })?;
+        let look = Some(Look { is_empty: false, bytes: Some(room.used_bytes) });
+        Ledger { look, ..Ledger::in_phase(Phase::InUse) }.write(&self.options.layout, &location).await
+    }
+
+    /// Fills a location with the content of another, which takes this room. A full disk would make the node's other services fail.
+    pub(super) async fn copy_into(
+        &self,
+        location: &Location,
+        source: &mut Helper,
+        room: Room,
+    ) -> Result<(), UserError> {
+        let mut target = self.start_helper(vec![location.clone()]).await?;
+        let (needed, free) =
+            (room.used_bytes.saturating_add(room.used_bytes / MARGIN), target.measure(0).await?.free_bytes);
+        if needed > free {
+            let text =
+                format!("the node has {} MiB free, and a copy needs {} MiB", free >> 20, needed.div_ceil(1 << 20));
+            return Err(UserError::new(ErrorCode::DiskFull, text)
+                .with("needed_bytes", needed)
+                .with("free_bytes", free));
+        }
+        target.write(0, Operation::Fill, source.read(0, Operation::Pack).await?).await.map(drop)
+    }
+
+    /// Deletes replaced content that has had its week, and copies that were cut off.
+    pub(crate) async fn remove_expired(&self, now_ms: u64) -> Result<(), UserError> {
+        let names = Vec::from_iter(self.volumes_with_ledger().filter(|name| replaced_at_ms(name).is_some()));
+        for name in names {
+            let location = Location::Volume(name.clone());
+            let is_spent = async || {
+                let ledger = Ledger::read(&self.options.layout, &location).await?;
+                Ok::<_, UserError>(
+                    is_expired(&name, now_ms) || ledger.is_some_and(|ledger| !ledger.phase.has_content()),
+                )
+            };
+            // The first look keeps this loop from taking a lock that would refuse an operator's command.
+            if is_spent().await?
+                && let Some(_command) = self.volume_commands.try_lock(&name)
+                && is_spent().await?
+            {
+                let _writing = self.writing.lock(&name).await;
+                self.delete_data(&location).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_replaced_content_expires_and_not_before_seven_days() {
+        const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+        let expired = |name| [0, WEEK_MS + 4999, WEEK_MS + 5000].map(|now_ms| is_expired(name, now_ms));
+        assert_eq!(expired("jaco-replaced-5000-3f9a1c3f9a1c"), [false, false, true]);
+        assert_eq!(expired("jaco-replaced-5000-data"), [false; 3]);
+    }
+}
