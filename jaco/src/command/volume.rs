@@ -1,6 +1,7 @@
-//! `volume`: lists, backs up, restores, moves and removes the volumes of deployments, and chooses their valid copies.
+//! `volume`: lists, backs up, restores, moves, removes and prunes the volumes of deployments, and chooses their valid copies.
 
 mod choice;
+mod prune;
 mod restore;
 
 use std::io::{self, IsTerminal, Read, Write};
@@ -63,6 +64,8 @@ pub enum Command {
     /// Delete a volume that no replica mounts, with its data.
     #[command(alias = "rm")]
     Remove(Choice),
+    /// Delete the anonymous volumes that no replica has, and the content that restores have replaced.
+    Prune(prune::Arguments),
 }
 
 /// The copy that a command means, after the warnings about it.
@@ -185,6 +188,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
                 to,
             )
         }
+        Command::Prune(arguments) => prune::run(arguments, &client, &listed, invocation).await,
         Command::Remove(volume) => {
             let (name, host, mut transfer) = start(volume, VolumeCommand::Remove).await?;
             transfer.next().await?;

@@ -187,6 +187,13 @@ pub struct Volumes {
     pub replaced: Vec<VolumeFacts>,
 }
 
+/// Of `volume prune`.
+#[derive(Serialize)]
+pub struct Pruned {
+    pub volumes: Vec<VolumeFacts>,
+    pub dry_run: bool,
+}
+
 /// Of `volume inspect`.
 #[derive(Serialize)]
 pub struct VolumeFacts {

@@ -2,7 +2,7 @@
 
 use jaco_proto::v1::{ListVolumesResponse, Volume};
 
-use super::facts::{VolumeFacts, Volumes};
+use super::facts::{Pruned, VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
 use crate::text::{bytes, one_line, timestamp_seconds};
 
@@ -31,6 +31,23 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
         all.volumes.iter().chain(&all.replaced).map(row),
     )
     .with_notes(all.missing.iter().map(note))
+}
+
+/// What `volume prune` has removed, or would remove.
+pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
+    let line = |volume: &&Volume| {
+        let size = volume.bytes.map(|size| format!(", {}", bytes(size))).unwrap_or_default();
+        format!("\n  {} on {}{size}", name(volume), one_line(&volume.host))
+    };
+    let mut text = match (volumes.is_empty(), dry_run) {
+        (true, _) => "Nothing was removed.",
+        (false, true) => "Would remove:",
+        (false, false) => "Removed:",
+    }
+    .to_owned();
+    text.extend(volumes.iter().map(line));
+    let names = Vec::from_iter(volumes.iter().map(|volume| name(volume))).join("\n");
+    Sentence::new(text, names, &Pruned { volumes: volumes.iter().map(|volume| facts(volume)).collect(), dry_run })
 }
 
 fn state(volume: &Volume) -> &'static str {

@@ -1,0 +1,83 @@
+//! `volume prune`: deletes the anonymous volumes that no replica has, and the content that restores have replaced.
+
+use clap::Args;
+use jaco_client::Client;
+use jaco_proto::v1::{ListVolumesResponse, Volume};
+
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::transfer::{Transfer, VolumeCommand};
+use crate::view::volume::{name, pruned};
+
+/// Arguments of `volume prune`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// Only the data of this deployment, also of a deleted one.
+    deployment: Option<String>,
+    /// Only say what would be deleted.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Named volumes and files are never among them. Nor is a copy that may have to stand in for one that a replica misses.
+fn prunable<'a>(listed: &'a ListVolumesResponse, deployment: Option<&str>) -> Vec<&'a Volume> {
+    let is_missed = |volume: &Volume| {
+        let mut missed = listed.missing.iter().filter(|missing| !missing.services.is_empty());
+        missed.any(|missing| (&missing.deployment, &missing.source) == (&volume.deployment, &volume.source))
+    };
+    let unused = listed.volumes.iter().filter(|volume| volume.is_anonymous && volume.services.is_empty());
+    let is_meant = |volume: &&Volume| deployment.is_none_or(|deployment| deployment == volume.deployment);
+    unused.chain(&listed.replaced).filter(|volume| !is_missed(volume)).filter(is_meant).collect()
+}
+
+pub(super) async fn run(
+    arguments: &Arguments,
+    client: &Client,
+    listed: &ListVolumesResponse,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let volumes = prunable(listed, arguments.deployment.as_deref());
+    if arguments.dry_run {
+        return invocation.printer().show(&pruned(&volumes, true));
+    }
+    let (mut removed, mut errors) = (Vec::new(), Vec::new());
+    for volume in volumes {
+        let remove =
+            async { Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await };
+        match remove.await {
+            Ok(_) => removed.push(volume),
+            Err(error) => errors.push(error.with("volume", name(volume))),
+        }
+    }
+    invocation.printer().show(&pruned(&removed, false))?;
+    if errors.is_empty() { Ok(()) } else { Err(Failure::Errors(errors)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unused_anonymous_volumes_and_replaced_content_go_and_no_last_copy() {
+        let volume = |source: &str, is_anonymous, is_used: bool| Volume {
+            deployment: "shop".into(),
+            source: source.into(),
+            is_anonymous,
+            services: Vec::from_iter(is_used.then(|| "db".to_owned())),
+            ..Default::default()
+        };
+        let listed = ListVolumesResponse {
+            volumes: vec![
+                volume("named", false, false),
+                volume("used", true, true),
+                volume("left", true, false),
+                volume("lost", true, false),
+            ],
+            missing: vec![volume("lost", true, true)],
+            replaced: vec![volume("replaced", false, false), volume("lost", false, false)],
+            ..Default::default()
+        };
+        assert_eq!(Vec::from_iter(prunable(&listed, None).iter().map(|volume| &volume.source)), ["left", "replaced"]);
+        assert!(prunable(&listed, Some("blog")).is_empty());
+    }
+}
