@@ -50,6 +50,10 @@ impl Api {
         }
         list.volumes
             .sort_by_cached_key(|volume| (volume.deployment.clone(), volume.source.clone(), volume.host.clone()));
+        // Without a record no replica would go to a volume that a restore has made.
+        if view.records_volumes() {
+            list.not_made = not_made(view, &list);
+        }
         list.replaced.sort_by_key(|volume| volume.replaced_at_ms);
         v1::ListVolumesResponse { unlisted: super::unlisted::unlisted(view), ..list }
     }
@@ -93,6 +97,26 @@ impl Api {
         update(&*self.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
         Ok(v1::ChooseCopyResponse { instead_of: given_up.unwrap_or_default() })
     }
+}
+
+/// The volumes that active revisions mount, and that the list has neither as present nor as missing.
+fn not_made(view: &View, list: &v1::ListVolumesResponse) -> Vec<v1::Volume> {
+    let listed: BTreeSet<&String> =
+        list.volumes.iter().chain(&list.missing).map(|volume| &volume.engine_name).collect();
+    let mut volumes = BTreeMap::new();
+    for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {
+        let keys = spec.services.values().flat_map(|service| service.container.volumes());
+        for key in keys.filter(|key| spec.holds_its_data(key)) {
+            let engine_name = spec.engine_volume(key);
+            let has_data = view.copies_of(&engine_name).any(|copy| copy.is_written);
+            if !listed.contains(&engine_name) && !has_data && !jaco_types::Placeholder::is_in(&engine_name) {
+                let (deployment, source) = (spec.name.to_string(), spec.volume_source(key).to_owned());
+                volumes
+                    .insert(engine_name.clone(), v1::Volume { engine_name, deployment, source, ..Default::default() });
+            }
+        }
+    }
+    volumes.into_values().collect()
 }
 
 /// Adds what the store knows of a copy. One that is there counts as used also if only a replica that was scaled away had it.

@@ -145,7 +145,7 @@ impl Files {
         result
     }
 
-    pub(super) async fn report_volume(&self, name: &str) -> Result<(), UserError> {
+    pub(crate) async fn report_volume(&self, name: &str) -> Result<(), UserError> {
         if !self.store.view().records_volumes() {
             return Ok(());
         }

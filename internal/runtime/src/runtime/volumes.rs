@@ -327,7 +327,9 @@ impl OpenVolume {
         self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;
         let operation = if self.is_file() { Operation::RestoreFile } else { Operation::Restore };
         self.helper.write(0, operation, archive).await?;
-        self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await
+        self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await?;
+        // Without its record a new volume would not draw its replicas to this node.
+        self.shared.runner.files.report_volume(&self.name).await
     }
 
     /// The changes since the last call; at first everything.

@@ -86,6 +86,14 @@ impl Choice {
         self.copies(all.missing.iter().chain(&all.volumes)).first().copied().ok_or_else(|| self.not_found())
     }
 
+    /// The volume on the named node, if a service mounts it and no node has made it yet.
+    pub(super) fn still_to_make(&self, all: &ListVolumesResponse) -> Result<Option<Volume>, UserError> {
+        let Some(volume) = self.copies(all.not_made.iter()).pop() else { return Ok(None) };
+        let text = format!("no node has {} yet; name the one that is to make it with --node", self.volume);
+        let host = self.node.clone().ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
+        Ok(Some(Volume { host, ..volume.clone() }))
+    }
+
     /// The missing copy that a restore replaces, and the node for the new one. `None` when the restore is of a copy that is there.
     pub(super) fn missing_one<'a>(
         &'a self,

@@ -62,6 +62,20 @@ pub(super) async fn run(
         );
     };
     let archive = open(file)?;
+    if let Some(volume) = arguments.volume.still_to_make(listed)? {
+        send(&volume, archive).await?;
+        // A replica may have been placed elsewhere, and not have started yet. On the same node the copy is its own already.
+        let request = ChooseCopyRequest {
+            engine_name: volume.engine_name.clone(),
+            take: volume.host.clone(),
+            instead_of: String::new(),
+        };
+        let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+        if now.volumes.iter().any(|made| made.engine_name == volume.engine_name && made.is_unassigned) {
+            client.volume_choose(request, invocation.deadline(NORMAL)).await?;
+        }
+        return done(format!("Made {} on {}.", name(&volume), volume.host), &name(&volume), &volume.host, invocation);
+    }
     let Some((missing, host)) = arguments.volume.missing_one(listed, arguments.instead_of.as_deref())? else {
         let volume = find_for(&arguments.volume, listed, command, invocation)?;
         send(volume, archive).await?;
