@@ -11,7 +11,7 @@ mod host_paths;
 pub(crate) mod layout;
 pub(crate) mod ledger;
 mod provide;
-mod replaced;
+pub(crate) mod replaced;
 mod secrets;
 mod unnamed;
 mod upkeep;

@@ -88,7 +88,9 @@ pub(super) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
     // The name becomes a part of paths. Volumes and containers have the same rule for names.
     jaco_types::ReplicaId::new(volume)?;
     let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
-    let owner = view.unnamed_copy(volume).map(|copy| &copy.deployment);
+    // The name of replaced content ends with the key of its volume.
+    let is_meant = |name: &str| name == volume || volume.ends_with(&jaco_types::store_key(name));
+    let owner = view.list::<jaco_types::VolumeCopy>().find(|copy| is_meant(&copy.volume)).map(|copy| &copy.deployment);
     specs
         .filter(|spec| owner == Some(&spec.name) || spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
         .try_for_each(|spec| judge_host_access(spec, &by, &AllowedBinds::default()).map(drop))

@@ -36,15 +36,35 @@ impl Volume {
     }
 }
 
+/// A copy of a volume's content. Unless it is confirmed, it is deleted after its drop, since the volume still has that content.
+pub(crate) struct Aside {
+    location: Location,
+    bytes: u64,
+    _command: tokio::sync::OwnedMutexGuard<()>,
+}
+
+impl Aside {
+    /// Keeps it. This must come just before the content is replaced.
+    pub(crate) async fn confirm(self, files: &Files) -> Result<(), UserError> {
+        let look = Some(Look { is_empty: false, bytes: Some(self.bytes) });
+        Ledger { look, ..Ledger::in_phase(Phase::InUse) }.write(&files.options.layout, &self.location).await
+    }
+}
+
 impl Files {
     /// Copies the content of a volume aside, if it has any. `source` is a helper on it.
-    pub(crate) async fn keep_aside(&self, name: &str, source: &mut Helper, now_ms: u64) -> Result<(), UserError> {
+    pub(crate) async fn keep_aside(
+        &self,
+        name: &str,
+        source: &mut Helper,
+        now_ms: u64,
+    ) -> Result<Option<Aside>, UserError> {
         let Some(found) = self.find(name).await?.filter(|found| found.ledger.phase.has_content()) else {
-            return Ok(());
+            return Ok(None);
         };
         let room = source.measure(0).await?;
         if room.is_empty {
-            return Ok(());
+            return Ok(None);
         }
         let view = self.store.view();
         let (deployment, path) = match view.unnamed_copy(name) {
@@ -65,8 +85,7 @@ impl Files {
             ),
             ..error
         })?;
-        let look = Some(Look { is_empty: false, bytes: Some(room.used_bytes) });
-        Ledger { look, ..Ledger::in_phase(Phase::InUse) }.write(&self.options.layout, &location).await
+        Ok(Some(Aside { location, bytes: room.used_bytes, _command }))
     }
 
     /// Fills a location with the content of another, which takes this room. A full disk would make the node's other services fail.

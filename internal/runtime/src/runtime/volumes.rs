@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::VolumeCreateRequest;
+use futures_util::{StreamExt, stream};
 use jaco_archive::Room;
 use jaco_archive::helper::Operation;
 use jaco_types::{DeploymentSpec, ErrorCode, Node, UserError, VolumeCopy, label};
@@ -18,6 +19,7 @@ use crate::files::copy_failed;
 use crate::files::helper::{Helper, Pieces, nothing};
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase, make_private};
+use crate::files::replaced::Aside;
 use crate::hooks;
 use crate::plan::Records;
 
@@ -34,6 +36,7 @@ pub struct OpenVolume {
     name: String,
     location: Location,
     helper: Helper,
+    aside: Option<Aside>,
     _command: OwnedMutexGuard<()>,
 }
 
@@ -157,7 +160,14 @@ impl Runtime {
         if self.shared.ledger(&location).await?.restore_pending {
             helper.write(0, Operation::FinishRestore, nothing()).await?;
         }
-        Ok(OpenVolume { shared: Arc::clone(&self.shared), name: name.to_owned(), location, helper, _command })
+        Ok(OpenVolume {
+            shared: Arc::clone(&self.shared),
+            name: name.to_owned(),
+            location,
+            helper,
+            aside: None,
+            _command,
+        })
     }
 
     /// Makes an empty volume for a move. Only what an earlier move has left is replaced.
@@ -316,7 +326,9 @@ impl OpenVolume {
 
     /// Copies its content into a volume of its own, which stays for a week. The volume must be held.
     pub async fn keep_aside(&mut self) -> Result<(), UserError> {
-        self.shared.runner.files.keep_aside(&self.name, &mut self.helper, self.shared.clock.now_ms()).await
+        self.aside =
+            self.shared.runner.files.keep_aside(&self.name, &mut self.helper, self.shared.clock.now_ms()).await?;
+        Ok(())
     }
 
     /// Replaces its content, all or nothing. The volume must be held.
@@ -326,7 +338,15 @@ impl OpenVolume {
         let phase = if ledger.phase == Phase::New { Phase::InUse } else { ledger.phase };
         self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;
         let operation = if self.is_file() { Operation::RestoreFile } else { Operation::Restore };
-        self.helper.write(0, operation, archive).await?;
+        // The helper replaces nothing before the end of its input. So a restore that fails earlier leaves no copy for `--undo` to find.
+        let (aside, files) = (self.aside.take(), &self.shared.runner.files);
+        let confirm = async move {
+            if let Some(aside) = aside {
+                aside.confirm(files).await?;
+            }
+            Ok(bytes::Bytes::new())
+        };
+        self.helper.write(0, operation, archive.chain(stream::once(confirm)).boxed()).await?;
         self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await?;
         // Without its record a new volume would not draw its replicas to this node.
         self.shared.runner.files.report_volume(&self.name).await
