@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
 use jaco_proto::v1;
-use jaco_runtime::{ListedVolume, Runtime};
-use jaco_types::{DeploymentSpec, Node};
+use jaco_runtime::{ComposeUse, ListedVolume, Runtime};
+use jaco_types::{DataOwner, DeploymentName, DeploymentSpec, Node, ReplicaIndex, ServiceName};
 use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room};
 
 use crate::other_nodes::OtherDaemons;
@@ -17,6 +17,31 @@ struct OwnVolume(jaco_runtime::OpenVolume);
 impl Disk for OwnDisk {
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
         Box::pin(async { Ok(self.0.volumes().await?.into_iter().map(describe).collect()) })
+    }
+
+    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        let describe = |found: jaco_runtime::ComposeVolume| {
+            let (project, name, is_in_use) = (project.to_owned(), found.name, found.is_in_use);
+            let volume = v1::ComposeVolume { project, name, is_in_use, ..Default::default() };
+            match found.used_as {
+                ComposeUse::Named(key) => v1::ComposeVolume { key, ..volume },
+                ComposeUse::Anonymous { service, number, path } => {
+                    v1::ComposeVolume { service, number, path, ..volume }
+                }
+            }
+        };
+        Box::pin(async move { Ok(self.0.compose_volumes(project).await?.into_iter().map(describe).collect()) })
+    }
+
+    fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()> {
+        Box::pin(async move {
+            let (deployment, mut owner) = (DeploymentName::new(&source.deployment)?, None);
+            if source.key.is_empty() {
+                let (service, index) = (ServiceName::new(&source.service)?, ReplicaIndex::Index(source.number));
+                owner = Some(DataOwner { service, index, path: source.path.clone(), is_file: false });
+            }
+            self.0.copy_from_compose((&source.project, &source.name), name, &deployment, owner).await
+        })
     }
 
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {

@@ -29,6 +29,7 @@ macro_rules! questions {
 questions! {
     Admit(JoinRequest) -> JoinResponse;
     CommandVolume(NodeVolumeRequest) -> VolumeEvent;
+    ComposeVolumes(ComposeVolumesRequest) -> ComposeVolumesResponse;
     ConfirmNode(ConfirmNodeRequest) -> ConfirmNodeResponse;
     Diagnose(DiagnoseRequest) -> DiagnoseResponse;
     Exec(NodeExecRequest) -> ExecResponse;

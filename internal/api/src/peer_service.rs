@@ -312,6 +312,10 @@ impl Internal for InternalApi {
         .await
     }
 
+    async fn compose_volumes(&self, request: Request<v1::ComposeVolumesRequest>) -> Answer<v1::ComposeVolumesResponse> {
+        self.answer(request).await
+    }
+
     async fn list_volumes(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
         self.answer(request).await
     }

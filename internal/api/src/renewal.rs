@@ -68,6 +68,13 @@ impl Internal for Renewal {
         not_here()
     }
 
+    async fn compose_volumes(
+        &self,
+        _: Request<v1::ComposeVolumesRequest>,
+    ) -> Result<Response<v1::ComposeVolumesResponse>, Status> {
+        not_here()
+    }
+
     async fn list_volumes(&self, _: Request<v1::ListRequest>) -> Result<Response<v1::ListVolumesResponse>, Status> {
         not_here()
     }

@@ -32,6 +32,7 @@ impl Volumes for Api {
 
     type BackupStream = Events;
     type RestoreStream = Events;
+    type CopyFromComposeStream = Events;
     type MoveStream = Events;
     type RemoveStream = Events;
 
@@ -52,6 +53,12 @@ impl Volumes for Api {
         let (caller, v1::MoveVolumeRequest { volume, to }) = (operator(&request)?, request.into_inner());
         let to = Hostname::new(to).map_err(|error| to_status(&error.into()))?;
         self.serve_command(&caller, &volume.unwrap_or_default(), Verb::Move(to), stream::empty().boxed()).await
+    }
+
+    async fn copy_from_compose(&self, request: Request<v1::ComposeVolume>) -> Answer<Events> {
+        let (caller, source) = (operator(&request)?, request.into_inner());
+        let copy = source.copy.clone().unwrap_or_default();
+        self.serve_command(&caller, &copy, Verb::CopyFromCompose(Box::new(source)), stream::empty().boxed()).await
     }
 
     async fn remove(&self, request: Request<v1::VolumeOnNode>) -> Answer<Events> {

@@ -2,7 +2,7 @@
 
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::volumes_client::VolumesClient;
-use jaco_proto::v1::{MoveVolumeRequest, VolumeEvent, VolumeOnNode};
+use jaco_proto::v1::{ComposeVolume, MoveVolumeRequest, VolumeEvent, VolumeOnNode};
 use jaco_types::UserError;
 use tonic::transport::Channel;
 
@@ -33,6 +33,18 @@ impl Client {
     ) -> Result<Events<VolumeEvent>, UserError> {
         let events = self
             .call(Repeat::Stream, request, deadline, |channel, request| async { stub(channel).r#move(request).await });
+        Ok(Events::new(events.await?, self))
+    }
+
+    /// Copies a volume of docker compose.
+    pub async fn volume_copy_from_compose(
+        &self,
+        source: ComposeVolume,
+        deadline: Deadline,
+    ) -> Result<Events<VolumeEvent>, UserError> {
+        let events = self.call(Repeat::Stream, source, deadline, |channel, request| async {
+            stub(channel).copy_from_compose(request).await
+        });
         Ok(Events::new(events.await?, self))
     }
 

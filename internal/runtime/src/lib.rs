@@ -53,7 +53,8 @@ pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan}
 pub use port_probe::PortProbe;
 pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};
 pub use runtime::{
-    ExecHandle, Execution, HangUp, Intervention, ListedVolume, OpenVolume, Options, Runtime, RuntimeError,
+    ComposeUse, ComposeVolume, ExecHandle, Execution, HangUp, Intervention, ListedVolume, OpenVolume, Options, Runtime,
+    RuntimeError,
 };
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};

@@ -1,5 +1,6 @@
 //! Offers the runtime to the daemon: its options, its loop, and access to logs, commands, usage and counters.
 
+mod compose;
 mod engine_events;
 mod exec;
 mod hang_up;
@@ -39,6 +40,7 @@ use crate::specs::{NothingSealed, SpecOpener};
 use crate::traffic::{NoTraffic, Traffic};
 use crate::usage::{Machine, NodeUsage, UsageMeter};
 
+pub use compose::{ComposeUse, ComposeVolume};
 pub use exec::{ExecHandle, Execution};
 pub use hang_up::HangUp;
 pub use interventions::Intervention;

@@ -34,7 +34,7 @@ pub use name::{
 };
 pub use naming::{
     CLOCK_SKEW_DETAIL, CUT_OFF_DETAIL, FINAL_DETAIL, KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL,
-    PERMANENT_DETAIL, TRACE_TARGET, label, rule, store_key, volume_name,
+    PERMANENT_DETAIL, TRACE_TARGET, derived_volume_name, label, rule, store_key, volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
 pub use pool_usage::PoolUsage;

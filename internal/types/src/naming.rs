@@ -84,6 +84,11 @@ pub fn volume_name(deployment: &DeploymentName, key: &VolumeName, spec: &VolumeS
     spec.literal_name.clone().unwrap_or_else(|| format!("jaco_{deployment}_{key}"))
 }
 
+/// A name of the form that anonymous volumes have, which is always the same for one text.
+pub fn derived_volume_name(text: &str) -> String {
+    hex::encode(Sha256::digest(text))
+}
+
 /// A short key for a volume or host path: 48 bits of SHA-256, so that long names take no more space in the store than short ones.
 pub fn store_key(name: &str) -> String {
     hex::encode(&Sha256::digest(name)[..6])

@@ -34,7 +34,7 @@ use output::Output;
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 
 /// An operator's command for one volume of this node.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub struct Command {
     /// The volume's name in the engine.
     pub volume: String,
@@ -45,7 +45,7 @@ pub struct Command {
 }
 
 /// What a command does.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq)]
 pub enum Verb {
     /// Answers with the volume's archive.
     Backup,
@@ -58,6 +58,8 @@ pub enum Verb {
     Move(Hostname),
     /// Deletes it.
     Remove,
+    /// Makes it as a copy of this volume of docker compose.
+    CopyFromCompose(Box<v1::ComposeVolume>),
 }
 
 /// The volumes of one node. Cheap to clone.
@@ -85,6 +87,15 @@ impl Volumes {
     /// The cluster's volumes on this node.
     pub async fn list(&self) -> Result<Vec<v1::Volume>, UserError> {
         self.disk.list().await
+    }
+
+    /// The volumes that docker compose has made for these projects on this node.
+    pub async fn of_compose(&self, projects: &[String]) -> Result<Vec<v1::ComposeVolume>, UserError> {
+        let mut volumes = Vec::new();
+        for project in projects {
+            volumes.extend(self.disk.of_compose(project).await?);
+        }
+        Ok(volumes)
     }
 
     /// Starts a command. `archive` is read by a restore only. The last answer is `done` or an error.
@@ -125,6 +136,10 @@ impl Volumes {
                 output.while_wanted(self.disk.remove(name)).await?;
                 let forget = |view: &View| Ok::<_, UserError>(forget_copy(view, name, self.node, &command.identity));
                 update(&*self.store, Retry::default(), forget).await.map(drop).map_err(UpdateError::into_user_error)
+            }
+            Verb::CopyFromCompose(source) => {
+                output.progress(&format!("copying {}", source.name), 0);
+                output.while_wanted(self.disk.copy_from_compose(source, name)).await
             }
             Verb::Move(to) => {
                 let copied = output.while_wanted(sender::copy(self, name, to, output)).await?;

@@ -23,6 +23,10 @@ pub type Hold = Box<dyn Send + Sync>;
 pub trait Disk: Send + Sync + 'static {
     /// All volumes of the cluster.
     fn list(&self) -> Call<'_, Vec<v1::Volume>>;
+    /// The volumes that docker compose has made for a project.
+    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
+    /// Copies such a volume into a new one of the cluster. Refused while a container runs on it.
+    fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()>;
     /// Opens a volume. One command at a time has it open.
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Makes an empty volume for a move, and pulls the images of its services. Refused if the node has earlier data in it.

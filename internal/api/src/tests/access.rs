@@ -59,6 +59,7 @@ Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
 Internal/Admit          -      -      -        -     -    -        -
 Internal/CommandVolume  -      -      -        -     -    -        -
+Internal/ComposeVolumes -      -      -        -     -    -        -
 Internal/ConfirmNode    -      -      -        -     -    -        -
 Internal/Diagnose       -      -      -        -     -    -        -
 Internal/Exec           -      -      -        -     -    -        -
@@ -109,6 +110,7 @@ Upgrades/Get            yes    -      -        yes   -    -        -
 Upgrades/Request        yes    -      -        yes   -    -        -
 Volumes/Backup          yes    -      -        yes   -    -        -
 Volumes/Choose          yes    -      -        yes   -    -        -
+Volumes/CopyFromCompose yes    -      -        yes   -    -        -
 Volumes/List            yes    yes    yes      yes   -    -        yes
 Volumes/Move            yes    -      -        yes   -    -        -
 Volumes/Remove          yes    -      -        yes   -    -        -
@@ -343,6 +345,7 @@ fn every_call_that_writes_needs_a_majority() {
         "Upgrades/Request",
         "Volumes/Backup",
         "Volumes/Choose",
+        "Volumes/CopyFromCompose",
         "Volumes/Move",
         "Volumes/Remove",
         "Volumes/Restore",

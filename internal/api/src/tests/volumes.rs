@@ -19,6 +19,14 @@ impl Disk for FakeDaemon {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
+        refused()
+    }
+
     fn open<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         refused()
     }

@@ -74,6 +74,13 @@ impl Api {
     async fn permit(&self, command: &Command) -> Result<View, UserError> {
         let view = self.current_view().await.map_err(|status| from_status(&status))?;
         check_projects_level(&view)?;
+        if matches!(command.verb, Verb::CopyFromCompose(_))
+            && !requester(&view, &command.identity)?.rights.allows_privileged
+        {
+            let text =
+                format!("{} may not reach the host, whose volumes those of docker compose are", command.identity);
+            return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
+        }
         judge(&view, &command.identity, &command.volume).map(|()| view)
     }
 }
@@ -97,13 +104,14 @@ pub(super) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
 }
 
 fn audit(command: &Command, host: &Hostname) -> Transaction {
-    let (event, to) = match &command.verb {
+    let (event, other) = match &command.verb {
         Verb::Backup => ("volume_backup", None),
         Verb::Restore { .. } => ("volume_restore", None),
         Verb::Move(to) => ("volume_move", Some(("to", to.to_string()))),
         Verb::Remove => ("volume_remove", None),
+        Verb::CopyFromCompose(source) => ("volume_copy_from_compose", Some(("from", source.name.clone()))),
     };
     let mut transaction = Transaction::new(&*command.identity);
-    transaction.audit(event, [("volume", command.volume.clone()), ("host", host.to_string())].into_iter().chain(to));
+    transaction.audit(event, [("volume", command.volume.clone()), ("host", host.to_string())].into_iter().chain(other));
     transaction
 }

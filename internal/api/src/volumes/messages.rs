@@ -103,6 +103,7 @@ pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'
         Verb::Restore { discards_content } => wire::Verb::Restore(wire::Restore { discards_content }),
         Verb::Move(to) => wire::Verb::MoveTo(to.into()),
         Verb::Remove => wire::Verb::Remove(wire::Remove {}),
+        Verb::CopyFromCompose(source) => wire::Verb::CopyFromCompose(*source),
     });
     let first = Message::Command(node_volume_request::Command {
         identity: command.identity,
@@ -118,6 +119,7 @@ pub(super) fn command(sent: node_volume_request::Command) -> Result<Command, Use
         wire::Verb::Restore(wire::Restore { discards_content }) => Verb::Restore { discards_content },
         wire::Verb::MoveTo(to) => Verb::Move(Hostname::new(to)?),
         wire::Verb::Remove(_) => Verb::Remove,
+        wire::Verb::CopyFromCompose(source) => Verb::CopyFromCompose(Box::new(source)),
     };
     Ok(Command { volume: sent.engine_name, verb, identity: sent.identity })
 }
@@ -145,6 +147,7 @@ pub(super) fn to_older_node(
         Verb::Restore { .. } => (ActionVerb::Restore, String::new()),
         Verb::Move(to) => (ActionVerb::Move, to.into()),
         Verb::Remove => (ActionVerb::Remove, String::new()),
+        Verb::CopyFromCompose(_) => (ActionVerb::Unspecified, String::new()),
     };
     let action =
         Some(v1::exec_start::Action::Volume(v1::VolumeAction { verb: verb.into(), host: host.to_string(), to }));

@@ -155,7 +155,7 @@ impl Files {
     }
 
     /// The same for a caller that holds the volume's lock.
-    pub(super) async fn report_locked(&self, name: &str) -> Result<(), UserError> {
+    pub(crate) async fn report_locked(&self, name: &str) -> Result<(), UserError> {
         let (view, found) = (self.store.view(), self.find(name).await?);
         let before = view.copy_on(name, self.node);
         let after = match (before, found.map(|found| (found.volume, found.ledger))) {
@@ -174,7 +174,7 @@ impl Files {
     }
 
     /// Writes or deletes this node's record of a volume, unless that has changed since the view.
-    pub(super) async fn commit_record(
+    pub(crate) async fn commit_record(
         &self,
         view: &View,
         name: &str,

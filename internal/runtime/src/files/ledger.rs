@@ -46,6 +46,8 @@ pub(crate) struct Ledger {
     pub(crate) phase: Phase,
     /// A restore has begun and may have been cut off.
     pub(crate) restore_pending: bool,
+    /// It is the copy of a volume of docker compose, and no container has started on it. A newer copy may replace it.
+    pub(crate) is_from_compose: bool,
     /// The project's path, for messages.
     pub(crate) path: String,
     /// The archive that was unpacked last.

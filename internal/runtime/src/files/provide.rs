@@ -87,8 +87,12 @@ impl Files {
                 Some((operation, blob)) => {
                     writes.push((location, ledger.with_blob(blob), operation, self.open_blob(blob).await?))
                 }
-                None if ledger.phase == Phase::InUse => {}
-                None => Ledger { phase: Phase::InUse, ..ledger }.write(&self.options.layout, &location).await?,
+                None if ledger.phase == Phase::InUse && !ledger.is_from_compose => {}
+                None => {
+                    Ledger { phase: Phase::InUse, is_from_compose: false, ..ledger }
+                        .write(&self.options.layout, &location)
+                        .await?
+                }
             }
         }
         self.write_all(writes).await?;

@@ -89,7 +89,7 @@ impl Files {
     }
 
     /// Fills a location with the content of another, which takes this room. A full disk would make the node's other services fail.
-    pub(super) async fn copy_into(
+    pub(crate) async fn copy_into(
         &self,
         location: &Location,
         source: &mut Helper,

@@ -97,7 +97,8 @@ impl Files {
         let is_busy = || self.volume_commands.try_lock(name).is_none();
         let before = Ledger::read(layout, &location).await?.unwrap_or_default();
         let is_known = before.look.is_some_and(|look| is_needed || !look.is_empty);
-        if is_known || !before.phase.has_content() || before.restore_pending || is_busy() {
+        // A copy from compose waits for its first apply, which must find it.
+        if is_known || before.is_from_compose || !before.phase.has_content() || before.restore_pending || is_busy() {
             return Ok(());
         }
         // No lock is held for this, so that it delays no start and refuses no command.

@@ -69,7 +69,7 @@ fn not_held(hold: &Hold) -> UserError {
 }
 
 impl Runtime {
-    fn cluster_id(&self) -> String {
+    pub(super) fn cluster_id(&self) -> String {
         self.shared.store.view().cluster().map(|cluster| cluster.cluster_id.clone()).unwrap_or_default()
     }
 
@@ -108,7 +108,7 @@ impl Runtime {
         Ok(listed)
     }
 
-    fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, UserError> {
+    pub(super) fn lock_volume(&self, name: &str) -> Result<OwnedMutexGuard<()>, UserError> {
         let lock = self.shared.runner.files.volume_commands.try_lock(name);
         lock.ok_or_else(|| conflict(format!("another command works on {name}; wait until it ends")))
     }
@@ -333,7 +333,7 @@ impl OpenVolume {
 
     /// Replaces its content, all or nothing. The volume must be held.
     pub async fn restore(&mut self, archive: Pieces<'_>) -> Result<(), UserError> {
-        let ledger = Ledger { look: None, ..self.shared.ledger(&self.location).await? };
+        let ledger = Ledger { look: None, is_from_compose: false, ..self.shared.ledger(&self.location).await? };
         // A restore that is cut off may still be completed, so a new volume must not be cleared any more. The guards of a move stay.
         let phase = if ledger.phase == Phase::New { Phase::InUse } else { ledger.phase };
         self.record(Ledger { phase, restore_pending: true, ..ledger.clone() }).await?;

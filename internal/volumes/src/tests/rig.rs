@@ -67,6 +67,14 @@ impl Disk for MemoryDisk {
         done(Vec::new())
     }
 
+    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        done(Vec::new())
+    }
+
+    fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
+        Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "there is none")) })
+    }
+
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
         if !self.lock().volumes.contains_key(name) {
             return Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "there is none")) });

@@ -1,0 +1,155 @@
+//! Finds the volumes that docker compose has made on this node, and copies them into the cluster. Compose's own stay as they are.
+
+use std::collections::BTreeMap;
+
+use bollard::models::VolumeCreateRequest;
+use jaco_types::{DataOwner, DeploymentName, ErrorCode, UserError, VolumeCopy, label};
+
+use super::Runtime;
+use crate::engine::Container;
+use crate::files::layout::Location;
+use crate::files::ledger::{Ledger, Phase};
+
+const PROJECT: &str = "com.docker.compose.project";
+const VOLUME: &str = "com.docker.compose.volume";
+const SERVICE: &str = "com.docker.compose.service";
+/// Counts from 1.
+const NUMBER: &str = "com.docker.compose.container-number";
+/// `True` on the containers of `docker compose run`.
+const ONE_OFF: &str = "com.docker.compose.oneoff";
+
+/// A volume of a compose project.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ComposeVolume {
+    /// Its name in the engine.
+    pub name: String,
+    /// What it is to the project.
+    pub used_as: ComposeUse,
+    /// Whether a container of the project runs on it.
+    pub is_in_use: bool,
+}
+
+/// How a compose project knows a volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ComposeUse {
+    /// By this key.
+    Named(String),
+    /// By a container that still exists.
+    Anonymous {
+        /// The container's service.
+        service: String,
+        /// Its number, from 0.
+        number: u32,
+        /// The volume's path in it.
+        path: String,
+    },
+}
+
+fn mounts(container: &Container, volume: &str) -> bool {
+    container.sources.contains(volume) || container.anonymous.values().any(|own| own == volume)
+}
+
+fn conflict(text: String) -> UserError {
+    UserError::new(ErrorCode::Conflict, text)
+}
+
+impl Runtime {
+    /// An image that compose has built has the project's label too, and so have the cluster's containers of that image.
+    async fn compose_containers(&self, project: &str) -> Result<Vec<Container>, UserError> {
+        let mut containers = Vec::new();
+        for id in self.engine().list(PROJECT, project).await? {
+            containers
+                .extend(self.engine().inspect(&id).await?.filter(|found| found.label(label::CLUSTER_ID).is_empty()));
+        }
+        Ok(containers)
+    }
+
+    /// The volumes of a compose project.
+    pub async fn compose_volumes(&self, project: &str) -> Result<Vec<ComposeVolume>, UserError> {
+        let mut containers = self.compose_containers(project).await?;
+        let mut uses = BTreeMap::new();
+        for volume in self.engine().volumes(PROJECT, project).await? {
+            if let Some(key) = volume.labels.get(VOLUME).filter(|_| !volume.labels.contains_key(label::CLUSTER_ID)) {
+                uses.insert(volume.name.clone(), ComposeUse::Named(key.clone()));
+            }
+        }
+        // A volume belongs to the container that lends it, and not to those that have it by `volumes_from`.
+        containers.sort_by_key(|container| container.borrows_volumes);
+        for container in containers.iter().filter(|container| container.label(ONE_OFF) != "True") {
+            let Some(number) = container.label(NUMBER).parse::<u32>().ok().and_then(|number| number.checked_sub(1))
+            else {
+                continue;
+            };
+            for (path, name) in &container.anonymous {
+                let (service, path) = (container.label(SERVICE).to_owned(), path.clone());
+                uses.entry(name.clone()).or_insert(ComposeUse::Anonymous { service, number, path });
+            }
+        }
+        let is_in_use = |name: &str| containers.iter().any(|container| container.is_up() && mounts(container, name));
+        Ok(uses
+            .into_iter()
+            .map(|(name, used_as)| ComposeVolume { is_in_use: is_in_use(&name), name, used_as })
+            .collect())
+    }
+
+    /// The last start of any container on a volume of a project. Errors: `conflict` while one runs.
+    async fn last_start(&self, project: &str, volume: &str) -> Result<Option<u64>, UserError> {
+        let mut containers = self.compose_containers(project).await?;
+        containers.retain(|container| mounts(container, volume));
+        match containers.iter().find(|container| container.is_up()) {
+            Some(running) => Err(conflict(format!(
+                "the container {} runs on {volume}, so a copy would be torn; run `docker compose stop` first",
+                running.name
+            ))),
+            None => Ok(containers.iter().filter_map(|container| container.started_at_ms).max()),
+        }
+    }
+
+    /// Makes the volume `name` of a deployment as a copy of a project's volume, and records it. `owner` is given for an anonymous one.
+    ///
+    /// An earlier copy is replaced only if no container has started on it.
+    pub async fn copy_from_compose(
+        &self,
+        (project, source): (&str, &str),
+        name: &str,
+        deployment: &DeploymentName,
+        owner: Option<DataOwner>,
+    ) -> Result<(), UserError> {
+        let (files, location) = (&self.shared.runner.files, Location::Volume(name.to_owned()));
+        let _command = self.lock_volume(name)?;
+        if self.compose_volumes(project).await?.iter().all(|volume| volume.name != source) {
+            let text = format!("the compose project {project} has no volume {source} on this node");
+            return Err(UserError::new(ErrorCode::VolumeNotFound, text));
+        }
+        let started_at_ms = self.last_start(project, source).await?;
+        let writing = files.writing.lock(name).await;
+        if files
+            .find(name)
+            .await?
+            .is_some_and(|found| found.ledger.phase.has_content() && !found.ledger.is_from_compose)
+        {
+            return Err(conflict(format!(
+                "the volume {name} has data of its own; `jaco volume remove {name}` deletes that"
+            )));
+        }
+        Ledger::in_phase(Phase::Receiving).write(&files.options.layout, &location).await?;
+        let labels =
+            [(label::CLUSTER_ID.to_owned(), self.cluster_id()), (label::DEPLOYMENT.to_owned(), deployment.to_string())];
+        let labels = owner.is_none().then(|| labels.into());
+        self.engine()
+            .create_volume(VolumeCreateRequest { name: Some(name.to_owned()), labels, ..Default::default() })
+            .await?;
+        drop(writing);
+        let mut reader = files.start_helper(vec![Location::Volume(source.to_owned())]).await?;
+        let room = reader.measure(0).await?;
+        files.copy_into(&location, &mut reader, room).await?;
+        if self.last_start(project, source).await? > started_at_ms {
+            return Err(conflict(format!("a container has run on {source} during the copy; try again")));
+        }
+        let _writing = files.writing.lock(name).await;
+        Ledger { is_from_compose: true, ..Ledger::default() }.write(&files.options.layout, &location).await?;
+        let Some(owner) = owner else { return files.report_locked(name).await };
+        let record = VolumeCopy::unnamed(name.to_owned(), self.shared.node, deployment.clone(), owner).attached();
+        files.commit_record(&self.shared.store.view(), name, Some(VolumeCopy { is_written: true, ..record })).await
+    }
+}
