@@ -107,6 +107,16 @@ impl Transfer {
         Ok(Transfer { input, answers, meter: Meter::new(&crate::view::volume::name(volume), invocation) })
     }
 
+    pub async fn of_compose(
+        client: &Client,
+        source: jaco_proto::v1::ComposeVolume,
+        invocation: &Invocation<'_>,
+    ) -> Result<Self, UserError> {
+        let meter = Meter::new("docker compose", invocation);
+        let events = client.volume_copy_from_compose(source, invocation.deadline(START)).await?;
+        Ok(Transfer { input: None, answers: Answers::Volume(events), meter })
+    }
+
     /// The next piece of output; `None` when the action has succeeded. Cancelling loses nothing.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, UserError> {
         loop {

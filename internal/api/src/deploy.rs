@@ -168,6 +168,9 @@ impl Api {
             self.complete_spec(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let mut remarks = resolved.remarks;
         remarks.extend(of_paths);
+        let of_compose =
+            self.guard_compose_data(&view, &resolved.spec, &request).await.map_err(|error| to_status(&error))?;
+        remarks.extend(of_compose.remarks);
         remarks.extend(render::pool_remark(&view));
         remarks.extend(render::certificate_remarks(&view, &resolved.spec));
         remarks.extend(render::host_port_remarks(&resolved.spec));
@@ -184,7 +187,7 @@ impl Api {
         let applied =
             if request.dry_run { deployments.preview_apply(&view, &command) } else { deployments.apply(command).await }
                 .map_err(|error| to_status(&error))?;
-        Ok(self::applied(&view, &applied, remarks))
+        Ok(v1::ApplyResponse { compose_volumes: of_compose.volumes, ..self::applied(&view, &applied, remarks) })
     }
 }
 
@@ -199,6 +202,8 @@ fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::Appl
         remarks,
         index: applied.index,
         attempt: applied.attempt,
+        compose_volumes: Vec::new(),
+        knows_compose_data: true,
     }
 }
 

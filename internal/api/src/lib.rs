@@ -13,6 +13,7 @@ mod blobs;
 mod caller;
 mod certificates;
 mod cluster;
+mod compose_data;
 mod connections;
 mod daemon;
 mod deploy;

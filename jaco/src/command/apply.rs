@@ -1,19 +1,21 @@
 //! `apply`: makes the user's files the next revision of their deployment.
 
 use clap::Args;
-use jaco_proto::v1::{ApplyRequest, ApplyResponse, ProjectPath, SecretValues};
-use jaco_types::UserError;
+use jaco_client::Client;
+use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ProjectPath, SecretValues};
+use jaco_types::{ErrorCode, UserError};
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::local::local_mounts;
-use crate::files::manifest::{Texts, read};
+use crate::files::manifest::{Texts, compose_project, read};
 use crate::files::project::Selection;
 use crate::files::survey::{PathChoices, survey};
 use crate::files::tree::Blob;
 use crate::files::upload::upload;
 use crate::invocation::Invocation;
+use crate::transfer::Transfer;
 use crate::view::change::{Applied, DryRun};
 use crate::view::remark::{Remark, remarks};
 use crate::wait::Target;
@@ -40,6 +42,12 @@ pub struct Arguments {
     exit_code: bool,
     #[command(flatten)]
     paths: PathChoices,
+    /// At the first apply: copy the volumes of docker compose.
+    #[arg(long)]
+    copy_compose_data: bool,
+    /// At the first apply: leave them, and start empty.
+    #[arg(long, conflicts_with = "copy_compose_data")]
+    empty_compose_data: bool,
     /// What compose users type; both are always so.
     #[arg(short, long, hide = true)]
     detach: bool,
@@ -58,6 +66,9 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let client = invocation.connect().await?;
     if !arguments.dry_run {
         upload(&client, blobs, &request, invocation).await?;
+    }
+    if arguments.copy_compose_data && !arguments.dry_run {
+        copy_from_compose(&client, &request, invocation).await?;
     }
     let wait_deadline = invocation.deadline(WAIT);
     let answer = client.apply(request, invocation.deadline(NORMAL)).await?;
@@ -81,6 +92,34 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         Applied::new(answer, Some(outcome), reading.remarks)
     })
     .await
+}
+
+/// Copies the volumes that a dry run names. So nothing is copied for files that the cluster refuses.
+async fn copy_from_compose(
+    client: &Client,
+    request: &ApplyRequest,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    let plan = client.apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(NORMAL)).await?;
+    if !plan.knows_compose_data {
+        let text = "the daemon cannot copy compose's data, and would start empty: upgrade every node first";
+        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+    }
+    for volume in plan.compose_volumes {
+        let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
+        let what = if volume.key.is_empty() {
+            format!("{} of service {}", volume.path, volume.service)
+        } else {
+            volume.name.clone()
+        };
+        let text =
+            crate::text::one_line(&format!("Copied {what} on {host}. Compose's own volume stays as a way back."));
+        Transfer::of_compose(client, volume, invocation).await?.next().await?;
+        if invocation.speaks_text() {
+            invocation.note(&text);
+        }
+    }
+    Ok(())
 }
 
 /// The failure for refused files. Files that are refused without an error would be a bug of this program.
@@ -112,7 +151,14 @@ async fn request(
         let may_merge = found.merged.contains(&path);
         (path, ProjectPath { found: Some(content), may_merge })
     };
+    let compose_data = match (arguments.copy_compose_data, arguments.empty_compose_data) {
+        (true, _) => ComposeData::Copy,
+        (false, true) => ComposeData::Leave,
+        (false, false) => ComposeData::Unspecified,
+    };
     let request = ApplyRequest {
+        compose_project: compose_project(&texts, invocation.environment()),
+        compose_data: compose_data.into(),
         jaco_yaml: texts.jaco_yaml,
         compose_yaml: texts.compose_yaml,
         dry_run: arguments.dry_run,

@@ -1,10 +1,11 @@
 //! Reads and checks the user's files, for `apply` and `validate`.
 
 use jaco_manifest::model::Options;
+use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Diagnostic, Disk, Files, ProjectRequest, Severity, check};
 use jaco_types::{ErrorCode, UserError};
 
-use super::project::{Selection, find};
+use super::project::{Selection, find, folders_name};
 use crate::global::Environment;
 use crate::view::remark::Remark;
 
@@ -47,6 +48,15 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Reading {
     };
     reading.remarks.splice(0..0, project.notes.into_iter().map(note));
     reading
+}
+
+/// The name that docker compose would give the project; empty if it would find none.
+pub fn compose_project(texts: &Texts, environment: Environment<'_>) -> String {
+    const VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+    let compose = load("compose.yaml", texts.compose_yaml.as_bytes(), Budget::default()).ok();
+    let of_file = || Some(compose.as_ref()?.get("name")?.as_str()?.to_owned());
+    let of_variable = texts.variables.get(VARIABLE).map(|name| name.to_string()).or_else(|| environment(VARIABLE));
+    of_variable.or_else(of_file).or_else(|| folders_name(&texts.directory).ok()).unwrap_or_default()
 }
 
 /// Checks compose files alone, without a `jaco.yaml` and without a name for the deployment.

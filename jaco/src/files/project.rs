@@ -227,7 +227,7 @@ fn checked_name(name: &Node) -> Result<String, UserError> {
     Ok(accepted.to_string())
 }
 
-fn folders_name(directory: &str) -> Result<String, UserError> {
+pub(super) fn folders_name(directory: &str) -> Result<String, UserError> {
     let path = std::fs::canonicalize(if directory.is_empty() { "." } else { directory }).ok();
     let folder = path.as_deref().and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned());
     let name = normalized(&folder.unwrap_or_default());

@@ -223,6 +223,8 @@ fn get_routes_and_route() {
 #[test]
 fn apply_and_dry_run() {
     let wire = || v1::ApplyResponse {
+        compose_volumes: Vec::new(),
+        knows_compose_data: true,
         deployment: "shop".into(),
         applied_revision: 5,
         previous_revision: Some(4),

@@ -293,6 +293,8 @@ impl Drop for Fake {
 /// Revision 5 of `shop`, attempt 8, at index 90.
 pub fn apply_answer() -> ApplyResponse {
     ApplyResponse {
+        compose_volumes: Vec::new(),
+        knows_compose_data: true,
         deployment: "shop".into(),
         applied_revision: 5,
         previous_revision: Some(4),

@@ -145,6 +145,11 @@ fn stored_homes(
     if let ([], [only]) = (&found[..], &without_writers(view, spec, mount)[..]) {
         found.push((Whose::Former, only.generation, 0, only.node));
     }
+    // No writer draws a reader to the copy that an operator has chosen.
+    if found.is_empty() && !mount.is_written {
+        let chosen = copies.iter().filter(|copy| copy.is_written && !copy.is_older && copy.generation > 0);
+        found.extend(chosen.map(|copy| (Whose::Former, copy.generation, 0, copy.node)));
+    }
     let service = spec.services.get(service);
     let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));
     found.sort_unstable_by_key(|(whose, generation, _, node)| (*whose, is_listed(*node), *generation, *node));

@@ -392,3 +392,13 @@ fn starting_empty_ends_the_wait_for_a_volume_that_is_gone_from_a_host_which_is_l
     choose(&world, &CopyChoice { absent_on: [node_id("a")].into(), ..choice(None) }).unwrap();
     assert_eq!(placed(&world), ["db b"]);
 }
+
+#[test]
+fn a_service_that_only_reads_goes_to_the_copy_that_was_brought_in_for_it() {
+    let (world, mut reader) = (World::current(&["a", "b"]), db());
+    let Some(Mount::Volume { read_only, .. }) = reader.container.mounts.first_mut() else { panic!("it has a volume") };
+    *read_only = true;
+    world.put(VolumeCopy { is_written: true, generation: 1, ..choice(Some("b")).take.unwrap() });
+    deploy(&world, shop([("web", reader)]));
+    assert_eq!(placed(&world), ["web b"]);
+}

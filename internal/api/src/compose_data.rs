@@ -1,0 +1,184 @@
+//! Keeps a first apply from starting on empty volumes beside those that docker compose has made for the same project.
+
+#[cfg(test)]
+mod tests;
+
+use jaco_controlplane::find_node;
+use jaco_proto::v1::{self, ComposeData, ComposeVolume};
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentSpec, ErrorCode, Hostname, Mount, Placement, RevisionCounter, UserError, VolumeCopy,
+    derived_volume_name,
+};
+
+use crate::Api;
+
+/// What an apply has found of compose's data.
+#[derive(Debug, Default)]
+pub(crate) struct FoundData {
+    /// The volumes that the client is to copy.
+    pub(crate) volumes: Vec<ComposeVolume>,
+    pub(crate) remarks: Vec<v1::Remark>,
+}
+
+fn warning(text: String) -> v1::Remark {
+    jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::DataChoiceNeeded, text))
+}
+
+/// The engine's name of the volume that a service of the spec would mount in place of this one, if there is one.
+fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Option<String> {
+    if !found.key.is_empty() {
+        let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
+        let name = spec.engine_volume(keys.find(|key| key.as_str() == found.key && spec.holds_its_data(key))?);
+        return (!jaco_types::Placeholder::is_in(&name)).then_some(name);
+    }
+    let (_, service) = spec.services.iter().find(|(name, _)| name.as_str() == found.service)?;
+    let is_covered = service.container.mounts.iter().any(|mount| {
+        !matches!(mount, Mount::Anonymous { .. })
+            && mount.target().trim_end_matches('/') == found.path.trim_end_matches('/')
+    });
+    let has_replica = service.placement != Placement::Global && found.number < service.replicas;
+    (has_replica && !is_covered).then(|| derived_volume_name(&format!("{} {}", spec.name, found.name)))
+}
+
+/// Whether the cluster has data of its own for a volume, on which its service would start whatever is copied.
+fn has_own(view: &View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> bool {
+    let source = format!("{}-{}:{}", found.service, found.number, found.path);
+    let is_meant = |copy: &&VolumeCopy| {
+        if found.key.is_empty() {
+            copy.deployment == spec.name && copy.source == source && copy.volume != name
+        } else {
+            copy.volume == name
+        }
+    };
+    view.list::<VolumeCopy>().filter(is_meant).any(|copy| copy.is_written && !copy.writers.is_empty())
+}
+
+fn described(volumes: &[ComposeVolume]) -> String {
+    let one = |volume: &ComposeVolume| {
+        let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
+        if volume.key.is_empty() {
+            format!("{} of service {} on {host}", volume.path, volume.service)
+        } else {
+            format!("{} on {host}", volume.name)
+        }
+    };
+    Vec::from_iter(volumes.iter().map(one)).join(", ")
+}
+
+/// Why an apply with this choice must not go on. Pure.
+fn objection(
+    view: &View,
+    spec: &DeploymentSpec,
+    request: &v1::ApplyRequest,
+    volumes: &[ComposeVolume],
+) -> Option<String> {
+    let those = |is_meant: &dyn Fn(&ComposeVolume, &v1::VolumeOnNode) -> bool| {
+        let meant = volumes.iter().filter(|volume| volume.copy.as_ref().is_some_and(|copy| is_meant(volume, copy)));
+        Some(described(&Vec::from_iter(meant.cloned()))).filter(|names| !names.is_empty())
+    };
+    // The node of such a volume could run the service neither on a copy nor on an empty volume.
+    if let Some(names) = those(&|volume, copy| volume.name == copy.engine_name) {
+        return Some(format!(
+            "docker compose has made {names} under the `name:` of the compose file; remove that line, so that the cluster gets a \
+             volume of its own, or declare the volume external and pin its services to that node"
+        ));
+    }
+    let is_copied = |copy: &v1::VolumeOnNode| {
+        let node = Hostname::new(&copy.host).ok().and_then(|host| Some(find_node(view, &host).ok()?.id));
+        node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
+    };
+    let in_the_way = |names: String| {
+        format!(
+            "the cluster has earlier data in the place of {names}; `jaco volume list` shows it, and \
+             `jaco volume remove` deletes it"
+        )
+    };
+    let has_data = || view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written);
+    let is_own = |volume: &ComposeVolume, copy: &v1::VolumeOnNode| has_own(view, spec, volume, &copy.engine_name);
+    match request.compose_data() {
+        ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
+        ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
+        ComposeData::Unspecified => {
+            let names = those(&|volume, copy| !is_own(volume, copy))?;
+            Some(format!(
+                "docker compose has data of this project: {names}. Stop its containers and apply with \
+                 `--copy-compose-data` to take that along, or apply with `--empty-compose-data` to start empty. \
+                 Neither changes compose's volumes"
+            ))
+        }
+        ComposeData::Copy if volumes.is_empty() && !has_data() => Some(format!(
+            "no node has a volume of the compose project {}; if compose knew it by another name, give that with \
+             `-e COMPOSE_PROJECT_NAME=NAME`",
+            projects(spec, request).join(" or ")
+        )),
+        ComposeData::Copy => {
+            if let Some(names) = those(&|volume, _| volume.is_in_use) {
+                return Some(format!("containers of docker compose run on {names}; run `docker compose stop` first"));
+            }
+            if let Some(names) = those(&is_own) {
+                return Some(in_the_way(names));
+            }
+            let names = those(&|_, copy| !request.dry_run && !is_copied(copy))?;
+            Some(format!("there is no copy of {names} yet; apply again"))
+        }
+    }
+}
+
+/// The names that the project may have had, the likelier one first.
+fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
+    let other = Some(request.compose_project.clone()).filter(|name| !name.is_empty() && name != spec.name.as_str());
+    other.into_iter().chain([spec.name.to_string()]).collect()
+}
+
+impl Api {
+    /// Errors: `data_choice_needed`. A dry run without a choice gets a warning instead.
+    pub(crate) async fn guard_compose_data(
+        &self,
+        view: &View,
+        spec: &DeploymentSpec,
+        request: &v1::ApplyRequest,
+    ) -> Result<FoundData, UserError> {
+        let (name, choice, mut found) = (spec.name.as_str(), request.compose_data(), FoundData::default());
+        if choice == ComposeData::Copy && !view.records_volumes() {
+            return Err(UserError::new(
+                ErrorCode::VersionIncompatible,
+                "a node cannot copy compose's data: upgrade every node first",
+            ));
+        }
+        if view.version::<Deployment>(name).is_some() {
+            let text = format!("{name} exists, so nothing is copied from docker compose");
+            found.remarks.extend((choice == ComposeData::Copy).then(|| warning(text)));
+            return Ok(found);
+        }
+        // The counter outlives a delete. The question was answered at the first apply.
+        let is_answered = choice == ComposeData::Unspecified && view.version::<RevisionCounter>(name).is_some();
+        if is_answered || !view.records_volumes() {
+            return Ok(found);
+        }
+        let projects = projects(spec, request);
+        for (node, answer) in self.ask_all(view, v1::ComposeVolumesRequest { projects: projects.clone() }).await {
+            let host = node.hostname.to_string();
+            match answer {
+                Ok(answer) => found.volumes.extend(answer.volumes.into_iter().filter_map(|volume| {
+                    let engine_name = counterpart(spec, &volume)?;
+                    let copy = Some(v1::VolumeOnNode { engine_name, host: host.clone(), discards_content: false });
+                    Some(ComposeVolume { deployment: name.to_owned(), copy, ..volume })
+                })),
+                Err(_) if choice == ComposeData::Leave || spec.volumes.is_empty() => {}
+                Err(_) => found.remarks.push(warning(format!(
+                    "{host} does not say whether docker compose has data of this project there"
+                ))),
+            }
+        }
+        let project = projects.iter().find(|project| found.volumes.iter().any(|volume| volume.project == **project));
+        found.volumes.retain(|volume| Some(&volume.project) == project);
+        match objection(view, spec, request, &found.volumes) {
+            Some(text) if request.dry_run && choice == ComposeData::Unspecified => found.remarks.push(warning(text)),
+            Some(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),
+            None => {}
+        }
+        found.volumes.retain(|_| request.dry_run && choice == ComposeData::Copy);
+        Ok(found)
+    }
+}

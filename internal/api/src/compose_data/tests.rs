@@ -1,0 +1,73 @@
+//! Tests which volumes of docker compose stop a first apply.
+
+use jaco_state::Store;
+use jaco_testkit::{cluster_store, deployment_spec, service, service_name};
+use jaco_types::{NodeId, VolumeName, Writer};
+
+use super::*;
+
+fn notes() -> DeploymentSpec {
+    let (mut db, source) = (service("db:1", 1), VolumeName::new("pgdata").unwrap());
+    db.container.mounts.push(Mount::Volume {
+        source,
+        target: "/data".into(),
+        read_only: false,
+        nocopy: false,
+        subpath: None,
+    });
+    deployment_spec("notes", [("db", db)])
+}
+
+fn named(key: &str) -> ComposeVolume {
+    let copy =
+        Some(v1::VolumeOnNode { engine_name: format!("jaco_notes_{key}"), host: "a".into(), discards_content: false });
+    ComposeVolume { name: format!("notes_{key}"), key: key.into(), copy, ..Default::default() }
+}
+
+fn record() -> VolumeCopy {
+    VolumeCopy { is_written: true, ..VolumeCopy::of_spec(&notes(), &VolumeName::new("pgdata").unwrap(), NodeId(1)) }
+}
+
+#[test]
+fn only_a_volume_that_a_service_would_miss_counts() {
+    let counts = |volume: ComposeVolume| counterpart(&notes(), &volume).is_some();
+    assert_eq!([named("pgdata"), named("dropped")].map(counts), [true, false]);
+    let anonymous = |service: &str, number, path: &str| ComposeVolume {
+        service: service.into(),
+        number,
+        path: path.into(),
+        ..Default::default()
+    };
+    let cases = [
+        anonymous("db", 0, "/cache"),
+        anonymous("db", 1, "/cache"),
+        anonymous("db", 0, "/data/"),
+        anonymous("old", 0, "/cache"),
+    ];
+    assert_eq!(cases.map(counts), [true, false, false, false]);
+}
+
+#[test]
+fn an_apply_goes_on_only_with_a_choice_and_after_the_copy() {
+    let cluster = cluster_store(&["a"]);
+    let objection = |choice: ComposeData, volumes: &[ComposeVolume]| {
+        let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
+        objection(&cluster.store.view(), &notes(), &request, volumes).unwrap_or_default()
+    };
+    let (stopped, running) = ([named("pgdata")], [ComposeVolume { is_in_use: true, ..named("pgdata") }]);
+    assert_eq!(objection(ComposeData::Unspecified, &[]) + &objection(ComposeData::Leave, &running), "");
+    assert!(
+        objection(ComposeData::Unspecified, &stopped).contains("notes_pgdata on a. Stop its containers and apply with")
+    );
+    assert!(objection(ComposeData::Copy, &[]).contains("no node has a volume of the compose project notes"));
+    assert!(objection(ComposeData::Copy, &stopped).contains("no copy"));
+    cluster.write(|transaction| _ = transaction.put(record())).unwrap();
+    assert!(objection(ComposeData::Copy, &running).contains("docker compose stop"));
+    assert_eq!(objection(ComposeData::Copy, &stopped), "");
+    assert!(objection(ComposeData::Leave, &stopped).contains("earlier data"), "it would not start empty");
+
+    let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
+    cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() })).unwrap();
+    assert!(objection(ComposeData::Copy, &stopped).contains("earlier data"), "it would start on that");
+    assert_eq!(objection(ComposeData::Unspecified, &stopped), "");
+}
