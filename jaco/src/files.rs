@@ -3,6 +3,7 @@
 pub mod local;
 pub mod manifest;
 pub mod project;
+mod second_name;
 pub mod survey;
 pub mod tree;
 pub mod upload;

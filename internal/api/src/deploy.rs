@@ -168,6 +168,11 @@ impl Api {
             self.complete_spec(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let mut remarks = resolved.remarks;
         remarks.extend(of_paths);
+        if request.is_second {
+            crate::other_deployments::refuse_shared_data(&view, &resolved.spec).map_err(|error| to_status(&error))?;
+        } else if request.compose_data() == v1::ComposeData::Unspecified {
+            remarks.extend(crate::other_deployments::rename_remarks(&view, &resolved.spec));
+        }
         let of_compose =
             self.guard_compose_data(&view, &resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         remarks.extend(of_compose.remarks);

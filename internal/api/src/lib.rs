@@ -26,6 +26,7 @@ mod membership;
 mod networks;
 mod node;
 mod node_progress;
+mod other_deployments;
 mod peer_port;
 mod peer_service;
 mod questions;

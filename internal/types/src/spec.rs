@@ -8,6 +8,7 @@ mod container;
 mod deployment;
 mod files;
 mod hash;
+mod host_path;
 mod job;
 mod lifecycle;
 mod mount;
@@ -35,6 +36,7 @@ pub use files::{
     SecretSource, SecretSpec, SeedChoice,
 };
 pub use hash::SpecHash;
+pub use host_path::{is_data_path, paths_overlap};
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};

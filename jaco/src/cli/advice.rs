@@ -60,8 +60,8 @@ const OPTIONS: &[(&[&str], &str)] = &[
     (&["--build"], "images are built elsewhere: `docker build`, `docker push`, then `jaco apply`"),
     (
         &["-p"],
-        "`deployment:` in jaco.yaml names a deployment, or else `name:` in the compose file; `registry login` has \
-         --password-stdin",
+        "only `apply` and `validate` take -p; other commands \
+         name the deployment, and `registry login` has --password-stdin",
     ),
     (&["--project-name"], "`deployment:` in jaco.yaml names the deployment, or else `name:` in the compose file"),
     (&["-l", "--selector"], "write a service as deployment/service"),

@@ -64,6 +64,9 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
     let (request, blobs) = request(texts, arguments, invocation).await?;
     let client = invocation.connect().await?;
+    if (arguments.copy_compose_data || request.is_second) && !arguments.dry_run {
+        refuse_older_daemon(&client, &request, invocation).await?;
+    }
     if !arguments.dry_run {
         upload(&client, blobs, &request, invocation).await?;
     }
@@ -94,6 +97,25 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     .await
 }
 
+/// A daemon before 0.0.3 would start empty beside compose's data, and let a second deployment write to the data of the first.
+async fn refuse_older_daemon(
+    client: &Client,
+    request: &ApplyRequest,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    if client
+        .apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(NORMAL))
+        .await?
+        .knows_compose_data
+    {
+        return Ok(());
+    }
+    Err(UserError::new(
+        ErrorCode::VersionIncompatible,
+        "the daemon knows neither --copy-compose-data nor -p: upgrade it first",
+    ))
+}
+
 /// Copies the volumes that a dry run names. So nothing is copied for files that the cluster refuses.
 async fn copy_from_compose(
     client: &Client,
@@ -101,10 +123,6 @@ async fn copy_from_compose(
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
     let plan = client.apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(NORMAL)).await?;
-    if !plan.knows_compose_data {
-        let text = "the daemon cannot copy compose's data, and would start empty: upgrade every node first";
-        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
-    }
     for volume in plan.compose_volumes {
         let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
         let what = if volume.key.is_empty() {
@@ -151,13 +169,16 @@ async fn request(
         let may_merge = found.merged.contains(&path);
         (path, ProjectPath { found: Some(content), may_merge })
     };
+    let is_second = arguments.files.project_name.is_some();
     let compose_data = match (arguments.copy_compose_data, arguments.empty_compose_data) {
         (true, _) => ComposeData::Copy,
         (false, true) => ComposeData::Leave,
         (false, false) => ComposeData::Unspecified,
     };
     let request = ApplyRequest {
-        compose_project: compose_project(&texts, invocation.environment()),
+        // With `-p` the name is the project's too, as it is for compose.
+        compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
+        is_second,
         compose_data: compose_data.into(),
         jaco_yaml: texts.jaco_yaml,
         compose_yaml: texts.compose_yaml,

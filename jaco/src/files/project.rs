@@ -21,6 +21,9 @@ pub struct Selection {
     /// Compose file in place of the one by jaco.yaml.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     pub compose: Vec<String>,
+    /// Make a second deployment of this name from the files.
+    #[arg(short, long, value_name = "NAME")]
+    pub project_name: Option<DeploymentName>,
     /// Take in the services of this compose profile.
     #[arg(long, value_name = "NAME")]
     pub profile: Vec<String>,
@@ -142,10 +145,17 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
     };
     compose.extend(selection.compose.iter().cloned());
     let request = ProjectRequest { jaco_path: jaco, compose, ..selection.request(environment)? };
-    match request.jaco_path {
-        Some(_) => Ok(Project { request, files: Source::default(), notes }),
-        None => without_jaco(request, directory, notes),
+    let Some(path) = request.jaco_path.clone() else {
+        return without_jaco(request, directory, selection.project_name.as_ref(), notes);
+    };
+    let mut files = Source::default();
+    if let Some(name) = &selection.project_name {
+        let text = files.read(&path).ok().and_then(|bytes| String::from_utf8(bytes).ok());
+        let renamed = text.and_then(|text| super::second_name::renamed(&text, name));
+        let refusal = || wrong(&format!("-p needs a line such as `deployment: shop` in {}", quote(&path)), &path);
+        files.generated = Some((path.clone(), renamed.ok_or_else(refusal)?));
     }
+    Ok(Project { request, files, notes })
 }
 
 /// The deployment that the files in the current folder describe, if there is one.
@@ -177,11 +187,12 @@ fn find_jaco_yaml(directory: &str, compose_named: bool, notes: &mut Vec<String>)
     Ok(Some(path.clone()))
 }
 
-/// Generates the smallest `jaco.yaml` for compose files alone. It names the deployment after
+/// Generates the smallest `jaco.yaml` for compose files alone. Unless a name is `given`, it names the deployment after
 /// their `name`, or else after their folder.
 fn without_jaco(
     mut request: ProjectRequest,
     mut directory: String,
+    given: Option<&DeploymentName>,
     mut notes: Vec<String>,
 ) -> Result<Project, UserError> {
     if request.compose.is_empty() && !COMPOSE_NAMES.iter().any(|name| Path::new(&join(&directory, name)).exists()) {
@@ -193,6 +204,9 @@ fn without_jaco(
     let path = join(&directory, JACO_NAMES[0]);
     request.jaco_path = Some(path.clone());
     let files = |name: &str| Source { generated: Some((path.clone(), format!("deployment: \"{name}\"\n"))) };
+    if let Some(name) = given {
+        return Ok(Project { request, files: files(name.as_str()), notes });
+    }
     // The files are read here only for the name, which may contain variables. Their errors are
     // reported when they are read again.
     let unnamed = files("unnamed");

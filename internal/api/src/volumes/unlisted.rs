@@ -5,9 +5,6 @@ use std::collections::BTreeSet;
 use jaco_state::View;
 use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole, VolumeCopy};
 
-/// What is below these belongs to the running system.
-const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
-
 pub(super) fn unlisted(view: &View) -> Vec<String> {
     let mut found = BTreeSet::new();
     for replica in view.list::<ReplicaDesired>().filter(|replica| replica.role == ReplicaRole::Current) {
@@ -26,9 +23,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         };
         let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
         found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
-            Mount::Bind { source, .. }
-                if !SYSTEM_PATHS.iter().any(|system| std::path::Path::new(source).starts_with(system)) =>
-            {
+            Mount::Bind { source, .. } if jaco_types::is_data_path(source) => {
                 Some(format!("the path {source} of {host}"))
             }
             Mount::Volume { source, .. } if is_foreign(source) => {
