@@ -181,6 +181,7 @@ impl Api {
         remarks.extend(render::host_port_remarks(&resolved.spec));
         remarks.extend(render::left_data_remarks(&view, &resolved.spec));
         remarks.extend(render::unmounted_data_remarks(&view, &resolved.spec));
+        remarks.extend(render::shared_data_remarks(&view, &resolved.spec));
         let command = ApplyCommand {
             spec: resolved.spec,
             jaco_yaml: request.jaco_yaml,

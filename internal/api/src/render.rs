@@ -10,7 +10,9 @@ mod route;
 mod scheduling;
 
 pub(crate) use certificate::{certificate_remarks, certificates};
-pub(crate) use deployment::{deployment, history, left_data_remarks, services, unmounted_data_remarks};
+pub(crate) use deployment::{
+    deployment, history, left_data_remarks, services, shared_data_remarks, unmounted_data_remarks,
+};
 pub(crate) use network::{connection, networks, pool_remark};
 pub(crate) use replica::{ReplicaFilter, nodes_of, replicas};
 pub(crate) use route::{host_port_remarks, lost_nodes_remark, routes};

@@ -1,12 +1,14 @@
 //! Chooses the node for services of a deployment that must run together.
 //!
-//! A volume is on one node, so services that mount the same volume must share that node. A running replica is never
+//! A volume is on one node, so services that mount the same volume must share that node. So must those that bind the same path.
+//! A running replica is never
 //! moved for that: the choice counts only for replicas that need a node anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{
     DeploymentSpec, Mount, NetworkName, NodeId, Placement, ReplicaDesired, Reschedule, ServiceName, ServiceSpec,
+    paths_overlap,
 };
 
 use crate::admission::Excluded;
@@ -23,6 +25,8 @@ enum Common<'a> {
     Containers(&'a ServiceName),
     /// A volume, by its [`engine_name`].
     Volume(&'a str),
+    /// A path of the node that a service writes to.
+    Path(&'a str),
     /// A network with a fixed subnet, or any network while a node runs a version without the mesh.
     Network(&'a NetworkName),
 }
@@ -110,7 +114,7 @@ pub(crate) fn is_placed_freely(service: &ServiceSpec) -> bool {
 
 /// The services that must share a node with others, each with the first service of its group. Global services are left
 /// out: they run on every node, so they tie no other service to one.
-fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&ServiceName, &ServiceName> {
+pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&ServiceName, &ServiceName> {
     let services = || {
         let has_replicas = |service: &ServiceSpec| service.placement != Placement::Global && service.replicas > 0;
         spec.services.iter().filter(move |(_, service)| has_replicas(service))
@@ -122,9 +126,18 @@ fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&ServiceName, &Serv
         let companions = companions.iter().filter_map(|name| spec.services.get_key_value(name)).map(|(name, _)| name);
         (name, companions.chain([name]).map(Common::Containers).collect())
     }));
+    let tied_by_paths = services().filter(|(_, service)| follows_paths(service));
+    let written: BTreeSet<&str> = tied_by_paths
+        .flat_map(|(_, service)| service.data_paths())
+        .filter(|(_, writes)| *writes)
+        .map(|(path, _)| path)
+        .collect();
     let mut groups = first_of_group(services().map(|(name, service)| {
         let mut common = BTreeSet::from([Common::Containers(units.get(name).copied().unwrap_or(name))]);
         common.extend(volumes(spec, service).map(Common::Volume));
+        for (own, _) in service.data_paths().filter(|_| follows_paths(service)) {
+            common.extend(written.iter().filter(|path| paths_overlap(own, path)).map(|path| Common::Path(path)));
+        }
         let is_on_one_node =
             |key: &&NetworkName| !has_mesh || spec.networks.get(*key).is_some_and(|network| network.fixed.is_some());
         common.extend(service.container.networks.keys().filter(is_on_one_node).map(Common::Network));
@@ -141,6 +154,11 @@ fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&ServiceName, &Serv
         .collect();
     groups.retain(|_, group| fixed.contains(group) || units_of.get(group).is_some_and(|units| units.len() > 1));
     groups
+}
+
+/// Whether a service goes to the others that bind its paths. `reschedule: always` says that all nodes see the same there.
+pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
+    is_placed_freely(service) && service.reschedule != Reschedule::Always
 }
 
 fn has_fixed_subnet(spec: &DeploymentSpec, service: &ServiceSpec) -> bool {

@@ -63,6 +63,7 @@ mod resources;
 mod rollout;
 mod service;
 mod service_plan;
+mod shared_data;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -81,6 +82,7 @@ pub use node_operations::{MOVE_LIMIT, NodeOperations, NodeOperationsPlan, check_
 pub use plan::{Plan, Planner, plan};
 pub use rebalancer::Rebalancer;
 pub use refusal::Refusal;
+pub use shared_data::shared_data_warnings;
 pub use tombstone::replace_by_tombstone;
 pub use usage::{Pressure, ReplicaUsage, Requests, Usage};
 pub use voters::{MembershipStep, NodeRaftState, Suffrage, membership_step, voters_for};

@@ -9,6 +9,7 @@ mod dependencies;
 mod exclusive;
 mod histories;
 mod host_access;
+mod host_paths;
 mod intents;
 mod jobs;
 mod moves;

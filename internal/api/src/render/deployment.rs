@@ -100,6 +100,14 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
         .collect()
 }
 
+/// Warnings about services that share a volume or a path of the node.
+pub(crate) fn shared_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    let remark = |text| {
+        jaco_proto::remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::ValidationFailed, text))
+    };
+    jaco_controlplane::shared_data_warnings(view, spec).into_iter().map(remark).collect()
+}
+
 /// Warnings about the volumes that the active revision mounts and this spec does not, such as one that was renamed.
 pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
     let Some(active) = view.active_spec(&spec.name) else { return Vec::new() };

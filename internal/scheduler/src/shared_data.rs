@@ -1,0 +1,90 @@
+//! Words the warnings of an apply about services that share a volume or a path of the node. Pure.
+
+use std::collections::BTreeSet;
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, Placement, ReplicaDesired, ReplicaRole, ServiceName, ServiceSpec, paths_overlap};
+
+use crate::affinity::{follows_paths, groups, is_placed_freely};
+
+/// The warnings for a spec. Those that follow from the files alone are given once: not if they hold for the active revision too.
+pub fn shared_data_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
+    let known = view.active_spec(&spec.name).map(of_files).unwrap_or_default();
+    let new = of_files(spec).into_iter().filter(|(subject, _)| known.iter().all(|(old, _)| old != subject));
+    new.map(|(_, warning)| warning).chain(running_apart(view, spec)).collect()
+}
+
+/// A path of one service that the other binds too, if either writes there.
+fn shared_path<'a>(one: &'a ServiceSpec, other: &ServiceSpec) -> Option<&'a str> {
+    let mut shared = one.data_paths().filter(|(own, writes)| {
+        other.data_paths().any(|(path, other_writes)| (*writes || other_writes) && paths_overlap(own, path))
+    });
+    shared.next().map(|(path, _)| path)
+}
+
+type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
+
+/// Each two services that share a path, with that path. A global service is on every node, so nothing keeps it from the other.
+fn pairs(spec: &DeploymentSpec) -> Vec<(Service<'_>, Service<'_>, &str)> {
+    let binds =
+        |(_, service): &Service<'_>| service.placement != Placement::Global && service.data_paths().next().is_some();
+    let services = Vec::from_iter(spec.services.iter().filter(binds));
+    let all =
+        services.iter().flat_map(|one| services.iter().filter(|other| one.0 < other.0).map(|other| (*one, *other)));
+    all.filter_map(|(one, other)| Some((one, other, shared_path(one.1, other.1)?))).collect()
+}
+
+/// Each warning with the services that it is about.
+fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
+    let mut warnings = Vec::new();
+    for ((name, one), (other_name, other), path) in pairs(spec) {
+        let on_same_hosts = !is_placed_freely(one) && one.placement == other.placement;
+        let on_a_share = [one, other].iter().all(|service| is_placed_freely(service) && !follows_paths(service));
+        if !(on_same_hosts || on_a_share || (follows_paths(one) && follows_paths(other))) {
+            let text = format!(
+                "{name} and {other_name} share {path}, but `hosts` or `reschedule: always` may put them on different nodes, \
+                 where each has a path of its own; give both the same"
+            );
+            warnings.push((format!("{name} {other_name}"), text));
+        }
+    }
+    let groups = groups(spec, true);
+    for (name, service) in spec.services.iter().filter(|(_, service)| is_placed_freely(service)) {
+        let Some(group) = groups.get(name).filter(|_| service.replicas > 1 || service.autoscale.is_some()) else {
+            continue;
+        };
+        let mut others = spec.services.iter().filter(|(other, _)| *other != name && groups.get(other) == Some(group));
+        let cause = others.find_map(|(other_name, other)| {
+            let volume = service.container.volumes().find(|key| spec.mounts_volume(other, &spec.engine_volume(key)));
+            Some((volume.map(|key| spec.volume_source(key)).or_else(|| shared_path(service, other))?, other_name))
+        });
+        let Some((data, other)) = cause else { continue };
+        let text = format!(
+            "all replicas of {name} run on one node, because it shares {data} with {other}. To spread them, keep that data in a \
+             database or an object store, or bind a network share with `reschedule: always`"
+        );
+        warnings.push((name.to_string(), text));
+    }
+    warnings
+}
+
+/// No replica is moved for a shared path, so services may still run apart.
+fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
+    let hosts = |name: &ServiceName| -> BTreeSet<&str> {
+        let replicas = view.list_prefix::<ReplicaDesired>(spec.name.as_str());
+        let own = replicas.filter(|replica| replica.deployment == spec.name && replica.service == *name);
+        own.filter(|replica| replica.role == ReplicaRole::Current).map(|replica| replica.hostname.as_str()).collect()
+    };
+    let mut warnings = Vec::new();
+    for ((name, one), (other_name, other), path) in pairs(spec) {
+        let (here, there) = (hosts(name), hosts(other_name));
+        if follows_paths(one) && follows_paths(other) && !here.is_empty() && !there.is_empty() && here != there {
+            let [here, there] = [here, there].map(|hosts| Vec::from_iter(hosts).join(", "));
+            warnings.push(format!(
+                "{name} runs on {here} and {other_name} on {there}, so each has its own {path}. Nothing is moved \
+                 for that: bring the files together, and pin both to that node"
+            ));
+        }
+    }
+    warnings
+}
