@@ -166,6 +166,7 @@ impl Api {
         let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
         let of_paths =
             self.complete_spec(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
+        spare_used_paths(&view, &mut resolved.spec);
         let mut remarks = resolved.remarks;
         remarks.extend(of_paths);
         if request.is_second {
@@ -195,6 +196,15 @@ impl Api {
                 .map_err(|error| to_status(&error))?;
         Ok(v1::ApplyResponse { compose_volumes: of_compose.volumes, ..self::applied(&view, &applied, remarks) })
     }
+}
+
+/// Lets no node make a path that replicas have written to before its use could be recorded, such as under an earlier version.
+fn spare_used_paths(view: &View, spec: &mut jaco_types::DeploymentSpec) {
+    let Some(counter) = view.get::<jaco_types::RevisionCounter>(spec.name.as_str()) else { return };
+    let was_to_make =
+        |path: &String| view.active_spec(&counter.deployment).is_some_and(|active| active.paths_to_make.contains(path));
+    spec.paths_to_make
+        .retain(|path| was_to_make(path) || !counter.data_nodes.contains_key(&jaco_types::store_key(path)));
 }
 
 fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {

@@ -76,6 +76,7 @@ pub fn build(
     let secrets = secrets::declared(&mut report, &parts.secrets, &used);
     parts.let_awaited_services_end(&mut report);
     check::all(&mut report, &root, jaco, &parts.drafts, options);
+    let paths_to_make = parts.drafts.values().flat_map(|placed| placed.draft.paths_to_make.clone()).collect();
     let mut services = parts
         .drafts
         .into_iter()
@@ -91,7 +92,16 @@ pub fn build(
     let name = jaco.deployment.clone()?;
     let services = services.into_iter().map(|(name, (service, _))| (name, service)).collect();
     let routes = jaco.routes.iter().map(|route| route.spec.clone()).collect();
-    Some(DeploymentSpec { name, services, networks, volumes, routes, acme_email: jaco.acme_email.clone(), secrets })
+    Some(DeploymentSpec {
+        name,
+        services,
+        networks,
+        volumes,
+        routes,
+        acme_email: jaco.acme_email.clone(),
+        secrets,
+        paths_to_make,
+    })
 }
 
 /// A service with its overrides from `jaco.yaml`.

@@ -388,7 +388,8 @@ fn step_error(job: &Job, error: &EngineError) -> StepError {
             if message.contains("bind source path does not exist") =>
         {
             let source = message.rsplit(": ").next().unwrap_or_default().trim().to_owned();
-            let text = format!("the bind's source {source:?} does not exist on this node; create it there");
+            let text =
+                format!("the bind's source {source:?} does not exist on this node; mount its disk, or create it");
             let mut problem = problem(ErrorCode::BindSourceMissing, text);
             problem.details.insert("source".to_owned(), source);
             StepError::Problem(problem)

@@ -249,7 +249,10 @@ impl Runtime {
         let files = &shared.runner.files;
         let tended = files.refresh_secrets().await.and(files.remove_unused(is_mounted).await);
         let holdings = shared.holdings.borrow().clone().unwrap_or_default();
-        tended.and(files.report_holdings(&holdings).await).and(files.report_volumes().await)
+        tended
+            .and(files.report_holdings(&holdings).await)
+            .and(files.report_volumes().await)
+            .and(files.record_host_paths().await)
     }
 
     /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has. Deletes the content that

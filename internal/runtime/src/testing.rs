@@ -73,6 +73,7 @@ pub(crate) fn deployment<const N: usize>(name: &str, services: [(&str, ServiceSp
         routes: Vec::new(),
         acme_email: None,
         secrets: Default::default(),
+        paths_to_make: Default::default(),
     }
 }
 

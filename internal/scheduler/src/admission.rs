@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jaco_state::View;
-use jaco_types::{Constraint, DeploymentSpec, HostPaths, Node, NodeId, Placement, Reschedule, ServiceSpec};
+use jaco_types::{Constraint, DeploymentSpec, HostPaths, Node, NodeId, Placement, Reschedule, ServiceSpec, VolumeCopy};
 
 use crate::cluster::Cluster;
 use crate::data::is_left_behind;
@@ -48,8 +48,9 @@ pub(crate) fn excluded<'a>(
         |node: NodeId, path: &str| view.get::<HostPaths>(&node.to_string()).map_or(Some(true), |known| known.has(path));
     let is_undecided = cluster.eligible().any(|node| paths.iter().any(|path| has(node.id, path).is_none()));
     let exclusion = |node: &Node| {
-        let missing =
-            paths.iter().find(|path| has(node.id, path) == Some(false)).map(|path| Exclusion::MissingPath(path));
+        let is_missing =
+            |path: &&&String| has(node.id, path) == Some(false) && !may_make(view, spec, service, node.id, path);
+        let missing = paths.iter().find(is_missing).map(|path| Exclusion::MissingPath(path));
         service
             .node_rules
             .unmet_by(node)
@@ -59,6 +60,19 @@ pub(crate) fn excluded<'a>(
     };
     excluded.extend(view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))));
     excluded
+}
+
+/// Whether a node that lacks a path makes it. That is only for its first use: later a missing path may be a disk that is not mounted, or
+/// the data of a node that is gone.
+fn may_make(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: NodeId, path: &str) -> bool {
+    let is_lacked =
+        |node: &Node| view.get::<HostPaths>(&node.id.to_string()).is_some_and(|known| known.has(path) == Some(false));
+    let is_nowhere =
+        || view.copies_of(&VolumeCopy::name_of_host_path(path)).next().is_none() && view.list::<Node>().all(is_lacked);
+    // Each of several named hosts has a path of its own.
+    spec.paths_to_make.contains(path)
+        && view.is_first_use(path, service, node)
+        && (matches!(service.placement, Placement::Hosts(_)) || is_nowhere())
 }
 
 impl Exclusion<'_> {

@@ -240,6 +240,20 @@ impl View {
         self.copy_on(volume, node).is_some_and(|copy| copy.is_older)
     }
 
+    /// Whether it would be the first use of a path of the host if a service made it on this node. A node that is gone may have had the data,
+    /// and after a restore of the cluster that may be this very machine.
+    pub fn is_first_use(&self, path: &str, service: &jaco_types::ServiceSpec, node: NodeId) -> bool {
+        let member = |node: NodeId| self.get::<jaco_types::Node>(&node.to_string());
+        let is_earlier_use = |copy: &VolumeCopy| {
+            let gone = self.get::<jaco_types::Tombstone>(&copy.node.to_string());
+            // A global service has a path of its own on each host.
+            let is_of_other_host = service.placement == jaco_types::Placement::Global
+                && gone.zip(member(node)).is_some_and(|(gone, own)| gone.hostname != own.hostname);
+            copy.node == node || (member(copy.node).is_none() && !is_of_other_host)
+        };
+        self.records_volumes() && !self.copies_of(&VolumeCopy::name_of_host_path(path)).any(is_earlier_use)
+    }
+
     /// Whether the cluster has records of the copies of volumes.
     pub fn records_volumes(&self) -> bool {
         self.cluster().is_some_and(ClusterMeta::records_volumes)

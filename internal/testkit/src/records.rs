@@ -140,6 +140,7 @@ pub fn deployment_spec<'a>(name: &str, services: impl IntoIterator<Item = (&'a s
         routes: Vec::new(),
         acme_email: None,
         secrets: Default::default(),
+        paths_to_make: Default::default(),
     }
 }
 

@@ -20,6 +20,8 @@ pub(crate) struct Draft {
     pub(crate) global: bool,
     /// `restart` or `deploy.restart_policy`, if written.
     pub(crate) restart: Option<super::lifecycle::Restart>,
+    /// The directories that its binds in the short form name.
+    pub(crate) paths_to_make: Vec<String>,
     /// `deploy.placement`.
     pub(crate) node_rules: jaco_types::NodeRules,
     /// `deploy.update_config`.
@@ -69,6 +71,7 @@ impl Draft {
             replicas: None,
             global: false,
             restart: None,
+            paths_to_make: Vec::new(),
             node_rules: Default::default(),
             update_config: Default::default(),
             rollback_config: Default::default(),

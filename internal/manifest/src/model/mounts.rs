@@ -28,6 +28,9 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
             report.note("bind.time_zone", &item, "the time zone of the node is mounted read-only");
             *read_only = true;
         }
+        if let (Mount::Bind { source, .. }, Some(_)) = (&mount, item.scalar()) {
+            draft.paths_to_make.extend(may_be_made(source).then(|| source.clone()));
+        }
         if let Mount::Volume { source, .. } = &mount {
             draft.volumes.push((source.clone(), item.spot()));
         }
@@ -38,6 +41,12 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
         .volumes
         .retain(|(name, _)| mounts.iter().any(|m| matches!(m, Mount::Volume { source, .. } if source == name)));
     draft.container.mounts = mounts;
+}
+
+/// Whether a missing path may be made as a directory. One in the place of a socket or a file would break the program that makes those.
+fn may_be_made(path: &str) -> bool {
+    let is_named_like_a_file = std::path::Path::new(path).extension().is_some_and(|ending| ending != "d");
+    jaco_types::is_data_path(path) && !is_named_like_a_file && !jaco_types::Placeholder::is_in(path)
 }
 
 /// `[source:]target[:options]`.

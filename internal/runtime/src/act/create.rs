@@ -10,6 +10,7 @@ impl StepRunner {
         if target.limited_binds {
             self.check_binds(target, service)?;
         }
+        self.files.make_host_paths(&spec, service).await?;
         self.prepare_networks(job).await?;
         let addressing =
             self.networks.assign(&target.desired, &target.spec).map_err(|error| network_error(job, error))?;

@@ -57,8 +57,12 @@ fn root(index: usize) -> String {
 }
 
 impl Files {
-    /// Creates a helper's container, and does not start it.
-    pub(super) async fn create_helper(&self, mut mounts: Vec<EngineMount>) -> Result<String, EngineError> {
+    /// Creates a helper's container, and does not start it. The engine makes the missing sources of `binds` at the start.
+    pub(super) async fn create_helper(
+        &self,
+        mut mounts: Vec<EngineMount>,
+        binds: Vec<String>,
+    ) -> Result<String, EngineError> {
         let importing = self.writing.lock(IMAGE).await;
         if self.engine.image(IMAGE).await?.is_none() {
             self.engine.import_empty_image(IMAGE).await?;
@@ -71,6 +75,7 @@ impl Files {
         let texts = |texts: &[&str]| Some(texts.iter().map(|&text| text.to_owned()).collect());
         let host = HostConfig {
             mounts: Some(mounts),
+            binds: Some(binds),
             network_mode: Some("none".to_owned()),
             cap_drop: texts(&["ALL"]),
             cap_add: texts(&CAPABILITIES),
@@ -106,9 +111,13 @@ impl Files {
                 ..Default::default()
             },
         };
-        let container = self.create_helper(locations.into_iter().enumerate().map(mount).collect()).await?;
-        let attached = self.engine.attach(&container, false).await?;
-        self.engine.start(&container).await?;
+        self.run_helper(&self.create_helper(locations.into_iter().enumerate().map(mount).collect(), Vec::new()).await?)
+            .await
+    }
+
+    pub(super) async fn run_helper(&self, container: &str) -> Result<Helper, UserError> {
+        let attached = self.engine.attach(container, false).await?;
+        self.engine.start(container).await?;
         Ok(Helper { input: attached.input, output: Frames { pieces: attached.output, buffer: BytesMut::new() } })
     }
 }

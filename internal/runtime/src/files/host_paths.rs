@@ -1,17 +1,22 @@
-//! Reports which of the paths that deployments bind exist on this node, so that the scheduler can choose a node that has them.
+//! Reports which of the paths that deployments bind exist on this node, so that the scheduler can choose a node that has them. Makes a missing
+//! one at its first use, and records that use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use jaco_state::Transaction;
-use jaco_types::{Actor, ClusterMeta, Deployment, DeploymentStatus, HostPaths, Node, UserError, store_key};
+use jaco_types::{
+    Actor, ClusterMeta, Deployment, DeploymentSpec, DeploymentStatus, HostPaths, Node, ServiceSpec, UserError,
+    VolumeCopy, store_key,
+};
 
 use super::Files;
 use super::layout::bind;
 use crate::engine::EngineError;
+use crate::plan::Records;
 
 impl Files {
-    /// A known path is looked at again only while a deployment that binds it is pending.
+    /// A known path is looked at again only while a deployment that binds it is pending, or while a replica here may make it.
     pub(crate) async fn report_host_paths(&self) -> Result<(), UserError> {
         let (view, key) = (self.store.view(), self.node.to_string());
         if !view.cluster().is_some_and(ClusterMeta::has_projects)
@@ -25,7 +30,13 @@ impl Files {
             view.list::<Deployment>().filter_map(|deployment| Some((deployment, view.active_spec(&deployment.name)?)))
         {
             for path in spec.services.values().flat_map(|service| spec.host_paths(service)) {
-                *is_awaited.entry(path).or_default() |= deployment.status == DeploymentStatus::Pending;
+                let may_appear = spec.paths_to_make.contains(path)
+                    && view.get::<HostPaths>(&key).is_some_and(|known| known.has(path) == Some(false))
+                    && view.on_node::<jaco_types::ReplicaDesired>(self.node).any(|replica| {
+                        let service = spec.services.get(&replica.service).filter(|_| replica.deployment == spec.name);
+                        service.is_some_and(|service| service.data_paths().any(|(own, _)| own == path))
+                    });
+                *is_awaited.entry(path).or_default() |= deployment.status == DeploymentStatus::Pending || may_appear;
             }
         }
         let (before, mut report) =
@@ -45,10 +56,45 @@ impl Files {
         self.store.propose(transaction).await.map(drop).map_err(|error| error.user_error())
     }
 
+    /// Makes the missing directories of a service that no container has had on this node.
+    pub(crate) async fn make_host_paths(&self, spec: &DeploymentSpec, service: &ServiceSpec) -> Result<(), UserError> {
+        let view = self.store.view();
+        let is_new = |path: &&str| spec.paths_to_make.contains(*path) && view.is_first_use(path, service, self.node);
+        let paths = Vec::from_iter(service.data_paths().map(|(path, _)| path).filter(is_new));
+        for path in paths {
+            if self.has_path(Path::new(path)).await == Some(false) {
+                drop(self.run_helper(&self.create_helper(Vec::new(), vec![format!("{path}:/made:ro")]).await?).await?);
+                // Once the use is recorded, the scheduler takes no node that seems to lack the path.
+                self.report_host_paths().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the paths on which containers of this node have started.
+    pub(crate) async fn record_host_paths(&self) -> Result<(), UserError> {
+        let view = self.store.view();
+        let (records, mut used) = (Records::read(&view, self.node), BTreeMap::new());
+        for (id, wanted) in records.wanted.iter().filter(|_| view.records_volumes()) {
+            let seen = records.committed.get(id).filter(|seen| seen.generation == wanted.desired.generation);
+            for (path, _) in
+                wanted.service.data_paths().filter(|_| seen.is_some_and(|seen| seen.started_at_ms.is_some()))
+            {
+                let record = VolumeCopy::of_host_path(path, self.node, wanted.desired.deployment.clone());
+                used.insert(record.volume.clone(), record);
+            }
+        }
+        used.retain(|name, _| view.copy_on(name, self.node).is_none());
+        for (name, record) in used {
+            self.commit_record(&view, &name, Some(record)).await?;
+        }
+        Ok(())
+    }
+
     /// The daemon does not see the whole host. The engine does, and refuses to create a container whose bind has no source. `None` while
     /// the engine is away. After any other error the path counts as present, and the replica shows the error.
     async fn has_path(&self, path: &Path) -> Option<bool> {
-        let probe = self.create_helper(vec![bind(path, "/probe", true)]).await;
+        let probe = self.create_helper(vec![bind(path, "/probe", true)], Vec::new()).await;
         if let Ok(container) = &probe {
             self.engine.remove(container, &BTreeSet::new()).await.ok()?;
         }

@@ -58,3 +58,32 @@ fn an_apply_warns_once_of_replicas_on_one_node_and_of_hosts_that_may_part_servic
     deploy(&world, spec.clone());
     assert_eq!(shared_data_warnings(&world.view(), &spec), [""; 0]);
 }
+
+#[test]
+fn a_missing_path_is_made_only_when_no_node_has_it_or_has_had_it() {
+    let runs_on = |has_it: &str, has_had_it: bool| {
+        let world = World::current(&["a", "b"]);
+        for name in ["a", "b"] {
+            world.put(HostPaths { node: node_id(name), exists: [(store_key("/srv/db"), name == has_it)].into() });
+        }
+        if has_had_it {
+            world.put(VolumeCopy::of_host_path("/srv/db", node_id("gone"), deployment("shop")));
+        }
+        let paths_to_make = ["/srv/db".to_owned()].into();
+        deploy(&world, DeploymentSpec { paths_to_make, ..shop([("db", binding(1, "/srv/db", false))]) });
+        placed(&world).concat()
+    };
+    assert_eq!([runs_on("", false), runs_on("b", false), runs_on("", true)], ["db a", "db b", ""]);
+}
+
+#[test]
+fn the_use_of_a_path_on_a_node_that_is_gone_counts_on_any_other_but_not_for_a_global_service() {
+    let world = World::current(&["a", "b", "c"]);
+    world.put(VolumeCopy::of_host_path("/srv/db", node_id("c"), deployment("shop")));
+    let is_first_use =
+        |placement| world.view().is_first_use("/srv/db", &with_placement(service(1), placement), node_id("a"));
+    assert!(is_first_use(hosts(&["a", "c"])));
+    world.remove_node("c");
+    world.put(Tombstone { node: node_id("c"), hostname: host("c"), public_keys: Vec::new(), removed_at_ms: 1 });
+    assert_eq!([Placement::Spread, hosts(&["a"]), Placement::Global].map(is_first_use), [false, false, true]);
+}

@@ -104,6 +104,22 @@ impl VolumeCopy {
         VolumeCopy { owner: Some(owner), ..VolumeCopy::new(volume, node, deployment, source) }
     }
 
+    /// The record that a container has had a path of its node. If the path is missing later, it is not made again.
+    pub fn of_host_path(path: &str, node: NodeId, deployment: DeploymentName) -> Self {
+        let copy = VolumeCopy::new(VolumeCopy::name_of_host_path(path), node, deployment, path.to_owned());
+        VolumeCopy { is_written: true, is_external: true, ..copy }
+    }
+
+    /// What stands for the volume's name in such a record.
+    pub fn name_of_host_path(path: &str) -> String {
+        format!("jaco-path-{}", crate::store_key(path))
+    }
+
+    /// Whether it is such a record.
+    pub fn is_host_path(&self) -> bool {
+        self.source.starts_with('/')
+    }
+
     /// The record of data without a name, once its owner mounts it.
     pub fn attached(self) -> Self {
         let writer = |owner: &DataOwner| Writer {

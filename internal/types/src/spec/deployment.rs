@@ -35,6 +35,9 @@ pub struct DeploymentSpec {
     /// The secrets and configs that services use, by keys such as `secrets.token` and `configs.site`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secrets: BTreeMap<String, SecretSpec>,
+    /// The directories of the node that are made if they are missing at their first use. They are not in the mounts, whose hashes must stay.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub paths_to_make: std::collections::BTreeSet<String>,
 }
 
 impl DeploymentSpec {
