@@ -1,0 +1,70 @@
+# shellcheck shell=bash
+# A project comes from docker compose with its data. Its anonymous volume and its SQLite file then survive ordinary commands.
+
+sql() { jaco exec "$name/db" psql --host localhost --username postgres --tuples-only --no-align --command "$1"; }
+redis() { jaco exec "$name/cache" redis-cli "$@"; }
+lite() { jaco exec "$name/$service" sqlite3 /app.db "$1"; }
+sources() { jaco volume list -o json | jq -r '[.volumes[].volume] | join(" ")'; }
+cache=$name/cache-0:/data
+service=notes
+
+# What `docker compose up` would have made.
+project=com.docker.compose.project=$name
+docker volume create --label "$project" --label com.docker.compose.volume=data "${name}_data"
+as_compose() {
+    docker run --detach --network none --name "$name-$1-1" --label "$project" --label "com.docker.compose.service=$1" \
+        --label com.docker.compose.container-number=1 "${@:2}"
+}
+as_compose db --env POSTGRES_PASSWORD=sesame --volume "${name}_data:/var/lib/postgresql/data" postgres:15
+as_compose cache redis:7
+soon docker exec "$name-db-1" psql --host localhost --username postgres --command "CREATE TABLE notes AS SELECT 'from compose' AS text"
+soon says OK docker exec "$name-cache-1" redis-cli set key first
+docker exec "$name-cache-1" redis-cli save
+touch app.db
+
+exits 3 "${name}_data on host1*--copy-compose-data" apply
+exits 3 'docker compose stop' apply --copy-compose-data
+docker stop "$name-db-1" "$name-cache-1"
+apply --copy-compose-data
+says 'from compose' sql 'SELECT * FROM notes'
+says first redis get key
+inside notes 'test -d /logs'
+exits 7 'would write to /srv/moving-in/logs' jaco apply -p staging
+
+# The anonymous volume is backed up, and outlives a stop. The one that is empty goes at once.
+lite "CREATE TABLE notes (text); INSERT INTO notes VALUES ('in a file')"
+jaco volume backup "$cache" first.tar.gz
+jaco stop "$name" --wait
+soon lacks ':/empty' sources
+jaco start "$name" --wait
+says first redis get key
+
+# It moves, and a restore can be undone.
+redis set key second
+redis save
+jaco volume move "$cache" host2
+soon says host2 replicas cache host
+soon says second redis get key
+jaco volume restore "$cache" first.tar.gz
+soon says first redis get key
+jaco volume restore "$cache" --undo
+soon says second redis get key
+
+# The file follows a rename, and takes no archive of a volume. The anonymous volume stays behind until it is pruned.
+sed -i 's/^  notes:/  app:/; s/^  cache:/  redis:/; s|, "/srv/moving-in/logs:/logs"||' compose.yml
+says "no service will see what was written to $cache" apply
+service=app
+says 'in a file' lite 'SELECT * FROM notes'
+file=$name/app-0:./app.db
+refuses 'not of a single file' jaco volume restore "$file" first.tar.gz --discard
+target=host2
+[ "$(replicas app host)" != host2 ] || target=host1
+jaco volume move "$file" "$target"
+soon says "$target" replicas app host
+soon says 'in a file' lite 'SELECT * FROM notes'
+says "$cache on host2*$cache@" jaco volume prune "$name"
+lacks "$cache" jaco volume list
+
+docker start "$name-db-1"
+soon says 'from compose' docker exec "$name-db-1" psql --host localhost --username postgres --command 'SELECT * FROM notes'
+docker rm --force --volumes "$name-db-1" "$name-cache-1"
