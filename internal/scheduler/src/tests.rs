@@ -27,6 +27,7 @@ mod scaling;
 mod spares;
 mod status;
 mod unnamed;
+mod unnamed_histories;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -58,6 +58,15 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
+/// Ends each drain, and each removal.
+pub(super) fn end_operations(world: &World) {
+    for name in NODES {
+        let Some(operation) = world.view().get::<NodeOperation>(&node_id(name).to_string()).cloned() else { continue };
+        world.commit(Transaction::new("test").delete::<NodeOperation>(operation.key()).clone()).unwrap();
+        if operation.kind == NodeOperationKind::Remove { world.remove_node(name) } else { world.report_ready(name) }
+    }
+}
+
 struct History {
     world: World,
     /// The rows in each node's volume.
@@ -152,17 +161,7 @@ impl History {
                 super::moves::operate(world, name, kind, true);
                 self.drained.extend((kind == NodeOperationKind::Drain).then(|| node_id(name)));
             }
-            Event::EndOperations => {
-                for name in NODES {
-                    let Some(operation) = view.get::<NodeOperation>(&node_id(name).to_string()) else { continue };
-                    commit(Some(Transaction::new("test").delete::<NodeOperation>(operation.key()).clone()));
-                    if operation.kind == NodeOperationKind::Remove {
-                        world.remove_node(name)
-                    } else {
-                        world.report_ready(name)
-                    }
-                }
-            }
+            Event::EndOperations => end_operations(world),
             Event::Node(name, state) if is_member(name) => world.set_node(name, state),
             Event::Prune(name) if view.on_node::<ReplicaObserved>(node_id(name)).next().is_none() => {
                 drop(self.disks.remove(&node_id(name)))
