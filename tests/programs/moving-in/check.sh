@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # A project comes from docker compose with its data. Its anonymous volume and its SQLite file then survive ordinary commands.
 
+name=${PWD##*/}
 sql() { jaco exec "$name/db" psql --host localhost --username postgres --tuples-only --no-align --command "$1"; }
 redis() { jaco exec "$name/cache" redis-cli "$@"; }
 lite() { jaco exec "$name/$service" sqlite3 /app.db "$1"; }
