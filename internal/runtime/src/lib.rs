@@ -31,7 +31,6 @@ pub mod plan;
 mod port_probe;
 mod progress;
 mod pull;
-mod put_back;
 mod runtime;
 mod specs;
 #[cfg(test)]
@@ -60,4 +59,4 @@ pub use runtime::{
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Machine, NodeUsage, Usage};
-pub use wipe::{stop_all, wipe};
+pub use wipe::wipe;

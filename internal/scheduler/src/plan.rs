@@ -162,7 +162,6 @@ impl Planner {
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock
-                | Kind::NodeMark
                 | Kind::MeshPeer
                 | Kind::ExternalNetwork
                 | Kind::ManagedCertificate

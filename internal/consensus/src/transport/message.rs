@@ -8,7 +8,6 @@ use jaco_state::{Command, Stamp};
 use jaco_types::NodeId;
 use prost::Message;
 
-use super::check::{CheckAnswer, CheckRequest, Preface};
 use super::proposal::{ProposalAnswer, ProposalOutcome, ProposalRequest, ProposalsAnswer, ProposalsRequest};
 use super::refusal::Refusal;
 use crate::log::{LogEntry, LogId, Membership, Vote};
@@ -148,8 +147,6 @@ pub(crate) enum PeerCall {
     ReadIndex(ReadIndex),
     #[prost(message, tag = "11")]
     Proposals(ProposalsRequest),
-    #[prost(message, tag = "13")]
-    Check(CheckRequest),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -160,9 +157,7 @@ struct RequestBody {
     to: u64,
     #[prost(string, tag = "12")]
     address: String,
-    #[prost(message, optional, tag = "14")]
-    preface: Option<Preface>,
-    #[prost(oneof = "PeerCall", tags = "4, 5, 6, 7, 8, 9, 10, 11, 13")]
+    #[prost(oneof = "PeerCall", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
     call: Option<PeerCall>,
 }
 
@@ -177,7 +172,6 @@ pub struct PeerRequest {
     pub to: NodeId,
     /// The sender's address in a request for votes, else empty. With it, nodes find a voter that has moved while they were off.
     pub address: String,
-    pub(crate) preface: Option<Preface>,
     pub(crate) call: PeerCall,
 }
 
@@ -186,7 +180,7 @@ impl PeerRequest {
     pub fn propose(incarnation: u64, from: NodeId, to: NodeId, command: &Command) -> PeerRequest {
         let entry = command.encode_entry(Stamp { incarnation, time_ms: 0 });
         let call = PeerCall::Propose(ProposalRequest { entry, hops: 1 });
-        PeerRequest { incarnation, from, to, address: String::new(), preface: None, call }
+        PeerRequest { incarnation, from, to, address: String::new(), call }
     }
 
     /// The kind of request, for metrics and tests.
@@ -200,14 +194,13 @@ impl PeerRequest {
             PeerCall::Propose(_) => "propose",
             PeerCall::ReadIndex(_) => "read_index",
             PeerCall::Proposals(_) => "proposals",
-            PeerCall::Check(_) => "check",
         }
     }
 
     /// The bytes on the wire. At most some 1.2 MiB.
     pub fn encode(&self) -> Bytes {
         let (address, call) = (self.address.clone(), Some(self.call.clone()));
-        let body = RequestBody { from: self.from.0, to: self.to.0, address, preface: self.preface.clone(), call };
+        let body = RequestBody { from: self.from.0, to: self.to.0, address, call };
         encode(REQUEST_MAGIC, self.incarnation, &body)
     }
 
@@ -218,8 +211,7 @@ impl PeerRequest {
     pub fn decode(bytes: Bytes) -> Result<PeerRequest, MessageError> {
         let (incarnation, body) = decode::<RequestBody>(REQUEST_MAGIC, bytes)?;
         let call = body.call.ok_or_else(|| unknown("request"))?;
-        let (from, to) = (NodeId(body.from), NodeId(body.to));
-        Ok(PeerRequest { incarnation, from, to, address: body.address, preface: body.preface, call })
+        Ok(PeerRequest { incarnation, from: NodeId(body.from), to: NodeId(body.to), address: body.address, call })
     }
 }
 
@@ -334,8 +326,6 @@ pub(crate) enum PeerAnswer {
     ReadIndex(ReadIndexAnswer),
     #[prost(message, tag = "10")]
     Proposals(ProposalsAnswer),
-    #[prost(message, tag = "12")]
-    Check(CheckAnswer),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -344,7 +334,7 @@ struct ResponseBody {
     from: u64,
     #[prost(uint64, tag = "11")]
     now_ms: u64,
-    #[prost(oneof = "PeerAnswer", tags = "3, 4, 5, 6, 7, 8, 9, 10, 12")]
+    #[prost(oneof = "PeerAnswer", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
     answer: Option<PeerAnswer>,
 }
 
@@ -391,7 +381,6 @@ impl PeerResponse {
             | PeerAnswer::Transfer(_)
             | PeerAnswer::Snapshot(_)
             | PeerAnswer::ReadIndex(_)
-            | PeerAnswer::Check(_)
             | PeerAnswer::Proposals(_) => None,
         }
     }
@@ -406,7 +395,6 @@ impl PeerResponse {
             | PeerAnswer::Snapshot(_)
             | PeerAnswer::Propose(_)
             | PeerAnswer::ReadIndex(_)
-            | PeerAnswer::Check(_)
             | PeerAnswer::Proposals(_) => None,
         }
     }

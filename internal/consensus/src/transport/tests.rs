@@ -61,14 +61,8 @@ fn requests() -> Vec<PeerRequest> {
         }),
     ];
     let address = String::new();
-    let request = |call| PeerRequest {
-        incarnation: INCARNATION,
-        from: NodeId(7),
-        to: NodeId(9),
-        address: address.clone(),
-        preface: None,
-        call,
-    };
+    let request =
+        |call| PeerRequest { incarnation: INCARNATION, from: NodeId(7), to: NodeId(9), address: address.clone(), call };
     calls.map(request).into()
 }
 

@@ -3,7 +3,6 @@
 mod failure;
 mod forwarding;
 mod full;
-mod marks;
 mod membership;
 mod quota;
 mod snapshots;

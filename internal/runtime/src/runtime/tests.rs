@@ -7,7 +7,6 @@ mod docker;
 mod exclusive;
 mod holds;
 mod host_access;
-mod put_back;
 mod trials;
 mod unnamed;
 

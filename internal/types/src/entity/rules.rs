@@ -88,7 +88,6 @@ impl Kind {
             Kind::Secret => (Deployer, Hidden, &[Files, Rotation]),
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
             Kind::HostPaths | Kind::VolumeCopy => (Admin, Hidden, &[Scheduler]),
-            Kind::NodeMark => (Admin, Hidden, &[]),
             Kind::Upgrade => (Admin, Hidden, &[Part::Upgrade]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
@@ -120,7 +119,6 @@ impl Entity {
             | Entity::Node(_)
             | Entity::NodeStatus(_)
             | Entity::NodeSchedulability(_)
-            | Entity::NodeMark(_)
             | Entity::NodeOperation(_)
             | Entity::Tombstone(_)
             | Entity::Deployment(_)
@@ -169,7 +167,6 @@ impl Entity {
             | Entity::Node(_)
             | Entity::NodeStatus(_)
             | Entity::NodeSchedulability(_)
-            | Entity::NodeMark(_)
             | Entity::Token(_)
             | Entity::JoinToken(_)
             | Entity::Tombstone(_)
