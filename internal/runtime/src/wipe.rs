@@ -18,7 +18,8 @@ use crate::engine::{Engine, EngineError};
 pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineError> {
     let containers = engine.list(label::CLUSTER_ID, cluster_id).await?;
     let removals = containers.iter().map(|container| async move {
-        let found = engine.inspect(container).await.ok().flatten();
+        // Without the list of its anonymous volumes the removal would delete them.
+        let found = engine.inspect(container).await?;
         let kept: BTreeSet<String> =
             found.iter().flat_map(|found| found.kept_volumes().into_values()).cloned().collect();
         let grace = found.and_then(|found| found.stop_grace).unwrap_or(DEFAULT_GRACE);
