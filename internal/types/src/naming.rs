@@ -28,7 +28,7 @@ pub mod label {
     pub const SPEC_HASH: &str = "jaco.spec_hash";
     /// Epoch of the exclusive slot at the time the container was made. Only containers of exclusive replicas have it.
     pub const EPOCH: &str = "jaco.epoch";
-    /// On a mount: the volume has no name of its own and is deleted with the last container of its replica.
+    /// On a mount: the volume has no name of its own, and was made for an earlier container of its replica.
     pub const ANONYMOUS: &str = "jaco.anonymous";
     /// On a container: nameless volumes of earlier containers of its replica that it does not mount. Each line has the
     /// engine's name of the volume, and the path at which the earlier container mounted it.

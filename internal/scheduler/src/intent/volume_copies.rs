@@ -57,7 +57,7 @@ fn belongs_there(view: &View, replica: &ReplicaDesired) -> bool {
 impl CopyChoice {
     /// Returns the transaction, and the host name of the copy that it gives up.
     ///
-    /// Errors: `usage` when several copies could be meant; `volume_not_found` when none; `conflict` when the choice would delete data.
+    /// Errors: `usage` when several copies could be meant; `volume_not_found` when none; `conflict` when the choice is not needed.
     pub fn plan(&self, view: &View, actor: &str) -> Result<(Transaction, Option<String>), UserError> {
         if !view.records_volumes() {
             return Err(UserError::new(

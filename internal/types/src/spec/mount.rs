@@ -42,7 +42,7 @@ pub enum Mount {
         #[serde(default, skip_serializing_if = "is_default")]
         propagation: Option<String>,
     },
-    /// A volume without a name. The next container of the replica takes it over; it is deleted when the replica leaves the node.
+    /// A volume without a name. The next container of the replica takes it over.
     Anonymous {
         /// Path in the container.
         target: String,
