@@ -17,7 +17,7 @@ use jaco_types::{ClusterMeta, ErrorCode, NetworkSpec, NodeId, ReplicaDesired, Sc
 use tokio::sync::OwnedMutexGuard;
 
 use crate::addresses::Addresses;
-use crate::local::{LocalContainer, spec_of};
+use crate::local::{LocalContainer, ipv4, spec_of};
 use crate::mesh::config::MTU;
 use crate::shared::Shared;
 pub(crate) use assign::Assignments;
@@ -55,6 +55,10 @@ pub(crate) fn needed_by(view: &View, replica: &ReplicaDesired) -> Option<Vec<(Sc
         )
     });
     Some(networks.collect())
+}
+
+fn is_outside(address: Option<Ipv4Addr>, subnet: &Subnet) -> bool {
+    address.is_some_and(|address| !subnet.cidr.contains(&address))
 }
 
 impl Bridges {
@@ -167,7 +171,7 @@ impl Bridges {
             }
         };
         let detached = self.detached(&self.shared.options.store.view()).remove(scope).unwrap_or_default();
-        for container in detached {
+        for container in detached.into_iter().chain(self.misplaced(&subnet)) {
             to_reconnect.entry(container.id.clone()).or_insert(container);
         }
         let mut result = Ok(());
@@ -254,6 +258,15 @@ impl Bridges {
         detached
     }
 
+    /// The containers whose address in a network is not in its subnet, so that the engine refuses to start them. The network was made
+    /// again while they were being created.
+    fn misplaced(&self, subnet: &Subnet) -> Vec<LocalContainer> {
+        let (name, local) = (subnet.scope.engine_name(), self.shared.local.borrow());
+        let is_misplaced =
+            |container: &&LocalContainer| is_outside(container.addresses.get(&name).copied().flatten(), subnet);
+        local.containers().filter(is_misplaced).cloned().collect()
+    }
+
     /// Connects an existing container, with its old address if the subnet still has it.
     async fn connect(
         &self,
@@ -262,8 +275,12 @@ impl Bridges {
         settings: &NetworkSpec,
     ) -> Result<(), NetworkError> {
         let name = subnet.scope.engine_name();
-        if self.engine().inspect(&container.id).await?.is_none_or(|found| found.networks.contains_key(&name)) {
-            return Ok(());
+        let Some(found) = self.engine().inspect(&container.id).await? else { return Ok(()) };
+        if let Some(address) = found.networks.get(&name) {
+            if !is_outside(address.and_then(ipv4), subnet) {
+                return Ok(());
+            }
+            self.engine().disconnect(&name, &container.id).await?;
         }
         let view = self.shared.options.store.view();
         let networks = container.spec(&view).map(|(spec, service)| spec.networks_of(service)).unwrap_or_default();

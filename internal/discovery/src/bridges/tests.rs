@@ -112,3 +112,24 @@ async fn a_full_subnet_says_so_and_reservations_end() {
     tokio::time::advance(Duration::from_secs(201)).await;
     reserve(61).unwrap();
 }
+
+/// The network gets another subnet while the engine makes a container, so the repair does not know that container.
+#[tokio::test]
+async fn a_container_with_an_address_of_an_earlier_subnet_gets_a_new_one_before_it_starts() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    fixture.engine.state().images.push(String::new());
+    let id = fixture.engine.create_container("late", None, Default::default()).await.unwrap();
+    let old = container::endpoint("web", &[], "10.9.9.38".parse().ok());
+    fixture.engine.connect(NAME, &id, old).await.unwrap();
+    let known = vec![LocalContainer::from(&fixture.engine.state().containers[&id])];
+    fixture.bridges.shared.set_local(|local| &mut local.containers, Some(known));
+    let address = || fixture.engine.state().containers[&id].networks[NAME].and_then(ipv4).unwrap();
+
+    fixture.ensure().await.unwrap();
+    let subnet = fixture.engine.state().networks[NAME].subnet.unwrap();
+    let first = address();
+    assert!(subnet.contains(&first), "the engine would never start it with {first} in {subnet}");
+    fixture.ensure().await.unwrap();
+    assert_eq!(address(), first, "what the node knows of it is out of date");
+}
