@@ -41,6 +41,14 @@ fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Option<String> {
     (has_replica && !is_covered).then(|| derived_volume_name(&format!("{} {}", spec.name, found.name)))
 }
 
+/// Whether any volume of compose could have a [`counterpart`].
+fn may_use_data(spec: &DeploymentSpec) -> bool {
+    spec.services.values().any(|service| {
+        let has_numbered_replicas = service.placement != Placement::Global && service.replicas > 0;
+        has_numbered_replicas || service.container.volumes().any(|key| spec.holds_its_data(key))
+    })
+}
+
 /// Whether the cluster has data of its own for a volume, on which its service would start whatever is copied.
 fn has_own(view: &View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> bool {
     let source = format!("{}-{}:{}", found.service, found.number, found.path);
@@ -153,7 +161,9 @@ impl Api {
         }
         // The counter outlives a delete. The question was answered at the first apply.
         let is_answered = choice == ComposeData::Unspecified && view.version::<RevisionCounter>(name).is_some();
-        if is_answered || !view.records_volumes() {
+        // The question below waits for a node that hangs, so it is not asked in vain.
+        let is_pointless = choice != ComposeData::Copy && !may_use_data(spec);
+        if is_answered || is_pointless || !view.records_volumes() {
             return Ok(found);
         }
         let projects = projects(spec, request);

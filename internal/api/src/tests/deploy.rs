@@ -200,3 +200,26 @@ async fn a_text_with_placeholders_for_secrets_is_refused() {
     assert!(error.code == ErrorCode::ValidationFailed && error.message.contains("instead of a secret"), "{error}");
     server.end().await;
 }
+
+/// A node that hangs would hold up the apply.
+#[tokio::test]
+async fn a_first_apply_asks_for_the_data_of_compose_only_if_a_service_could_use_it() {
+    let server = Server::cluster().await;
+    let cluster = server.store.view().cluster().unwrap().clone();
+    server.write(|transaction| {
+        transaction.put(ClusterMeta { feature_level: jaco_consensus::FEATURE_LEVEL, ..cluster });
+        jaco_testkit::ready_node(2, "node-b").put_into(transaction);
+    });
+    let questions = || server.fake.requests.lock().unwrap().len();
+    let idle = COMPOSE.replace("replicas: 2", "replicas: 0");
+    server.apply("deployment: idle\n", &idle).await.unwrap();
+    assert_eq!(questions(), 0);
+    server.apply("deployment: anonymous\n", COMPOSE).await.unwrap();
+    assert_eq!(questions(), 1);
+    server
+        .apply("deployment: named\n", &format!("{idle}    volumes: [data:/data]\nvolumes: {{data: }}\n"))
+        .await
+        .unwrap();
+    assert_eq!(questions(), 2);
+    server.end().await;
+}
