@@ -63,6 +63,13 @@ struct Sample {
     containers: BTreeMap<String, Counted>,
 }
 
+impl Sample {
+    /// Whether every container that runs in the later sample ran in this one, too.
+    fn covers(&self, later: &Sample) -> bool {
+        later.containers.keys().all(|container| self.containers.contains_key(container))
+    }
+}
+
 #[derive(Debug)]
 struct Measured {
     at: Instant,
@@ -86,19 +93,20 @@ impl UsageMeter {
     ) -> NodeUsage {
         let mut last = self.0.lock().await;
         let requested: BTreeSet<String> = containers.values().cloned().collect();
-        // The last sample is of no use when it lacks a container that has started since.
+        // The last sample is of no use when it lacks a container that was made since.
         let kept = last.as_ref();
         let kept = kept.filter(|measured| requested.is_subset(&measured.requested) && measured.at.elapsed() < KEPT);
-        let before = match kept {
-            Some(measured) if measured.at.elapsed() < FRESH => return measured.usage.clone(),
-            Some(measured) => measured.sample.clone(),
+        if let Some(measured) = kept.filter(|measured| measured.at.elapsed() < FRESH) {
+            return measured.usage.clone();
+        }
+        let first = sample(engine, machine, containers).await;
+        let (before, sample) = match kept.filter(|measured| measured.sample.covers(&first)) {
+            Some(measured) => (measured.sample.clone(), first),
             None => {
-                let first = sample(engine, machine, containers).await;
                 tokio::time::sleep(INTERVAL).await;
-                first
+                (first, sample(engine, machine, containers).await)
             }
         };
-        let sample = sample(engine, machine, containers).await;
         let usage = usage(&before, &sample, containers);
         *last = Some(Measured { at: Instant::now(), requested, sample, usage: usage.clone() });
         usage
@@ -193,5 +201,19 @@ mod tests {
         let begin = Instant::now();
         meter.measure(&engine, machine, &containers).await;
         assert_eq!(begin.elapsed(), INTERVAL, "it has none of a new container");
+    }
+
+    /// A busy node measures by itself, also between the creation of a container and its start.
+    #[tokio::test(start_paused = true)]
+    async fn a_container_that_did_not_run_at_the_last_sample_is_measured() {
+        let fake = FakeEngine::new(Arc::new(SystemClock::new()));
+        let engine: Arc<dyn Engine> = fake.clone();
+        let containers = BTreeMap::from([(ReplicaId::new("shop-web-0").unwrap(), "c1".to_owned())]);
+        let meter = UsageMeter::default();
+        fake.state().counters = Some(Box::new(|_| None));
+        assert_eq!(meter.measure(&engine, machine, &containers).await.replicas.len(), 0);
+        fake.state().counters = Some(Box::new(|_| Some(Counters::default())));
+        tokio::time::advance(FRESH * 2).await;
+        assert_eq!(meter.measure(&engine, machine, &containers).await.replicas.len(), 1);
     }
 }
