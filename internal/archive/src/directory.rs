@@ -96,7 +96,9 @@ pub(crate) fn clear(root: &Path) -> io::Result<()> {
 }
 
 pub(crate) fn is_zero(block: &[u8]) -> bool {
-    block.iter().all(|byte| *byte == 0)
+    // Comparing slices is many times faster than a loop over bytes.
+    static ZEROS: [u8; 4096] = [0; 4096];
+    block.chunks(ZEROS.len()).all(|part| ZEROS.starts_with(part))
 }
 
 /// Blocks of zeros become holes, so that a sparse file does not grow.

@@ -134,7 +134,7 @@ pub(crate) fn recover(directory: &Path, incarnation: u64) -> Result<Option<Recov
         let path = segment_path(directory, number);
         let content = fs::read(&path).map_err(|source| LogOpenError::Io { path: path.clone(), source })?;
         let header = check_header(&path, &content, number, incarnation)?;
-        let unused = content.iter().skip(SEGMENT_HEADER as usize).all(|byte| *byte == 0);
+        let unused = last_written(content.get(SEGMENT_HEADER as usize..).unwrap_or_default()).is_none();
         match &open {
             Some(_) if unused && !spare => {
                 spare = true;
@@ -316,10 +316,17 @@ impl Replay<'_> {
     }
 }
 
+/// The position of the last byte that is not zero. Most of a young log is zeros, so whole blocks are compared first.
+fn last_written(bytes: &[u8]) -> Option<usize> {
+    static ZEROS: [u8; 4096] = [0; 4096];
+    let (number, block) = bytes.chunks(ZEROS.len()).enumerate().rfind(|(_, block)| !ZEROS.starts_with(block))?;
+    Some(number * ZEROS.len() + block.iter().rposition(|byte| *byte != 0)?)
+}
+
 /// Examines the bytes after the last readable record. Returns the torn tail, if there is one; acknowledged data is an error.
 fn torn_tail(path: &Path, number: u64, content: &[u8], end: usize) -> Result<Option<TornTail>, LogOpenError> {
     let rest = content.get(end..).unwrap_or_default();
-    let Some(last) = rest.iter().rposition(|byte| *byte != 0) else { return Ok(None) };
+    let Some(last) = last_written(rest) else { return Ok(None) };
     let acknowledged = (end..content.len())
         .step_by(FRAME_ALIGN)
         .filter_map(|offset| read_frame(content, number, offset, 0))
@@ -328,4 +335,19 @@ fn torn_tail(path: &Path, number: u64, content: &[u8], end: usize) -> Result<Opt
         return Err(damaged(path.to_owned(), end as u64, "a record that had been acknowledged cannot be read"));
     }
     Ok(Some(TornTail { offset: end as u32, bytes: last as u64 + 1 }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_written_byte_is_found_in_any_block() {
+        assert_eq!((last_written(&[]), last_written(&[0; 9000])), (None, None));
+        for last in [0, 4095, 4096, 8191, 8192, 8999] {
+            let mut bytes = [0; 9000];
+            (bytes[0], bytes[last]) = (1, 1);
+            assert_eq!(last_written(&bytes), Some(last));
+        }
+    }
 }
