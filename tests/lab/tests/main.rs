@@ -27,11 +27,11 @@ fn main() -> ExitCode {
     Run::main(|run| {
         run.suite("cluster", cluster::CASES);
         run.suite("projects", projects::CASES);
+        run.suite("programs", programs::CASES);
         run.suite("network", network::CASES);
         run.suite("released", released::CASES);
-        run.suite("rollouts", rollouts::CASES);
-        run.suite("programs", programs::CASES);
         run.suite("https", https::CASES);
+        run.suite("rollouts", rollouts::CASES);
         run.suite("commands", commands::CASES);
         run.suite("harness", harness::CASES);
         run.suite("soak", soak::CASES);

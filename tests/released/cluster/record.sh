@@ -56,10 +56,10 @@ restored_part() {
     esac
 }
 
-# differences PART RECORD: prints each value of a recorded answer that today's lacks or has changed. More keys, and longer lists, are fine.
+# differences PART RECORD COMMAND: prints each value of a recorded answer that today's lacks or has changed. More keys, and longer lists, are fine.
 differences() {
     local command part
-    read -ra command < <(jq -r .command <<<"$2")
+    read -ra command <<<"$3"
     part=$("$1" "${command[*]}")
     [ -n "$part" ] || return 0
     jaco -o json "${command[@]}" | jq -r --argjson record "$2" "def part: $part;"'
@@ -72,10 +72,11 @@ differences() {
 
 # has_no_differences PART: PART is one of the two functions above.
 has_no_differences() {
-    local records record
+    local records commands index
     mapfile -t records <shown.jsonl
+    mapfile -t commands < <(jq -r .command shown.jsonl)
     ((${#records[@]} > 0)) || return
-    for record in "${records[@]}"; do differences "$1" "$record" || return; done >/run/differences
+    for index in "${!records[@]}"; do differences "$1" "${records[index]}" "${commands[index]}" || return; done >/run/differences
     [ ! -s /run/differences ] || { cat /run/differences >&2; return 1; }
 }
 
