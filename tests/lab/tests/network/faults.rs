@@ -57,6 +57,29 @@ pub(crate) fn a_restart_of_the_daemon_breaks_no_connection(fixture: &mut Fixture
     matrix::holds(fixture)
 }
 
+/// Leaves what a race leaves: a container that was made for the subnet which its network had a moment before.
+pub(crate) fn a_container_with_an_address_of_an_earlier_subnet_starts(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let script = r#"
+        network=jaco_blog__default container=blog-web-$(hostname)
+        docker network inspect $network | jq '.[0] | {Name, Driver, IPAM, Labels, Options}' >/run/network.json
+        docker stop --time 0 $container
+        docker network disconnect $network $container
+        docker network rm $network
+        docker network create --subnet 10.9.9.0/24 $network
+        docker network connect --ip 10.9.9.38 $network $container
+        docker network rm $network
+        curl -fsS --unix-socket /var/run/docker.sock --json @/run/network.json http://engine/networks/create
+        if docker start $container; then exit 1; fi"#;
+    // These have the oldest and the newest engine.
+    for host in [1, 2].map(|number| fixture.host(number)) {
+        host.jacod().stop()?;
+        shell(host, script)?;
+        host.start_jacod(&options())?;
+        fixture.settled()?;
+    }
+    Ok(())
+}
+
 pub(crate) fn rules_and_device_come_back_when_they_are_deleted(fixture: &mut Fixture) -> anyhow::Result<()> {
     let repairs = || {
         anyhow::Ok(
