@@ -103,7 +103,9 @@ fn plug(spec: &HostSpec, own: PidRecord) -> anyhow::Result<()> {
     let others = (1..=spec.hosts).filter(|other| *other != number).chain([SWITCH]);
     for other in others {
         let hardware = hardware_address(subnet, other);
-        lines += &format!("neighbour add {} lladdr {hardware} nud permanent dev eth0\n", host_address(subnet, other));
+        // The link is up already. If the other host has sent a packet since, the kernel has made an entry for its answer.
+        let address = host_address(subnet, other);
+        lines += &format!("neighbour replace {address} lladdr {hardware} nud permanent dev eth0\n");
     }
     ip(&lines)?;
     set_network(&[
