@@ -170,21 +170,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thousand_nodes_with_100_000_replicas_converge_under_churn() {
-        let mut simulation = Simulation::new(SIZES[2]).unwrap();
+    fn a_large_cluster_converges_under_churn() {
+        let (nodes, replicas) = jaco_e2e::repeats(SIZES[1], SIZES[2]);
+        let mut simulation = Simulation::new((nodes, replicas)).unwrap();
         simulation.settle().unwrap();
+        let (apart, at_once) = (nodes * 3 / 10, jaco_e2e::repeats(1, 3));
         for round in 1..=3 {
-            (0..3).for_each(|node| simulation.set_node(round * 300 + node, NodeState::Down).unwrap());
+            (0..at_once).for_each(|node| simulation.set_node(round * apart + node, NodeState::Down).unwrap());
             simulation.release(round as u32, 1).unwrap();
             simulation.settle().unwrap();
         }
-        simulation.set_node(300, NodeState::Ready).unwrap();
+        simulation.set_node(apart, NodeState::Ready).unwrap();
         simulation.settle().unwrap();
         let view = simulation.store.view();
-        assert_eq!(view.count::<ReplicaDesired>(), 100_000);
+        assert_eq!(view.count::<ReplicaDesired>(), replicas as usize);
         assert!(view.list::<Deployment>().all(|deployment| deployment.status == DeploymentStatus::Active));
+        let share = u64::from(replicas).div_ceil(nodes - 3 * at_once) as usize;
         for node in view.list::<NodeStatus>() {
-            assert!(view.on_node::<ReplicaDesired>(node.id).count() <= if node.is_silent() { 0 } else { 103 });
+            assert!(view.on_node::<ReplicaDesired>(node.id).count() <= if node.is_silent() { 0 } else { share + 2 });
         }
     }
 }

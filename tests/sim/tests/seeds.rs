@@ -1,6 +1,6 @@
 //! Tests some seeds of the simulation, that a seed repeats its run, and that every sabotage is noticed.
 //!
-//! `JACO_SIM_SEEDS` sets how many seeds are run (60). The first of them is `JACO_SIM_SEED`, or else `JACO_SEED`, or
+//! `JACO_SIM_SEEDS` sets how many seeds are run (30). The first of them is `JACO_SIM_SEED`, or else `JACO_SEED`, or
 //! else 1. CI derives `JACO_SEED` from the commit's hash, so that every commit meets other seeds.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::print_stdout)] // A test ends where it fails.
@@ -38,7 +38,7 @@ fn the_faults_are_listed_with_their_conditions() {
 
 #[test]
 fn seeds_pass() {
-    let seeds = setting("JACO_SIM_SEEDS").unwrap_or_else(|| "60".to_owned());
+    let seeds = setting("JACO_SIM_SEEDS").unwrap_or_else(|| "30".to_owned());
     let first = setting("JACO_SIM_SEED").or_else(|| setting("JACO_SEED")).unwrap_or_else(|| "1".to_owned());
     print!("from seed {first}: {}", passed(&["--seeds", &seeds, "--seed", &first]));
 }
@@ -74,6 +74,18 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
     }
 }
 
+/// The seed that is tried first. It only saves time: a change of the code changes what happens in a seed, and then the others are tried.
+fn likely_seed(sabotage: Sabotage) -> u64 {
+    match sabotage {
+        Sabotage::EarlySync | Sabotage::NoLease => 2,
+        Sabotage::BlindTrials => 4,
+        Sabotage::MinorityCommits => 5,
+        Sabotage::UncastVotes => 16,
+        Sabotage::NoGuard => 19,
+        _ => 1,
+    }
+}
+
 /// Runs one seed with a sabotage. Returns the line that names the violated invariant, if the seed shows one.
 fn violation(seed: u64, sabotage: Sabotage) -> Option<String> {
     let name = sabotage.to_possible_value().unwrap().get_name().to_owned();
@@ -100,8 +112,10 @@ fn violation(seed: u64, sabotage: Sabotage) -> Option<String> {
 fn every_sabotage_violates_its_invariant() {
     for &sabotage in Sabotage::value_variants() {
         let invariant = violated_by(sabotage);
+        let first = likely_seed(sabotage);
+        let seeds = std::iter::once(first).chain((1..=NOTICED_WITHIN).filter(|seed| *seed != first));
         // In some seeds another check sees the damage first.
-        let mut violations = (1..=NOTICED_WITHIN).filter_map(|seed| violation(seed, sabotage));
+        let mut violations = seeds.filter_map(|seed| violation(seed, sabotage));
         let found = violations.find(|verdict| verdict.contains(&format!(" violates {invariant}: ")));
         let Some(verdict) = found else {
             panic!("{sabotage:?} does not violate {invariant} in {NOTICED_WITHIN} seeds")

@@ -1,6 +1,6 @@
 //! Tests that a `jacod` that is killed at random moments keeps all acknowledged changes, and no half ones.
 //!
-//! `JACO_CRASH_ROUNDS` sets the number of kills (100, and 300 in `make soak`), `JACO_SEED` their moments.
+//! `JACO_CRASH_ROUNDS` sets the number of kills (40, and 300 in `make soak`), `JACO_SEED` their moments.
 
 mod book;
 mod rollout;

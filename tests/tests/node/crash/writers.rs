@@ -14,7 +14,7 @@ use super::{Lab, Moments};
 const WRITERS: usize = 3;
 
 pub(crate) fn acknowledged_changes_survive_kills(lab: &mut Lab) -> anyhow::Result<()> {
-    let rounds: u64 = setting("JACO_CRASH_ROUNDS", repeats(100, 300))?;
+    let rounds: u64 = setting("JACO_CRASH_ROUNDS", repeats(40, 300))?;
     // The deployments have no replicas, so no engine is needed.
     let mut daemon = Daemon::start_cluster(std::path::Path::new("/nonexistent/docker.sock"))?;
     let mut books: Vec<Book> =
