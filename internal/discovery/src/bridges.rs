@@ -2,12 +2,14 @@
 
 mod assign;
 mod request;
+mod resolver_files;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use ipnet::Ipv4Net;
 use jaco_runtime::engine::Network;
@@ -26,6 +28,8 @@ pub(crate) use assign::Assignments;
 const ATTEMPTS: u32 = 32;
 /// Ranges that the engine may refuse for one network before the attempt fails.
 const REFUSALS: usize = 8;
+/// How long an address or a `resolv.conf` stays reserved for a container that does not appear. No step of the runtime takes longer.
+const RESERVED_FOR: Duration = Duration::from_secs(200);
 
 pub(crate) struct Bridges {
     shared: Arc<Shared>,
@@ -125,7 +129,7 @@ impl Bridges {
         for (name, scope) in unneeded {
             result = result.and(self.remove(cluster, &name, scope).await);
         }
-        self.assignments.remove_unused_files();
+        self.assignments.files.remove_unused();
         result
     }
 
@@ -297,7 +301,7 @@ impl Bridges {
         let endpoint = container::endpoint(&container.service, &attachment.aliases, Some(address));
         let connected = self.engine().connect(&name, &container.id, endpoint).await;
         self.announce_reconnection();
-        self.assignments.rewrite_files(&view, &container.deployment);
+        self.assignments.files.rewrite(&view, &container.deployment);
         Ok(connected?)
     }
 
@@ -308,7 +312,7 @@ impl Bridges {
 
     /// The engine names of the networks that containers are in.
     pub(crate) fn in_use(&self) -> BTreeSet<String> {
-        const UNTIL_CREATED: std::time::Duration = std::time::Duration::from_secs(60);
+        const UNTIL_CREATED: Duration = Duration::from_secs(60);
         let mut one_offs = self.one_offs.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         one_offs.retain(|_, since| since.elapsed() < UNTIL_CREATED);
         self.shared

@@ -132,7 +132,7 @@ impl Networks for Discovery {
                 }
                 self.bridges.ensure(cluster, scope, settings, None).await?;
             }
-            self.bridges.assignments.write_file(&store.view(), spec, service)?;
+            self.bridges.assignments.files.write(&store.view(), spec, service)?;
             self.host.sync().await.map_err(NetworkError::NotReady)
         })
     }

@@ -4,21 +4,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use jaco_runtime::{Addressing, NetworkError, RESOLV_CONF_SUFFIX};
+use jaco_runtime::{Addressing, NetworkError};
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, ErrorCode, NetworkSpec, ReplicaDesired, Scope, ServiceSpec, Subnet, UserError};
+use jaco_types::{DeploymentSpec, ErrorCode, NetworkSpec, ReplicaDesired, Scope, Subnet, UserError};
 use tokio::time::Instant;
 
+use super::RESERVED_FOR;
+use super::resolver_files::ResolverFiles;
 use crate::addresses::container_address;
-use crate::dns::resolv_conf::{self, HostResolver};
 use crate::shared::Shared;
-
-/// How long an address stays reserved for a container that does not appear. No step of the runtime takes longer.
-const RESERVED_FOR: Duration = Duration::from_secs(200);
 
 /// By scope, and by the replica or container that gets the address.
 type Reservations = BTreeMap<(Scope, String), (Ipv4Addr, Instant)>;
@@ -27,6 +23,7 @@ pub(crate) struct Assignments {
     shared: Arc<Shared>,
     /// Addresses that are given out, and that no known container has yet.
     reserved: Mutex<Reservations>,
+    pub(crate) files: ResolverFiles,
 }
 
 pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, NetworkError> {
@@ -37,7 +34,7 @@ pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, Net
 
 impl Assignments {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Assignments { shared, reserved: Mutex::default() }
+        Assignments { files: ResolverFiles::new(Arc::clone(&shared)), shared, reserved: Mutex::default() }
     }
 
     pub(crate) fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, NetworkError> {
@@ -50,7 +47,7 @@ impl Assignments {
             let settings = spec.networks.get(&network.key).cloned().unwrap_or_default();
             addressing.addresses.insert(network.key, self.reserve(&view, replica.id.as_str(), subnet, &settings)?);
         }
-        addressing.resolv_conf = self.write_file(&view, spec, service)?.map(|path| path.display().to_string());
+        addressing.resolv_conf = self.files.write(&view, spec, service)?.map(|path| path.display().to_string());
         Ok(addressing)
     }
 
@@ -106,74 +103,5 @@ impl Assignments {
             .collect();
         reserved.retain(|_, (address, since)| !seen.contains(address) && since.elapsed() < RESERVED_FOR);
         seen
-    }
-
-    fn folder(&self) -> PathBuf {
-        let folder = self.shared.options.data_dir.join("resolv");
-        std::path::absolute(&folder).unwrap_or(folder)
-    }
-
-    /// Containers of one deployment with equal settings share a file.
-    fn file(&self, deployment: &str, spec_hash: &str) -> PathBuf {
-        self.folder().join(format!("{deployment}-{spec_hash}{RESOLV_CONF_SUFFIX}"))
-    }
-
-    /// Writes the file of a service's containers; `None` when they have no bridge.
-    pub(crate) fn write_file(
-        &self,
-        view: &View,
-        spec: &DeploymentSpec,
-        service: &ServiceSpec,
-    ) -> Result<Option<PathBuf>, NetworkError> {
-        let owner = spec.network_owner(service);
-        let subnet = |scope: &Scope| view.get::<Subnet>(&Subnet::key_of(scope, self.shared.options.node));
-        let Some(subnet) = spec.networks_of(owner).first().and_then(|network| subnet(&network.scope)) else {
-            return Ok(None);
-        };
-        let path = self.file(spec.name.as_str(), service.hash().as_str());
-        resolv_conf::write(&path, &resolv_conf::text(subnet.gateway(), &owner.container, &HostResolver::read()))
-            .map_err(|error| {
-                let code = if error.kind() == std::io::ErrorKind::StorageFull {
-                    ErrorCode::DiskFull
-                } else {
-                    ErrorCode::Internal
-                };
-                NetworkError::NotReady(UserError::new(code, format!("{} cannot be written: {error}", path.display())))
-            })?;
-        Ok(Some(path))
-    }
-
-    /// Writes the files of a deployment's containers again, because a gateway may have changed.
-    pub(super) fn rewrite_files(&self, view: &View, deployment: &str) {
-        let specs: BTreeMap<String, _> = {
-            let local = self.shared.local.borrow();
-            let containers = local.containers().filter(|container| container.deployment == deployment);
-            containers.filter_map(|container| Some((container.resolv_conf.clone()?, container.spec(view)?))).collect()
-        };
-        for error in specs.into_values().filter_map(|(spec, service)| self.write_file(view, spec, service).err()) {
-            tracing::warn!(%error, "containers may ask an old gateway for names until their next start");
-        }
-    }
-
-    pub(super) fn remove_unused_files(&self) {
-        // The folder is listed before the store is read, so that the file of a new replica cannot look unused.
-        let files: Vec<PathBuf> =
-            std::fs::read_dir(self.folder()).into_iter().flatten().flatten().map(|entry| entry.path()).collect();
-        let view = self.shared.options.store.view();
-        let desired = view.on_node::<ReplicaDesired>(self.shared.options.node);
-        let mut used: BTreeSet<PathBuf> =
-            desired.map(|replica| self.file(replica.deployment.as_str(), replica.spec_hash.as_str())).collect();
-        used.extend(
-            self.shared
-                .local
-                .borrow()
-                .containers()
-                .map(|container| self.file(&container.deployment, &container.spec_hash)),
-        );
-        for error in
-            files.iter().filter(|file| !used.contains(*file)).filter_map(|file| std::fs::remove_file(file).err())
-        {
-            tracing::debug!(%error, "an unused resolv.conf stays");
-        }
     }
 }

@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use jaco_runtime::engine::fake::FakeEngine;
 use jaco_state::SystemClock;
 use jaco_testkit::deployment_spec;
@@ -132,4 +130,50 @@ async fn a_container_with_an_address_of_an_earlier_subnet_gets_a_new_one_before_
     assert!(subnet.contains(&first), "the engine would never start it with {first} in {subnet}");
     fixture.ensure().await.unwrap();
     assert_eq!(address(), first, "what the node knows of it is out of date");
+}
+
+/// The runtime hands over the spec of a one-off container with its command, and that of a replica with its placeholders filled. So the
+/// store cannot tell the name of the file.
+fn write_file_of_adjusted_spec(fixture: &Fixture) -> std::path::PathBuf {
+    let spec = deployment_spec("shop", [("web", service(1, r#"{"user": "1000"}"#))]);
+    fixture.bridges.assignments.files.write(&fixture.cluster.view(), &spec, &spec.services["web"]).unwrap().unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resolv_conf_stays_from_before_its_container_exists_until_that_is_gone() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let file = write_file_of_adjusted_spec(&fixture);
+    fixture.repair().await;
+    assert!(file.exists(), "the engine would refuse to create the container");
+
+    let container = LocalContainer { resolv_conf: Some(file.display().to_string()), ..LocalContainer::default() };
+    fixture.bridges.shared.set_local(|local| &mut local.containers, Some(vec![container]));
+    tokio::time::advance(Duration::from_secs(201)).await;
+    fixture.repair().await;
+    assert!(file.exists(), "the container would not learn of a new gateway");
+
+    fixture.bridges.shared.set_local(|local| &mut local.containers, Some(Vec::new()));
+    fixture.repair().await;
+    assert!(!file.exists());
+}
+
+#[tokio::test]
+async fn a_new_gateway_is_written_to_the_file_that_the_container_has() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let file = write_file_of_adjusted_spec(&fixture);
+    let right = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, "nameserver 10.9.9.1\n").unwrap();
+    let view = fixture.cluster.view();
+    let container = LocalContainer {
+        replica: "shop-web-0".to_owned(),
+        deployment: "shop".to_owned(),
+        spec_hash: view.get::<ReplicaDesired>("shop-web-0").unwrap().spec_hash.to_string(),
+        resolv_conf: Some(file.display().to_string()),
+        ..LocalContainer::default()
+    };
+    fixture.bridges.shared.set_local(|local| &mut local.containers, Some(vec![container]));
+    fixture.bridges.assignments.files.rewrite(&view, "shop");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), right);
 }

@@ -1,0 +1,100 @@
+//! Keeps the files that containers have as their `/etc/resolv.conf`.
+//!
+//! A file is named by the settings of its container, with the placeholders filled and with the command of `jaco run`. The store has
+//! neither, so only a container can tell which file is its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use jaco_runtime::{NetworkError, RESOLV_CONF_SUFFIX};
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, ErrorCode, ServiceSpec, Subnet, UserError};
+use tokio::time::Instant;
+
+use super::RESERVED_FOR;
+use crate::dns::resolv_conf::{self, HostResolver};
+use crate::local::LocalContainer;
+use crate::shared::Shared;
+
+pub(crate) struct ResolverFiles {
+    shared: Arc<Shared>,
+    /// The files for which a container may still appear, and when each was written. Held while files are written or removed.
+    reserved: Mutex<BTreeMap<PathBuf, Instant>>,
+}
+
+impl ResolverFiles {
+    pub(super) fn new(shared: Arc<Shared>) -> Self {
+        ResolverFiles { shared, reserved: Mutex::default() }
+    }
+
+    /// Writes the file of a container that is about to be created or started; `None` when it has no bridge.
+    pub(crate) fn write(
+        &self,
+        view: &View,
+        spec: &DeploymentSpec,
+        service: &ServiceSpec,
+    ) -> Result<Option<PathBuf>, NetworkError> {
+        let Some(text) = self.text(view, spec, service) else { return Ok(None) };
+        // Containers of one deployment with equal settings share a file.
+        let path = self.folder().join(format!("{}-{}{RESOLV_CONF_SUFFIX}", spec.name, service.hash()));
+        let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+        write_text(&path, &text)?;
+        reserved.insert(path.clone(), Instant::now());
+        Ok(Some(path))
+    }
+
+    /// Writes the files of a deployment's containers again, because a gateway may have changed.
+    pub(super) fn rewrite(&self, view: &View, deployment: &str) {
+        let specs: BTreeMap<PathBuf, _> = {
+            let local = self.shared.local.borrow();
+            let containers = local.containers().filter(|container| container.deployment == deployment);
+            containers.filter_map(|container| Some((self.file_of(container)?, container.spec(view)?))).collect()
+        };
+        for (path, (spec, service)) in specs {
+            let Some(text) = self.text(view, spec, service) else { continue };
+            if let Err(error) = write_text(&path, &text) {
+                tracing::warn!(%error, "containers may ask an old gateway for names until their next start");
+            }
+        }
+    }
+
+    /// Removes the files that no container has, and that none is about to get.
+    pub(super) fn remove_unused(&self) {
+        let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
+        // A reservation does not end when a container has the file: that may be another one, which is about to go.
+        reserved.retain(|_, written| written.elapsed() < RESERVED_FOR);
+        let mounted: BTreeSet<PathBuf> =
+            self.shared.local.borrow().containers().filter_map(|container| self.file_of(container)).collect();
+        let files = std::fs::read_dir(self.folder()).into_iter().flatten().flatten().map(|entry| entry.path());
+        for file in files.filter(|file| !mounted.contains(file) && !reserved.contains_key(file)) {
+            if let Err(error) = std::fs::remove_file(file) {
+                tracing::debug!(%error, "an unused resolv.conf stays");
+            }
+        }
+    }
+
+    fn folder(&self) -> PathBuf {
+        let folder = self.shared.options.data_dir.join("resolv");
+        std::path::absolute(&folder).unwrap_or(folder)
+    }
+
+    /// Only the name is taken from the engine, which may spell the folder in another way.
+    fn file_of(&self, container: &LocalContainer) -> Option<PathBuf> {
+        Some(self.folder().join(Path::new(container.resolv_conf.as_ref()?).file_name()?))
+    }
+
+    fn text(&self, view: &View, spec: &DeploymentSpec, service: &ServiceSpec) -> Option<String> {
+        let owner = spec.network_owner(service);
+        let key = Subnet::key_of(&spec.networks_of(owner).first()?.scope, self.shared.options.node);
+        Some(resolv_conf::text(view.get::<Subnet>(&key)?.gateway(), &owner.container, &HostResolver::read()))
+    }
+}
+
+fn write_text(path: &Path, text: &str) -> Result<(), NetworkError> {
+    resolv_conf::write(path, text).map_err(|error| {
+        let code =
+            if error.kind() == std::io::ErrorKind::StorageFull { ErrorCode::DiskFull } else { ErrorCode::Internal };
+        NetworkError::NotReady(UserError::new(code, format!("{} cannot be written: {error}", path.display())))
+    })
+}
