@@ -106,6 +106,7 @@ async fn start(options: &Options, what: ExecStart, invocation: &Invocation<'_>) 
     if !options.interactive && std::fs::metadata("/dev/stdin").is_ok_and(|input| input.is_file() && input.len() > 0) {
         invocation.warn("standard input is a file, but only -i passes it on");
     }
+    let is_one_off = matches!(what.action, Some(exec_start::Action::Run(_)));
     let start = ExecStart {
         stdin: options.interactive,
         terminal: has_terminal.then(|| raw_terminal::size().unwrap_or(DEFAULT_SIZE)),
@@ -127,7 +128,7 @@ async fn start(options: &Options, what: ExecStart, invocation: &Invocation<'_>) 
     } else {
         drop(sender);
     }
-    relay(answers, sizes).await
+    relay(answers, sizes, is_one_off).await
 }
 
 /// The size that is assumed for a terminal that does not report one.
@@ -153,7 +154,11 @@ fn send_input(sender: &Sender<ExecRequest>) {
 
 /// Prints the command's output and sends new sizes of the terminal, until the command ends.
 /// This program then ends with the same exit code.
-async fn relay(mut answers: Events<ExecResponse>, sizes: Option<WeakSender<ExecRequest>>) -> Result<(), Failure> {
+async fn relay(
+    mut answers: Events<ExecResponse>,
+    sizes: Option<WeakSender<ExecRequest>>,
+    is_one_off: bool,
+) -> Result<(), Failure> {
     let listen = |kind| signal(kind).map_err(|error| UserError::internal("signals cannot be received", error));
     let mut resized = listen(SignalKind::window_change())?;
     let (mut hung_up, mut terminated) = (listen(SignalKind::hangup())?, listen(SignalKind::terminate())?);
@@ -169,6 +174,8 @@ async fn relay(mut answers: Events<ExecResponse>, sizes: Option<WeakSender<ExecR
             _ = terminated.recv() => return Err(Failure::Code(TERMINATED)),
         };
         match answer.map_err(|error| with_container(error, &container))?.map(|answer| answer.event) {
+            // A one-off container ends with the connection, so no error needs to name it.
+            Some(Some(exec_response::Event::Started(_))) if is_one_off => {}
             Some(Some(exec_response::Event::Started(started))) => container = started,
             Some(Some(exec_response::Event::Stdout(bytes))) => write(&mut io::stdout().lock(), &bytes)?,
             Some(Some(exec_response::Event::Stderr(bytes))) => write(&mut io::stderr().lock(), &bytes)?,
@@ -204,8 +211,7 @@ fn send_size(sizes: Option<&WeakSender<ExecRequest>>) {
 
 /// Adds to an error that the command may still run, as the end of the connection does not stop it.
 fn with_container(error: UserError, container: &ExecStarted) -> UserError {
-    let is_one_off = container.replica_id.contains('/');
-    if container.replica_id.is_empty() || is_one_off || error.code == ErrorCode::DockerError {
+    if container.replica_id.is_empty() || error.code == ErrorCode::DockerError {
         return error;
     }
     let message = format!("{}; the command may go on in {} on {}", error.message, container.replica_id, container.host);

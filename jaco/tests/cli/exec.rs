@@ -34,7 +34,7 @@ pub async fn answer(
     );
     let begin =
         [exec_response::Event::Started(container), exec_response::Event::Stderr(request.into_bytes())].map(event);
-    if start.command == ["lost"] {
+    if start.command == ["lost"] || start.target == "lost" {
         return Ok(Box::pin(tokio_stream::iter(begin)));
     }
     script.exec_sizes.lock().unwrap().extend(start.terminal);
@@ -96,6 +96,13 @@ fn a_broken_session_names_the_container_where_the_command_may_still_run() {
     );
     let end = run(&mut jaco_at(&fake.socket(), &["exec", "nope", "true"]));
     assert_eq!(end.code, 4, "{end:?}");
+}
+
+#[test]
+fn a_broken_session_does_not_say_that_a_one_off_container_goes_on() {
+    let fake = Fake::start();
+    let end = run(&mut jaco_at(&fake.socket(), &["run", "lost", "true"]));
+    assert!(end.code == 6 && !end.stderr.contains("may go on"), "{end:?}");
 }
 
 /// Starts `jaco exec -it` at this terminal.
