@@ -93,7 +93,7 @@ PULLS ?= 50
 soak:
 	@.ci/install test
 	awk '!/^#/ { print $$1 }' tests/released/commits | xargs -n 1 tests/released/build
-	JACO_SOAK=1 JACO_LANES=1 JACO_SIM_SEEDS=300 \
+	CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=true JACO_SOAK=1 JACO_LANES=1 JACO_SIM_SEEDS=300 \
 		JACO_SOAK_CUTS=$(CUTS) JACO_SOAK_MINUTES=$(MINUTES) JACO_SOAK_PULLS=$(PULLS) tests/run
 
 kernel:
