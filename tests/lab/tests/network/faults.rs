@@ -110,7 +110,12 @@ pub(crate) fn a_node_without_its_table_starts_nothing_and_recovers(fixture: &mut
          until [ -e /run/free ]; do sleep 0.1; done) | nft -i";
     let _owner = host.spawn(&["sh", "-c", script])?;
     let held = condition_becomes(fixture.host(1), 2, "isolation", true).and_then(|_| {
-        ensure!(cluster_status(host)?.to_string().contains("isolation_unavailable"));
+        // Each node answers from its own copy of the store, and this one may be behind the first.
+        within(15, "the node shows its state", || {
+            let status = cluster_status(host)?;
+            ensure!(status.to_string().contains("isolation_unavailable"), "{status}");
+            Ok(())
+        })?;
         host.docker(&["kill", "blog-web-host2"])?;
         within(15, "the replica waits", || {
             shell(host, "jaco -o json get replica blog-web-host2 | grep isolation_unavailable")
