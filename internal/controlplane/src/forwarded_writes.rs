@@ -16,7 +16,7 @@ use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
     Actor, AddressBlock, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, MeshPeer, Node,
-    NodeId, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token, VolumeCopy,
+    NodeId, NodeMark, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token, VolumeCopy,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -165,12 +165,17 @@ fn rights_of(view: &View, actor: &str) -> Result<Rights, String> {
 }
 
 /// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its addresses, what it finds of its volumes, and the release of its own exclusive slots.
+/// it, its addresses, its marks, what it finds of its volumes, and the release of its own exclusive slots.
 fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };
     match kind {
         Kind::NodeStatus | Kind::NodeSchedulability | Kind::HostPaths => own_key() && change.record.is_some(),
+        // Only an operator accepts data that has gone back.
+        Kind::NodeMark => change.put::<NodeMark>().is_some_and(|put| {
+            let before = view.get::<NodeMark>(change.key).cloned().unwrap_or(NodeMark::unmarked(from));
+            own_key() && put.is_ahead == before.is_ahead && (put.data_waits || !before.data_waits)
+        }),
         Kind::ReplicaObserved => {
             let before = view.get::<ReplicaObserved>(change.key).map(|observed| observed.node);
             let desired = view.get::<ReplicaDesired>(change.key).map(|desired| desired.node);

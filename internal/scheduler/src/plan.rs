@@ -162,6 +162,7 @@ impl Planner {
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock
+                | Kind::NodeMark
                 | Kind::MeshPeer
                 | Kind::ExternalNetwork
                 | Kind::ManagedCertificate

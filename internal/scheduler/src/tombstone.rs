@@ -2,7 +2,8 @@
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    AddressBlock, HostPaths, MeshPeer, Node, NodeOperation, NodeSchedulability, NodeStatus, Stored, Tombstone,
+    AddressBlock, ClusterMeta, HostPaths, MeshPeer, Node, NodeMark, NodeOperation, NodeSchedulability, NodeStatus,
+    Stored, Tombstone,
 };
 
 /// Maximum number of keys in a tombstone, the newest ones. A node has one key, but an old record may have two.
@@ -23,6 +24,10 @@ pub fn replace_by_tombstone(transaction: &mut Transaction, view: &View, node: &N
     }
     if view.version::<HostPaths>(&key).is_some() {
         transaction.delete::<HostPaths>(key.clone());
+    }
+    // Also when the view has none: the node's first mark may be on its way.
+    if view.cluster().is_some_and(ClusterMeta::has_marks) {
+        transaction.delete::<NodeMark>(key.clone());
     }
     let older_keys = node.public_keys.len().saturating_sub(BURIED_KEYS);
     transaction

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 64] = [
+pub const AUDIT_TYPES: [&str; 66] = [
     "apply",
     "delete",
     "rollback",
@@ -39,6 +39,8 @@ pub const AUDIT_TYPES: [&str; 64] = [
     "ca_rotated",
     "node_drain",
     "node_uncordon",
+    "node_put_back",
+    "node_accept_data",
     "cluster_recovered",
     "feature_level_raised",
     "exec",

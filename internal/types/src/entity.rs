@@ -13,6 +13,7 @@ mod credentials;
 mod deployment;
 mod job;
 mod key;
+mod mark;
 mod membership;
 mod network;
 mod replica;
@@ -35,6 +36,7 @@ pub use credentials::{RegistryCredential, Secret};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
 pub use job::{Job, JobRun, JobTimer};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
+pub use mark::{Mark, NodeMark};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use replica::{

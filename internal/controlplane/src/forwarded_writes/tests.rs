@@ -339,3 +339,15 @@ fn a_node_names_the_owners_of_its_anonymous_volumes_but_of_no_named_one() {
     let allowed = puts.map(|put| judged(&scene, Actor::Runtime.as_str(), |t| done(t.put(put.clone()))).is_ok());
     assert_eq!(allowed, [true, false, false, false]);
 }
+
+#[test]
+fn a_node_marks_only_itself_and_never_accepts_its_own_data() {
+    let scene = scene();
+    let waiting = |node| NodeMark { data_waits: true, ..NodeMark::unmarked(node) };
+    let allows = |actor, record: NodeMark| judged(&scene, actor, |t| done(t.put(record))).is_ok();
+    assert!(allows("runtime", NodeMark::unmarked(FROM)) && allows("runtime", waiting(FROM)));
+    assert!(!allows("runtime", waiting(OTHER)));
+    scene.store.write(|t| done(t.put(waiting(FROM)))).unwrap();
+    assert!(allows("runtime", waiting(FROM)) && allows("ops", NodeMark::unmarked(FROM)));
+    assert!(!allows("runtime", NodeMark::unmarked(FROM)) && !allows("dev", NodeMark::unmarked(FROM)));
+}

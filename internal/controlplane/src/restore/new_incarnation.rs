@@ -9,7 +9,7 @@ use jaco_scheduler::replace_by_tombstone;
 use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transaction, View, Write};
 use jaco_types::{
     Actor, Claim, ClaimKind, ClusterMeta, DataKey, DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken, Node,
-    NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient, ReplicaDesired,
+    NodeId, NodeMark, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient, ReplicaDesired,
     ReplicaObserved, Stored, Subnet, UserError,
 };
 
@@ -172,6 +172,10 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<NodeStatus>(&mut all, view, |record| record.id != own);
     delete_all::<jaco_types::HostPaths>(&mut all, view, |_| true);
     delete_all::<jaco_types::Upgrade>(&mut all, view, |_| true);
+    // The new data directory has no mark, and must not look as if it was put back. Data that has gone back stays so.
+    if let Some(record) = view.get::<NodeMark>(&own.to_string()) {
+        all.put(NodeMark { data_waits: record.data_waits, ..NodeMark::unmarked(own) });
+    }
     delete_all::<NodeSchedulability>(&mut all, view, |record| record.id != own);
     delete_all::<NodeOperation>(&mut all, view, |_| true);
     delete_all::<JoinToken>(&mut all, view, |_| true);

@@ -2,7 +2,7 @@
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{ErrorCode, NodeId, NodeText, Tombstone};
+use jaco_types::{ErrorCode, Node, NodeId, NodeMark, NodeText, Tombstone};
 
 /// The reason why the leader of this term refuses a node's session; `None` when it accepts.
 pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionHello) -> Option<v1::SessionRefused> {
@@ -22,6 +22,11 @@ pub(super) fn refusal(view: &View, term: u64, node: NodeId, hello: &v1::SessionH
         let text = "this node was removed from the cluster";
         let incarnation = cluster.incarnation;
         return Some(v1::SessionRefused { term, incarnation, ..refused(ErrorCode::NodeRemoved, text.to_owned()) });
+    }
+    // It gets no entries any more, so it must not count as a node that can take replicas.
+    if view.get::<NodeMark>(&key).is_some_and(|record| record.is_ahead) {
+        let hostname = view.get::<Node>(&key).map_or("this node", |node| node.hostname.as_str());
+        return Some(refused(ErrorCode::Conflict, NodeMark::why_left_out(hostname)));
     }
     if hello.feature_level < cluster.feature_level {
         let text = format!(

@@ -214,6 +214,17 @@ async fn a_node_learns_of_its_removal_in_the_middle_of_its_session() {
     assert_eq!(wire.down.next().await, None);
 }
 
+#[tokio::test]
+async fn a_node_that_knows_more_than_the_only_voter_gets_no_session() {
+    let (table, store, _clock) = table();
+    let ahead = jaco_types::NodeMark { is_ahead: true, ..jaco_types::NodeMark::unmarked(OTHER) };
+    store.commit(Transaction::new("test").put(ahead).clone()).unwrap();
+    let mut wire = Wire::open(&table);
+    wire.send(Request::Hello(hello())).await;
+    let Some(Response::Refused(refused)) = wire.received() else { panic!("not refused") };
+    assert!(refused.message.contains("`jaco node remove --force n2`"), "{refused:?}");
+}
+
 /// An old copy of the store, or one that was restored from a backup, must not make healthy nodes leave.
 #[tokio::test]
 async fn only_a_leader_of_the_same_incarnation_reports_a_removal() {

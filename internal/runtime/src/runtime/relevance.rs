@@ -22,7 +22,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
     let Some(kind) = change.known_kind() else { return false };
     match kind {
         Kind::ClusterMeta | Kind::RegistryCredential => true,
-        Kind::NodeStatus | Kind::NodeSchedulability | Kind::NodeOperation | Kind::Tombstone => {
+        Kind::NodeStatus | Kind::NodeSchedulability | Kind::NodeOperation | Kind::Tombstone | Kind::NodeMark => {
             *change.key == *node.to_string()
         }
         Kind::ReplicaDesired => is_either(change, |replica: &ReplicaDesired| replica.node == node),

@@ -50,6 +50,8 @@ impl ClusterMeta {
     pub const VOLUME_CALLS_LEVEL: u32 = 7;
     /// First feature level with records of the copies of volumes.
     pub const VOLUME_COPIES_LEVEL: u32 = 7;
+    /// First feature level at which nodes mark their disks, and ask each other whether they were put back or copied.
+    pub const MARKS_LEVEL: u32 = 7;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -77,6 +79,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::VOLUME_COPIES_LEVEL`].
     pub fn records_volumes(&self) -> bool {
         self.feature_level >= Self::VOLUME_COPIES_LEVEL
+    }
+
+    /// Whether every node supports [`Self::MARKS_LEVEL`].
+    pub fn has_marks(&self) -> bool {
+        self.feature_level >= Self::MARKS_LEVEL
     }
 
     /// Whether every node serves HTTPS.

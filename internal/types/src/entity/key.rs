@@ -83,6 +83,8 @@ pub enum Kind {
     Upgrade = 36,
     /// [`VolumeCopy`].
     VolumeCopy = 37,
+    /// [`NodeMark`].
+    NodeMark = 38,
 }
 
 /// A record type of the store.
@@ -207,6 +209,7 @@ entities! {
     Job, |record| service_key(&record.deployment, &record.name);
     Upgrade, |_record| CLUSTER_KEY.to_owned();
     VolumeCopy, |record| VolumeCopy::key_of(&record.volume, record.node);
+    NodeMark, |record| record.node.to_string();
 }
 
 /// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`], [`Upgrade`] and [`TicketSecrets`], of which a cluster has one each.

@@ -88,6 +88,7 @@ impl Kind {
             Kind::Secret => (Deployer, Hidden, &[Files, Rotation]),
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
             Kind::HostPaths | Kind::VolumeCopy => (Admin, Hidden, &[Scheduler]),
+            Kind::NodeMark => (Admin, Hidden, &[]),
             Kind::Upgrade => (Admin, Hidden, &[Part::Upgrade]),
             Kind::Token => (Admin, Hidden, &[Access]),
             Kind::JoinToken => (Admin, Hidden, &[]),
@@ -119,6 +120,7 @@ impl Entity {
             | Entity::Node(_)
             | Entity::NodeStatus(_)
             | Entity::NodeSchedulability(_)
+            | Entity::NodeMark(_)
             | Entity::NodeOperation(_)
             | Entity::Tombstone(_)
             | Entity::Deployment(_)
@@ -167,6 +169,7 @@ impl Entity {
             | Entity::Node(_)
             | Entity::NodeStatus(_)
             | Entity::NodeSchedulability(_)
+            | Entity::NodeMark(_)
             | Entity::Token(_)
             | Entity::JoinToken(_)
             | Entity::Tombstone(_)

@@ -2,8 +2,8 @@ use jaco_identity::SealSecretKey;
 use jaco_state::{Command, EntryMeta, Outcome, RequestId, Transaction, View};
 use jaco_testkit::{INCARNATION, deployed, deployment_spec, replica_desired, replica_observed, service};
 use jaco_types::{
-    Claim, ClaimKind, DataKey, ErrorCode, ExclusiveSlot, JoinToken, Node, NodeId, NodeStatus, ReplicaDesired,
-    ReplicaObserved, ReplicaState, Subnet, Tombstone,
+    Claim, ClaimKind, ClusterMeta, DataKey, ErrorCode, ExclusiveSlot, JoinToken, Mark, Node, NodeId, NodeMark,
+    NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState, Subnet, Tombstone,
 };
 
 use crate::restore::new_incarnation::{INDEX_GAP, NewIncarnation, Origin, begin_incarnation, open_with_recovery_key};
@@ -206,4 +206,18 @@ fn a_state_of_any_size_becomes_a_new_incarnation() {
     let new = restored(&old, true).view;
     assert_eq!(new.count::<JoinToken>(), 0);
     assert_eq!(new.count::<Node>(), 1);
+}
+
+#[test]
+fn a_new_incarnation_knows_no_mark_that_its_disk_lacks_and_keeps_data_waiting() {
+    let mut old = old_cluster();
+    let mut transaction = Transaction::new("test");
+    transaction.put(ClusterMeta { feature_level: ClusterMeta::MARKS_LEVEL, ..old.view().cluster().unwrap().clone() });
+    let waiting = |id| NodeMark { data_waits: true, ..NodeMark::unmarked(NodeId(id)) };
+    for id in 1..=3 {
+        transaction.put(NodeMark { mark: Mark { count: 9, id }, address: "old:7001".to_owned(), ..waiting(id) });
+    }
+    old.commit(transaction);
+    assert_eq!(recovered(&old, true).list::<NodeMark>().collect::<Vec<_>>(), [&waiting(1)]);
+    assert_eq!(restored(&old, true).view.count::<NodeMark>(), 0);
 }
