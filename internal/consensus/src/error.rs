@@ -24,6 +24,14 @@ pub enum OpenError {
     /// The directory belongs to another node or incarnation, or its identity file cannot be read.
     #[error(transparent)]
     Owner(#[from] OwnerError),
+    /// The mark of the disk could not be read.
+    #[error("cannot read {}", path.display())]
+    Mark {
+        /// The file.
+        path: PathBuf,
+        /// Why.
+        source: io::Error,
+    },
     /// The log could not be opened.
     #[error(transparent)]
     Log(#[from] LogOpenError),

@@ -10,6 +10,7 @@
 //!
 //! Invariants:
 //! - An acknowledged transaction is on disk on a majority.
+//! - A node that is known to have lost votes or entries, or to be a copy, counts for no majority in their place ([`SelfCheck`]).
 //! - Raft never meets a full disk: log space is prepared ahead, and without it proposals are refused before raft gets them.
 //! - Any other I/O error ends the store: raft stops, and [`ReplicatedStore::fatal`] returns the reason.
 
@@ -17,6 +18,7 @@ pub mod data_dir;
 mod error;
 mod fullness;
 mod log;
+mod marks;
 mod offline;
 mod options;
 mod owner;
@@ -33,6 +35,7 @@ pub use log::{
     Completion, Demand, FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogState, LogStorage, LogUsage,
     LogWrite, Member, Membership, MemoryLog, Payload, Room, Vote, VoterSet,
 };
+pub use marks::{MemoryMark, SelfCheck, Sighting};
 pub use offline::{OfflineState, WriteStateError, read_state, write_state};
 pub use options::{
     FEATURE_LEVEL, ForwardedWrites, Limits, NoForwardedWrites, NoObserver, Observer, Options, Randomness,

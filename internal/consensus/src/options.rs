@@ -8,6 +8,7 @@ use jaco_state::{Clock, Command, HubLimits, SystemClock, View};
 use jaco_types::NodeId;
 
 use crate::log::LogStorage;
+use crate::marks::MemoryMark;
 use crate::snapshot::SnapshotStorage;
 use crate::transport::{NoPeers, Transport};
 
@@ -88,6 +89,8 @@ pub struct Limits {
     pub space_check_interval: Duration,
     /// Quota of the store, bytes of records. Above it, an operator's changes must not make the store larger.
     pub store_quota_bytes: u64,
+    /// Time between two marks of a node's disk, while the store changes or the node has data. A shorter step back may go unnoticed.
+    pub mark_interval: Duration,
     /// Bounds of watches.
     pub hub: HubLimits,
 }
@@ -103,6 +106,7 @@ impl Default for Limits {
             min_free_bytes: 32 << 20,
             space_check_interval: Duration::from_millis(500),
             store_quota_bytes: 256 << 20,
+            mark_interval: Duration::from_secs(300),
             hub: HubLimits::default(),
         }
     }
@@ -166,9 +170,11 @@ pub struct Options {
     pub feature_level: u32,
     /// A log to use instead of files in the data directory.
     pub log: Option<Arc<dyn LogStorage>>,
-    /// Storage of snapshots to use instead of files in the data directory. With both `log` and `snapshots` set, the data directory is not
-    /// used at all; then every opening but the first needs `incarnation`.
+    /// Storage of snapshots to use instead of files in the data directory. With `log`, `snapshots` and `mark` set, the data
+    /// directory is not used at all; then every opening but the first needs `incarnation`.
     pub snapshots: Option<Arc<dyn SnapshotStorage>>,
+    /// The place for the mark of the disk, instead of a file in the data directory.
+    pub mark: Option<Arc<MemoryMark>>,
     /// Bounds.
     pub limits: Limits,
     /// Raft's intervals.
@@ -191,6 +197,7 @@ impl Options {
             feature_level: FEATURE_LEVEL,
             log: None,
             snapshots: None,
+            mark: None,
             limits: Limits::default(),
             timing: Timing::default(),
         }

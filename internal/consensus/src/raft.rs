@@ -14,7 +14,7 @@ mod wire;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use convert::{RaftMembershipError, vote_from_raft, vote_to_raft};
+pub(crate) use convert::{RaftMembershipError, membership_from_raft, vote_from_raft, vote_to_raft};
 pub(crate) use log_adapter::LogAdapter;
 pub(crate) use machine::{Machine, MachineShared, SnapshotAfter, raft_snapshot};
 pub(crate) use network::PeerNetwork;

@@ -6,6 +6,7 @@ mod compaction;
 mod forward;
 mod leader;
 mod majority;
+mod marking;
 mod membership;
 mod open;
 mod open_joined;
@@ -14,6 +15,7 @@ mod propose;
 mod read;
 mod receive;
 mod status;
+mod witnesses;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,6 +36,7 @@ pub use status::{MemberStatus, Status};
 
 use crate::error::{Fatal, InitialiseError, OpenError, TooOld};
 use crate::log::LogStorage;
+use crate::marks::{Gate, SelfCheck, Sighting};
 use crate::options::{ForwardedWrites, Limits, Observer, Options, Timing};
 use crate::raft::{Machine, MachineShared, PeerNetwork, RaftNode, Types};
 use crate::runtime::{Runtime, TokioRuntime, blocking};
@@ -52,8 +55,8 @@ pub enum Phase {
 
 /// The replicated store of this node. Cheap to clone; all clones are the same store.
 ///
-/// Runs on the tokio runtime on which it was opened. It has four tasks (batches of proposals, forwarding, snapshots, and a watch for
-/// failures of raft) and the two threads of [`FileLog`](crate::FileLog). [`ReplicatedStore::shutdown`] ends all of them.
+/// Runs on the tokio runtime on which it was opened. It has five tasks (batches of proposals, forwarding, snapshots, marks, and a watch
+/// for failures of raft) and the two threads of [`FileLog`](crate::FileLog). [`ReplicatedStore::shutdown`] ends all of them.
 ///
 /// `R` is what raft runs on: tokio's runtime in a daemon, [`SeededRuntime`](crate::SeededRuntime) in a simulation.
 pub struct ReplicatedStore<R: Runtime = TokioRuntime> {
@@ -71,6 +74,7 @@ struct Inner<R: Runtime> {
     incarnation: u64,
     raft: RaftHandle<R>,
     network: PeerNetwork,
+    gate: Arc<Gate>,
     address: String,
     feature_level: u32,
     /// Held while a chunk of a snapshot from another node is stored, or the snapshot installed.
@@ -244,6 +248,16 @@ impl<R: Runtime> ReplicatedStore<R> {
     /// Notes that a leader has answered this node, after a majority had confirmed it.
     pub fn note_majority(&self) {
         self.inner.majority.note(self.inner.leadership());
+    }
+
+    /// What this node has found out about its own disk, now and from now on.
+    pub fn self_check(&self) -> watch::Receiver<SelfCheck> {
+        self.inner.gate.subscribe()
+    }
+
+    /// The nodes that have lately told this one that they were put back, and the copies of nodes that have called.
+    pub fn sightings(&self) -> Vec<(NodeId, Sighting)> {
+        self.inner.gate.sightings()
     }
 
     /// Numbers for status and metrics.

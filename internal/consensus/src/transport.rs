@@ -4,6 +4,7 @@
 //! carries them without knowing their meaning. The receiving node passes them to [`PeerService`], which
 //! [`ReplicatedStore`](crate::ReplicatedStore) implements. On the network they travel as encoded bytes, in single calls and in streams.
 
+mod check;
 mod message;
 mod peer_transport;
 mod proposal;
@@ -17,6 +18,7 @@ use futures_util::Stream;
 use jaco_state::BoxFuture;
 use jaco_types::NodeId;
 
+pub(crate) use check::{CheckAnswer, CheckRequest, EncodedMark, Evidence, Machine, Preface};
 pub(crate) use message::{
     AppendAnswer, AppendRequest, ChunkAnswer, Flushed, MissingLog, OtherVote, PeerAnswer, PeerCall, ReadIndex,
     ReadIndexAnswer, SnapshotChunk, SnapshotId, TransferAnswer, TransferOutcome, TransferRequest, VoteAnswer,

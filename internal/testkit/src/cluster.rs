@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_consensus::{
-    InitialiseError, Limits, MemoryLog, MemorySnapshots, OpenError, Options, RaftTarget, ReplicatedStore,
+    InitialiseError, Limits, MemoryLog, MemoryMark, MemorySnapshots, OpenError, Options, RaftTarget, ReplicatedStore,
     SeededRuntime, Timing,
 };
 use jaco_state::{Leadership, Store, Transaction};
@@ -38,12 +38,28 @@ pub enum ClusterError {
 }
 
 /// The data that a node keeps when it is stopped.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct MemoryDisk {
     /// Its log.
     pub log: Arc<MemoryLog>,
     /// Its snapshots.
     pub snapshots: Arc<MemorySnapshots>,
+    /// Its mark.
+    pub mark: Arc<MemoryMark>,
+}
+
+impl MemoryDisk {
+    /// Another disk with the content that this one has now.
+    ///
+    /// # Errors
+    /// Those of a log in memory, which fails only if a test makes it.
+    pub fn image(&self) -> std::io::Result<MemoryDisk> {
+        Ok(MemoryDisk {
+            log: Arc::new(log::duplicate(&self.log)?),
+            snapshots: Arc::new(MemorySnapshots::clone(&self.snapshots)),
+            mark: Arc::new(MemoryMark::clone(&self.mark)),
+        })
+    }
 }
 
 /// Nodes with stores in memory.
@@ -104,10 +120,7 @@ impl MemoryCluster {
 
     /// The options that a node is opened with. Its disk is created if it has none.
     pub fn options(&mut self, node: NodeId) -> Options {
-        let disk = self.disks.entry(node).or_insert_with(|| MemoryDisk {
-            log: Arc::new(MemoryLog::default()),
-            snapshots: Arc::new(MemorySnapshots::default()),
-        });
+        let disk = self.disks.entry(node).or_default();
         let ahead = self.ahead.get(&node).copied().unwrap_or_default();
         let ahead_ms = u64::try_from(ahead.as_millis()).unwrap_or(u64::MAX);
         Options {
@@ -119,6 +132,7 @@ impl MemoryCluster {
             incarnation: Some(INCARNATION),
             log: Some(disk.log.clone()),
             snapshots: Some(disk.snapshots.clone()),
+            mark: Some(disk.mark.clone()),
             limits: self.limits,
             timing: Timing::default(),
             ..Options::new("never-touched", node)
@@ -130,7 +144,7 @@ impl MemoryCluster {
     /// # Errors
     /// The node's disk cannot be used.
     pub async fn open(&mut self, node: NodeId) -> Result<SeededStore, OpenError> {
-        let options = self.options(node);
+        let options = Options { node_id: self.network.identity(node), ..self.options(node) };
         let store = SeededStore::open_on(options).await?;
         self.network.attach(node, Arc::new(store.clone()));
         self.stores.insert(node, store.clone());
@@ -171,6 +185,12 @@ impl MemoryCluster {
         self.disks.get(&node)
     }
 
+    /// Gives a stopped machine another disk, which belongs to `node`. With another id than the node's, the machine has another address.
+    pub fn insert_disk(&mut self, machine: NodeId, node: NodeId, disk: MemoryDisk) {
+        self.network.add_machine(machine, node);
+        self.disks.insert(machine, disk);
+    }
+
     /// The leader, if there is one with a majority.
     pub fn leader(&self) -> Option<NodeId> {
         self.stores().find(|(_, store)| matches!(store.leadership(), Leadership::Leader { .. })).map(|(node, _)| node)
@@ -194,5 +214,5 @@ impl MemoryCluster {
 
 /// The address of a node of a [`MemoryCluster`].
 pub fn target(node: NodeId) -> RaftTarget {
-    RaftTarget { node_id: node, address: format!("192.0.2.{}:7001", node.0 & 0xff) }
+    RaftTarget { node_id: node, address: network::address(node) }
 }

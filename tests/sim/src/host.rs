@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use jaco_consensus::{Limits, MemorySnapshots, OpenError, Options};
+use jaco_consensus::{Limits, MemoryMark, MemorySnapshots, OpenError, Options};
 use jaco_controlplane::{
     ClusterWrites, DialError, LeaderLoops, Lease, NodeSample, Scheduling, SessionClient, SessionDialer, SessionEvents,
     SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions,
@@ -86,6 +86,7 @@ pub(crate) struct Host {
     /// Its log.
     pub(crate) log: Arc<VolatileLog>,
     snapshots: Arc<MemorySnapshots>,
+    mark: Arc<MemoryMark>,
     guard: Arc<Guard>,
     random: Random,
     running: Option<Running>,
@@ -122,6 +123,7 @@ impl Host {
             clock: Arc::new(JumpingClock::new(1_700_000_000_000, gains_ppm)),
             log: Arc::new(VolatileLog::new(random.next(), sync)),
             snapshots: Arc::default(),
+            mark: Arc::default(),
             guard: Arc::default(),
             random,
             running: None,
@@ -153,6 +155,7 @@ impl Host {
             incarnation: Some(INCARNATION),
             log: Some(self.log.clone()),
             snapshots: Some(self.snapshots.clone()),
+            mark: Some(self.mark.clone()),
             limits,
             ..Options::new("never-touched", self.id)
         }

@@ -28,12 +28,14 @@ use super::wire::{
     vote_answer_to_raft, vote_request_from_raft,
 };
 use crate::log::Vote;
+use crate::marks::Gate;
 use crate::runtime::{Runtime, blocking};
 use crate::snapshot::StoredSnapshot;
 use crate::time::Clocks;
+use crate::transport::append_answer::Outcome;
 use crate::transport::{
-    self, ChunkAnswer, PeerAnswer, PeerCall, PeerRequest, PeerResponse, RaftTarget, SnapshotChunk, SnapshotId,
-    Transport, TransportError,
+    self, AppendAnswer, ChunkAnswer, Flushed, PeerAnswer, PeerCall, PeerRequest, PeerResponse, RaftTarget,
+    SnapshotChunk, SnapshotId, Transport, TransportError,
 };
 
 /// Bytes of a snapshot in one message.
@@ -57,6 +59,7 @@ pub(crate) struct PeerNetwork {
     addresses: Addresses,
     /// Where other nodes reach this one.
     own_address: String,
+    gate: Arc<Gate>,
     /// The clocks of other nodes.
     pub(crate) clocks: Clocks,
 }
@@ -85,9 +88,19 @@ impl PeerNetwork {
         node_id: NodeId,
         incarnation: u64,
         append_limit: Duration,
+        gate: Arc<Gate>,
     ) -> Self {
         let (addresses, clocks) = (Addresses::default(), Clocks::default());
-        PeerNetwork { transport, node_id, incarnation, append_limit, addresses, own_address: String::new(), clocks }
+        PeerNetwork {
+            transport,
+            node_id,
+            incarnation,
+            append_limit,
+            addresses,
+            own_address: String::new(),
+            gate,
+            clocks,
+        }
     }
 
     /// Sets the address that this node's requests for votes carry.
@@ -123,9 +136,18 @@ impl PeerNetwork {
             | PeerCall::Snapshot(_)
             | PeerCall::Propose(_)
             | PeerCall::ReadIndex(_)
-            | PeerCall::Proposals(_) => String::new(),
+            | PeerCall::Proposals(_)
+            | PeerCall::Check(_) => String::new(),
         };
-        PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, call }
+        let preface = self.gate.preface(to, &call);
+        PeerRequest { incarnation: self.incarnation, from: self.node_id, to, address, preface, call }
+    }
+
+    /// Notes what a node has acknowledged to this one, as the leader of this term.
+    fn note_answer(&self, node: NodeId, term: u64, answer: AppendAnswer) {
+        if let Some(Outcome::Flushed(Flushed { upto: Some(entry) })) = answer.outcome {
+            self.gate.note_acknowledged(node, term, entry);
+        }
     }
 
     /// Sends one request to another node. A refusal, or an answer from another incarnation, is an error.
@@ -135,6 +157,7 @@ impl PeerNetwork {
         call: PeerCall,
         deadline: Duration,
     ) -> Result<PeerAnswer, TransportError> {
+        self.gate.may_send(target.node_id, &call).map_err(TransportError::Refused)?;
         let (to, request) = (target.node_id, self.request(target.node_id, call));
         let answered = tokio::time::timeout(deadline, self.transport.call(target, request, deadline)).await;
         self.accept(to, answered.unwrap_or(Err(TransportError::TimedOut))?)
@@ -246,9 +269,10 @@ impl<R: Runtime> RaftNetworkV2<Types<R>> for Link<R> {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
         let request = append_from_raft(request);
-        let shape = AppendShape::of(&request);
+        let (shape, term) = (AppendShape::of(&request), request.vote.term);
         let answer = self.ask(PeerCall::Append(request), RPCTypes::AppendEntries, &option).await?;
         let PeerAnswer::Append(answer) = answer else { return Err(other_kind()) };
+        self.network.note_answer(self.node, term, answer);
         append_response_to_raft(answer, &shape).map_err(|error| unreadable(&error))
     }
 
@@ -333,15 +357,28 @@ where
     let failed = move |error: &TransportError| rpc_error::<R>(id.0, to.0, RPCTypes::AppendEntries, limit, error);
     let (counter, sender) = (deadline.clone(), network.clone());
     let (lender, input) = lend(input);
-    let requests = stream::once(std::future::ready(first)).chain(input).map(move |request| {
+    let term = first.vote.leader_id.term;
+    let first = PeerCall::Append(append_from_raft(first));
+    if let Err(refusal) = network.gate.may_send(to, &first) {
+        return Box::pin(stream::once(std::future::ready(Err(failed(&TransportError::Refused(refusal))))));
+    }
+    let gate = network.gate.clone();
+    let later = input.map(|request| PeerCall::Append(append_from_raft(request)));
+    let later = later.take_while(move |call| std::future::ready(gate.may_send(to, call).is_ok()));
+    let requests = stream::once(std::future::ready(first)).chain(later).map(move |call| {
         counter.request_sent();
-        sender.request(to, PeerCall::Append(append_from_raft(request)))
+        sender.request(to, call)
     });
     let opened = tokio::time::timeout(limit, network.stream(target, Box::pin(requests))).await;
     let answers = match opened.unwrap_or(Err(TransportError::TimedOut)) {
         Ok(answers) => answers,
         Err(error) => return Box::pin(stream::once(std::future::ready(Err(failed(&error))))),
     };
+    let answers = answers.inspect(move |answer| {
+        if let Ok(PeerAnswer::Append(answer)) = answer {
+            network.note_answer(to, term, *answer);
+        }
+    });
     Box::pin(stream::unfold(Some((answers, deadline, lender)), move |state| async move {
         let (mut answers, deadline, lender) = state?;
         let next = tokio::select! {

@@ -108,7 +108,9 @@ fn refused(refusal: &Refusal) -> AttemptError {
             AttemptError::Final(ProposeError::NotPermitted { reason: refusal.message.clone() })
         }
         RefusalCode::NodeRemoved => AttemptError::Final(ProposeError::NodeRemoved),
-        RefusalCode::NotLeader | RefusalCode::Stopped => AttemptError::NotWritten(ProposeError::NoLeader),
+        RefusalCode::NotLeader | RefusalCode::Stopped | RefusalCode::KeptOut => {
+            AttemptError::NotWritten(ProposeError::NoLeader)
+        }
         RefusalCode::Unknown
         | RefusalCode::OtherIncarnation
         | RefusalCode::OtherNode

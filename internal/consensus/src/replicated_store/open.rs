@@ -11,11 +11,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::majority::MajorityContact;
+use super::marking::Marking;
 use super::predecessor::LastLeader;
 use super::{Inner, OpenError, RaftHandle, ReplicatedStore, TooOld, batching, compaction, forward};
 use crate::data_dir::create_directory;
 use crate::fullness::Fullness;
 use crate::log::{FileLog, FileLogOptions, LogStorage};
+use crate::marks::{Gate, MarkFile, StoredMark};
 use crate::options::{Limits, Options, Timing};
 use crate::owner::{Incarnation, open_owner};
 use crate::raft::{LogAdapter, Machine, MachineShared, PeerNetwork, SnapshotAfter};
@@ -36,7 +38,8 @@ struct Loaded {
 }
 
 pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore<R>, OpenError> {
-    let loaded = match (&options.log, &options.snapshots) {
+    let load = |options: &Options| Ok::<_, OpenError>((load(options)?, load_mark(options)?));
+    let (loaded, (mark_file, mark)) = match (&options.log, &options.snapshots) {
         (Some(log), Some(snapshots)) if !log.blocks() && !snapshots.blocks() => load(&options)?,
         (Some(_) | None, Some(_) | None) => {
             let options = options.clone();
@@ -50,11 +53,14 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         SnapshotAfter { entries: options.limits.snapshot_after_entries, bytes: options.limits.snapshot_after_bytes };
     let fullness = Fullness::new(options.limits.store_quota_bytes);
     let shared = MachineShared::new(hub, loaded.snapshots, policy, options.feature_level, fullness);
+    let viewed = shared.clone();
+    let gate = Gate::new(&options.address, &mark, move || viewed.hub.view());
     let network = PeerNetwork::new(
         options.transport.clone(),
         options.node_id,
         loaded.incarnation,
         4 * options.timing.election_max,
+        gate.clone(),
     )
     .reached_at(&options.address);
     let machine = Machine::new(loaded.machine, loaded.snapshot, shared.clone());
@@ -67,6 +73,7 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         incarnation: loaded.incarnation,
         raft,
         network,
+        gate,
         address: options.address,
         feature_level: options.feature_level,
         installing: tokio::sync::Mutex::new(()),
@@ -86,10 +93,12 @@ pub(super) async fn open<R: Runtime>(options: Options) -> Result<ReplicatedStore
         stopping: watch::Sender::new(false),
         tasks: Mutex::new(JoinSet::new()),
     });
+    let marking = Marking::begin(ReplicatedStore { inner: inner.clone() }, mark_file, mark, options.randomness).await;
     let mut tasks = JoinSet::new();
     tasks.spawn(batching::run(inner.clone(), queue));
     tasks.spawn(forward::batch::run(inner.clone(), new_streams));
     tasks.spawn(compaction::run(inner.clone()));
+    tasks.spawn(marking.run());
     tasks.spawn(watch_raft(inner.clone()));
     *inner.tasks.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = tasks;
     Ok(ReplicatedStore { inner })
@@ -117,6 +126,13 @@ fn load(options: &Options) -> Result<Loaded, OpenError> {
         None => Arc::new(FileLog::open(log_options(&directory, incarnation, &options.limits))?),
     };
     finish_load(&directory, incarnation, log, snapshots)
+}
+
+fn load_mark(options: &Options) -> Result<(MarkFile, StoredMark), OpenError> {
+    let path = options.data_dir.join("raft/mark");
+    let file = options.mark.clone().map_or_else(|| MarkFile::Disk(path.clone()), MarkFile::Memory);
+    let stored = file.read().map_err(|source| OpenError::Mark { path, source })?;
+    Ok((file, stored))
 }
 
 fn finish_load(
@@ -169,6 +185,10 @@ fn config(timing: &Timing) -> Config {
         quorum_loss_probe_interval: Some(2 * milliseconds(timing.election_max)),
         // The committed index on disk may lag behind, so a leader that restarts must be elected again.
         enable_leader_restore: Some(false),
+        // The check of this node's disk allows them.
+        enable_elect: false,
+        // A leader must send a follower that was put back its entries again. The gate sees to it that this is safe.
+        allow_log_reversion: Some(true),
         ..Config::default()
     }
 }
@@ -182,15 +202,8 @@ async fn start<R: Runtime>(
     let failed = |reason: String| OpenError::Raft { reason };
     let config = config(&options.timing).validate().map_err(|error| failed(error.to_string()))?;
     let adapter = LogAdapter::new(log.clone());
-    let raft = Raft::new(options.node_id.0, Arc::new(config), network, adapter, machine)
-        .await
-        .map_err(|error| failed(error.to_string()))?;
-    // A single voter need not wait for an election timeout.
-    let alone = raft.voter_ids().eq([options.node_id.0]);
-    if alone {
-        raft.trigger().elect(false).await.map_err(|error| failed(error.to_string()))?;
-    }
-    Ok(raft)
+    let raft = Raft::new(options.node_id.0, Arc::new(config), network, adapter, machine).await;
+    raft.map_err(|error| failed(error.to_string()))
 }
 
 /// Makes the store fail when the log or raft has ended by itself.

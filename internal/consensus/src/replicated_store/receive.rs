@@ -89,8 +89,9 @@ impl<R: Runtime> Inner<R> {
         PeerResponse { incarnation: self.incarnation, from: self.node_id, now_ms: self.time.own(), answer }
     }
 
-    /// Checks that a request comes from the node that it names, is meant for this node, and is of this cluster's incarnation.
-    fn check(&self, from: NodeId, request: &PeerRequest) -> Result<(), Refusal> {
+    /// Checks that a request comes from the node that it names, is meant for this node, and is of this cluster's incarnation. Then the
+    /// gate must let it in.
+    async fn check(&self, from: NodeId, request: &PeerRequest) -> Result<(), Refusal> {
         let refused = |code, message| Err(Refusal::new(code, message));
         if request.incarnation != self.incarnation {
             let (found, expected) = (request.incarnation, self.incarnation);
@@ -108,6 +109,12 @@ impl<R: Runtime> Inner<R> {
         if request.from != from || voting.is_some_and(|voter| voter != from.0) {
             return refused(RefusalCode::OtherSender, format!("the request does not come from node {from}"));
         }
+        let mut stopping = self.stopping.subscribe();
+        tokio::select! {
+            biased;
+            allowed = self.gate.may_answer(from, request.preface.as_ref(), &request.call, || self.log.state()) => allowed?,
+            _ = stopping.wait_for(|stopping| *stopping) => {}
+        }
         if self.has_failed() { Err(stopped()) } else { Ok(()) }
     }
 }
@@ -120,13 +127,13 @@ impl PeerCall {
             PeerCall::Vote(request) | PeerCall::PreVote(request) => Some(request.vote.node_id),
             PeerCall::Transfer(request) => Some(request.from.node_id),
             PeerCall::Snapshot(chunk) => Some(chunk.vote.node_id),
-            PeerCall::Propose(_) | PeerCall::Proposals(_) | PeerCall::ReadIndex(_) => None,
+            PeerCall::Propose(_) | PeerCall::Proposals(_) | PeerCall::ReadIndex(_) | PeerCall::Check(_) => None,
         }
     }
 }
 
 async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerRequest) -> Result<PeerAnswer, Refusal> {
-    inner.check(from, &request)?;
+    inner.check(from, &request).await?;
     inner.network.address_from_request(from, &request.address);
     match request.call {
         PeerCall::Append(request) => {
@@ -155,6 +162,11 @@ async fn serve<R: Runtime>(inner: &Arc<Inner<R>>, from: NodeId, request: PeerReq
             forward::receive(inner, from, request, Arrival::Single).await.map(PeerAnswer::Propose)
         }
         PeerCall::Proposals(request) => Ok(PeerAnswer::Proposals(forward::receive_all(inner, from, request).await)),
+        PeerCall::Check(check) => {
+            let asking = request.preface.as_ref().map(|preface| &preface.sender);
+            // Boxed, since the future of every request would otherwise include its size.
+            Ok(PeerAnswer::Check(Box::pin(inner.answer_check(from, asking, check)).await))
+        }
         PeerCall::ReadIndex(_) => match read::read_index(inner).await {
             Ok(index) => Ok(PeerAnswer::ReadIndex(ReadIndexAnswer { index })),
             Err(error) => Err(inner.refusal(&error)),
@@ -260,7 +272,7 @@ async fn proposals<R: Runtime>(
     from: NodeId,
     request: PeerRequest,
 ) -> Result<ProposalsAnswer, Refusal> {
-    let checked = inner.check(from, &request);
+    let checked = inner.check(from, &request).await;
     let PeerCall::Proposals(request) = request.call else {
         return Err(Refusal::new(RefusalCode::Malformed, "only proposals travel in this stream"));
     };
@@ -288,7 +300,7 @@ async fn accept<R: Runtime>(
     from: NodeId,
     request: PeerRequest,
 ) -> Result<(AppendEntriesRequest<Types<R>>, Option<Reservation>), Refusal> {
-    inner.check(from, &request)?;
+    inner.check(from, &request).await?;
     let PeerCall::Append(append) = request.call else {
         return Err(Refusal::new(RefusalCode::Malformed, "only entries travel in this stream"));
     };

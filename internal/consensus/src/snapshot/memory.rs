@@ -13,6 +13,12 @@ pub struct MemorySnapshots {
     files: Mutex<BTreeMap<String, Contents>>,
 }
 
+impl Clone for MemorySnapshots {
+    fn clone(&self) -> Self {
+        MemorySnapshots { files: Mutex::new(self.files().clone()) }
+    }
+}
+
 #[derive(Default, Clone)]
 struct Contents {
     bytes: Arc<Vec<u8>>,

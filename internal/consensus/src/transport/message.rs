@@ -8,6 +8,7 @@ use jaco_state::{Command, Stamp};
 use jaco_types::NodeId;
 use prost::Message;
 
+use super::check::{CheckAnswer, CheckRequest, Preface};
 use super::proposal::{ProposalAnswer, ProposalOutcome, ProposalRequest, ProposalsAnswer, ProposalsRequest};
 use super::refusal::Refusal;
 use crate::log::{LogEntry, LogId, Membership, Vote};
@@ -147,6 +148,8 @@ pub(crate) enum PeerCall {
     ReadIndex(ReadIndex),
     #[prost(message, tag = "11")]
     Proposals(ProposalsRequest),
+    #[prost(message, tag = "13")]
+    Check(CheckRequest),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -157,7 +160,9 @@ struct RequestBody {
     to: u64,
     #[prost(string, tag = "12")]
     address: String,
-    #[prost(oneof = "PeerCall", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(message, optional, tag = "14")]
+    preface: Option<Preface>,
+    #[prost(oneof = "PeerCall", tags = "4, 5, 6, 7, 8, 9, 10, 11, 13")]
     call: Option<PeerCall>,
 }
 
@@ -172,6 +177,7 @@ pub struct PeerRequest {
     pub to: NodeId,
     /// The sender's address in a request for votes, else empty. With it, nodes find a voter that has moved while they were off.
     pub address: String,
+    pub(crate) preface: Option<Preface>,
     pub(crate) call: PeerCall,
 }
 
@@ -180,7 +186,7 @@ impl PeerRequest {
     pub fn propose(incarnation: u64, from: NodeId, to: NodeId, command: &Command) -> PeerRequest {
         let entry = command.encode_entry(Stamp { incarnation, time_ms: 0 });
         let call = PeerCall::Propose(ProposalRequest { entry, hops: 1 });
-        PeerRequest { incarnation, from, to, address: String::new(), call }
+        PeerRequest { incarnation, from, to, address: String::new(), preface: None, call }
     }
 
     /// The kind of request, for metrics and tests.
@@ -194,13 +200,14 @@ impl PeerRequest {
             PeerCall::Propose(_) => "propose",
             PeerCall::ReadIndex(_) => "read_index",
             PeerCall::Proposals(_) => "proposals",
+            PeerCall::Check(_) => "check",
         }
     }
 
     /// The bytes on the wire. At most some 1.2 MiB.
     pub fn encode(&self) -> Bytes {
         let (address, call) = (self.address.clone(), Some(self.call.clone()));
-        let body = RequestBody { from: self.from.0, to: self.to.0, address, call };
+        let body = RequestBody { from: self.from.0, to: self.to.0, address, preface: self.preface.clone(), call };
         encode(REQUEST_MAGIC, self.incarnation, &body)
     }
 
@@ -211,7 +218,8 @@ impl PeerRequest {
     pub fn decode(bytes: Bytes) -> Result<PeerRequest, MessageError> {
         let (incarnation, body) = decode::<RequestBody>(REQUEST_MAGIC, bytes)?;
         let call = body.call.ok_or_else(|| unknown("request"))?;
-        Ok(PeerRequest { incarnation, from: NodeId(body.from), to: NodeId(body.to), address: body.address, call })
+        let (from, to) = (NodeId(body.from), NodeId(body.to));
+        Ok(PeerRequest { incarnation, from, to, address: body.address, preface: body.preface, call })
     }
 }
 
@@ -326,6 +334,8 @@ pub(crate) enum PeerAnswer {
     ReadIndex(ReadIndexAnswer),
     #[prost(message, tag = "10")]
     Proposals(ProposalsAnswer),
+    #[prost(message, tag = "12")]
+    Check(CheckAnswer),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -334,7 +344,7 @@ struct ResponseBody {
     from: u64,
     #[prost(uint64, tag = "11")]
     now_ms: u64,
-    #[prost(oneof = "PeerAnswer", tags = "3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "PeerAnswer", tags = "3, 4, 5, 6, 7, 8, 9, 10, 12")]
     answer: Option<PeerAnswer>,
 }
 
@@ -381,6 +391,7 @@ impl PeerResponse {
             | PeerAnswer::Transfer(_)
             | PeerAnswer::Snapshot(_)
             | PeerAnswer::ReadIndex(_)
+            | PeerAnswer::Check(_)
             | PeerAnswer::Proposals(_) => None,
         }
     }
@@ -395,6 +406,7 @@ impl PeerResponse {
             | PeerAnswer::Snapshot(_)
             | PeerAnswer::Propose(_)
             | PeerAnswer::ReadIndex(_)
+            | PeerAnswer::Check(_)
             | PeerAnswer::Proposals(_) => None,
         }
     }

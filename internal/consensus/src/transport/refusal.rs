@@ -34,6 +34,8 @@ pub enum RefusalCode {
     NodeRemoved = 12,
     /// The actor of a proposal may not make this change.
     PermissionDenied = 13,
+    /// One of the two nodes was put back or is a copy, and may not take part in this.
+    KeptOut = 14,
 }
 
 /// The answer to a request that was refused. The request had no effect.

@@ -61,8 +61,14 @@ fn requests() -> Vec<PeerRequest> {
         }),
     ];
     let address = String::new();
-    let request =
-        |call| PeerRequest { incarnation: INCARNATION, from: NodeId(7), to: NodeId(9), address: address.clone(), call };
+    let request = |call| PeerRequest {
+        incarnation: INCARNATION,
+        from: NodeId(7),
+        to: NodeId(9),
+        address: address.clone(),
+        preface: None,
+        call,
+    };
     calls.map(request).into()
 }
 

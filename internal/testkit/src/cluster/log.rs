@@ -46,7 +46,7 @@ fn copy(write: LogWrite, to: &MemoryLog) -> io::Result<()> {
 }
 
 /// A new log with the whole content of another one.
-fn duplicate(log: &MemoryLog) -> io::Result<MemoryLog> {
+pub(super) fn duplicate(log: &MemoryLog) -> io::Result<MemoryLog> {
     let new = MemoryLog::default();
     let state = log.state();
     if let Some(purged) = state.purged {
@@ -150,6 +150,18 @@ impl VolatileLog {
             // A log in memory fails only if a test makes it.
             let _ = copy(write, &self.lock().durable);
         }
+    }
+
+    /// Another log with the durable writes of this one, whose power is off.
+    ///
+    /// # Errors
+    /// Those of a log in memory, which fails only if a test makes it.
+    pub fn image(&self, seed: u64) -> io::Result<VolatileLog> {
+        let inner = self.lock();
+        let image = VolatileLog::new(seed, inner.sync_takes.clone());
+        image.lock().durable = duplicate(&inner.durable)?;
+        image.cut_power(0);
+        Ok(image)
     }
 
     /// Restores the power. The log then has the durable writes only.

@@ -21,6 +21,11 @@ use super::SeededRandomness;
 /// a daemon's connections takes to notice.
 const KEEPALIVE: Duration = Duration::from_secs(3);
 
+/// The address of a machine, `host:port`.
+pub(super) fn address(machine: NodeId) -> String {
+    format!("192.0.2.{}:7001", machine.0 & 0xff)
+}
+
 /// What happens to a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fate {
@@ -67,6 +72,8 @@ type Forger = Arc<dyn Fn(NodeId, &PeerRequest) -> Option<Bytes> + Send + Sync>;
 #[derive(Default)]
 struct State {
     services: BTreeMap<NodeId, Attached>,
+    /// The machines that run a node at another address than its first one, each with that node.
+    machines: BTreeMap<NodeId, NodeId>,
     /// Counts how often a node was attached.
     attachments: u64,
     /// Links that are cut: from, to.
@@ -124,6 +131,24 @@ impl MemoryNetwork {
     /// The transport by which a node reaches the others.
     pub fn transport(&self, node: NodeId) -> Arc<dyn Transport> {
         Arc::new(Port { network: self.clone(), node })
+    }
+
+    /// Adds a machine that has the identity of `node`, at the address that a node with the id `machine` would have. It is attached,
+    /// detached and cut off by that id.
+    pub fn add_machine(&self, machine: NodeId, node: NodeId) {
+        self.state().machines.insert(machine, node);
+    }
+
+    /// The node whose identity a machine has.
+    pub fn identity(&self, machine: NodeId) -> NodeId {
+        self.state().machines.get(&machine).copied().unwrap_or(machine)
+    }
+
+    /// The machine that answers for a node at this address.
+    fn machine_at(&self, target: &RaftTarget) -> NodeId {
+        let state = self.state();
+        let mut added = state.machines.iter().filter(|(_, node)| **node == target.node_id);
+        added.find(|(machine, _)| address(**machine) == target.address).map_or(target.node_id, |(machine, _)| *machine)
     }
 
     /// Connects a node. If it was connected before, the new service replaces the old one, whose connections end.
@@ -258,7 +283,7 @@ impl MemoryNetwork {
         let forged = self.forger(connection).and_then(|forger| forger(connection.to.0, &request));
         let answer = match forged {
             Some(forged) => forged,
-            None => service.receive_encoded(connection.from.0, request.encode()).await,
+            None => service.receive_encoded(self.identity(connection.from.0), request.encode()).await,
         };
         let arrived = self.travel(connection.back()).await;
         (arrived && fate == Fate::Delivered).then_some(answer)
@@ -303,7 +328,7 @@ impl Transport for Port {
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerResponse, TransportError>> {
         let network = self.network.clone();
-        let connected = network.connect(self.node, target.node_id);
+        let connected = network.connect(self.node, network.machine_at(&target));
         Box::pin(async move {
             let (connection, service) = connected?;
             let (answered, answer) = oneshot::channel();
@@ -339,7 +364,7 @@ impl Transport for Port {
         requests: BoxStream<PeerRequest>,
     ) -> BoxFuture<'static, Result<BoxStream<Result<PeerResponse, TransportError>>, TransportError>> {
         let network = self.network.clone();
-        let connected = network.connect(self.node, target.node_id);
+        let connected = network.connect(self.node, network.machine_at(&target));
         Box::pin(async move {
             let (connection, service) = connected?;
             let mut requests = requests.peekable();
@@ -359,7 +384,7 @@ impl Transport for Port {
                 return Ok(forged);
             }
             let sent = network.arriving(connection, requests.map(|request| request.encode()));
-            let answers = service.receive_stream_encoded(connection.from.0, Box::pin(sent));
+            let answers = service.receive_stream_encoded(network.identity(connection.from.0), Box::pin(sent));
             let received = network.arriving(connection.back(), answers).map(read);
             let received: BoxStream<Result<PeerResponse, TransportError>> = Box::pin(received);
             Ok(received)

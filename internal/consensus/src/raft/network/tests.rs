@@ -55,12 +55,18 @@ fn requests(lock: Arc<tokio::sync::Mutex<()>>) -> BoxStream<Request> {
     Box::pin(stream::once(std::future::ready(first)).chain(waiting))
 }
 
+fn open_gate() -> Arc<Gate> {
+    let gate = Gate::new("", &Default::default(), jaco_state::View::empty);
+    gate.conclude(crate::SelfCheck::Passed);
+    gate
+}
+
 /// Found by the simulation (seed 65): after a voter had lost its power at the wrong moment, the leader sent it no more entries. When that
 /// voter was needed for a majority, nothing was committed any more.
 #[tokio::test]
 async fn the_requests_are_dropped_when_the_answers_end_even_if_the_transport_keeps_them() {
     let transport = Arc::new(KeepingTransport::default());
-    let network = PeerNetwork::new(transport.clone(), NodeId(1), 7, Duration::from_secs(1));
+    let network = PeerNetwork::new(transport.clone(), NodeId(1), 7, Duration::from_secs(1), open_gate());
     let target = RaftTarget { node_id: NodeId(2), address: String::new() };
     let lock = Arc::new(tokio::sync::Mutex::new(()));
     let mut results = append_stream::<TokioRuntime, _>(network, target, requests(lock.clone())).await;
@@ -74,7 +80,8 @@ async fn the_requests_are_dropped_when_the_answers_end_even_if_the_transport_kee
 
 #[tokio::test]
 async fn a_node_is_reached_at_its_newest_address() {
-    let mut network = PeerNetwork::new(Arc::new(KeepingTransport::default()), NodeId(1), 7, Duration::from_secs(1));
+    let mut network =
+        PeerNetwork::new(Arc::new(KeepingTransport::default()), NodeId(1), 7, Duration::from_secs(1), open_gate());
     let old = crate::raft::types::RaftNode { address: "192.0.2.2:7001".to_owned() };
     let address = |link: Link<TokioRuntime>| link.target().address;
     assert_eq!(address(network.new_client(2, &old).await), "192.0.2.2:7001");

@@ -1,0 +1,120 @@
+//! Keeps the mark of a node's disk, and what the node has found out about that disk, in one small file.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use prost::Message;
+
+use crate::data_dir::replace_file;
+use crate::transport::EncodedMark;
+
+const MAGIC: &[u8; 8] = b"JACOMARK";
+const FORMAT_VERSION: u32 = 1;
+
+/// The content of the file. A directory without the file has the default. Never reuse or change a field number.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct StoredMark {
+    #[prost(message, required, tag = "1")]
+    pub mark: EncodedMark,
+    /// The node has not caught up yet. After a crash its log may be long enough to hide that it was put back.
+    #[prost(bool, tag = "2")]
+    pub is_put_back: bool,
+    /// On a copy: the address of the original. A copy must not take over while the original reboots.
+    #[prost(string, tag = "3")]
+    pub original: String,
+}
+
+/// Stands in for the file in simulations and tests. Every write is durable at once.
+#[derive(Debug, Default)]
+pub struct MemoryMark(Mutex<StoredMark>);
+
+impl Clone for MemoryMark {
+    fn clone(&self) -> Self {
+        MemoryMark(Mutex::new(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()))
+    }
+}
+
+/// The place of the mark.
+#[derive(Debug, Clone)]
+pub(crate) enum MarkFile {
+    Disk(PathBuf),
+    Memory(Arc<MemoryMark>),
+}
+
+impl MarkFile {
+    /// Blocks.
+    pub(crate) fn read(&self) -> io::Result<StoredMark> {
+        let damaged = || {
+            let text = "the file is damaged; delete it, and this node counts as put back to an earlier state";
+            io::Error::new(io::ErrorKind::InvalidData, text)
+        };
+        match self {
+            MarkFile::Memory(memory) => Ok(memory.0.lock().unwrap_or_else(PoisonError::into_inner).clone()),
+            MarkFile::Disk(path) => match std::fs::read(path) {
+                Ok(bytes) => decode(&bytes).ok_or_else(damaged),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(StoredMark::default()),
+                Err(error) => Err(error),
+            },
+        }
+    }
+
+    /// Returns when the new content is durable.
+    pub(crate) async fn write(&self, stored: StoredMark) -> io::Result<()> {
+        match self.clone() {
+            MarkFile::Memory(memory) => {
+                *memory.0.lock().unwrap_or_else(PoisonError::into_inner) = stored;
+                Ok(())
+            }
+            MarkFile::Disk(path) => {
+                let replace = move || replace_file(&path, |file| file.write_all(&encode(&stored)));
+                tokio::task::spawn_blocking(replace).await.map_err(io::Error::other)?
+            }
+        }
+    }
+}
+
+fn encode(stored: &StoredMark) -> Vec<u8> {
+    let body = stored.encode_to_vec();
+    [&MAGIC[..], &FORMAT_VERSION.to_le_bytes(), &crc32fast::hash(&body).to_le_bytes(), &body].concat()
+}
+
+fn decode(bytes: &[u8]) -> Option<StoredMark> {
+    let (version, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
+    let (checksum, body) = rest.split_first_chunk::<4>()?;
+    let is_whole = *version == FORMAT_VERSION.to_le_bytes() && *checksum == crc32fast::hash(body).to_le_bytes();
+    StoredMark::decode(body).ok().filter(|_| is_whole)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored() -> StoredMark {
+        StoredMark { mark: EncodedMark { count: 5, id: 9 }, is_put_back: true, original: "a:1".to_owned() }
+    }
+
+    #[test]
+    fn the_format_stays() {
+        let bytes = encode(&stored());
+        assert_eq!(bytes[..12], *b"JACOMARK\x01\0\0\0");
+        assert_eq!(bytes[16..], *b"\x0a\x04\x08\x05\x10\x09\x10\x01\x1a\x03a:1");
+    }
+
+    #[tokio::test]
+    async fn a_missing_file_is_no_mark_and_a_damaged_one_is_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("mark");
+        let file = MarkFile::Disk(path.clone());
+        assert_eq!(file.read().unwrap(), StoredMark::default());
+        file.write(stored()).await.unwrap();
+        assert_eq!(file.read().unwrap(), stored());
+        let whole = std::fs::read(&path).unwrap();
+        for place in 0..whole.len() {
+            let mut bytes = whole.clone();
+            bytes[place] ^= 1;
+            std::fs::write(&path, bytes).unwrap();
+            assert_eq!(file.read().unwrap_err().kind(), io::ErrorKind::InvalidData, "byte {place}");
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Decides whether a node was put back or copied, and what it may do then. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_state::View;
+use jaco_types::{Mark, Node, NodeId, NodeMark};
+
+use crate::log::{LogId, LogState};
+use crate::transport::{CheckAnswer, Evidence, Machine, PeerCall};
+
+/// Raft's order of logs, by their last entries.
+pub(crate) fn rank(id: LogId) -> (u64, u64) {
+    (id.term, id.index)
+}
+
+/// The end of a node's log. A snapshot from the leader is applied before the log learns of it, so the view counts too.
+pub(crate) fn log_end(log: &LogState, view: &View) -> LogId {
+    let applied = LogId { term: view.term(), index: view.index() };
+    std::cmp::max_by_key(log.last.unwrap_or_default(), applied, |id| rank(*id))
+}
+
+/// The committed mark of a node.
+pub(crate) fn known_mark(view: &View, node: NodeId) -> Mark {
+    view.get::<NodeMark>(&node.to_string()).map(|record| record.mark).unwrap_or_default()
+}
+
+/// The address of the machine that holds a node's identity.
+pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
+    let key = node.to_string();
+    let marked = view.get::<NodeMark>(&key).map(|record| record.address.as_str());
+    let announced = view.get::<Node>(&key).map(|node| node.cluster_address.as_str());
+    marked.into_iter().chain(announced).find(|address| !address.is_empty())
+}
+
+/// Whether the evidence proves that a disk was put back. The disk has this mark, a vote of this term, and a log that ends at `last`.
+pub(crate) fn is_put_back(evidence: Evidence, mark: Mark, term: u64, last: LogId) -> bool {
+    // The leader of a later term may rightly have replaced the entry, if it was never committed.
+    let lost_entry = evidence.acknowledged.is_some_and(|entry| term <= entry.term && rank(last) < rank(entry));
+    lost_entry || mark.lacks(evidence.mark.into())
+}
+
+/// Whether `asking` is a copy, given that `other` answers where its node is known with the mark `known`.
+pub(crate) fn is_copy(asking: &Machine, other: &Machine, known: Mark) -> bool {
+    // A machine that has marked its disk later than both has taken over, and the judging node has missed that.
+    let has_taken_over = asking.mark.count > known.count.max(other.mark.count);
+    // With the same address it is the same machine, which its old address still leads to.
+    other.address != asking.address && !other.is_copy && !has_taken_over
+}
+
+/// Stands in for the votes and entries that a node has forgotten: none of those that count is above it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Floor {
+    pub term: u64,
+    pub last: LogId,
+    /// Learners that have applied what no voter has any more.
+    pub ahead: BTreeSet<NodeId>,
+}
+
+impl Floor {
+    /// The floor of the node `own`, from its own state and the answers of other nodes. `None` until enough voters have answered.
+    ///
+    /// Every majority that the node was part of must have another voter among those that have answered, and one that has forgotten nothing.
+    /// When all voters have answered, nothing more can be known, whatever they have forgotten. So a cluster goes on whose servers were all
+    /// put back.
+    pub(crate) fn of(own: NodeId, state: &CheckAnswer, answers: &BTreeMap<NodeId, CheckAnswer>) -> Option<Floor> {
+        // The node's own membership is as old as its disk.
+        let newest = answers.values().max_by_key(|answer| rank(answer.last))?;
+        let sets = &std::cmp::max_by_key(newest, state, |answer| rank(answer.last)).membership.voter_sets;
+        let mut voters = Vec::new();
+        for set in sets {
+            let others = set.node_ids.iter().map(|id| NodeId(*id)).filter(|node| *node != own);
+            let answered: Vec<&CheckAnswer> = others.clone().filter_map(|node| answers.get(&node)).collect();
+            let reliable = answered.iter().filter(|answer| !answer.machine.is_put_back).count();
+            if answered.len() < others.count() && reliable < set.node_ids.len().div_ceil(2) {
+                return None;
+            }
+            voters.extend(answered);
+        }
+        let own_mark = Mark::from(state.machine.mark);
+        let knows_more = |answer: &CheckAnswer| voters.is_empty() && own_mark.lacks(answer.evidence.mark.into());
+        let ahead = answers.iter().filter(|(_, answer)| knows_more(answer)).map(|(node, _)| *node).collect();
+        let all = voters.iter().copied().chain([state]);
+        let term = all.clone().map(|answer| answer.term).max()?;
+        let last = all.map(|answer| answer.last).max_by_key(|id| rank(*id))?;
+        Some(Floor { term, last, ahead }).filter(|_| !sets.is_empty())
+    }
+
+    /// Whether the node may send or answer this request.
+    pub(crate) fn allows(&self, call: &PeerCall) -> bool {
+        let has_log = |last: Option<LogId>| rank(last.unwrap_or_default()) >= rank(self.last);
+        match call {
+            // It binds no node, and a candidate's term grows only after it.
+            PeerCall::PreVote(request) => has_log(request.last),
+            PeerCall::Vote(request) => has_log(request.last) && request.vote.term > self.term,
+            PeerCall::Append(request) => request.vote.term >= self.term,
+            PeerCall::Snapshot(chunk) => chunk.vote.term >= self.term,
+            PeerCall::Transfer(_) => false,
+            PeerCall::Propose(_) | PeerCall::Proposals(_) | PeerCall::ReadIndex(_) | PeerCall::Check(_) => true,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! Tests the decisions about nodes that were put back or copied.
+
+use super::*;
+use crate::log::{Membership, Vote, VoterSet};
+use crate::transport::{AppendRequest, EncodedMark, VoteRequest};
+
+const OWN: NodeId = NodeId(1);
+
+fn id(term: u64, index: u64) -> LogId {
+    LogId { term, index }
+}
+
+fn machine(address: &str, count: u64) -> Machine {
+    Machine { address: address.to_owned(), mark: EncodedMark { count, id: 1 }, ..Machine::default() }
+}
+
+fn state(last: LogId, sets: &[&[u64]]) -> CheckAnswer {
+    let voter_sets = sets.iter().map(|set| VoterSet { node_ids: set.to_vec() }).collect();
+    let membership = Membership { voter_sets, members: Vec::new() };
+    CheckAnswer { term: last.term, last, membership, ..CheckAnswer::default() }
+}
+
+/// The floor of a node that remembers a cluster of itself alone. Each answer is a node, and whether that was put back too.
+fn floor(sets: &[&[u64]], answers: &[(u64, bool)]) -> Option<Floor> {
+    let answer = |(node, is_put_back): &(u64, bool)| {
+        let machine = Machine { is_put_back: *is_put_back, ..Machine::default() };
+        (NodeId(*node), CheckAnswer { machine, ..state(id(3, 10 * node), sets) })
+    };
+    Floor::of(OWN, &state(id(1, 5), &[&[1]]), &answers.iter().map(answer).collect())
+}
+
+#[test]
+fn an_entry_is_lost_only_if_no_later_leader_can_have_replaced_it() {
+    let evidence = Evidence { acknowledged: Some(id(3, 20)), ..Evidence::default() };
+    for (term, last, lost) in [(3, id(3, 19), true), (2, id(2, 30), true), (3, id(3, 20), false), (4, id(3, 9), false)]
+    {
+        assert_eq!(is_put_back(evidence, Mark::default(), term, last), lost, "{term} {last:?}");
+    }
+}
+
+#[test]
+fn a_machine_is_a_copy_only_of_another_one_that_holds_the_identity() {
+    let (asking, known) = (machine("new", 5), Mark { count: 5, id: 1 });
+    assert!(is_copy(&asking, &machine("old", 5), known));
+    assert!(is_copy(&asking, &machine("old", 2), known), "the original was put back");
+    assert!(!is_copy(&asking, &asking, known), "both addresses lead to one machine");
+    assert!(!is_copy(&asking, &Machine { is_copy: true, ..machine("old", 5) }, known));
+    assert!(!is_copy(&machine("new", 6), &machine("old", 5), known), "it has taken over");
+}
+
+#[test]
+fn a_floor_needs_a_reliable_voter_of_every_majority_or_all_voters() {
+    let (three, five): (&[u64], &[u64]) = (&[1, 2, 3], &[1, 2, 3, 4, 5]);
+    assert_eq!(floor(&[three], &[]), None, "its own membership says nothing");
+    assert_eq!(floor(&[three], &[(2, false)]), None);
+    assert_eq!(floor(&[three], &[(2, false), (9, false)]), None, "a learner is in no majority");
+    assert_eq!(floor(&[five], &[(2, false), (3, false), (4, true)]), None);
+    assert_eq!(floor(&[three, five], &[(2, false), (3, false)]), None, "both halves of a change count");
+    let last = |floor: Option<Floor>| floor.map(|floor| (floor.term, floor.last.index));
+    assert_eq!(last(floor(&[three], &[(2, true), (3, true), (9, false)])), Some((3, 30)));
+    assert_eq!(last(floor(&[five], &[(2, false), (3, false), (4, false)])), Some((3, 40)));
+}
+
+#[test]
+fn the_only_voter_is_its_own_floor_and_leaves_out_a_learner_that_knows_more() {
+    let own = CheckAnswer { machine: machine("a", 5), ..state(id(1, 5), &[&[1]]) };
+    let learner = |count| {
+        let evidence = Evidence { mark: EncodedMark { count, id: 1 }, acknowledged: None };
+        CheckAnswer { evidence, ..state(id(2, 9), &[&[1]]) }
+    };
+    let answers = [(NodeId(2), learner(6)), (NodeId(3), learner(5))].into();
+    assert_eq!(Floor::of(OWN, &own, &answers), Some(Floor { term: 1, last: id(1, 5), ahead: [NodeId(2)].into() }));
+}
+
+#[test]
+fn no_vote_and_no_entry_passes_below_the_floor() {
+    let floor = Floor { term: 4, last: id(3, 20), ahead: BTreeSet::new() };
+    let vote = |term| Vote { term, node_id: 2, committed: false };
+    let request = |term, last| VoteRequest { vote: vote(term), last: Some(last), transfer: false };
+    let append = |term| PeerCall::Append(AppendRequest { vote: vote(term), ..AppendRequest::default() });
+    for (call, allowed) in [
+        (PeerCall::Vote(request(5, id(3, 20))), true),
+        (PeerCall::Vote(request(5, id(3, 19))), false),
+        (PeerCall::Vote(request(4, id(3, 20))), false),
+        (PeerCall::PreVote(request(2, id(3, 20))), true),
+        (PeerCall::PreVote(request(9, id(2, 99))), false),
+        (append(4), true),
+        (append(3), false),
+    ] {
+        assert_eq!(floor.allows(&call), allowed, "{call:?}");
+    }
+}

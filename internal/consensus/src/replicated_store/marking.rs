@@ -1,0 +1,300 @@
+//! Checks this node's disk at its start and while it has no leader, lets a node catch up that was put back, and makes new marks.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_state::{Leadership, ProposeError, Store, Transaction, View};
+use jaco_types::{
+    Actor, ClusterMeta, Kind, Mark, Node, NodeId, NodeMark, ReplicaDesired, ServiceSpec, Tombstone, VolumeCopy,
+};
+use tokio::time::Instant;
+
+use super::witnesses::Testimony;
+use super::{Inner, ReplicatedStore};
+use crate::log::LogWrite;
+use crate::marks::{Floor, MarkFile, SelfCheck, StoredMark, rules};
+use crate::options::Randomness;
+use crate::runtime::Runtime;
+
+/// Time between two passes.
+const TICK: Duration = Duration::from_millis(500);
+/// A node asks the others again when no leader has called for this long: another machine may have taken its place.
+const LEADERLESS: Duration = Duration::from_secs(2);
+/// A node with a new address waits this long for any answer before it starts its containers. The network of a copy may come up late.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// How often a copy tells the nodes that it still runs.
+const REMINDER: Duration = Duration::from_secs(10);
+
+/// Why a pass has not reached its end. The next one tries again.
+#[derive(Debug, thiserror::Error)]
+enum PassError {
+    #[error("the mark of this node's disk cannot be written: {0}")]
+    Disk(#[from] io::Error),
+    #[error(transparent)]
+    Store(#[from] ProposeError),
+}
+
+/// The state of the loop.
+pub(super) struct Marking<R: Runtime> {
+    store: ReplicatedStore<R>,
+    file: MarkFile,
+    /// The content of the file.
+    stored: StoredMark,
+    randomness: Arc<dyn Randomness>,
+    opened: Instant,
+    testimony: Testimony,
+    /// When this process last made a mark, and the view then.
+    marked: Option<(Instant, View)>,
+}
+
+impl<R: Runtime> Marking<R> {
+    /// Opens the gate at once if there is nothing to ask.
+    pub(super) async fn begin(
+        store: ReplicatedStore<R>,
+        file: MarkFile,
+        stored: StoredMark,
+        randomness: Arc<dyn Randomness>,
+    ) -> Self {
+        let (opened, testimony) = (Instant::now(), Testimony::default());
+        let marking = Marking { store, file, stored, randomness, opened, testimony, marked: None };
+        let (inner, view, original) = (&marking.store.inner, marking.store.view(), &marking.stored.original);
+        let has_witness = has_marks(&view, inner.node_id) && (view.count::<Node>() > 1 || inner.has_moved(&view));
+        // A copy that was given the address of its original is meant to replace it.
+        if !original.is_empty() && *original != inner.address {
+            marking.conclude(SelfCheck::Copy { original: original.clone() }).await;
+        } else if !has_witness {
+            marking.conclude(SelfCheck::Passed).await;
+        }
+        marking
+    }
+
+    /// Runs until the store stops.
+    pub(super) async fn run(mut self) {
+        // Until raft's task has run, its metrics have no voters, and every node would take itself for the only one.
+        self.store.answers().await;
+        let (mut checks, mut last_error) = (self.store.inner.gate.subscribe(), String::new());
+        loop {
+            let before = checks.borrow_and_update().clone();
+            match self.pass(&before).await {
+                Ok(()) => last_error.clear(),
+                Err(PassError::Store(error)) => tracing::debug!(%error, "the mark of this node is not committed yet"),
+                Err(error @ PassError::Disk(_)) => {
+                    if std::mem::replace(&mut last_error, error.to_string()) != last_error {
+                        tracing::warn!("{error}");
+                    }
+                }
+            }
+            let pause = if matches!(before, SelfCheck::Copy { .. }) { REMINDER } else { TICK };
+            if self.unless_stopped(tokio::time::timeout(pause, checks.changed())).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Only waits go through here. A write of the file must end before the store does, or it could overtake one of the next store.
+    async fn unless_stopped<T>(&self, wait: impl Future<Output = T>) -> Result<T, ProposeError> {
+        let mut stopping = self.store.inner.stopping.subscribe();
+        tokio::select! {
+            biased;
+            _ = stopping.wait_for(|stopping| *stopping) => Err(ProposeError::Stopped),
+            done = wait => Ok(done),
+        }
+    }
+
+    async fn pass(&mut self, check: &SelfCheck) -> Result<(), PassError> {
+        let (inner, view) = (self.store.inner.clone(), self.store.view());
+        match check {
+            SelfCheck::Copy { original } => {
+                self.unless_stopped(inner.ask_witnesses(&self.testimony)).await?;
+                self.save(StoredMark { original: original.clone(), ..self.stored.clone() }).await
+            }
+            SelfCheck::Pending | SelfCheck::Unanswered => self.ask().await,
+            SelfCheck::PutBack => self.catch_up().await,
+            SelfCheck::Passed | SelfCheck::CaughtUp if !self.stored.original.is_empty() => {
+                self.save(StoredMark { original: String::new(), ..self.stored.clone() }).await
+            }
+            SelfCheck::Passed | SelfCheck::CaughtUp if !has_marks(&view, inner.node_id) => Ok(()),
+            SelfCheck::Passed | SelfCheck::CaughtUp if !inner.has_leader() => self.ask().await,
+            SelfCheck::Passed | SelfCheck::CaughtUp if self.is_due(&view) => self.mark().await.map(drop),
+            SelfCheck::Passed | SelfCheck::CaughtUp => Ok(()),
+        }
+    }
+
+    /// Asks the other nodes, and concludes from their answers.
+    async fn ask(&mut self) -> Result<(), PassError> {
+        let inner = self.store.inner.clone();
+        self.testimony = self.unless_stopped(inner.ask_witnesses(&self.testimony)).await?;
+        if let Some(original) = self.testimony.original.clone() {
+            let saved = self.save(StoredMark { original: original.clone(), ..self.stored.clone() }).await;
+            self.conclude(SelfCheck::Copy { original }).await;
+            return saved;
+        }
+        let view = self.store.view();
+        inner.gate.examine(inner.gate.evidence(&view, inner.node_id), &inner.log.state());
+        let needs_answer = self.testimony.answers.is_empty() && inner.has_moved(&view) && !inner.is_alone();
+        match inner.gate.check() {
+            SelfCheck::Pending | SelfCheck::Unanswered if !needs_answer => self.conclude(SelfCheck::Passed).await,
+            SelfCheck::Pending if self.opened.elapsed() >= PATIENCE => self.conclude(SelfCheck::Unanswered).await,
+            SelfCheck::Pending
+            | SelfCheck::Unanswered
+            | SelfCheck::Passed
+            | SelfCheck::PutBack
+            | SelfCheck::CaughtUp
+            | SelfCheck::Copy { .. } => {}
+        }
+        Ok(())
+    }
+
+    async fn conclude(&self, check: SelfCheck) {
+        let inner = &self.store.inner;
+        inner.gate.conclude(check);
+        if inner.gate.check() == SelfCheck::Passed {
+            inner.allow_elections().await;
+        }
+    }
+
+    /// Finds the floor, follows the leader from there, and records that this node was put back.
+    async fn catch_up(&mut self) -> Result<(), PassError> {
+        let inner = self.store.inner.clone();
+        self.save(StoredMark { is_put_back: true, ..self.stored.clone() }).await?;
+        self.ask().await?;
+        if inner.gate.check() != SelfCheck::PutBack {
+            return Ok(());
+        }
+        let own = inner.testify(inner.node_id);
+        let floor = Floor::of(inner.node_id, &own, &self.testimony.answers).or(inner.gate.floor());
+        let Some(floor) = floor else { return Ok(()) };
+        let may_lead = rules::rank(own.last) >= rules::rank(floor.last);
+        inner.gate.set_floor(floor);
+        // Otherwise its old membership may make it the only voter.
+        if may_lead {
+            inner.allow_elections().await;
+        }
+        if !self.mark().await? {
+            return Ok(());
+        }
+        // The mark follows every entry that this node has forgotten. They are applied now, but a crash could still lose them.
+        let (sender, flushed) = tokio::sync::oneshot::channel();
+        inner.log.submit(LogWrite::Append(Vec::new()), Box::new(move |result| drop(sender.send(result))));
+        self.unless_stopped(flushed).await?.map_err(io::Error::other)??;
+        self.save(StoredMark { is_put_back: false, ..self.stored.clone() }).await?;
+        inner.gate.caught_up();
+        inner.allow_elections().await;
+        Ok(())
+    }
+
+    /// Whether a new mark is due: once after each start, and then at intervals while the disk has something to lose.
+    fn is_due(&self, view: &View) -> bool {
+        let inner = &self.store.inner;
+        let has_changed =
+            |then: &View| view.changes_since(then).iter().any(|change| change.known_kind() != Some(Kind::NodeMark));
+        let is_old = |(at, then): &(Instant, View)| {
+            at.elapsed() >= inner.limits.mark_interval && (has_data(view, inner.node_id) || has_changed(then))
+        };
+        // The store of a single node goes back with its disk, so marks would show nothing. Only an address in them must not get old.
+        let is_of_use = view.count::<Node>() > 1 || inner.has_moved(view) && view.count::<NodeMark>() > 0;
+        is_of_use && self.marked.as_ref().is_none_or(is_old)
+    }
+
+    /// Writes a new mark to the disk, and then to the store. Returns whether this node's view has it.
+    async fn mark(&mut self) -> Result<bool, PassError> {
+        let inner = self.store.inner.clone();
+        let view = self.unless_stopped(self.store.linearizable_view()).await??;
+        let was_put_back = inner.gate.machine().is_put_back;
+        inner.gate.examine(inner.gate.evidence(&view, inner.node_id), &inner.log.state());
+        let floor = inner.gate.floor();
+        if inner.gate.machine().is_put_back && !(was_put_back && floor.is_some()) {
+            return Ok(false);
+        }
+        let known = rules::known_mark(&view, inner.node_id);
+        // A mark that is not committed yet is proposed again. Counting on from it would let two machines pass each other.
+        if self.stored.mark.count <= known.count {
+            let mark = Mark { count: known.count.saturating_add(1), id: self.randomness.next_u64() };
+            self.save(StoredMark { mark: mark.into(), ..self.stored.clone() }).await?;
+        }
+        let transaction = record(&view, inner.node_id, self.stored.mark.into(), &inner.address, floor.as_ref());
+        let commit = self.unless_stopped(self.store.propose(transaction)).await??;
+        let reached = tokio::time::timeout(inner.limits.deadline, self.store.reached(commit.index));
+        let Ok(view) = self.unless_stopped(reached).await? else { return Ok(false) };
+        self.marked = Some((Instant::now(), view?));
+        Ok(true)
+    }
+
+    async fn save(&mut self, stored: StoredMark) -> Result<(), PassError> {
+        if stored != self.stored {
+            self.file.write(stored.clone()).await?;
+            self.store.inner.gate.set_mark(stored.mark.into());
+            self.stored = stored;
+        }
+        Ok(())
+    }
+}
+
+impl<R: Runtime> Inner<R> {
+    fn has_moved(&self, view: &View) -> bool {
+        rules::known_address(view, self.node_id).is_some_and(|known| known != self.address)
+    }
+
+    /// Whether this node leads, or its leader has called lately.
+    fn has_leader(&self) -> bool {
+        match self.leadership() {
+            Leadership::Leader { .. } => true,
+            Leadership::Follower { leader } => {
+                leader.and_then(|leader| self.last_leader.silence(leader)).is_some_and(|silence| silence < LEADERLESS)
+            }
+        }
+    }
+
+    /// Raft starts without elections, since the only voter would win one without a single request that the gate could refuse.
+    async fn allow_elections(&self) {
+        self.raft.runtime_config().elect(true);
+        // A single voter need not wait for an election timeout.
+        if self.raft.voter_ids().eq([self.node_id.0]) && !matches!(self.leadership(), Leadership::Leader { .. }) {
+            // This fails only when raft has ended, which the store reports by itself.
+            let _ended = self.raft.trigger().elect(false).await;
+        }
+    }
+}
+
+/// Whether the cluster has marks, and the node belongs to it.
+fn has_marks(view: &View, node: NodeId) -> bool {
+    view.cluster().is_some_and(ClusterMeta::has_marks) && view.get::<Node>(&node.to_string()).is_some()
+}
+
+/// Whether containers keep data on the node, which changes while the store does not.
+fn has_data(view: &View, node: NodeId) -> bool {
+    let keeps_data = |replica: &ReplicaDesired| {
+        let service =
+            view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
+        service.is_some_and(ServiceSpec::keeps_data)
+    };
+    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_written && !copy.is_older)
+        || view.on_node::<ReplicaDesired>(node).any(keeps_data)
+}
+
+/// The transaction that records a mark. A node with a floor was put back.
+fn record(view: &View, node: NodeId, mark: Mark, address: &str, floor: Option<&Floor>) -> Transaction {
+    let mut transaction = Transaction::new(Actor::Runtime);
+    transaction.check_absent::<Tombstone>(node.to_string());
+    let mut change = |node: NodeId, change: &dyn Fn(NodeMark) -> NodeMark| {
+        let key = node.to_string();
+        let before = view.get::<NodeMark>(&key).cloned().unwrap_or(NodeMark::unmarked(node));
+        transaction.check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key)).put(change(before));
+    };
+    let has_old_data = floor.is_some() && has_data(view, node);
+    change(node, &|before| NodeMark {
+        mark,
+        address: address.to_owned(),
+        data_waits: before.data_waits || has_old_data,
+        ..before
+    });
+    for learner in floor.iter().flat_map(|floor| &floor.ahead) {
+        change(*learner, &|before| NodeMark { is_ahead: true, ..before });
+    }
+    if floor.is_some() {
+        let hostname = view.get::<Node>(&node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
+        transaction.audit("node_put_back", [("hostname", hostname), ("has_data", has_old_data.to_string())]);
+    }
+    transaction
+}

@@ -1,0 +1,122 @@
+//! Asks the other nodes what they know of this one, and answers the same question for them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use jaco_state::Leadership;
+use jaco_types::{Node, NodeId};
+use openraft::async_runtime::WatchReceiver;
+
+use super::Inner;
+use crate::marks::{SelfCheck, rules};
+use crate::raft::membership_from_raft;
+use crate::runtime::Runtime;
+use crate::transport::{CheckAnswer, CheckRequest, Machine, PeerAnswer, PeerCall, RaftTarget};
+
+/// A machine that does not answer at a node's known address within this time is taken to be gone.
+const PROBE: Duration = Duration::from_millis(1200);
+/// Time for an answer, which may need a probe. A node that hangs delays the start of another one by as much, which a lease must outlast.
+const QUESTION: Duration = Duration::from_secs(2);
+
+/// What one round of questions has brought.
+#[derive(Default)]
+pub(super) struct Testimony {
+    pub answers: BTreeMap<NodeId, CheckAnswer>,
+    /// The address of another machine that answers as this node.
+    pub original: Option<String>,
+}
+
+impl<R: Runtime> Inner<R> {
+    /// This node's state, and what it knows of the node `of`.
+    pub(super) fn testify(&self, of: NodeId) -> CheckAnswer {
+        let (view, log) = (self.machine.hub.view(), self.log.state());
+        let membership = membership_from_raft(self.raft.metrics().borrow_watched().membership_config.membership());
+        CheckAnswer {
+            machine: self.gate.machine(),
+            evidence: self.gate.evidence(&view, of),
+            original: String::new(),
+            leads: matches!(self.leadership(), Leadership::Leader { .. }),
+            term: log.vote.map_or(0, |vote| vote.term),
+            last: rules::log_end(&log, &view),
+            membership,
+        }
+    }
+
+    /// Answers the question of the machine `asking`, which has the identity of `node`.
+    pub(super) async fn answer_check(
+        &self,
+        node: NodeId,
+        asking: Option<&Machine>,
+        request: CheckRequest,
+    ) -> CheckAnswer {
+        let original = match asking {
+            Some(asking) if !request.is_probe && !asking.is_copy => self.find_original(node, asking).await,
+            Some(_) | None => None,
+        };
+        CheckAnswer { original: original.unwrap_or_default(), ..self.testify(node) }
+    }
+
+    /// The address at which a node is known, if `asking` is elsewhere and a copy of the machine there.
+    async fn find_original(&self, node: NodeId, asking: &Machine) -> Option<String> {
+        let view = self.machine.hub.view();
+        let address = rules::known_address(&view, node).filter(|address| *address != asking.address)?;
+        let other = self.ask(node, address.to_owned(), CheckRequest { is_probe: true }).await?.machine;
+        rules::is_copy(asking, &other, rules::known_mark(&view, node)).then(|| address.to_owned())
+    }
+
+    async fn ask(&self, node_id: NodeId, address: String, request: CheckRequest) -> Option<CheckAnswer> {
+        let deadline = if request.is_probe { PROBE } else { QUESTION };
+        match self.network.call(RaftTarget { node_id, address }, PeerCall::Check(request), deadline).await {
+            Ok(PeerAnswer::Check(answer)) => Some(answer),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// The other nodes, each with every address that it may have now. `earlier` may name some that this disk does not know.
+    fn witnesses(&self, earlier: &Testimony) -> BTreeSet<(NodeId, String)> {
+        let (view, own) = (self.machine.hub.view(), self.testify(self.node_id));
+        let newest = earlier.answers.values().chain([&own]).max_by_key(|answer| rules::rank(answer.last));
+        let members = newest.into_iter().flat_map(|answer| &answer.membership.members);
+        let members = members.map(|member| (NodeId(member.node_id), member.address.clone()));
+        let records = view.list::<Node>().map(|node| (node.id, node.cluster_address.clone()));
+        let all = members.chain(records).chain(self.gate.callers());
+        let mut all: BTreeSet<_> = all.filter(|(node, address)| *node != self.node_id && !address.is_empty()).collect();
+        // The original shows its copy in the status, as the other nodes do.
+        if let SelfCheck::Copy { original } = self.gate.check() {
+            all.insert((self.node_id, original));
+        }
+        all
+    }
+
+    /// Asks all other nodes at once, and the address at which this node is known. The gate examines each answer.
+    pub(super) async fn ask_witnesses(&self, earlier: &Testimony) -> Testimony {
+        let own = self.gate.machine();
+        let ask = |(node, address)| self.ask(node, address, CheckRequest::default()).map(move |answer| (node, answer));
+        let mut questions: FuturesUnordered<_> = self.witnesses(earlier).into_iter().map(ask).collect();
+        let mut probe = std::pin::pin!(self.find_original(self.node_id, &own));
+        let (mut testimony, mut is_probing) = (Testimony::default(), !own.is_copy);
+        while testimony.original.is_none() {
+            tokio::select! {
+                biased;
+                original = &mut probe, if is_probing => (testimony.original, is_probing) = (original, false),
+                Some((node, answer)) = questions.next() => {
+                    let Some(answer) = answer.filter(|answer| !answer.machine.is_copy) else { continue };
+                    if !self.gate.is_ahead(&self.machine.hub.view(), node) {
+                        self.gate.examine(answer.evidence, &self.log.state());
+                    }
+                    testimony.original = Some(answer.original.clone()).filter(|original| !original.is_empty());
+                    let own = self.gate.machine();
+                    // A restart must not wait for a node that is off. A floor needs all answers, and all nodes are to hear of a copy.
+                    if answer.leads && !own.is_put_back && !own.is_copy {
+                        questions.clear();
+                    }
+                    testimony.answers.insert(node, answer);
+                }
+                else => break,
+            }
+        }
+        testimony
+    }
+}
