@@ -3,6 +3,7 @@
 mod failure;
 mod forwarding;
 mod full;
+mod marks;
 mod membership;
 mod quota;
 mod snapshots;

@@ -1,0 +1,95 @@
+//! Tests that one identity runs on one machine.
+
+use super::*;
+
+/// The machine of the copy.
+const COPY: u64 = 9;
+
+fn copy_of(machine: u64) -> SelfCheck {
+    SelfCheck::Copy { original: jaco_testkit::target(node(machine)).address }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_running_node_finds_that_out_first_and_disturbs_nothing() {
+    for (voters, learners, id) in [(1, 0, 1), (1, 1, 1), (1, 1, 2), (3, 0, 1), (3, 0, 2)] {
+        let mut cluster = marked(voters, learners).await;
+        let (disk, term) = (image(&cluster, id), store(&cluster, 1).status().term);
+        boot(&mut cluster, COPY, id, disk).await;
+        let first =
+            store(&cluster, COPY).self_check().wait_for(|check| *check != SelfCheck::Pending).await.unwrap().clone();
+        assert_eq!(first, copy_of(id));
+        sleep(LONG).await;
+        write(&store(&cluster, id), "a").await.unwrap();
+        assert!(write(&store(&cluster, COPY), "b").await.is_err());
+        assert_eq!((check(&cluster, id), store(&cluster, 1).status().term), (SelfCheck::Passed, term));
+        let sighting = (node(id), Sighting::Copy(jaco_testkit::target(node(COPY)).address));
+        assert_eq!(store(&cluster, 1).sightings(), [sighting]);
+        cluster.crash(node(COPY)).await;
+        agree(&cluster, &["a"]).await;
+        cluster.until("the copy is forgotten", |cluster| store(cluster, 1).sightings().is_empty()).await.unwrap();
+        shutdown(&mut cluster).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_stays_one_while_its_original_is_off_and_gives_no_majority() {
+    let mut cluster = marked(3, 0).await;
+    let disk = image(&cluster, 2);
+    boot(&mut cluster, COPY, 2, disk).await;
+    becomes(&cluster, COPY, copy_of(2)).await;
+    cluster.crash(node(2)).await;
+    cluster.crash(node(1)).await;
+    reboot(&mut cluster, COPY).await;
+    assert_no_leader(&cluster).await;
+    assert_eq!(check(&cluster, COPY), copy_of(2));
+
+    // With the address of the original it takes its place.
+    cluster.crash(node(COPY)).await;
+    let disk = image(&cluster, COPY);
+    boot(&mut cluster, 2, 2, disk).await;
+    sleep(LONG).await;
+    write(&store(&cluster, 2), "a").await.unwrap();
+    shutdown(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_without_a_network_gets_no_vote_and_learns_it_from_any_node_later() {
+    let mut cluster = marked(3, 0).await;
+    cluster.network.isolate(node(COPY), [1, 2, 3].map(node));
+    let disk = image(&cluster, 2);
+    boot(&mut cluster, COPY, 2, disk).await;
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(check(&cluster, COPY), SelfCheck::Pending);
+    becomes(&cluster, COPY, SelfCheck::Unanswered).await;
+    cluster.network.heal();
+    cluster.network.isolate(node(COPY), [1, 2].map(node));
+    becomes(&cluster, COPY, copy_of(2)).await;
+    cluster.crash(node(COPY)).await;
+    cluster.crash(node(1)).await;
+    write_again(&store(&cluster, 3), "a").await;
+    agree(&cluster, &["a"]).await;
+    shutdown(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_original_that_comes_back_after_its_copy_took_over_is_the_copy() {
+    for was_running in [false, true] {
+        let mut cluster = marked(3, 0).await;
+        let disk = image(&cluster, 2);
+        cluster.network.isolate(node(2), [1, 3, COPY].map(node));
+        boot(&mut cluster, COPY, 2, disk).await;
+        becomes(&cluster, COPY, SelfCheck::Passed).await;
+        announce(&cluster, COPY, 2).await;
+        sleep(LONG).await;
+        cluster.network.heal();
+        if !was_running {
+            reboot(&mut cluster, 2).await;
+        }
+        becomes(&cluster, 2, copy_of(COPY)).await;
+        assert_eq!(check(&cluster, COPY), SelfCheck::Passed);
+        cluster.crash(node(2)).await;
+        cluster.crash(node(1)).await;
+        write_again(&store(&cluster, COPY), "a").await;
+        shutdown(&mut cluster).await;
+    }
+}
