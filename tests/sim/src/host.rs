@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use jaco_consensus::{Limits, MemoryMark, MemorySnapshots, OpenError, Options};
+use jaco_consensus::{Limits, MemoryMark, MemorySnapshots, OpenError, Options, SelfCheck};
 use jaco_controlplane::{
     ClusterWrites, DialError, LeaderLoops, Lease, NodeSample, Scheduling, SessionClient, SessionDialer, SessionEvents,
     SessionIdentity, SessionSource, SessionStream, SessionTable, SessionTableOptions,
@@ -34,6 +34,9 @@ const LYING_SYNC: std::ops::Range<Duration> = Duration::from_millis(100)..Durati
 const DRIFT_PPM: u32 = 4_500;
 /// Time between two passes of the scheduler without a change.
 const SCHEDULING_TICK: Duration = Duration::from_secs(2);
+
+/// Time between two marks of a disk. It is short, as a run is short.
+const MARK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How a daemon ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,12 +84,15 @@ impl Guard {
 pub(crate) struct Host {
     /// The id of its node.
     pub(crate) id: NodeId,
+    /// Its id in the network: that of its node, unless it is a copy.
+    machine: NodeId,
     /// Its wall clock and boot-time clock.
     pub(crate) clock: Arc<JumpingClock>,
     /// Its log.
     pub(crate) log: Arc<VolatileLog>,
     snapshots: Arc<MemorySnapshots>,
-    mark: Arc<MemoryMark>,
+    /// The mark of its disk.
+    pub(crate) mark: Arc<MemoryMark>,
     guard: Arc<Guard>,
     random: Random,
     running: Option<Running>,
@@ -120,6 +126,7 @@ impl Host {
         let gains_ppm = i32::try_from(random.around_zero(DRIFT_PPM)).unwrap_or(0);
         Host {
             id,
+            machine: id,
             clock: Arc::new(JumpingClock::new(1_700_000_000_000, gains_ppm)),
             log: Arc::new(VolatileLog::new(random.next(), sync)),
             snapshots: Arc::default(),
@@ -128,6 +135,25 @@ impl Host {
             random,
             running: None,
         }
+    }
+
+    /// A host that is off, with the durable content of this one's disk. With another id than its node's it has another address.
+    pub(crate) fn image(&self, machine: NodeId) -> std::io::Result<Host> {
+        let snapshots = MemorySnapshots::clone(&self.snapshots);
+        snapshots.crash();
+        Ok(Host {
+            machine,
+            log: Arc::new(self.log.image(self.random.next())?),
+            snapshots: Arc::new(snapshots),
+            mark: Arc::new(MemoryMark::clone(&self.mark)),
+            clock: self.clock.clone(),
+            ..Host::new(self.id, self.random.split())
+        })
+    }
+
+    /// What its daemon has found out about its disk, while it runs.
+    pub(crate) fn self_check(&self) -> Option<SelfCheck> {
+        self.store().map(|store| store.self_check().borrow().clone())
     }
 
     /// Its store, while its daemon runs.
@@ -140,6 +166,7 @@ impl Host {
             deadline: Duration::from_secs(3),
             snapshot_after_entries: 60 + self.random.below(120),
             kept_entries: 40,
+            mark_interval: MARK_INTERVAL,
             ..Limits::default()
         };
         Options {
@@ -148,10 +175,10 @@ impl Host {
             transport: Arc::new(Certified {
                 world: world.clone(),
                 node: self.id,
-                inner: world.network.transport(self.id),
+                inner: world.network.transport(self.machine),
             }),
             forwarded_writes: Arc::new(ClusterWrites),
-            address: target(self.id).address,
+            address: target(self.machine).address,
             incarnation: Some(INCARNATION),
             log: Some(self.log.clone()),
             snapshots: Some(self.snapshots.clone()),
@@ -173,11 +200,19 @@ impl Host {
             self.log.lie();
             self.log.set_sync(LYING_SYNC);
         }
+        if world.is_broken(Sabotage::LostMarks) {
+            self.mark = Arc::default();
+        }
         let mut tasks = JoinSet::new();
         let log = self.log.clone();
         tasks.spawn(async move { log.sync().await });
         let store = SeededStore::open_on(self.options(world)).await?;
-        world.network.attach(self.id, Arc::new(store.clone()));
+        world.network.attach(self.machine, Arc::new(store.clone()));
+        // A daemon starts nothing else on a copy. The run fails if the store does not find out that it is one.
+        if self.machine != self.id {
+            self.running = Some(Running { store, _supervisor: Supervisor::new(), _tasks: tasks });
+            return Ok(());
+        }
         let shared: Arc<dyn Store> = match world.is_broken(Sabotage::NoTerms) {
             true => Arc::new(WithoutTerms(store.clone())),
             false => Arc::new(store.clone()),
@@ -197,9 +232,13 @@ impl Host {
         scheduling.spawn(&supervisor, LoopSpec::new("scheduler", SCHEDULING_TICK));
         self.guard.with(|guarded| guarded.is_current = false);
         let session = Arc::new(self.session(world, shared, table));
+        let checked = store.clone();
         supervisor.spawn_service("session", OnExit::StopNode, move |context| {
-            let session = session.clone();
-            async move { session.run(context).await }
+            let (session, mut checks) = (session.clone(), checked.self_check());
+            async move {
+                let _closed = checks.wait_for(SelfCheck::may_announce).await.is_err();
+                session.run(context).await
+            }
         });
         let agent = Agent {
             world: world.clone(),
@@ -209,7 +248,11 @@ impl Host {
             guard: self.guard.clone(),
             random: self.random.split(),
         };
-        tasks.spawn(agent.run());
+        let mut checks = store.self_check();
+        tasks.spawn(async move {
+            let _closed = checks.wait_for(SelfCheck::may_work).await.is_err();
+            agent.run().await;
+        });
         tasks.spawn(certificates::keep(world.clone(), self.id, store.clone(), self.random.split()));
         self.running = Some(Running { store, _supervisor: supervisor, _tasks: tasks });
         Ok(())
@@ -228,6 +271,11 @@ impl Host {
     /// Ends the daemon, if it runs.
     pub(crate) async fn end(&mut self, world: &World, how: End) {
         let Some(running) = self.running.take() else { return };
+        if self.machine != self.id {
+            world.network.detach(self.machine);
+            self.log.cut_power(0);
+            return running.store.halt().await;
+        }
         match how {
             End::Stopped => {
                 running.store.shutdown().await;

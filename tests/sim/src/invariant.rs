@@ -29,6 +29,10 @@ pub enum Invariant {
     BaselineHasRun,
     /// No node leaves unless it was removed.
     NoUnaskedLeave,
+    /// A server that was put back or copied finds that out before it starts anything, and a copy takes no vote and no entry.
+    OldDiskIsNoticed,
+    /// No other server takes itself for put back or a copy.
+    NoFalseAlarm,
     /// Without faults, the nodes form a cluster that accepts writes, and a good release replaces all others.
     Available,
     /// The histories of concurrent clients are linearizable.

@@ -59,6 +59,8 @@ struct Totals {
     aborts: u64,
     spares: u64,
     moves: u64,
+    put_back: u64,
+    copied: u64,
     /// The report of each seed that failed, by its position in the order of the seeds.
     failed: BTreeMap<u64, String>,
 }
@@ -80,6 +82,8 @@ impl Totals {
         self.aborts += number("aborts");
         self.spares += number("spares");
         self.moves += number("moves");
+        self.put_back += number("put_back");
+        self.copied += number("copied");
     }
 }
 
@@ -205,6 +209,8 @@ fn main() -> ExitCode {
         aborts,
         spares,
         moves,
+        put_back,
+        copied,
         failed: _,
     } = totals;
     let mut out = std::io::stdout().lock();
@@ -213,7 +219,7 @@ fn main() -> ExitCode {
         out,
         "{passed} seeds passed in {:.0} s: {entries} entries, {operations} operations on registers ({undecided} histories undecided), \
          {watched} watched changes, {exclusive_starts} starts of exclusive containers, {migrations} migrations, \
-         {aborts} aborted releases, {spares} spares, {moves} moves",
+         {aborts} aborted releases, {spares} spares, {moves} moves, {put_back} servers put back, {copied} copied",
         begun.elapsed().as_secs_f64()
     );
     ExitCode::SUCCESS

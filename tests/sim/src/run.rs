@@ -1,6 +1,7 @@
 //! Runs one seed: a cluster with clients and faults, checked after each step.
 
 mod faults;
+mod servers;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -116,6 +117,7 @@ struct Run {
     starts: BTreeMap<NodeId, Instant>,
     /// Daemons that a fault ends now.
     ends: Vec<(NodeId, End)>,
+    servers: servers::Servers,
     /// Clients and operators.
     tasks: JoinSet<()>,
     next_id: u64,
@@ -132,6 +134,7 @@ impl Run {
             watches: (0..WATCHERS).map(Watch::new).collect(),
             starts: BTreeMap::new(),
             ends: Vec::new(),
+            servers: servers::Servers::default(),
             tasks: JoinSet::new(),
             next_id: 1,
             joined: 0,
@@ -157,12 +160,15 @@ impl Run {
             aborts: audited("rollout_aborted"),
             spares: audited("spare_started"),
             moves: audited("replica_rescheduled") + audited("rebalance_moved"),
+            put_back: self.servers.put_back,
+            copied: self.servers.copied,
             joined: self.joined,
             terms: self.model.elections(),
         })
     }
 
     async fn end(&mut self) {
+        self.end_copy().await;
         for host in self.hosts.values_mut() {
             host.end(&self.world, End::PowerCut).await;
         }
@@ -262,6 +268,7 @@ impl Run {
             host.guard(&self.world);
         }
         self.check()?;
+        self.check_servers()?;
         for node in self.world.take_removed() {
             if self.model.view().get::<Tombstone>(&node.to_string()).is_none() {
                 return Err(Invariant::NoUnaskedLeave
@@ -323,7 +330,8 @@ impl Run {
         while Instant::now() < end {
             self.step().await?;
             if Instant::now() >= next {
-                self.fault().await;
+                self.take_first_snapshots()?;
+                self.fault().await?;
                 next = Instant::now() + self.random.millis(100, 2_500);
             }
         }
@@ -399,6 +407,7 @@ impl Run {
             && known.iter().all(|node| in_raft.contains(node))
             && known.iter().all(caught_up)
             && view.index() == self.model.tip()
+            && self.have_caught_up()
     }
 
     fn judge(&self) -> Result<(u64, u64), Failure> {

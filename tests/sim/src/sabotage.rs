@@ -27,4 +27,8 @@ pub enum Sabotage {
     BlindTrials,
     /// A renewed certificate has a new key, which the other nodes have yet to learn.
     NewKeys,
+    /// A restart loses the mark of the disk.
+    LostMarks,
+    /// A server that is put back keeps its newest mark.
+    KeptMarks,
 }

@@ -71,6 +71,8 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
         Sabotage::EarlyResults => Invariant::MigratedOnceAndFirst,
         Sabotage::BlindTrials => Invariant::BaselineHasRun,
         Sabotage::NewKeys => Invariant::Available,
+        Sabotage::LostMarks => Invariant::NoFalseAlarm,
+        Sabotage::KeptMarks => Invariant::OldDiskIsNoticed,
     }
 }
 

@@ -8,8 +8,10 @@ use jaco_types::{Node, NodeId};
 use tokio::time::Instant;
 
 use self::When::{Always, FewerHostsThan, MoreNodesThan};
+use super::servers::Event;
 use super::{MEMBERS, Run};
 use crate::host::End;
+use crate::invariant::Failure;
 use crate::membership;
 use crate::watching::Watch;
 
@@ -101,6 +103,9 @@ const FAULTS: &[Fault] = &[
         run.tasks.spawn(membership::remove(run.world.clone(), run.random.split(), node));
         format!("node {node}")
     }),
+    fault("a snapshot of a server is taken", 2, Always, |run, node| run.schedule(Event::Snapshot, node)),
+    fault("a server is put back to its snapshot", 5, MoreNodesThan(2), |run, node| run.schedule(Event::PutBack, node)),
+    fault("a copy of a server starts at another address", 3, Always, |run, node| run.schedule(Event::Copy, node)),
     fault("the watchers go to other nodes", 5, Always, |run, _| {
         run.watches.iter_mut().for_each(Watch::detach);
         String::new()
@@ -124,17 +129,26 @@ pub fn faults() -> String {
 
 impl Run {
     /// Lets one thing of the table happen.
-    pub(super) async fn fault(&mut self) {
+    pub(super) async fn fault(&mut self) -> Result<(), Failure> {
         let leader = self.world.members().into_iter().find(|(_, member)| member.store.status().is_leader);
         // Faults of the leader can do the most harm, so they are more frequent.
         let chosen = leader.map(|(node, _)| node).filter(|_| self.random.percent(40));
-        let Some(node) = chosen.or_else(|| self.random.pick(&self.up())) else { return };
-        let Some(fault) = self.choose() else { return };
+        let Some(node) = chosen.or_else(|| self.random.pick(&self.up())) else { return Ok(()) };
+        let Some(fault) = self.choose() else { return Ok(()) };
         let details = (fault.act)(self, node);
         self.world.trace.note(format_args!("{}: {details}", fault.name));
         for (node, how) in std::mem::take(&mut self.ends) {
             self.stop(node, how).await;
         }
+        match self.servers.due.take() {
+            Some((event, node)) => self.happen(event, node).await,
+            None => Ok(()),
+        }
+    }
+
+    fn schedule(&mut self, event: Event, node: NodeId) -> String {
+        self.servers.due = Some((event, node));
+        format!("node {node}")
     }
 
     fn choose(&self) -> Option<&'static Fault> {

@@ -1,0 +1,221 @@
+//! Takes snapshots of servers, puts servers back to them and starts copies, and checks what each server finds out about itself.
+//!
+//! A node can notice these faults only through a machine that knows better and answers. So the network is whole while such a server
+//! starts. The other faults go on as soon as it has noticed, while it catches up or runs as a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jaco_consensus::{LogState, LogStorage, SelfCheck};
+use jaco_state::{Leadership, Store, View};
+use jaco_testkit::NetworkConditions;
+use jaco_types::{Node, NodeId, NodeMark, NodeOperation};
+use tokio::time::Instant;
+
+use super::Run;
+use crate::host::{End, Host};
+use crate::invariant::{Failure, Invariant};
+use crate::sabotage::Sabotage;
+
+/// The machine of the copy. No node has this id.
+const COPY: NodeId = NodeId(200);
+/// Time for certificates from a wrong calendar to be renewed, and for elections to end. A provider takes far longer for a server.
+const PAUSE: Duration = Duration::from_millis(1_500);
+/// Deadline for a server to find out what it is.
+const NOTICED: Duration = Duration::from_secs(5);
+
+/// What happens to a server.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Event {
+    Snapshot,
+    PutBack,
+    Copy,
+}
+
+/// The snapshots and the copy of a run.
+#[derive(Default)]
+pub(super) struct Servers {
+    /// What a fault lets happen now.
+    pub(super) due: Option<(Event, NodeId)>,
+    /// The disk of each node at its last snapshot, with its view then.
+    snapshots: BTreeMap<NodeId, (Host, View)>,
+    /// Nodes that were put back, and were not seen to have caught up.
+    behind: BTreeSet<NodeId>,
+    /// The copy, with the state of its log at its start.
+    copy: Option<(Host, LogState)>,
+    pub(super) put_back: u64,
+    pub(super) copied: u64,
+}
+
+fn marks(view: &View, node: NodeId) -> u64 {
+    view.get::<NodeMark>(&node.to_string()).map_or(0, |record| record.mark.count)
+}
+
+impl Run {
+    pub(super) async fn happen(&mut self, event: Event, node: NodeId) -> Result<(), Failure> {
+        match event {
+            Event::Snapshot => self.take_snapshot(node),
+            Event::PutBack => self.put_back(node).await,
+            Event::Copy => self.start_copy(node).await,
+        }
+    }
+
+    /// Takes a snapshot of every server that has none.
+    pub(super) fn take_first_snapshots(&mut self) -> Result<(), Failure> {
+        let mut lacking = self.up();
+        lacking.retain(|node| !self.servers.snapshots.contains_key(node));
+        lacking.into_iter().try_for_each(|node| self.take_snapshot(node))
+    }
+
+    fn take_snapshot(&mut self, node: NodeId) -> Result<(), Failure> {
+        let Some((host, store)) = self.hosts.get(&node).zip(self.store(node)) else { return Ok(()) };
+        // The second mark follows the first on the disk, with the index up to which the log is committed.
+        if marks(&store.view(), node) > 1 && !self.servers.behind.contains(&node) {
+            self.servers.snapshots.insert(node, (host.image(node).map_err(Failure::unexpected)?, store.view()));
+        }
+        Ok(())
+    }
+
+    /// Ends the faults of the network. Returns whether every node runs then, under a leader, and none is leaving or catching up.
+    async fn calm(&mut self) -> Result<bool, Failure> {
+        self.world.network.heal();
+        self.world.certificates.correct_calendars();
+        self.world.network.set_weather(NetworkConditions::default());
+        self.starts.values_mut().for_each(|start| *start = Instant::now());
+        self.meanwhile(tokio::time::sleep(PAUSE)).await?;
+        let view = self.model.view();
+        let works =
+            |node: &Node| self.hosts.get(&node.id).and_then(Host::self_check).is_some_and(|check| check.may_work());
+        let leads = self
+            .world
+            .members()
+            .iter()
+            .any(|(_, member)| matches!(member.store.leadership(), Leadership::Leader { .. }));
+        Ok(leads
+            && view.list::<Node>().all(works)
+            && view.count::<NodeOperation>() == 0
+            && self.servers.behind.is_empty())
+    }
+
+    async fn put_back(&mut self, node: NodeId) -> Result<(), Failure> {
+        if !self.servers.snapshots.contains_key(&node) || !self.calm().await? {
+            return Ok(());
+        }
+        let Some((mut old, then)) = self.servers.snapshots.remove(&node) else { return Ok(()) };
+        // The snapshot may have one mark more than its view. The only voter would lose commits, which no cluster can prevent.
+        let is_witness = |other: &Node| {
+            self.store(other.id).is_some_and(|store| {
+                let status = store.status();
+                let has_majority_without = status.voters.len() >= 3 && !status.changing;
+                other.id != node && has_majority_without && marks(&store.view(), node) > marks(&then, node) + 1
+            })
+        };
+        let now = self.model.view();
+        let remembered = then.list::<Node>().filter(|other| now.get::<Node>(&other.id.to_string()).is_some());
+        let mut others = remembered.filter(|other| other.id != node).peekable();
+        if others.peek().is_none() || !others.all(is_witness) {
+            return Ok(());
+        }
+        self.stop(node, End::PowerCut).await;
+        self.meanwhile(tokio::time::sleep(PAUSE)).await?;
+        let Some(host) = self.hosts.get_mut(&node) else { return Ok(()) };
+        if self.world.is_broken(Sabotage::KeptMarks) {
+            old.mark = host.mark.clone();
+        }
+        *host = old;
+        self.world.trace.note(format_args!("node {node} is put back to index {}", then.index()));
+        self.servers.behind.insert(node);
+        self.servers.put_back += 1;
+        self.start(node).await?;
+        match self.outcome(|run| run.hosts.get(&node)).await? {
+            // A node that was removed meanwhile gets no answers.
+            _ if self.model.view().get::<Node>(&node.to_string()).is_none() => Ok(()),
+            Some(SelfCheck::PutBack | SelfCheck::CaughtUp) => Ok(()),
+            check => {
+                Err(Invariant::OldDiskIsNoticed.violated(format!("node {node} was put back, and finds {check:?}")))
+            }
+        }
+    }
+
+    /// Starts a copy from the node's snapshot or from its present disk. A copy that exists is restarted, whatever its original does.
+    async fn start_copy(&mut self, node: NodeId) -> Result<(), Failure> {
+        let mut copy = match self.servers.copy.take() {
+            Some((mut copy, _)) => {
+                copy.end(&self.world, End::PowerCut).await;
+                copy
+            }
+            None => {
+                if !self.calm().await? {
+                    return Ok(());
+                }
+                if self.random.percent(50) {
+                    self.take_snapshot(node)?;
+                }
+                let snapshot = self.servers.snapshots.get(&node).filter(|_| self.store(node).is_some());
+                let Some((snapshot, _)) = snapshot else { return Ok(()) };
+                self.world.network.add_machine(COPY, node);
+                self.servers.copied += 1;
+                snapshot.image(COPY).map_err(Failure::unexpected)?
+            }
+        };
+        self.world.trace.note(format_args!("a copy of node {} starts", copy.id));
+        copy.start(&self.world).await.map_err(Failure::unexpected)?;
+        let log = copy.log.state();
+        self.servers.copy = Some((copy, log));
+        match self.outcome(|run| run.servers.copy.as_ref().map(|(copy, _)| copy)).await? {
+            Some(SelfCheck::Copy { .. }) => Ok(()),
+            check => Err(Invariant::OldDiskIsNoticed.violated(format!("a copy finds {check:?}"))),
+        }
+    }
+
+    /// The first outcome of a host's check of its disk.
+    async fn outcome(&mut self, host: impl Fn(&Run) -> Option<&Host>) -> Result<Option<SelfCheck>, Failure> {
+        let deadline = Instant::now() + NOTICED;
+        while host(self).and_then(Host::self_check) == Some(SelfCheck::Pending) && Instant::now() < deadline {
+            self.step().await?;
+        }
+        let check = host(self).and_then(Host::self_check);
+        // The outcome reaches the disk in the same step.
+        self.step().await.map(|()| check)
+    }
+
+    /// Checks what every server takes itself for.
+    pub(super) fn check_servers(&mut self) -> Result<(), Failure> {
+        if let Some((copy, before)) = &self.servers.copy {
+            let now = copy.log.state();
+            if (now.vote, now.last) != (before.vote, before.last) {
+                let what = format!("the log of a copy of node {} was {before:?}, and is {now:?}", copy.id);
+                return Err(Invariant::OldDiskIsNoticed.violated(what));
+            }
+        }
+        self.servers
+            .behind
+            .retain(|node| self.hosts.get(node).is_some_and(|host| host.self_check() != Some(SelfCheck::CaughtUp)));
+        // With these, nodes do lack entries that they have acknowledged.
+        let loses_entries =
+            self.world.is_broken(Sabotage::EarlySync) || self.world.is_broken(Sabotage::MinorityCommits);
+        for (node, host) in &self.hosts {
+            match host.self_check() {
+                None | Some(SelfCheck::Pending | SelfCheck::Passed | SelfCheck::CaughtUp) => {}
+                Some(SelfCheck::PutBack) if loses_entries || self.servers.behind.contains(node) => {}
+                Some(check @ (SelfCheck::PutBack | SelfCheck::Unanswered | SelfCheck::Copy { .. })) => {
+                    return Err(Invariant::NoFalseAlarm.violated(format!("node {node} finds {check:?}")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether every node that was put back has caught up. It may have done so unseen, just before its daemon ended.
+    pub(super) fn have_caught_up(&self) -> bool {
+        let is_member = |node: &&NodeId| self.model.view().get::<Node>(&node.to_string()).is_some();
+        let mut behind = self.servers.behind.iter().filter(is_member);
+        behind.all(|node| self.hosts.get(node).and_then(Host::self_check).is_some_and(|check| check.may_work()))
+    }
+
+    pub(super) async fn end_copy(&mut self) {
+        if let Some((mut copy, _)) = self.servers.copy.take() {
+            copy.end(&self.world, End::PowerCut).await;
+        }
+    }
+}
