@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_api::{CUT_OFF_AFTER, Consensus, ConsensusStatus};
-use jaco_consensus::ReplicatedStore;
+use jaco_consensus::{ReplicatedStore, SelfCheck, Sighting};
 use jaco_controlplane::{JoiningMachine, SessionTable};
 use jaco_proto::v1;
 use jaco_state::{BoxFuture, Clock, Leadership, Store};
@@ -23,6 +23,8 @@ pub(crate) struct ClusterConsensus {
     pub(crate) sessions: SessionTable,
     /// Cancelled when every part of the daemon has to be built anew.
     pub(crate) rebuild: CancellationToken,
+    /// Cancelled when this machine has to forget its cluster.
+    pub(crate) removed: CancellationToken,
 }
 
 fn as_millis(duration: Duration) -> u64 {
@@ -85,6 +87,15 @@ impl Consensus for ClusterConsensus {
         self.replicated_store.since_majority()
     }
 
+    fn original(&self) -> Option<String> {
+        let SelfCheck::Copy { original } = self.replicated_store.self_check().borrow().clone() else { return None };
+        Some(original)
+    }
+
+    fn reset(&self) {
+        self.removed.cancel();
+    }
+
     fn status(&self) -> ConsensusStatus {
         let status = self.replicated_store.status();
         let knows_leader = match self.replicated_store.leadership() {
@@ -94,6 +105,10 @@ impl Consensus for ClusterConsensus {
         let (now, now_ms) = (self.sessions.now(), self.clock.now_ms());
         let last_seen = |heard: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(heard)));
         let quorum = knows_leader && self.since_majority() <= CUT_OFF_AFTER;
+        let mut sightings = self.replicated_store.sightings();
+        if *self.replicated_store.self_check().borrow() == SelfCheck::PutBack {
+            sightings.push((self.replicated_store.node_id(), Sighting::PutBack));
+        }
         ConsensusStatus {
             // Without a majority no leader is reported, even if raft still names one.
             leader: status.leader.filter(|_| quorum),
@@ -102,6 +117,7 @@ impl Consensus for ClusterConsensus {
             voters: status.voters,
             learners: status.learners,
             store: status.store,
+            sightings,
             last_seen_ms: self.sessions.reports().iter().map(|(id, report)| (*id, last_seen(report.heard))).collect(),
         }
     }

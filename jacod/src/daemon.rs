@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::Context;
 use jaco_api::Api;
 use jaco_client::NodeClient;
-use jaco_consensus::{DataDirLock, ReplicatedStore};
+use jaco_consensus::{DataDirLock, ReplicatedStore, SelfCheck};
 use jaco_controlplane::{Enrolment, Scheduling, SessionTable};
 use jaco_discovery::Discovery;
 use jaco_ingress::{Ingress, Scheme};
@@ -31,7 +31,7 @@ use crate::sockets::{self, Inherited, KeptDns, KeptPorts};
 use crate::stop_order::STOP_ORDER;
 use crate::trust::Trust;
 use crate::watchdog::Watchdog;
-use crate::{data_dir, wipe};
+use crate::{data_dir, self_check, wipe};
 
 /// How long the API waits at the start for the node to apply everything that it acknowledged before.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -39,6 +39,9 @@ const CATCH_UP: Duration = Duration::from_secs(5);
 /// Time for tasks to stop, and for requests in flight in the ingress to end.
 const STOP_DEADLINE: Duration = Duration::from_secs(8);
 const INGRESS_STOP_DEADLINE: Duration = Duration::from_secs(5);
+
+/// Longest wait for containers to stop between two rounds, when the engine fails.
+const CONTAINERS_STOP_DEADLINE: Duration = Duration::from_secs(120);
 
 /// The scheduler makes a full pass this often, even if no change has woken it.
 const SCHEDULER_TICK: Duration = Duration::from_secs(30);
@@ -54,8 +57,8 @@ pub(crate) struct Loaded {
 
 /// State that outlives a round of the daemon.
 ///
-/// A round ends when the node was initialised, has joined or was removed. Then every part is built anew, in the same
-/// process and on the same control socket.
+/// A round ends when the node was initialised, has joined, was removed, or turns out to be put back or a copy. Then every part is built
+/// anew, in the same process and on the same control socket.
 struct Process {
     config: Config,
     logging: Arc<Logging>,
@@ -86,6 +89,11 @@ enum End {
     Stop,
     /// The node was initialised, or has joined a cluster.
     Rebuild,
+    /// The node has run, and then turned out to be put back or a copy.
+    Disowned {
+        /// UUID of the cluster.
+        cluster_id: String,
+    },
     /// The node was removed from its cluster.
     Removed {
         /// UUID of the cluster.
@@ -124,7 +132,7 @@ struct ClusterParts {
     sessions: SessionTable,
     /// This node's right to run exclusive replicas.
     lease: LeaseHandle,
-    /// Cancelled when the leader has reported that this node was removed.
+    /// Cancelled when the leader has reported that this node was removed, or an operator has reset this copy of it.
     removed: CancellationToken,
 }
 
@@ -136,12 +144,20 @@ pub(crate) async fn run(loaded: Loaded) -> anyhow::Result<()> {
         process.watchdog.watch(&built.supervisor);
         built.spawn();
         let outcome = built.serve(&mut process.signals).await;
-        let last = !matches!(outcome, Ok(End::Rebuild | End::Removed { .. }));
+        let last = !matches!(outcome, Ok(End::Rebuild | End::Disowned { .. } | End::Removed { .. }));
         process.watchdog.rest();
         built.stop(last).await;
         match outcome? {
             End::Stop => return Ok(()),
             End::Rebuild => tracing::info!("the node's place in the cluster has changed: every part starts anew"),
+            End::Disowned { cluster_id } => {
+                tracing::warn!(
+                    "this machine is a copy or an earlier state of its node: its containers stop, and every part starts anew"
+                );
+                let stopped = self_check::stop_containers(&process.config, &cluster_id);
+                // The next round tries again, unless the node has caught up by then.
+                let _elapsed = tokio::time::timeout(CONTAINERS_STOP_DEADLINE, stopped).await;
+            }
             End::Removed { cluster_id } => {
                 tracing::warn!(
                     cluster_id,
@@ -196,17 +212,39 @@ impl Built {
             std::future::pending::<()>().await;
         };
         tokio::select! {
+            // The work starts before the API opens, if it may.
+            biased;
             outcome = self.wait(signals) => outcome,
+            end = self.work() => Ok(end),
             () = opened => Ok(End::Stop),
         }
+    }
+
+    /// Starts the node's work once the check of its disk allows that. Completes when a later outcome forbids it.
+    async fn work(&self) -> End {
+        let Some(cluster) = &self.cluster else {
+            self.spawn_work();
+            return std::future::pending().await;
+        };
+        let (mut checks, cluster_id) = (self.replicated_store.self_check(), cluster.trust.record.cluster_id.clone());
+        if let Some(first) = self_check::until_cleared(&mut checks, &self.config, &cluster_id).await {
+            self.spawn_work();
+            self_check::until(&mut checks, |now| self_check::must_give_up(&first, now)).await;
+        }
+        End::Disowned { cluster_id }
     }
 
     /// Opens the API, once this node has applied everything that it acknowledged before it started. So no answer is
     /// older than one given before a restart. A node that finds no majority opens the API all the same, with a warning.
     /// The daemon counts as ready when the API answers.
     async fn open(&self) {
-        match tokio::time::timeout(CATCH_UP, self.replicated_store.ready()).await {
-            Ok(Ok(_)) => {}
+        let caught_up = async {
+            let check =
+                self_check::until(&mut self.replicated_store.self_check(), |check| *check != SelfCheck::Pending).await;
+            if matches!(check, SelfCheck::Copy { .. }) { Ok(()) } else { self.replicated_store.ready().await.map(drop) }
+        };
+        match tokio::time::timeout(CATCH_UP, caught_up).await {
+            Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "serving before this node has caught up"),
             Err(_elapsed) => tracing::warn!(after = ?CATCH_UP, "serving before this node has caught up"),
         }

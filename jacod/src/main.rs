@@ -23,6 +23,7 @@ mod recover;
 mod released;
 mod restore;
 mod runtime;
+mod self_check;
 mod sessions;
 mod sockets;
 mod stop_order;

@@ -58,11 +58,13 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Cluster/Init", Rule::Socket),
     ("/jaco.v1.Cluster/IssueJoinToken", Rule::Administer),
     ("/jaco.v1.Cluster/Join", Rule::Anyone),
+    ("/jaco.v1.Cluster/NodeAcceptData", Rule::Administer),
     ("/jaco.v1.Cluster/NodeDrain", Rule::Administer),
     ("/jaco.v1.Cluster/NodeJoin", Rule::Socket),
     ("/jaco.v1.Cluster/NodeList", Rule::Read),
     ("/jaco.v1.Cluster/NodeProgress", Rule::Read),
     ("/jaco.v1.Cluster/NodeRemove", Rule::Administer),
+    ("/jaco.v1.Cluster/NodeReset", Rule::Socket),
     ("/jaco.v1.Cluster/NodeUncordon", Rule::Administer),
     ("/jaco.v1.Cluster/RotateCa", Rule::Administer),
     ("/jaco.v1.Cluster/RotateKey", Rule::Administer),
@@ -147,6 +149,13 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
 pub(crate) fn rule(path: &str) -> Option<Rule> {
     let place = CALLS.binary_search_by_key(&path, |(name, _)| name).ok()?;
     CALLS.get(place).map(|(_, rule)| *rule)
+}
+
+/// Whether a copy of a node serves this call. Its view of the cluster would mislead, and any other call might start a container.
+pub(crate) fn is_served_by_copy(path: &str, caller: &Caller) -> bool {
+    // An anonymous caller must not learn the addresses in the refusal.
+    matches!(caller, Caller::Anonymous)
+        || matches!(path, "/jaco.v1.Cluster/NodeReset" | "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel")
 }
 
 /// What a call needs of the cluster.

@@ -3,16 +3,16 @@
 use jaco_proto::v1::cluster_server::Cluster;
 use jaco_proto::{to_status, v1};
 use jaco_state::View;
-use jaco_types::{Authority, Node, NodeId, NodeOperationKind, NodeState, NodeStatus};
+use jaco_types::{Authority, ErrorCode, Node, NodeId, NodeOperationKind, NodeState, NodeStatus, UserError};
 use tonic::{Request, Response, Status};
 
-use crate::answer_stream::AnswerStream;
+use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Caller, caller, identity, operator};
 use crate::daemon::ConsensusStatus;
 use crate::deploy::request_id;
 use crate::node_progress::progress;
 use crate::read::{check_service, find_deployment};
-use crate::{Api, membership, uninitialized};
+use crate::{Api, marks, membership, uninitialized};
 
 #[tonic::async_trait]
 impl Cluster for Api {
@@ -117,6 +117,29 @@ impl Cluster for Api {
         answer.map(Response::new).map_err(|error| to_status(&error))
     }
 
+    async fn node_accept_data(&self, request: Request<v1::NodeAcceptDataRequest>) -> Answer<v1::NodeOperationResponse> {
+        let (actor, request) = (identity(&request)?, request.into_inner());
+        let id = request_id(request.request_id)?;
+        answer(async {
+            let hostname = membership::hostname(&request.hostname)?;
+            self.parts().enrolment()?.accept_data(&hostname, &actor, id).await?;
+            Ok(v1::NodeOperationResponse { hostname: hostname.to_string() })
+        })
+        .await
+    }
+
+    async fn node_reset(&self, request: Request<v1::NodeResetRequest>) -> Answer<v1::NodeOperationResponse> {
+        identity(&request)?;
+        self.view()?;
+        let parts = self.parts();
+        if parts.consensus.original().is_none() {
+            let text = "this machine is no copy of another node, so nothing was changed; a node leaves its cluster with `jaco node remove`";
+            return Err(to_status(&UserError::new(ErrorCode::Conflict, text)));
+        }
+        parts.consensus.reset();
+        Ok(Response::new(v1::NodeOperationResponse { hostname: parts.hostname.to_string() }))
+    }
+
     async fn node_progress(
         &self,
         request: Request<v1::NodeProgressRequest>,
@@ -210,6 +233,7 @@ fn node_info(view: &View, consensus: &ConsensusStatus, node: &Node) -> v1::NodeI
             .unwrap_or_default()
             .into_iter()
             .chain(cordon)
+            .chain(marks::details(view, &consensus.sightings, node))
             .collect(),
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
+use jaco_consensus::Sighting;
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{Node, NodeId, StoreUsage, UserError};
@@ -32,6 +33,8 @@ pub struct ConsensusStatus {
     pub store: StoreUsage,
     /// When the leader last heard from each node, milliseconds since the Unix epoch. Empty on every other node.
     pub last_seen_ms: BTreeMap<NodeId, u64>,
+    /// The nodes that are known here to be catching up after they were put back, or to have a copy.
+    pub sightings: Vec<(NodeId, Sighting)>,
 }
 
 /// Starts or joins a cluster, and reports the state of consensus.
@@ -51,6 +54,12 @@ pub trait Consensus: Send + Sync + 'static {
 
     /// Time since this node was last in contact with a majority; zero on a leader that a majority still confirms.
     fn since_majority(&self) -> Duration;
+
+    /// The address of the node that this machine is a copy of; `None` when it is no copy.
+    fn original(&self) -> Option<String>;
+
+    /// Makes this machine forget its cluster, as a removed node does. The daemon then rebuilds all its parts.
+    fn reset(&self);
 }
 
 /// Shows operators how this daemon is doing.

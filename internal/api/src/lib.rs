@@ -22,6 +22,7 @@ mod keys;
 mod limits;
 mod logs;
 mod manifest;
+mod marks;
 mod membership;
 mod networks;
 mod node;
@@ -70,6 +71,7 @@ pub use daemon::{
     OtherNodes, ReplicaLogLine, Subject,
 };
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
+pub use marks::is_copy;
 pub use peer_port::serve_nodes;
 pub use peer_service::{InternalApi, InternalParts};
 pub use questions::{ask, open};

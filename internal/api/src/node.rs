@@ -56,13 +56,17 @@ impl Api {
         let parts = self.parts();
         let view = parts.store.view();
         let status = view.get::<NodeStatus>(&parts.node.to_string());
+        let mut status_details = status.map(|status| status.details.clone()).unwrap_or_default();
+        if let Some(node) = view.get::<Node>(&parts.node.to_string()) {
+            status_details.extend(crate::marks::details(&view, &parts.consensus.status().sightings, node));
+        }
         let mut loops = parts.diagnostics.loops();
         loops.sort_by(|a, b| a.name.cmp(&b.name));
         v1::NodeStatusResponse {
             hostname: parts.hostname.to_string(),
             version: parts.version.clone(),
             status: v1::NodeState::from(status.map_or(NodeState::Joining, |status| status.state)).into(),
-            status_details: status.map(|status| status.details.clone()).unwrap_or_default(),
+            status_details,
             loops,
             log_level: parts.diagnostics.log_level(),
         }

@@ -28,6 +28,7 @@ mod exec_rights;
 mod fake_daemon;
 mod host_access;
 mod limits;
+mod marks;
 mod node_gate;
 mod nodes;
 mod read;

@@ -48,6 +48,8 @@ calls! {
     pub cluster_status = ClusterClient.status(ClusterStatusRequest) -> ClusterStatusResponse, Read;
     /// Makes the node join the cluster of another node.
     pub node_join = ClusterClient.node_join(NodeJoinRequest) -> NodeJoinResponse, NotIdempotent;
+    /// Makes a copy of a node a machine that belongs to no cluster.
+    pub node_reset = ClusterClient.node_reset(NodeResetRequest) -> NodeOperationResponse, NotIdempotent;
     /// The nodes of the cluster.
     pub node_list = ClusterClient.node_list(NodeListRequest) -> NodeListResponse, Read;
     /// The progress of an operation on a node.
@@ -55,6 +57,7 @@ calls! {
     pub(crate) issue_join_token_with_id = ClusterClient.issue_join_token(IssueJoinTokenRequest) -> IssueJoinTokenResponse, Deduplicated;
     pub(crate) node_drain_with_id = ClusterClient.node_drain(NodeDrainRequest) -> NodeOperationResponse, Deduplicated;
     pub(crate) node_uncordon_with_id = ClusterClient.node_uncordon(NodeUncordonRequest) -> NodeOperationResponse, Deduplicated;
+    pub(crate) node_accept_data_with_id = ClusterClient.node_accept_data(NodeAcceptDataRequest) -> NodeOperationResponse, Deduplicated;
     pub(crate) node_remove_with_id = ClusterClient.node_remove(NodeRemoveRequest) -> NodeOperationResponse, Deduplicated;
     pub(crate) token_issue_with_id = TokensClient.issue(IssueTokenRequest) -> IssueTokenResponse, Deduplicated;
     pub(crate) token_revoke_with_id = TokensClient.revoke(RevokeTokenRequest) -> RevokeTokenResponse, Deduplicated;
@@ -204,6 +207,8 @@ changes! {
     node_drain = node_drain_with_id(NodeDrainRequest) -> NodeOperationResponse;
     /// Lets a node take replicas again.
     node_uncordon = node_uncordon_with_id(NodeUncordonRequest) -> NodeOperationResponse;
+    /// Lets the replicas of a node that was put back start on the data that it has now.
+    node_accept_data = node_accept_data_with_id(NodeAcceptDataRequest) -> NodeOperationResponse;
     /// Starts to drain a node and to remove it from the cluster. [`Client::node_progress`] reports the progress.
     node_remove = node_remove_with_id(NodeRemoveRequest) -> NodeOperationResponse;
     /// Registers an operator's token by its hash, and signs a client certificate if one is requested.

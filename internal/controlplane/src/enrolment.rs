@@ -252,6 +252,19 @@ impl Enrolment {
         self.commit(request_id, plan).await
     }
 
+    /// Lets the replicas of a node that was put back start on the data that it has now.
+    ///
+    /// # Errors
+    /// Those of [`intent::accept_data`], and of the write path.
+    pub async fn accept_data(
+        &self,
+        hostname: &Hostname,
+        actor: &str,
+        request_id: Option<RequestId>,
+    ) -> Result<(), UserError> {
+        self.commit(request_id, |view| intent::accept_data(view, hostname, actor)).await
+    }
+
     /// Commits the transaction that `plan` computes. A request that was committed before is not planned again, because
     /// its own commit may have made that impossible.
     pub(crate) async fn commit(

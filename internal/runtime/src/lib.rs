@@ -59,4 +59,4 @@ pub use runtime::{
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Machine, NodeUsage, Usage};
-pub use wipe::wipe;
+pub use wipe::{stop_all, wipe};

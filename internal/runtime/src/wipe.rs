@@ -1,4 +1,4 @@
-//! Removes a cluster's containers and networks from a node that was removed from the cluster.
+//! Stops or removes all containers of a cluster, on a machine that must not run them.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +22,8 @@ pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineErr
         let found = engine.inspect(container).await?;
         let kept: BTreeSet<String> =
             found.iter().flat_map(|found| found.kept_volumes().into_values()).cloned().collect();
-        let grace = found.and_then(|found| found.stop_grace).unwrap_or(DEFAULT_GRACE);
         // The result does not matter: the removal kills a process that still runs, and reports a failure.
-        let _ = engine.stop(container, grace).await;
+        let _ = stop(engine, container).await;
         engine.remove(container, &kept).await
     });
     let mut first_error = Ok(());
@@ -35,6 +34,24 @@ pub async fn wipe(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineErr
         keep_first_error(&mut first_error, engine.remove_network(&network.id).await);
     }
     first_error
+}
+
+/// Stops every container of a cluster, all at once and each with its own grace period. They stay, with their anonymous volumes.
+///
+/// # Errors
+/// The engine did not answer, or refused to stop a container.
+pub async fn stop_all(engine: &dyn Engine, cluster_id: &str) -> Result<(), EngineError> {
+    let containers = engine.list(label::CLUSTER_ID, cluster_id).await?;
+    let mut first_error = Ok(());
+    for stopped in futures_util::future::join_all(containers.iter().map(|container| stop(engine, container))).await {
+        keep_first_error(&mut first_error, stopped);
+    }
+    first_error
+}
+
+async fn stop(engine: &dyn Engine, container: &str) -> Result<(), EngineError> {
+    let found = engine.inspect(container).await.ok().flatten();
+    engine.stop(container, found.and_then(|found| found.stop_grace).unwrap_or(DEFAULT_GRACE)).await
 }
 
 fn keep_first_error(first_error: &mut Result<(), EngineError>, result: Result<(), EngineError>) {

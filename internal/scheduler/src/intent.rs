@@ -21,6 +21,7 @@ mod membership;
 mod networks;
 mod pending;
 mod projects;
+mod put_back;
 mod rollback;
 mod rollouts;
 mod routes;
@@ -39,6 +40,7 @@ pub use membership::{
 };
 pub use networks::{create_network, remove_network};
 pub use projects::{check_projects_level, find_secret, label_node};
+pub use put_back::accept_data;
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};

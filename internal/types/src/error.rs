@@ -184,6 +184,8 @@ codes! {
     PermissionDenied = "permission_denied", 5, false;
     /// The calling node was removed from the cluster.
     NodeRemoved = "node_removed", 5, false;
+    /// The answering machine is a copy of a node that runs elsewhere.
+    NodeIsCopy = "node_is_copy", 7, false;
     /// The answering node does not know the calling node, or knows it by another key.
     NodeUnknown = "node_unknown", 5, true;
     /// The calling and the answering node belong to different incarnations of the cluster.

@@ -103,6 +103,8 @@ fn every_command_of_the_contract_parses() {
         "jaco node drain n1 --no-wait",
         "jaco node uncordon n1",
         "jaco node uncordon n1 --no-wait",
+        "jaco node accept-data n1",
+        "jaco node reset",
         "jaco node remove n1 --force --no-wait",
         "jaco token issue --name ci --role viewer --allow-privileged --certificate dir",
         "jaco token revoke ci",

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use jaco_client::secrets;
 use jaco_proto::v1::{
-    CordonRequest, IssueJoinTokenRequest, ListRequest, NodeDrainRequest, NodeJoinRequest, NodeListRequest,
-    NodeRemoveRequest, NodeStatusRequest, NodeUncordonRequest, SetLogLevelRequest,
+    CordonRequest, IssueJoinTokenRequest, ListRequest, NodeAcceptDataRequest, NodeDrainRequest, NodeJoinRequest,
+    NodeListRequest, NodeRemoveRequest, NodeResetRequest, NodeStatusRequest, NodeUncordonRequest, SetLogLevelRequest,
 };
 use jaco_types::{ErrorCode, UserError};
 
@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::systemd;
 use crate::text::parse_duration;
-use crate::view::facts::Cordoned;
+use crate::view::facts::{Cordoned, NamedNode};
 use crate::view::node::{LogLevel, Node};
 use crate::view::node_list::{Drained, JoinToken, Joined, NodeList, Removed, Uncordoned};
 use crate::view::node_state;
@@ -83,6 +83,13 @@ pub enum Command {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Start the replicas of a node that was put back to a snapshot, on the data that it has now.
+    AcceptData {
+        /// The node.
+        hostname: String,
+    },
+    /// Make this copy of another node a machine that can join as a new one; its volumes stay.
+    Reset,
     /// A node's daemon and its loops.
     Status {
         /// The node [default: the one that answers].
@@ -178,6 +185,8 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         }
         Command::Label { hostname, changes } => super::node_label::run(hostname, changes, invocation).await,
         Command::Remove { hostname, force, no_wait } => remove(hostname, *force, *no_wait, invocation).await,
+        Command::AcceptData { hostname } => accept_data(hostname, invocation).await,
+        Command::Reset => reset(invocation).await,
         Command::Status { hostname } => {
             let request = NodeStatusRequest { hostname: hostname.clone() };
             let answer = invocation.connect().await?.node_status(request, invocation.deadline(SHORT)).await?;
@@ -222,6 +231,22 @@ async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<
         unit: unit.text,
     };
     invocation.printer().show(&view)
+}
+
+async fn accept_data(hostname: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let request = NodeAcceptDataRequest { hostname: hostname.to_owned(), request_id: None };
+    let hostname = invocation.connect().await?.node_accept_data(request, invocation.deadline(SHORT)).await?.hostname;
+    let text = format!("Replicas on node {hostname} start on the data that it has now");
+    invocation.printer().show(&Sentence::new(text, &hostname, &NamedNode { hostname: hostname.clone() }))
+}
+
+async fn reset(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let deadline = invocation.deadline(WAIT);
+    let hostname = invocation.connect_locally().await?.node_reset(NodeResetRequest {}, deadline).await?.hostname;
+    daemon_ready::until_uninitialized(invocation, deadline).await?;
+    let text =
+        format!("{hostname} belongs to no cluster now; give it a host name of its own, and run `jaco node join`");
+    invocation.printer().show(&Sentence::new(text, &hostname, &NamedNode { hostname: hostname.clone() }))
 }
 
 async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {

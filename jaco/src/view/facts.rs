@@ -107,6 +107,12 @@ pub struct Cordoned {
     pub schedulable: bool,
 }
 
+/// Of `node accept-data` and `node reset`.
+#[derive(Serialize)]
+pub struct NamedNode {
+    pub hostname: String,
+}
+
 /// Of `node label`.
 #[derive(Serialize)]
 pub struct Labels {

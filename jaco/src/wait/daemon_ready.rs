@@ -1,4 +1,4 @@
-//! Waits until the daemon is ready again after its node has made or joined a cluster.
+//! Waits until the daemon is ready again after its node has made, joined or left a cluster.
 //!
 //! The daemon then starts all its parts again, and may not answer for a moment.
 
@@ -23,11 +23,27 @@ pub async fn until_initialized(
     invocation: &Invocation<'_>,
     deadline: Deadline,
 ) -> Result<ClusterStatusResponse, UserError> {
+    until(true, invocation, deadline).await
+}
+
+/// Waits until the daemon belongs to no cluster.
+///
+/// Errors: `wait_timeout` at the deadline.
+pub async fn until_uninitialized(invocation: &Invocation<'_>, deadline: Deadline) -> Result<(), UserError> {
+    until(false, invocation, deadline).await.map(drop)
+}
+
+async fn until(
+    initialized: bool,
+    invocation: &Invocation<'_>,
+    deadline: Deadline,
+) -> Result<ClusterStatusResponse, UserError> {
+    let goal = if initialized { "as a member" } else { "without a cluster" };
     let ask = async {
         loop {
             if let Ok(client) = invocation.connect_locally().await
                 && let Ok(status) = client.cluster_status(ClusterStatusRequest {}, Deadline::after(CALL)).await
-                && status.initialized
+                && status.initialized == initialized
             {
                 return status;
             }
@@ -38,7 +54,7 @@ pub async fn until_initialized(
         UserError::new(
             ErrorCode::WaitTimeout,
             format!(
-                "the daemon has not come back as a member within {}: see its log, and jaco cluster status",
+                "the daemon has not come back {goal} within {}: see its log, and jaco cluster status",
                 duration(deadline.length())
             ),
         )

@@ -485,6 +485,19 @@ impl Cluster for Service {
         Ok(Response::new(NodeOperationResponse { hostname: request.hostname }))
     }
 
+    async fn node_accept_data(
+        &self,
+        request: Request<NodeAcceptDataRequest>,
+    ) -> Result<Response<NodeOperationResponse>, Status> {
+        let request = request.into_inner();
+        self.0.check_change(request.request_id)?;
+        Ok(Response::new(NodeOperationResponse { hostname: request.hostname }))
+    }
+
+    async fn node_reset(&self, _: Request<NodeResetRequest>) -> Result<Response<NodeOperationResponse>, Status> {
+        Ok(Response::new(NodeOperationResponse { hostname: "n4".to_owned() }))
+    }
+
     async fn node_remove(
         &self,
         request: Request<NodeRemoveRequest>,

@@ -187,3 +187,10 @@ fn drain_ends_with_the_last_replica_or_says_what_is_left() {
     let end = run(&mut jaco_at(&fake.socket(), &["node", "uncordon", "n2"]));
     assert_eq!(end.stdout, "Node n2 takes replicas again\n");
 }
+
+#[test]
+fn the_data_of_a_node_is_accepted() {
+    let fake = Fake::start();
+    let end = run(&mut jaco_at(&fake.socket(), &["node", "accept-data", "n2"]));
+    assert_eq!((end.code, end.stdout.as_str()), (0, "Replicas on node n2 start on the data that it has now\n"));
+}

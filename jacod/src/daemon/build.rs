@@ -47,7 +47,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let node_client = trust.as_ref().map(|trust| trust.connector().map(NodeClient::new)).transpose()?;
     let replicated_store = open_store(options, trust.as_ref(), node_client.as_ref()).await?;
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
-    let rebuild = CancellationToken::new();
+    let (rebuild, removed) = (CancellationToken::new(), CancellationToken::new());
     let sealing = trust.as_ref().map(|trust| Sealing::new(node, trust.seal_key.clone()));
     let enrolment = sealing.clone().map(|sealing| {
         Enrolment::new(Arc::clone(&store), Arc::clone(&clock), sealing)
@@ -114,6 +114,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
             clock: Arc::clone(&clock),
             sessions: sessions.clone(),
             rebuild: rebuild.clone(),
+            removed: removed.clone(),
         }),
         enrolment: enrolment.clone(),
         diagnostics: Arc::new(NodeDiagnostics {
@@ -142,7 +143,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     });
     let cluster = match (trust, enrolment, node_client) {
         (Some(trust), Some(enrolment), Some(dialer)) => {
-            Some(ClusterParts { trust, enrolment, dialer, sessions, lease, removed: CancellationToken::new() })
+            Some(ClusterParts { trust, enrolment, dialer, sessions, lease, removed })
         }
         _ => None,
     };

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use jaco_api::{InternalApi, InternalParts, PortLimits, serve_nodes, serve_tls, serve_unix};
 use jaco_certificates::{DnsHook, Issuer, Staging};
+use jaco_consensus::SelfCheck;
 use jaco_controlplane::{BootClock, KnownNodes, LeaderLoops, Renewal, SessionClient, spawn_upgrade_loop};
 use jaco_ingress::unavailable_ports_report;
 use jaco_state::{Store, commit};
@@ -14,6 +15,7 @@ use super::{Built, ClusterParts, PORTS_TICK, SCHEDULER_TICK};
 use crate::certificates::ClusterSurroundings;
 use crate::demand::{DEMAND_TICK, DemandMeter};
 use crate::listeners::refuse;
+use crate::self_check;
 use crate::sessions::{NodeFacts, SessionReceiver};
 use crate::stop_order::{
     API, API_TLS, AUTHORITY, DEMAND, METRICS, NODE_PORT, PORTS, REVOCATIONS, ROUTES, RUNTIME, SCHEDULER, SESSION, STORE,
@@ -29,27 +31,32 @@ const ISSUER_TICK: std::time::Duration = std::time::Duration::from_secs(3);
 const STORE_PULSE: std::time::Duration = std::time::Duration::from_secs(10);
 
 impl Built {
-    /// Starts every part but the API.
+    /// Starts the parts that a node needs to find out whether it was put back or copied, and to catch up.
     pub(super) fn spawn(&self) {
         self.spawn_store_watch();
-        self.spawn_scheduler();
-        self.spawn_runtime();
-        self.spawn_routes();
-        self.spawn_unavailable_ports();
         self.spawn_metrics();
-        self.spawn_revocation_times();
         let Some(cluster) = &self.cluster else {
             self.spawn_refusal(NODE_PORT, &self.listeners.nodes);
             self.spawn_refusal(API_TLS, &self.listeners.api);
             return;
         };
-        self.discovery.spawn(&self.supervisor);
         self.spawn_node_port(cluster);
         self.spawn_renewal(cluster);
+        self.spawn_session(cluster);
+    }
+
+    /// Starts all other parts but the API.
+    pub(super) fn spawn_work(&self) {
+        self.spawn_scheduler();
+        self.spawn_runtime();
+        self.spawn_routes();
+        self.spawn_unavailable_ports();
+        self.spawn_revocation_times();
+        let Some(cluster) = &self.cluster else { return };
+        self.discovery.spawn(&self.supervisor);
         cluster.enrolment.spawn_rotation(&self.supervisor);
         self.spawn_authority(cluster);
         self.spawn_issuer(cluster);
-        self.spawn_session(cluster);
         self.spawn_upgrades();
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
         crate::files::spawn(&self.supervisor, &store, &self.runtime, &self.blobs);
@@ -128,7 +135,7 @@ impl Built {
         self.scheduling.spawn(&self.supervisor, LoopSpec::new(SCHEDULER, SCHEDULER_TICK));
     }
 
-    /// Starts the runtime at once, even without a leader. Containers that ran before are started again, and none is
+    /// Starts the runtime, even without a leader. Containers that ran before are started again, and none is
     /// removed before the store has caught up.
     fn spawn_runtime(&self) {
         let runtime = Arc::clone(&self.runtime);
@@ -249,9 +256,13 @@ impl Built {
                 removed: cluster.removed.clone(),
             }),
         ));
+        let checks = self.replicated_store.self_check();
         self.supervisor.spawn_service(SESSION, OnExit::Restart(Backoff::default()), move |context| {
-            let client = Arc::clone(&client);
-            async move { client.run(context).await }
+            let (client, mut checks) = (Arc::clone(&client), checks.clone());
+            async move {
+                context.shutdown.run_until_cancelled(self_check::until(&mut checks, SelfCheck::may_announce)).await;
+                client.run(context).await
+            }
         });
     }
 

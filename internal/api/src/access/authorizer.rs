@@ -137,6 +137,11 @@ impl Authorizer {
         let need = access::need(path, rule);
         let judged = credentials(request).and_then(|credentials| {
             let caller = self.judge(&credentials, rule)?;
+            if let Some(original) =
+                self.inner.consensus.original().filter(|_| !access::is_served_by_copy(path, &caller))
+            {
+                return Err(crate::marks::is_copy(&original));
+            }
             self.check_majority(need)?;
             Ok(Authorized { caller, credentials, rule, need })
         });

@@ -33,11 +33,13 @@ Cluster/GetUsage        yes    yes    yes      yes   -    -        yes
 Cluster/Init            yes    -      -        -     -    -        -
 Cluster/IssueJoinToken  yes    -      -        yes   -    -        -
 Cluster/Join            yes    yes    yes      yes   yes  yes      yes
+Cluster/NodeAcceptData  yes    -      -        yes   -    -        -
 Cluster/NodeDrain       yes    -      -        yes   -    -        -
 Cluster/NodeJoin        yes    -      -        -     -    -        -
 Cluster/NodeList        yes    yes    yes      yes   -    -        yes
 Cluster/NodeProgress    yes    yes    yes      yes   -    -        yes
 Cluster/NodeRemove      yes    -      -        yes   -    -        -
+Cluster/NodeReset       yes    -      -        -     -    -        -
 Cluster/NodeUncordon    yes    -      -        yes   -    -        -
 Cluster/RotateCa        yes    -      -        yes   -    -        -
 Cluster/RotateKey       yes    -      -        yes   -    -        -
@@ -316,6 +318,7 @@ fn every_call_that_writes_needs_a_majority() {
         "Cluster/Backup",
         "Cluster/IssueJoinToken",
         "Cluster/Join",
+        "Cluster/NodeAcceptData",
         "Cluster/NodeDrain",
         "Cluster/NodeRemove",
         "Cluster/NodeUncordon",

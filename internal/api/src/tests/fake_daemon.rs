@@ -17,6 +17,9 @@ pub(super) struct FakeDaemon {
     pub(super) readings: Arc<AtomicU64>,
     /// Time since the node was in contact with a majority.
     pub(super) silence_ms: AtomicU64,
+    /// The address of the node that this machine is a copy of.
+    pub(super) original: Mutex<Option<String>>,
+    pub(super) sightings: Mutex<Vec<(NodeId, jaco_consensus::Sighting)>>,
     /// The requests to other nodes with their names; in tests of commands, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }
@@ -161,6 +164,14 @@ impl Consensus for FakeDaemon {
         Duration::from_millis(self.silence_ms.load(Ordering::Relaxed))
     }
 
+    fn original(&self) -> Option<String> {
+        self.original.lock().unwrap().clone()
+    }
+
+    fn reset(&self) {
+        *self.original.lock().unwrap() = None;
+    }
+
     fn status(&self) -> ConsensusStatus {
         let index = self.store.as_ref().map_or(7, |store| store.view().index());
         let bytes = self.store.as_ref().map_or(0, |store| store.view().record_bytes());
@@ -173,6 +184,7 @@ impl Consensus for FakeDaemon {
             learners: vec![],
             store,
             last_seen_ms: [(NodeId(1), 5_000)].into(),
+            sightings: self.sightings.lock().unwrap().clone(),
         }
     }
 }

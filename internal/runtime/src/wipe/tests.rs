@@ -44,3 +44,17 @@ async fn only_the_clusters_own_objects_are_removed() {
     assert_eq!(engine.list(label::CLUSTER_ID, "other").await.unwrap().len(), 2);
     assert_eq!(engine.networks(label::CLUSTER_ID, "other").await.unwrap().len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_the_clusters_own_containers_are_stopped_and_they_stay() {
+    let engine = FakeEngine::new(crate::testing::TokioClock::start());
+    engine.state().images.push("img".to_owned());
+    fill(&engine, "ours").await;
+    fill(&engine, "other").await;
+    stop_all(&*engine, "ours").await.unwrap();
+    let mut stops: Vec<String> =
+        engine.state().calls.iter().filter(|call| call.starts_with("stop ")).cloned().collect();
+    stops.sort();
+    assert_eq!(stops, ["stop c-ours-0 10", "stop c-ours-1 45"]);
+    assert_eq!(engine.list(label::CLUSTER_ID, "ours").await.unwrap().len(), 2);
+}

@@ -1,0 +1,30 @@
+//! Puts into words that a node was put back to an earlier state, or copied.
+
+use jaco_consensus::Sighting;
+use jaco_state::View;
+use jaco_types::{ErrorCode, Node, NodeId, NodeMark, UserError};
+
+const PUT_BACK: &str = "it was put back to an earlier state, and counts for no majority until the other voters have \
+                        answered it and it has caught up";
+const KEPT_OUT: &str = "and is kept out; run `sudo jaco node reset` there, or switch it off";
+
+/// The answer of a copy of the node that runs at `original`.
+pub fn is_copy(original: &str) -> UserError {
+    let text = format!(
+        "this machine is a copy of the node at {original}, so it starts nothing; to make it a new node, run `sudo jaco node reset` \
+         here, and then let it join"
+    );
+    UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
+}
+
+/// The details of a node's status that follow from its mark and from what machines have told this node.
+pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node) -> Vec<(String, String)> {
+    let (record, hostname) = (view.get::<NodeMark>(&node.id.to_string()), node.hostname.as_str());
+    let waits = record.filter(|record| record.data_waits).map(|_| ("data_waits", NodeMark::why_data_waits(hostname)));
+    let ahead = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::why_left_out(hostname)));
+    let seen = sightings.iter().filter(|(seen, _)| *seen == node.id).map(|(_, sighting)| match sighting {
+        Sighting::PutBack => ("put_back", PUT_BACK.to_owned()),
+        Sighting::Copy(address) => ("copy", format!("a copy of it runs at {address}, {KEPT_OUT}")),
+    });
+    seen.chain(waits).chain(ahead).map(|(key, text)| (key.to_owned(), text)).collect()
+}

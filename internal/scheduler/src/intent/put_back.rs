@@ -1,0 +1,21 @@
+//! Accepts the data of a node that was put back to an earlier state.
+
+use jaco_state::{Transaction, View};
+use jaco_types::{Hostname, NodeMark, UserError};
+
+use super::membership::find_node;
+
+/// Lets the replicas of a node start on the data that it has now. `None` when none of them waits for that.
+///
+/// Errors: `node_not_found`.
+pub fn accept_data(view: &View, hostname: &Hostname, actor: &str) -> Result<Option<Transaction>, UserError> {
+    let key = find_node(view, hostname)?.id.to_string();
+    Ok(view.get::<NodeMark>(&key).filter(|record| record.data_waits).map(|record| {
+        let mut transaction = Transaction::new(actor);
+        transaction
+            .check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key))
+            .put(NodeMark { data_waits: false, ..record.clone() })
+            .audit("node_accept_data", [("hostname", hostname.to_string())]);
+        transaction
+    }))
+}

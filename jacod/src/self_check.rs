@@ -1,0 +1,70 @@
+//! Keeps a machine from running anything while it may be a copy of a node, or an earlier state of one.
+
+use std::time::Duration;
+
+use jaco_consensus::SelfCheck;
+use jaco_runtime::DockerEngine;
+use tokio::sync::watch;
+
+use crate::config::Config;
+
+/// Time between two tries, while the engine does not answer.
+const RETRY: Duration = Duration::from_secs(1);
+/// A check that takes longer is logged.
+const SLOW: Duration = Duration::from_secs(5);
+
+/// The outcomes of the store's check of this node's disk.
+pub(crate) type Checks = watch::Receiver<SelfCheck>;
+
+/// Waits for an outcome that is wanted. Never returns when the store is gone.
+pub(crate) async fn until(checks: &mut Checks, is_wanted: impl Fn(&SelfCheck) -> bool) -> SelfCheck {
+    let found = checks.wait_for(is_wanted).await.map(|check| check.clone());
+    match found {
+        Ok(check) => check,
+        Err(_closed) => std::future::pending().await,
+    }
+}
+
+/// Whether a node that began its work with the outcome `first` must give it up at the outcome `now`.
+pub(crate) fn must_give_up(first: &SelfCheck, now: &SelfCheck) -> bool {
+    // A node that was put back may have caught up before this task has run.
+    !now.may_work() || (*now == SelfCheck::CaughtUp && first != now)
+}
+
+/// Waits until the node may run containers, and returns the outcome then; `None` when it turns out to be a copy after it has opened a
+/// session. On any other copy it never returns.
+pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_id: &str) -> Option<SelfCheck> {
+    let has_ended = |check: &SelfCheck| *check != SelfCheck::Pending;
+    if tokio::time::timeout(SLOW, until(checks, has_ended)).await.is_err() {
+        tracing::warn!(
+            "this node has a new address, and no other node answers: it may be a copy, so its containers wait"
+        );
+    }
+    match until(checks, has_ended).await {
+        SelfCheck::Copy { original } => {
+            tracing::error!("{}", jaco_api::is_copy(&original).message);
+            stop_containers(config, cluster_id).await;
+            // The kernel's mesh outlives the daemon, and would draw the node's traffic to this machine.
+            if let Err(error) = jaco_discovery::remove_from_host(config.engine(), config.helper_socket()).await {
+                tracing::warn!(%error, "the mesh may be left on this copy; `jacod clean-network` removes it");
+            }
+            std::future::pending().await
+        }
+        SelfCheck::PutBack | SelfCheck::CaughtUp => {
+            tracing::warn!("this node was put back to an earlier state: it starts nothing until it has caught up");
+            stop_containers(config, cluster_id).await;
+            let check = until(checks, |check| *check != SelfCheck::PutBack).await;
+            (check == SelfCheck::CaughtUp).then_some(check)
+        }
+        check @ (SelfCheck::Pending | SelfCheck::Passed | SelfCheck::Unanswered) => Some(check),
+    }
+}
+
+/// Stops the cluster's containers, which may have started before any other node answered. Tries until the engine has done it.
+pub(crate) async fn stop_containers(config: &Config, cluster_id: &str) {
+    let engine = DockerEngine::new(config.docker_socket.display().to_string());
+    while let Err(error) = jaco_runtime::stop_all(&engine, cluster_id).await {
+        tracing::warn!(%error, "the containers of this machine are not all stopped yet");
+        tokio::time::sleep(RETRY).await;
+    }
+}
