@@ -31,6 +31,7 @@ pub mod plan;
 mod port_probe;
 mod progress;
 mod pull;
+mod put_back;
 mod runtime;
 mod specs;
 #[cfg(test)]

@@ -19,6 +19,7 @@ mod links;
 mod losses;
 mod partition;
 mod recovery;
+mod snapshots;
 mod upgrade;
 
 use jaco_e2e::{Case, Shared, cases};
@@ -117,6 +118,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     leaving::a_dead_node_is_removed_by_force,
     losses::a_lost_majority_comes_back,
     losses::a_node_that_lost_its_disk_is_replaced,
+    snapshots::a_server_is_copied_and_put_back,
     recovery::the_only_survivor_recovers_the_cluster,
     #[Timed]
     recovery::the_data_key_is_rotated_under_writes,

@@ -60,6 +60,7 @@ impl Files {
         replica: &ReplicaDesired,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
+        crate::put_back::check_data(view, self.node, service)?;
         let named = service
             .container
             .volumes()

@@ -77,6 +77,8 @@ pub(super) struct Reconciler {
     engine_since_ms: u64,
     /// The versions of the registry logins at the last pass.
     login_versions: Vec<u64>,
+    /// Whether the replicas with data waited for an operator at the last pass.
+    data_waited: bool,
     catching_up: Activity,
     listing: Activity,
     reporting: Activity,
@@ -112,6 +114,7 @@ impl Reconciler {
             caught_up: false,
             engine_since_ms: booted_ms,
             login_versions: Vec::new(),
+            data_waited: false,
             catching_up: Activity::default(),
             listing: Activity::default(),
             reporting: Activity::default(),
@@ -193,6 +196,7 @@ impl Reconciler {
         let mut records = Records::read(&view, self.shared.node);
         records.blocked.extend(self.shared.interventions.borrow().one_offs.iter().cloned());
         self.follow_logins(&view);
+        self.follow_acceptance(&view);
         let mounted = self.containers.values().flat_map(|container| container.files.directories.iter().cloned());
         let holdings = self.containers.values().filter_map(|container| Holding::of(&view, self.shared.node, container));
         let knows_all = self.engine.is_listed() && self.knows_all_containers();

@@ -7,6 +7,7 @@ mod docker;
 mod exclusive;
 mod holds;
 mod host_access;
+mod put_back;
 mod trials;
 mod unnamed;
 

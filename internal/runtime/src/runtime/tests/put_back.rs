@@ -1,0 +1,44 @@
+//! Tests that replicas with data wait on a node that was put back, and no others.
+
+use jaco_state::Transaction;
+use jaco_types::{ErrorCode, Mount, NodeMark, Reschedule, ServiceSpec, VolumeName};
+use tokio::time::sleep;
+
+use super::*;
+
+fn set_waiting(fixture: &Fixture, data_waits: bool) {
+    let record = NodeMark { data_waits, ..NodeMark::unmarked(NODE) };
+    fixture.bench.store.commit(Transaction::new("test").put(record).clone()).unwrap();
+}
+
+/// A node that was put back, with a replica that mounts a volume.
+fn put_back(read_only: bool, reschedule: Reschedule) -> Fixture {
+    let fixture = Fixture::new();
+    set_waiting(&fixture, true);
+    let mut web = ServiceSpec { reschedule, ..testing::service("image") };
+    let (source, target) = (VolumeName::new("data").unwrap(), "/data".to_owned());
+    web.container.mounts.push(Mount::Volume { source, target, read_only, nocopy: false, subpath: None });
+    let desired = testing::desired("shop", "web", &web);
+    fixture.bench.want(testing::deployment("shop", [("web", web)]), 1, vec![desired]);
+    fixture
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_with_data_waits_and_starts_at_once_when_the_data_is_accepted() {
+    let fixture = put_back(false, Reschedule::Auto);
+    sleep(Duration::from_secs(600)).await;
+    let seen = fixture.bench.observed("shop-web-0").unwrap();
+    assert_eq!(seen.code, Some(ErrorCode::DataMissing));
+    assert!(seen.message.as_ref().unwrap().contains("`jaco node accept-data "), "{seen:?}");
+    assert!(fixture.engine.state().containers.is_empty());
+    set_waiting(&fixture, false);
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(fixture.engine.state().containers.len(), 1);
+    fixture.running().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_without_data_to_keep_does_not_wait() {
+    put_back(true, Reschedule::Auto).running().await;
+    put_back(false, Reschedule::Always).running().await;
+}

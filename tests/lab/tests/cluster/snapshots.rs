@@ -1,0 +1,66 @@
+//! Tests a server that is made from the snapshot of a node, and a node that is put back to it.
+
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use jaco_e2e::{Project, eventually};
+use jaco_lab::Host;
+
+use super::Rig;
+use crate::support::cluster::{cluster_status, condition_becomes, options, refused};
+use crate::support::workload::{apply, containers, placement};
+
+const SOON: Duration = Duration::from_secs(30);
+
+/// Replaces the data directory of a host whose daemon is stopped.
+fn copy_data(from: &std::path::Path, to: &std::path::Path) -> anyhow::Result<()> {
+    let script = r#"mkdir -p "$2"; find "$2" -mindepth 1 -delete; cp -a "$1/." "$2""#;
+    let status = std::process::Command::new("sh").args(["-ec", script, "sh"]).arg(from).arg(to).status()?;
+    ensure!(status.success(), "{} was not copied", from.display());
+    Ok(())
+}
+
+fn start_from(host: &Host, snapshot: &std::path::Path) -> anyhow::Result<()> {
+    copy_data(snapshot, &host.path("/var/lib/jaco")?)?;
+    host.spawn_jacod(&options()).map(drop)
+}
+
+/// The copy starts nothing and joins as a new node. The node that is put back catches up, and its database waits for an operator.
+pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<()> {
+    let cluster = rig.cluster(3)?;
+    let (first, original, copy) = (cluster.host(1), cluster.host(2), cluster.host(4));
+    let jaco = "{deployment: shop, services: [{name: db, placement: hosts, hosts: [host2]}]}";
+    let compose = "{services: {db: {image: 'jaco.test/web:1', pull_policy: never, tmpfs: [/tmp], volumes: ['data:/data']}}, \
+                   volumes: {data: {}}}";
+    apply(first, &Project::new(jaco, compose)?)?;
+    let snapshot = tempfile::tempdir()?;
+    original.jacod().stop()?;
+    copy_data(&original.path("/var/lib/jaco")?, snapshot.path())?;
+    original.start_jacod(&options())?;
+    cluster.settled(&[1, 2, 3])?;
+
+    start_from(copy, snapshot.path())?;
+    condition_becomes(first, 2, "copy", true)?;
+    refused(copy, &["cluster", "status"], 7, &["node_is_copy"])?;
+    ensure!(copy.docker(&["ps", "--all", "--quiet"])?.trim().is_empty(), "the copy has made a container");
+    refused(original, &["node", "reset"], 7, &["conflict"])?;
+    copy.jaco(&["node", "reset"])?.ok()?;
+    cluster.add(4, 1)?;
+    cluster.settled(&[1, 2, 3, 4])?;
+
+    // Its container goes on, as one does that has started before any other node answered.
+    original.jacod().kill9()?;
+    start_from(original, snapshot.path())?;
+    condition_becomes(first, 2, "data_waits", true)?;
+    eventually(SOON, "the database waits", || {
+        let status = first.jaco_json(&["status", "shop"]).map_err(|error| format!("{error:#}"))?;
+        if status["replicas"][0]["code"] == "data_missing" { Ok(()) } else { Err(status.to_string()) }
+    })?;
+    ensure!(containers(original, "shop")?.is_empty(), "the database runs: {}", cluster_status(first)?);
+    cluster.host(3).jaco(&["node", "accept-data", "host2"])?.ok().context("the data is accepted")?;
+    eventually(SOON, "the database runs", || match placement(first, "shop") {
+        Ok(placed) if placed.contains_key("host2") => Ok(()),
+        other => Err(format!("{other:?}")),
+    })?;
+    cluster.settled(&[1, 2, 3, 4])
+}
