@@ -1,16 +1,23 @@
 //! Keeps containers off the data of a node that was put back to an earlier state, until an operator accepts that data.
 
 use jaco_state::View;
-use jaco_types::{ErrorCode, Node, NodeId, NodeMark, ServiceSpec, UserError};
+use jaco_types::{ErrorCode, Node, NodeId, NodeMark, Reschedule, ServiceSpec, UserError};
 
 /// Whether the replicas with data on this node wait for an operator.
 pub(crate) fn data_waits(view: &View, node: NodeId) -> bool {
     view.get::<NodeMark>(&node.to_string()).is_some_and(|record| record.data_waits)
 }
 
-/// Errors: `data_missing` when the service would run on data that has gone back.
-pub(crate) fn check_data(view: &View, node: NodeId, service: &ServiceSpec) -> Result<(), UserError> {
-    if !service.keeps_data() || !data_waits(view, node) {
+/// Errors: `data_missing` when the service would run on data that has gone back. Its spec does not tell of an anonymous volume
+/// or a changed file.
+pub(crate) fn check_data(
+    view: &View,
+    node: NodeId,
+    service: &ServiceSpec,
+    has_unnamed_data: bool,
+) -> Result<(), UserError> {
+    let keeps_data = service.keeps_data() || (has_unnamed_data && service.reschedule != Reschedule::Always);
+    if !keeps_data || !data_waits(view, node) {
         return Ok(());
     }
     let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());

@@ -60,13 +60,13 @@ impl Files {
         replica: &ReplicaDesired,
     ) -> Result<(), UserError> {
         let Some(service) = spec.services.get(&replica.service) else { return Ok(()) };
-        crate::put_back::check_data(view, self.node, service)?;
+        let here = self.unnamed_of(view, spec, replica);
+        crate::put_back::check_data(view, self.node, service, !here.is_empty())?;
         let named = service
             .container
             .volumes()
             .filter_map(|key| Some((view.copy_on(&spec.engine_volume(key), self.node)?, spec.holds_its_data(key))));
-        let copies =
-            Vec::from_iter(named.chain(self.unnamed_of(view, spec, replica).into_iter().map(|copy| (copy, true))));
+        let copies = Vec::from_iter(named.chain(here.iter().map(|copy| (*copy, true))));
         for (copy, holds_its_data) in copies {
             let may_be_new = service.reschedule == Reschedule::Always || !holds_its_data;
             if let Some(why) = copy.objection(may_be_new || self.has_content(&copy.volume).await?) {
@@ -74,7 +74,6 @@ impl Files {
             }
         }
         // The replica may have been placed while a move committed. No older copy would be in the way of a new, empty one here.
-        let here = self.unnamed_of(view, spec, replica);
         let path = |copy: &VolumeCopy| copy.owner.as_ref().map(|owner| owner.path.clone());
         let is_missed = |copy: &&VolumeCopy| {
             copy.is_written

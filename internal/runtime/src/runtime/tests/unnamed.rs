@@ -122,3 +122,13 @@ async fn a_container_from_before_the_records_leaves_its_volume_with_one() {
     run(&fixture, "image", 2).await;
     assert_eq!(mounted(&fixture), first);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_waits_when_its_anonymous_volume_has_gone_back_with_the_node() {
+    let fixture = running(ClusterMeta::VOLUME_COPIES_LEVEL).await;
+    end(&fixture).await;
+    put(&fixture, jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(NODE) });
+    fixture.want("image", 2);
+    fixture.until(|seen| seen.code == Some(ErrorCode::DataMissing)).await;
+    assert!(fixture.engine.state().containers.is_empty());
+}
