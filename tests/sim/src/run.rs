@@ -126,6 +126,7 @@ struct Run {
 
 impl Run {
     fn new(world: Arc<World>, random: Random) -> Self {
+        let servers = servers::Servers::new(&random);
         Run {
             world,
             random,
@@ -134,7 +135,7 @@ impl Run {
             watches: (0..WATCHERS).map(Watch::new).collect(),
             starts: BTreeMap::new(),
             ends: Vec::new(),
-            servers: servers::Servers::default(),
+            servers,
             tasks: JoinSet::new(),
             next_id: 1,
             joined: 0,

@@ -7,7 +7,7 @@ use jaco_testkit::NetworkConditions;
 use jaco_types::{Node, NodeId};
 use tokio::time::Instant;
 
-use self::When::{Always, FewerHostsThan, MoreNodesThan};
+use self::When::{Always, FewerHostsThan, MoreNodesThan, WithSnapshots};
 use super::servers::Event;
 use super::{MEMBERS, Run};
 use crate::host::End;
@@ -30,6 +30,8 @@ enum When {
     Always,
     FewerHostsThan(usize),
     MoreNodesThan(usize),
+    /// In the runs that have snapshots of servers.
+    WithSnapshots,
 }
 
 const fn fault(name: &'static str, weight: u64, when: When, act: fn(&mut Run, NodeId) -> String) -> Fault {
@@ -103,9 +105,11 @@ const FAULTS: &[Fault] = &[
         run.tasks.spawn(membership::remove(run.world.clone(), run.random.split(), node));
         format!("node {node}")
     }),
-    fault("a snapshot of a server is taken", 2, Always, |run, node| run.schedule(Event::Snapshot, node)),
-    fault("a server is put back to its snapshot", 5, MoreNodesThan(2), |run, node| run.schedule(Event::PutBack, node)),
-    fault("a copy of a server starts at another address", 3, Always, |run, node| run.schedule(Event::Copy, node)),
+    fault("a snapshot of a server is taken", 2, WithSnapshots, |run, node| run.schedule(Event::Snapshot, node)),
+    fault("a server is put back to its snapshot", 8, WithSnapshots, |run, node| run.schedule(Event::PutBack, node)),
+    fault("a copy of a server starts at another address", 5, WithSnapshots, |run, node| {
+        run.schedule(Event::Copy, node)
+    }),
     fault("the watchers go to other nodes", 5, Always, |run, _| {
         run.watches.iter_mut().for_each(Watch::detach);
         String::new()
@@ -120,6 +124,7 @@ pub fn faults() -> String {
             Always => String::new(),
             FewerHostsThan(hosts) => format!(", while there are fewer than {hosts} hosts"),
             MoreNodesThan(nodes) => format!(", while there are more than {nodes} nodes"),
+            WithSnapshots => ", in one of three runs".to_owned(),
         };
         // Writing to a string does not fail.
         let _ = writeln!(text, "{weight:>3}  {name}{when}");
@@ -157,6 +162,7 @@ impl Run {
             Always => true,
             FewerHostsThan(limit) => hosts < limit,
             MoreNodesThan(limit) => nodes > limit,
+            WithSnapshots => self.servers.has_snapshots,
         };
         let possible: Vec<&Fault> = FAULTS.iter().filter(is_possible).collect();
         let mut place = self.random.below(possible.iter().map(|fault| fault.weight).sum());

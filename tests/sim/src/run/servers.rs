@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::Run;
 use crate::host::{End, Host};
 use crate::invariant::{Failure, Invariant};
+use crate::random::Random;
 use crate::sabotage::Sabotage;
 
 /// The machine of the copy. No node has this id.
@@ -35,6 +36,8 @@ pub(super) enum Event {
 /// The snapshots and the copy of a run.
 #[derive(Default)]
 pub(super) struct Servers {
+    /// Whether these faults happen in the run. Each heals the network first, so a run with them seldom has a long partition.
+    pub(super) has_snapshots: bool,
     /// What a fault lets happen now.
     pub(super) due: Option<(Event, NodeId)>,
     /// The disk of each node at its last snapshot, with its view then.
@@ -45,6 +48,12 @@ pub(super) struct Servers {
     copy: Option<(Host, LogState)>,
     pub(super) put_back: u64,
     pub(super) copied: u64,
+}
+
+impl Servers {
+    pub(super) fn new(random: &Random) -> Self {
+        Servers { has_snapshots: random.below(3) == 0, ..Servers::default() }
+    }
 }
 
 fn marks(view: &View, node: NodeId) -> u64 {
@@ -63,7 +72,7 @@ impl Run {
     /// Takes a snapshot of every server that has none.
     pub(super) fn take_first_snapshots(&mut self) -> Result<(), Failure> {
         let mut lacking = self.up();
-        lacking.retain(|node| !self.servers.snapshots.contains_key(node));
+        lacking.retain(|node| self.servers.has_snapshots && !self.servers.snapshots.contains_key(node));
         lacking.into_iter().try_for_each(|node| self.take_snapshot(node))
     }
 
