@@ -2,7 +2,7 @@
 //!
 //! Raft trusts a node to remember its votes and entries, and to run on one machine. A server that is made from a snapshot breaks either
 //! promise. [`rules`] has the decisions, [`Gate`] applies them to every request, and [`MarkFile`] keeps the outcome over restarts.
-//! `docs/adr/0025-marks.md` has the reasons.
+//! `docs/adr/0024-marks.md` has the reasons.
 //!
 //! Invariants:
 //! - Only evidence from a node of the cluster makes a node count as put back, and only an answer of another machine makes it a copy.
