@@ -33,6 +33,8 @@ struct State {
     /// There was evidence. It is set before the check has ended, which may still find that this machine is a copy.
     is_put_back: bool,
     floor: Option<Floor>,
+    /// This machine has a new address, and has given up waiting for another node to tell whether it is a copy.
+    is_unconfirmed: bool,
     /// See [`Evidence::acknowledged`].
     acknowledged: BTreeMap<NodeId, LogId>,
     /// The nodes that have called since the evidence. A disk that was put back may know none of their addresses.
@@ -105,6 +107,14 @@ impl Gate {
         self.state().mark = mark;
     }
 
+    pub(crate) fn set_unconfirmed(&self, is_unconfirmed: bool) {
+        self.state().is_unconfirmed = is_unconfirmed;
+    }
+
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        self.state().is_unconfirmed
+    }
+
     pub(crate) fn set_floor(&self, floor: Floor) {
         self.state().floor = Some(floor);
     }
@@ -169,8 +179,8 @@ impl Gate {
 
     /// Whether this node may send a request.
     pub(crate) fn may_send(&self, to: NodeId, call: &PeerCall) -> Result<(), Refusal> {
-        // The receiver of a request for votes takes the sender's address for the node's.
-        if counts_for_majority(call) && *self.check.borrow() == SelfCheck::Unanswered {
+        // The receiver of a request for votes takes the sender's address for the node's, and a learner would follow a copy of its voter.
+        if counts_for_majority(call) && self.is_unconfirmed() {
             return kept_out("no other node has confirmed the new address of this node yet");
         }
         self.may_take_part(&(self.view)(), to, call)

@@ -43,6 +43,8 @@ pub(super) struct Marking<R: Runtime> {
     stored: StoredMark,
     randomness: Arc<dyn Randomness>,
     opened: Instant,
+    /// The address at which the node was known when the store was opened, if that is not this machine's.
+    former_address: Option<String>,
     testimony: Testimony,
     /// When this process last made a mark, and the view then.
     marked: Option<(Instant, View)>,
@@ -57,7 +59,8 @@ impl<R: Runtime> Marking<R> {
         randomness: Arc<dyn Randomness>,
     ) -> Self {
         let (opened, testimony) = (Instant::now(), Testimony::default());
-        let marking = Marking { store, file, stored, randomness, opened, testimony, marked: None };
+        let former_address = store.inner.former_address(&store.view());
+        let marking = Marking { store, file, stored, randomness, opened, former_address, testimony, marked: None };
         let (inner, view, original) = (&marking.store.inner, marking.store.view(), &marking.stored.original);
         let has_witness = has_marks(&view, inner.node_id) && (view.count::<Node>() > 1 || inner.has_moved(&view));
         // A copy that was given the address of its original is meant to replace it.
@@ -115,7 +118,11 @@ impl<R: Runtime> Marking<R> {
                 self.save(StoredMark { original: String::new(), ..self.stored.clone() }).await
             }
             SelfCheck::Passed | SelfCheck::CaughtUp if !has_marks(&view, inner.node_id) => Ok(()),
-            SelfCheck::Passed | SelfCheck::CaughtUp if !inner.has_leader() => self.ask().await,
+            SelfCheck::Passed | SelfCheck::CaughtUp if !inner.has_leader() || inner.gate.is_unconfirmed() => {
+                self.ask().await
+            }
+            // A mark would go with the question, and make the original take itself for put back. So it waits.
+            SelfCheck::Passed if self.has_just_moved_alone(&view) => self.ask_former_address().await,
             SelfCheck::Passed | SelfCheck::CaughtUp if self.is_due(&view) => self.mark().await.map(drop),
             SelfCheck::Passed | SelfCheck::CaughtUp => Ok(()),
         }
@@ -126,16 +133,21 @@ impl<R: Runtime> Marking<R> {
         let inner = self.store.inner.clone();
         self.testimony = self.unless_stopped(inner.ask_witnesses(&self.testimony)).await?;
         if let Some(original) = self.testimony.original.clone() {
-            let saved = self.save(StoredMark { original: original.clone(), ..self.stored.clone() }).await;
-            self.conclude(SelfCheck::Copy { original }).await;
-            return saved;
+            return self.become_copy(original).await;
         }
         let view = self.store.view();
         inner.gate.examine(inner.gate.evidence(&view, inner.node_id), &inner.log.state());
-        let needs_answer = self.testimony.answers.is_empty() && inner.has_moved(&view) && !inner.is_alone();
+        let needs_answer = self.testimony.answers.is_empty() && inner.has_moved(&view) && view.count::<Node>() > 1;
+        if !needs_answer {
+            inner.gate.set_unconfirmed(false);
+        }
         match inner.gate.check() {
             SelfCheck::Pending | SelfCheck::Unanswered if !needs_answer => self.conclude(SelfCheck::Passed).await,
-            SelfCheck::Pending if self.opened.elapsed() >= PATIENCE => self.conclude(SelfCheck::Unanswered).await,
+            SelfCheck::Pending if self.opened.elapsed() >= PATIENCE => {
+                inner.gate.set_unconfirmed(true);
+                // The only voter needs no other node to work, and its learners may be off for good.
+                self.conclude(if inner.is_alone() { SelfCheck::Passed } else { SelfCheck::Unanswered }).await;
+            }
             SelfCheck::Pending
             | SelfCheck::Unanswered
             | SelfCheck::Passed
@@ -144,6 +156,28 @@ impl<R: Runtime> Marking<R> {
             | SelfCheck::Copy { .. } => {}
         }
         Ok(())
+    }
+
+    fn has_just_moved_alone(&self, view: &View) -> bool {
+        self.former_address.is_some() && view.count::<Node>() == 1 && self.opened.elapsed() < PATIENCE
+    }
+
+    /// A single node has no witness to wait for, so it starts at once. Its original may answer when the network has come up.
+    async fn ask_former_address(&mut self) -> Result<(), PassError> {
+        let Some(address) = self.former_address.clone() else { return Ok(()) };
+        let inner = self.store.inner.clone();
+        let own = inner.gate.machine();
+        if self.unless_stopped(inner.is_copy_of(&address, inner.node_id, &own)).await? {
+            self.become_copy(address).await?;
+        }
+        Ok(())
+    }
+
+    /// The gate closes even if the disk fails.
+    async fn become_copy(&mut self, original: String) -> Result<(), PassError> {
+        let saved = self.save(StoredMark { original: original.clone(), ..self.stored.clone() }).await;
+        self.conclude(SelfCheck::Copy { original }).await;
+        saved
     }
 
     async fn conclude(&self, check: SelfCheck) {
@@ -232,8 +266,12 @@ impl<R: Runtime> Marking<R> {
 }
 
 impl<R: Runtime> Inner<R> {
+    fn former_address(&self, view: &View) -> Option<String> {
+        rules::known_address(view, self.node_id).filter(|known| *known != self.address).map(str::to_owned)
+    }
+
     fn has_moved(&self, view: &View) -> bool {
-        rules::known_address(view, self.node_id).is_some_and(|known| known != self.address)
+        self.former_address(view).is_some()
     }
 
     /// Whether this node leads, or its leader has called lately.

@@ -62,8 +62,14 @@ impl<R: Runtime> Inner<R> {
     async fn find_original(&self, node: NodeId, asking: &Machine) -> Option<String> {
         let view = self.machine.hub.view();
         let address = rules::known_address(&view, node).filter(|address| *address != asking.address)?;
-        let other = self.ask(node, address.to_owned(), CheckRequest { is_probe: true }).await?.machine;
-        rules::is_copy(asking, &other, rules::known_mark(&view, node)).then(|| address.to_owned())
+        self.is_copy_of(address, node, asking).await.then(|| address.to_owned())
+    }
+
+    /// Whether `asking` is a copy of a machine that answers as `node` at this address.
+    pub(super) async fn is_copy_of(&self, address: &str, node: NodeId, asking: &Machine) -> bool {
+        let answer = self.ask(node, address.to_owned(), CheckRequest { is_probe: true }).await;
+        let known = rules::known_mark(&self.machine.hub.view(), node);
+        answer.is_some_and(|answer| rules::is_copy(asking, &answer.machine, known))
     }
 
     async fn ask(&self, node_id: NodeId, address: String, request: CheckRequest) -> Option<CheckAnswer> {

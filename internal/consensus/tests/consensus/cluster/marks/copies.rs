@@ -93,3 +93,52 @@ async fn an_original_that_comes_back_after_its_copy_took_over_is_the_copy() {
         shutdown(&mut cluster).await;
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_a_single_node_finds_its_original_when_its_network_comes_up() {
+    let mut cluster = marked(1, 0).await;
+    cluster.network.isolate(node(COPY), [node(1)]);
+    let disk = image(&cluster, 1);
+    boot(&mut cluster, COPY, 1, disk).await;
+    becomes(&cluster, COPY, SelfCheck::Passed).await;
+    sleep(LONG).await;
+    cluster.network.heal();
+    becomes(&cluster, COPY, copy_of(1)).await;
+    assert_eq!(check(&cluster, 1), SelfCheck::Passed);
+    shutdown(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_of_the_only_voter_sends_its_learner_nothing_before_it_has_an_answer() {
+    let mut cluster = marked(1, 1).await;
+    cluster.network.isolate(node(COPY), [1, 2].map(node));
+    let disk = image(&cluster, 1);
+    boot(&mut cluster, COPY, 1, disk).await;
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(check(&cluster, COPY), SelfCheck::Pending);
+    // It might be the node itself at a new address, with a learner that is off.
+    becomes(&cluster, COPY, SelfCheck::Passed).await;
+    write_again(&store(&cluster, COPY), "of the copy").await;
+    cluster.network.heal();
+    becomes(&cluster, COPY, copy_of(1)).await;
+    cluster.crash(node(COPY)).await;
+    write(&store(&cluster, 1), "a").await.unwrap();
+    agree(&cluster, &["a"]).await;
+    assert_no_alarm(&cluster).await;
+    shutdown(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_goes_on_at_a_new_address_while_its_learner_is_off() {
+    let mut cluster = marked(1, 1).await;
+    shutdown(&mut cluster).await;
+    let disk = image(&cluster, 1);
+    boot(&mut cluster, 9, 1, disk).await;
+    sleep(Duration::from_secs(20)).await;
+    becomes(&cluster, 9, SelfCheck::Passed).await;
+    write_again(&store(&cluster, 9), "a").await;
+    cluster.open(node(2)).await.unwrap();
+    assert_no_alarm(&cluster).await;
+    agree(&cluster, &["a"]).await;
+    shutdown(&mut cluster).await;
+}
