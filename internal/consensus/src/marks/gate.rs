@@ -143,8 +143,12 @@ impl Gate {
     /// The preface of a request to this node. `None` in a cluster without marks, whose nodes may not know it.
     pub(crate) fn preface(&self, to: NodeId, call: &PeerCall) -> Option<Preface> {
         let view = (self.view)();
-        let is_due = matches!(call, PeerCall::Check(_)) || view.cluster().is_some_and(ClusterMeta::has_marks);
-        is_due.then(|| Preface { sender: self.machine(), evidence: self.evidence(&view, to) })
+        let sender = self.machine();
+        // After a start the view may lag behind the disk.
+        let knows_marks =
+            view.cluster().is_some_and(ClusterMeta::has_marks) || sender.mark.count > 0 || sender.is_put_back;
+        let is_due = knows_marks || matches!(call, PeerCall::Check(_));
+        is_due.then(|| Preface { sender, evidence: self.evidence(&view, to) })
     }
 
     /// Notes that a node has its log on disk up to this entry, in answer to this node as the leader of `term`.
@@ -206,6 +210,9 @@ impl Gate {
             if counts_for_majority(call) && !sender.is_put_back && Mark::from(sender.mark).lacks(known) {
                 return kept_out("the sender has an earlier disk than the one that is known of its node");
             }
+        }
+        if preface.is_none() && counts_for_majority(call) && rules::known_mark(&view, from).count > 0 {
+            return kept_out("the sender has a disk from before the first mark of its node");
         }
         if counts_for_majority(call) && *self.check.borrow() == SelfCheck::Pending {
             // A refusal would make the leader pause after every restart of a follower. The sender lives as long as the gate.

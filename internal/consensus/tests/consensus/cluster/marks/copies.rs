@@ -142,3 +142,24 @@ async fn the_only_voter_goes_on_at_a_new_address_while_its_learner_is_off() {
     agree(&cluster, &["a"]).await;
     shutdown(&mut cluster).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_from_before_the_marks_does_not_draw_the_entries_of_its_node() {
+    let mut cluster = at_level(ClusterMeta::MARKS_LEVEL - 1, 3, 0).await;
+    let (old, first) = (image(&cluster, 2), store(&cluster, 1));
+    let mut transaction = Transaction::new("local");
+    transaction.put(ClusterMeta { feature_level: ClusterMeta::MARKS_LEVEL, ..first.view().cluster().unwrap().clone() });
+    first.propose(transaction).await.unwrap();
+    sleep(LONG).await;
+    boot(&mut cluster, COPY, 2, old).await;
+    sleep(LONG).await;
+    // The next leader opens its links anew, to the address that it has last heard.
+    reboot(&mut cluster, 1).await;
+    cluster.network.isolate(node(2), [1, 3].map(node));
+    sleep(LONG).await;
+    write_again(&store(&cluster, 3), "a").await;
+    sleep(LONG).await;
+    assert_eq!(check(&cluster, COPY), SelfCheck::Passed, "no node has called it");
+    assert!(keys(&store(&cluster, COPY).view()).is_empty());
+    shutdown(&mut cluster).await;
+}
