@@ -33,7 +33,7 @@ struct State {
     /// There was evidence. It is set before the check has ended, which may still find that this machine is a copy.
     is_put_back: bool,
     floor: Option<Floor>,
-    /// This machine has a new address, and has given up waiting for another node to tell whether it is a copy.
+    /// No other node has answered yet, and this one has a new address or is the only voter.
     is_unconfirmed: bool,
     /// See [`Evidence::acknowledged`].
     acknowledged: BTreeMap<NodeId, LogId>,
@@ -164,10 +164,18 @@ impl Gate {
     /// Holds evidence against this node's disk, and closes the gate if the disk was put back. `log` must be newer than it.
     pub(crate) fn examine(&self, evidence: Evidence, log: &LogState) {
         let (term, last) = (log.vote.map_or(0, |vote| vote.term), rules::log_end(log, &(self.view)()));
-        let mut state = self.state();
-        if state.is_put_back || !rules::is_put_back(evidence, state.mark, term, last) {
-            return;
+        let state = self.state();
+        if rules::is_put_back(evidence, state.mark, term, last) {
+            self.close(state);
         }
+    }
+
+    /// Closes the gate, as the disk was put back.
+    pub(crate) fn note_put_back(&self) {
+        self.close(self.state());
+    }
+
+    fn close(&self, mut state: MutexGuard<'_, State>) {
         state.is_put_back = true;
         match self.check() {
             SelfCheck::Passed | SelfCheck::Unanswered | SelfCheck::CaughtUp => self.publish(SelfCheck::PutBack),
@@ -183,9 +191,9 @@ impl Gate {
 
     /// Whether this node may send a request.
     pub(crate) fn may_send(&self, to: NodeId, call: &PeerCall) -> Result<(), Refusal> {
-        // The receiver of a request for votes takes the sender's address for the node's, and a learner would follow a copy of its voter.
+        // The receiver of a request for votes takes the sender's address for the node's, and a learner would follow any machine as its voter.
         if counts_for_majority(call) && self.is_unconfirmed() {
-            return kept_out("no other node has confirmed the new address of this node yet");
+            return kept_out("no other node has confirmed this one since its start");
         }
         self.may_take_part(&(self.view)(), to, call)
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{Mark, Node, NodeId, NodeMark};
 
-use crate::log::{LogId, LogState};
+use crate::log::{LogId, LogState, Membership};
 use crate::transport::{CheckAnswer, Evidence, Machine, PeerCall};
 
 /// Raft's order of logs, by their last entries.
@@ -32,6 +32,10 @@ pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
     marked.into_iter().chain(announced).find(|address| !address.is_empty())
 }
 
+pub(crate) fn is_only_voter(membership: &Membership, node: NodeId) -> bool {
+    matches!(membership.voter_sets.as_slice(), [set] if set.node_ids == [node.0])
+}
+
 /// Whether the evidence proves that a disk was put back. The disk has this mark, a vote of this term, and a log that ends at `last`.
 pub(crate) fn is_put_back(evidence: Evidence, mark: Mark, term: u64, last: LogId) -> bool {
     // The leader of a later term may rightly have replaced the entry, if it was never committed.
@@ -45,6 +49,13 @@ pub(crate) fn is_copy(asking: &Machine, other: &Machine, known: Mark) -> bool {
     let has_taken_over = asking.mark.count > known.count.max(other.mark.count);
     // With the same address it is the same machine, which its old address still leads to.
     other.address != asking.address && !other.is_copy && !has_taken_over
+}
+
+/// Whether the only voter has lost a mark of its own that a learner knows.
+fn has_lost_mark(voter: &CheckAnswer, learner: Evidence) -> bool {
+    let on_disk = Mark::from(voter.machine.mark);
+    let has_lost_only_file = on_disk.count == 0 && voter.evidence.mark.count > 0;
+    !has_lost_only_file && on_disk.lacks(learner.mark.into())
 }
 
 /// Stands in for the votes and entries that a node has forgotten: none of those that count is above it.
@@ -61,8 +72,13 @@ impl Floor {
     ///
     /// Every majority that the node was part of must have another voter among those that have answered, and one that has forgotten nothing.
     /// When all voters have answered, nothing more can be known, whatever they have forgotten. So a cluster goes on whose servers were all
-    /// put back.
-    pub(crate) fn of(own: NodeId, state: &CheckAnswer, answers: &BTreeMap<NodeId, CheckAnswer>) -> Option<Floor> {
+    /// put back. `knowing_more` are the nodes that have applied an entry which this one lacks.
+    pub(crate) fn of(
+        own: NodeId,
+        state: &CheckAnswer,
+        answers: &BTreeMap<NodeId, CheckAnswer>,
+        knowing_more: &BTreeSet<NodeId>,
+    ) -> Option<Floor> {
         // The node's own membership is as old as its disk.
         let newest = answers.values().max_by_key(|answer| rank(answer.last))?;
         let sets = &std::cmp::max_by_key(newest, state, |answer| rank(answer.last)).membership.voter_sets;
@@ -76,9 +92,10 @@ impl Floor {
             }
             voters.extend(answered);
         }
-        let own_mark = Mark::from(state.machine.mark);
-        let knows_more = |answer: &CheckAnswer| voters.is_empty() && own_mark.lacks(answer.evidence.mark.into());
-        let ahead = answers.iter().filter(|(_, answer)| knows_more(answer)).map(|(node, _)| *node).collect();
+        let is_ahead = |node: &NodeId, answer: &CheckAnswer| {
+            voters.is_empty() && (knowing_more.contains(node) || has_lost_mark(state, answer.evidence))
+        };
+        let ahead = answers.iter().filter(|(node, answer)| is_ahead(node, answer)).map(|(node, _)| *node).collect();
         let all = voters.iter().copied().chain([state]);
         let term = all.clone().map(|answer| answer.term).max()?;
         let last = all.map(|answer| answer.last).max_by_key(|id| rank(*id))?;

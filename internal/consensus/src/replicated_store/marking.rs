@@ -136,13 +136,18 @@ impl<R: Runtime> Marking<R> {
             return self.become_copy(original).await;
         }
         let view = self.store.view();
-        inner.gate.examine(inner.gate.evidence(&view, inner.node_id), &inner.log.state());
-        let needs_answer = self.testimony.answers.is_empty() && inner.has_moved(&view) && view.count::<Node>() > 1;
-        if !needs_answer {
+        inner.compare_with_own_view(&view);
+        let is_unanswered = self.testimony.answers.is_empty() && view.count::<Node>() > 1;
+        if !is_unanswered {
             inner.gate.set_unconfirmed(false);
         }
+        let must_wait = is_unanswered && inner.has_moved(&view);
         match inner.gate.check() {
-            SelfCheck::Pending | SelfCheck::Unanswered if !needs_answer => self.conclude(SelfCheck::Passed).await,
+            SelfCheck::Pending | SelfCheck::Unanswered if !must_wait => {
+                // The only voter elects itself, and must not overwrite what a learner has applied.
+                inner.gate.set_unconfirmed(is_unanswered && inner.is_alone());
+                self.conclude(SelfCheck::Passed).await;
+            }
             SelfCheck::Pending if self.opened.elapsed() >= PATIENCE => {
                 inner.gate.set_unconfirmed(true);
                 // The only voter needs no other node to work, and its learners may be off for good.
@@ -197,7 +202,8 @@ impl<R: Runtime> Marking<R> {
             return Ok(());
         }
         let own = inner.testify(inner.node_id);
-        let floor = Floor::of(inner.node_id, &own, &self.testimony.answers).or(inner.gate.floor());
+        let floor = Floor::of(inner.node_id, &own, &self.testimony.answers, &self.testimony.knowing_more)
+            .or(inner.gate.floor());
         let Some(floor) = floor else { return Ok(()) };
         let may_lead = rules::rank(own.last) >= rules::rank(floor.last);
         inner.gate.set_floor(floor);
@@ -236,7 +242,7 @@ impl<R: Runtime> Marking<R> {
         let inner = self.store.inner.clone();
         let view = self.unless_stopped(self.store.linearizable_view()).await??;
         let was_put_back = inner.gate.machine().is_put_back;
-        inner.gate.examine(inner.gate.evidence(&view, inner.node_id), &inner.log.state());
+        inner.compare_with_own_view(&view);
         let floor = inner.gate.floor();
         if inner.gate.machine().is_put_back && !(was_put_back && floor.is_some()) {
             return Ok(false);
@@ -266,6 +272,14 @@ impl<R: Runtime> Marking<R> {
 }
 
 impl<R: Runtime> Inner<R> {
+    /// Holds the mark in this node's own view against its disk. The only voter leaves that to its learners: without their answers it
+    /// could not catch up.
+    fn compare_with_own_view(&self, view: &View) {
+        if !self.is_alone() {
+            self.gate.examine(self.gate.evidence(view, self.node_id), &self.log.state());
+        }
+    }
+
     fn former_address(&self, view: &View) -> Option<String> {
         rules::known_address(view, self.node_id).filter(|known| *known != self.address).map(str::to_owned)
     }

@@ -10,9 +10,10 @@ use jaco_types::{Node, NodeId};
 use openraft::async_runtime::WatchReceiver;
 
 use super::Inner;
+use crate::log::LogId;
 use crate::marks::{SelfCheck, rules};
 use crate::raft::membership_from_raft;
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, blocking};
 use crate::transport::{CheckAnswer, CheckRequest, Machine, PeerAnswer, PeerCall, RaftTarget};
 
 /// A machine that does not answer at a node's known address within this time is taken to be gone.
@@ -24,6 +25,8 @@ const QUESTION: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub(super) struct Testimony {
     pub answers: BTreeMap<NodeId, CheckAnswer>,
+    /// The nodes that have applied an entry which this node must have, and lacks.
+    pub knowing_more: BTreeSet<NodeId>,
     /// The address of another machine that answers as this node.
     pub original: Option<String>,
 }
@@ -33,7 +36,9 @@ impl<R: Runtime> Inner<R> {
     pub(super) fn testify(&self, of: NodeId) -> CheckAnswer {
         let (view, log) = (self.machine.hub.view(), self.log.state());
         let membership = membership_from_raft(self.raft.metrics().borrow_watched().membership_config.membership());
+        let is_of_use = view.index() > 0 && rules::is_only_voter(&membership, of);
         CheckAnswer {
+            applied: is_of_use.then(|| LogId { term: view.term(), index: view.index() }),
             machine: self.gate.machine(),
             evidence: self.gate.evidence(&view, of),
             original: String::new(),
@@ -96,6 +101,18 @@ impl<R: Runtime> Inner<R> {
         all
     }
 
+    /// Whether the log ends before this entry, or has another in its place. An entry that is compacted or unreadable proves nothing.
+    async fn lacks_entry(&self, entry: Option<LogId>) -> bool {
+        let Some(entry) = entry else { return false };
+        let end = self.log.state().last.map_or(0, |last| last.index).max(self.machine.hub.view().index());
+        if entry.index > end {
+            return true;
+        }
+        let log = self.log.clone();
+        let found = blocking(log.blocks(), move || log.read(entry.index..entry.index.saturating_add(1), 0)).await;
+        found.is_ok_and(|found| found.first().is_some_and(|own| own.id != entry))
+    }
+
     /// Asks all other nodes at once, and the address at which this node is known. The gate examines each answer.
     pub(super) async fn ask_witnesses(&self, earlier: &Testimony) -> Testimony {
         let own = self.gate.machine();
@@ -111,6 +128,10 @@ impl<R: Runtime> Inner<R> {
                     let Some(answer) = answer.filter(|answer| !answer.machine.is_copy) else { continue };
                     if !self.gate.is_ahead(&self.machine.hub.view(), node) {
                         self.gate.examine(answer.evidence, &self.log.state());
+                        if self.lacks_entry(answer.applied).await {
+                            self.gate.note_put_back();
+                            testimony.knowing_more.insert(node);
+                        }
                     }
                     testimony.original = Some(answer.original.clone()).filter(|original| !original.is_empty());
                     let own = self.gate.machine();

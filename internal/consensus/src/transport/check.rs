@@ -95,4 +95,7 @@ pub(crate) struct CheckAnswer {
     /// The newest membership in its log.
     #[prost(message, required, tag = "7")]
     pub membership: Membership,
+    /// The last entry that it has applied, if the asking node is the only voter. That one has every committed entry on its disk.
+    #[prost(message, optional, tag = "8")]
+    pub applied: Option<LogId>,
 }

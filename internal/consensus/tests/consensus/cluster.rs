@@ -60,6 +60,8 @@ async fn write_again(store: &SeededStore, key: &str) -> Commit {
             Ok(commit) => return commit,
             Err(error) => assert!(Instant::now() < deadline, "{error}"),
         }
+        // An only voter that does not lead yet refuses at once, and the paused clock moves only while every task waits.
+        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 

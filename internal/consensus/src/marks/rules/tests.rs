@@ -1,7 +1,7 @@
 //! Tests the decisions about nodes that were put back or copied.
 
 use super::*;
-use crate::log::{Membership, Vote, VoterSet};
+use crate::log::{Vote, VoterSet};
 use crate::transport::{AppendRequest, EncodedMark, VoteRequest};
 
 const OWN: NodeId = NodeId(1);
@@ -26,7 +26,7 @@ fn floor(sets: &[&[u64]], answers: &[(u64, bool)]) -> Option<Floor> {
         let machine = Machine { is_put_back: *is_put_back, ..Machine::default() };
         (NodeId(*node), CheckAnswer { machine, ..state(id(3, 10 * node), sets) })
     };
-    Floor::of(OWN, &state(id(1, 5), &[&[1]]), &answers.iter().map(answer).collect())
+    Floor::of(OWN, &state(id(1, 5), &[&[1]]), &answers.iter().map(answer).collect(), &BTreeSet::new())
 }
 
 #[test]
@@ -69,7 +69,10 @@ fn the_only_voter_is_its_own_floor_and_leaves_out_a_learner_that_knows_more() {
         CheckAnswer { evidence, ..state(id(2, 9), &[&[1]]) }
     };
     let answers = [(NodeId(2), learner(6)), (NodeId(3), learner(5))].into();
-    assert_eq!(Floor::of(OWN, &own, &answers), Some(Floor { term: 1, last: id(1, 5), ahead: [NodeId(2)].into() }));
+    assert_eq!(
+        Floor::of(OWN, &own, &answers, &BTreeSet::new()),
+        Some(Floor { term: 1, last: id(1, 5), ahead: [NodeId(2)].into() })
+    );
 }
 
 #[test]

@@ -167,3 +167,75 @@ async fn a_node_with_an_empty_log_learns_which_nodes_to_ask() {
     agree(&cluster, &["a", "b"]).await;
     shutdown(&mut cluster).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_learner_tells_the_only_voter_of_a_step_back_between_two_marks() {
+    for answers_late in [false, true] {
+        let mut cluster = marked(1, 1).await;
+        let old = image(&cluster, 1);
+        write(&store(&cluster, 1), "lost").await.unwrap();
+        agree(&cluster, &["lost"]).await;
+        if answers_late {
+            cluster.network.isolate(node(1), [node(2)]);
+        }
+        boot(&mut cluster, 1, 1, old).await;
+        // With these the voter's log is the longer one.
+        for key in ["new", "newer"] {
+            write_again(&store(&cluster, 1), key).await;
+        }
+        cluster.network.heal();
+        becomes(&cluster, 1, SelfCheck::CaughtUp).await;
+        sleep(LONG).await;
+        assert!(record(&cluster, 1).data_waits && record(&cluster, 2).is_ahead);
+        assert_eq!(keys(&store(&cluster, 1).view()), ["new", "newer"]);
+        assert_eq!(keys(&store(&cluster, 2).view()), ["lost"]);
+        shutdown(&mut cluster).await;
+    }
+}
+
+/// The error for a damaged file advises to delete it.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_lost_only_its_mark_comes_back_and_leaves_out_no_other() {
+    for (voters, learners) in [(1, 1), (3, 0)] {
+        let mut cluster = marked(voters, learners).await;
+        write(&store(&cluster, 1), "a").await.unwrap();
+        write(&store(&cluster, 1), "b").await.unwrap();
+        let unmarked = MemoryDisk { mark: Default::default(), ..image(&cluster, 1) };
+        boot(&mut cluster, 1, 1, unmarked).await;
+        becomes(&cluster, 1, SelfCheck::CaughtUp).await;
+        write_again(&store(&cluster, 1), "c").await;
+        agree(&cluster, &["a", "b", "c"]).await;
+        shutdown(&mut cluster).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_voter_needs_no_learner_when_it_has_lost_its_mark() {
+    let mut cluster = marked(1, 1).await;
+    write(&store(&cluster, 1), "a").await.unwrap();
+    write(&store(&cluster, 1), "b").await.unwrap();
+    shutdown(&mut cluster).await;
+    let unmarked = MemoryDisk { mark: Default::default(), ..image(&cluster, 1) };
+    boot(&mut cluster, 1, 1, unmarked).await;
+    write_again(&store(&cluster, 1), "c").await;
+    shutdown(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_node_needs_no_answer_when_it_has_lost_its_mark() {
+    let mut cluster = marked(1, 0).await;
+    // It has a record from a time with other nodes.
+    let (mark, address) = (jaco_types::Mark { count: 4, id: 1 }, jaco_testkit::target(node(1)).address);
+    let mut transaction = Transaction::new("local");
+    transaction.put(NodeMark { mark, address, ..NodeMark::unmarked(node(1)) });
+    store(&cluster, 1).propose(transaction).await.unwrap();
+    write(&store(&cluster, 1), "a").await.unwrap();
+    sleep(LONG).await;
+    cluster.crash(node(1)).await;
+    let disk = image(&cluster, 1);
+    boot(&mut cluster, 9, 1, disk).await;
+    sleep(Duration::from_secs(30)).await;
+    assert_no_alarm(&cluster).await;
+    write(&store(&cluster, 9), "b").await.unwrap();
+    shutdown(&mut cluster).await;
+}
