@@ -36,7 +36,7 @@ pub use log::{
     LogWrite, Member, Membership, MemoryLog, Payload, Room, Vote, VoterSet,
 };
 pub use marks::{MemoryMark, SelfCheck, Sighting};
-pub use offline::{OfflineState, WriteStateError, read_state, write_state};
+pub use offline::{OfflineState, WriteStateError, has_data_gone_back, read_state, write_state};
 pub use options::{
     FEATURE_LEVEL, ForwardedWrites, Limits, NoForwardedWrites, NoObserver, Observer, Options, Randomness,
     SystemRandomness, Timing,

@@ -6,8 +6,8 @@ use std::io;
 use std::path::Path;
 use std::sync::mpsc;
 
-use jaco_state::{Entry, EntryMeta, StateMachine};
-use jaco_types::NodeId;
+use jaco_state::{Entry, EntryMeta, StateMachine, View};
+use jaco_types::{Mark, NodeId};
 
 use crate::data_dir::create_directory;
 use crate::error::OpenError;
@@ -15,6 +15,7 @@ use crate::log::{
     FileLog, FileLogOptions, LogEntry, LogId, LogOpenError, LogStorage, LogWrite, Member, Membership, Payload, Vote,
     VoterSet,
 };
+use crate::marks::{MarkFile, rules};
 use crate::owner::{Incarnation, OwnerError, open_owner};
 use crate::snapshot::{SnapshotMeta, SnapshotOpenError, SnapshotStore};
 
@@ -51,6 +52,17 @@ pub fn read_state(data_dir: &Path, node: NodeId) -> Result<Option<OfflineState>,
     let replayed = replay(&mut machine, &log, &directory);
     log.close();
     replayed.map(|()| Some(OfflineState { machine, incarnation }))
+}
+
+/// Whether a node with this state has data that has gone back with its disk, and has not recorded that yet.
+///
+/// # Errors
+/// The mark of the disk cannot be read.
+pub fn has_data_gone_back(data_dir: &Path, node: NodeId, view: &View) -> Result<bool, OpenError> {
+    let path = MarkFile::path_in(data_dir);
+    let stored = MarkFile::Disk(path.clone()).read().map_err(|source| OpenError::Mark { path, source })?;
+    let is_put_back = stored.is_put_back || Mark::from(stored.mark).lacks(rules::known_mark(view, node));
+    Ok(is_put_back && rules::has_data(view, node))
 }
 
 fn replay(machine: &mut StateMachine, log: &FileLog, directory: &Path) -> Result<(), OpenError> {

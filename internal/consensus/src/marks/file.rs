@@ -1,7 +1,7 @@
 //! Keeps the mark of a node's disk, and what the node has found out about that disk, in one small file.
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use prost::Message;
@@ -43,6 +43,10 @@ pub(crate) enum MarkFile {
 }
 
 impl MarkFile {
+    pub(crate) fn path_in(data_dir: &Path) -> PathBuf {
+        data_dir.join("raft/mark")
+    }
+
     /// Blocks.
     pub(crate) fn read(&self) -> io::Result<StoredMark> {
         let damaged = || {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
-use jaco_types::{Mark, Node, NodeId, NodeMark};
+use jaco_types::{Mark, Node, NodeId, NodeMark, ReplicaDesired, ServiceSpec, VolumeCopy};
 
 use crate::log::{LogId, LogState, Membership};
 use crate::transport::{CheckAnswer, Evidence, Machine, PeerCall};
@@ -30,6 +30,17 @@ pub(crate) fn known_address(view: &View, node: NodeId) -> Option<&str> {
     let marked = view.get::<NodeMark>(&key).map(|record| record.address.as_str());
     let announced = view.get::<Node>(&key).map(|node| node.cluster_address.as_str());
     marked.into_iter().chain(announced).find(|address| !address.is_empty())
+}
+
+/// Whether containers keep data on the node, which changes while the store does not.
+pub(crate) fn has_data(view: &View, node: NodeId) -> bool {
+    let keeps_data = |replica: &ReplicaDesired| {
+        let service =
+            view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
+        service.is_some_and(ServiceSpec::keeps_data)
+    };
+    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_written && !copy.is_older)
+        || view.on_node::<ReplicaDesired>(node).any(keeps_data)
 }
 
 pub(crate) fn is_only_voter(membership: &Membership, node: NodeId) -> bool {

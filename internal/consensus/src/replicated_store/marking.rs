@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_state::{Leadership, ProposeError, Store, Transaction, View};
-use jaco_types::{
-    Actor, ClusterMeta, Kind, Mark, Node, NodeId, NodeMark, ReplicaDesired, ServiceSpec, Tombstone, VolumeCopy,
-};
+use jaco_types::{Actor, ClusterMeta, Kind, Mark, Node, NodeId, NodeMark, Tombstone};
 use tokio::time::Instant;
 
 use super::witnesses::Testimony;
@@ -230,7 +228,7 @@ impl<R: Runtime> Marking<R> {
         let has_changed =
             |then: &View| view.changes_since(then).iter().any(|change| change.known_kind() != Some(Kind::NodeMark));
         let is_old = |(at, then): &(Instant, View)| {
-            at.elapsed() >= inner.limits.mark_interval && (has_data(view, inner.node_id) || has_changed(then))
+            at.elapsed() >= inner.limits.mark_interval && (rules::has_data(view, inner.node_id) || has_changed(then))
         };
         // The store of a single node goes back with its disk, so marks would show nothing. Only an address in them must not get old.
         let is_of_use = view.count::<Node>() > 1 || inner.has_moved(view) && view.count::<NodeMark>() > 0;
@@ -314,17 +312,6 @@ fn has_marks(view: &View, node: NodeId) -> bool {
     view.cluster().is_some_and(ClusterMeta::has_marks) && view.get::<Node>(&node.to_string()).is_some()
 }
 
-/// Whether containers keep data on the node, which changes while the store does not.
-fn has_data(view: &View, node: NodeId) -> bool {
-    let keeps_data = |replica: &ReplicaDesired| {
-        let service =
-            view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
-        service.is_some_and(ServiceSpec::keeps_data)
-    };
-    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_written && !copy.is_older)
-        || view.on_node::<ReplicaDesired>(node).any(keeps_data)
-}
-
 /// The transaction that records a mark. A node with a floor was put back.
 fn record(view: &View, node: NodeId, mark: Mark, address: &str, floor: Option<&Floor>) -> Transaction {
     let mut transaction = Transaction::new(Actor::Runtime);
@@ -334,7 +321,7 @@ fn record(view: &View, node: NodeId, mark: Mark, address: &str, floor: Option<&F
         let before = view.get::<NodeMark>(&key).cloned().unwrap_or(NodeMark::unmarked(node));
         transaction.check_unchanged::<NodeMark>(&key, view.version::<NodeMark>(&key)).put(change(before));
     };
-    let has_old_data = floor.is_some() && has_data(view, node);
+    let has_old_data = floor.is_some() && rules::has_data(view, node);
     change(node, &|before| NodeMark {
         mark,
         address: address.to_owned(),

@@ -129,7 +129,7 @@ fn load(options: &Options) -> Result<Loaded, OpenError> {
 }
 
 fn load_mark(options: &Options) -> Result<(MarkFile, StoredMark), OpenError> {
-    let path = options.data_dir.join("raft/mark");
+    let path = MarkFile::path_in(&options.data_dir);
     let file = options.mark.clone().map_or_else(|| MarkFile::Disk(path.clone()), MarkFile::Memory);
     let stored = file.read().map_err(|source| OpenError::Mark { path, source })?;
     Ok((file, stored))

@@ -30,6 +30,8 @@ pub(super) enum Origin {
     Backup,
     /// The state of one node.
     Node,
+    /// The state of a node that was put back with its data, and could not catch up.
+    NodeWithOldData,
 }
 
 impl Origin {
@@ -37,7 +39,7 @@ impl Origin {
     fn audit_event(self) -> &'static str {
         match self {
             Origin::Backup => "restore_completed",
-            Origin::Node => "cluster_recovered",
+            Origin::Node | Origin::NodeWithOldData => "cluster_recovered",
         }
     }
 }
@@ -173,8 +175,10 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     delete_all::<jaco_types::HostPaths>(&mut all, view, |_| true);
     delete_all::<jaco_types::Upgrade>(&mut all, view, |_| true);
     // The new data directory has no mark, and must not look as if it was put back. Data that has gone back stays so.
-    if let Some(record) = view.get::<NodeMark>(&own.to_string()) {
-        all.put(NodeMark { data_waits: record.data_waits, ..NodeMark::unmarked(own) });
+    let record = view.get::<NodeMark>(&own.to_string());
+    let data_waits = new.origin == Origin::NodeWithOldData || record.is_some_and(|record| record.data_waits);
+    if cluster.has_marks() && (record.is_some() || data_waits) {
+        all.put(NodeMark { data_waits, ..NodeMark::unmarked(own) });
     }
     delete_all::<NodeSchedulability>(&mut all, view, |record| record.id != own);
     delete_all::<NodeOperation>(&mut all, view, |_| true);

@@ -3,12 +3,13 @@
 //! The node's own state counts, including log entries that may never have been committed. Changes that only the lost nodes had are lost.
 //! The replaced state is kept beside the new one.
 
+use std::error::Error;
 use std::fs;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use jaco_consensus::read_state;
+use jaco_consensus::{has_data_gone_back, read_state};
 use jaco_identity::{NodeDirectory, load_node_id};
 use jaco_types::{ErrorCode, Hostname, Node, UserError};
 
@@ -62,6 +63,11 @@ impl Recovery<'_> {
         let node = view.get::<Node>(&id.to_string()).ok_or_else(removed)?;
         let seal_key = present.seal_key().map_err(|error| internal("the node's sealing key", error))?;
         let keys = Sealing::new(id, seal_key).keyring(&view)?;
+        let has_old_data = has_data_gone_back(self.data_dir, id, &view).map_err(|error| {
+            // The cause says what to do about a damaged file.
+            let cause = error.source().map(ToString::to_string).unwrap_or_default();
+            internal("the node's mark", format!("{error}: {cause}"))
+        })?;
 
         before_change();
         let failed = |error: io::Error| internal("the new incarnation cannot be built", error);
@@ -73,7 +79,7 @@ impl Recovery<'_> {
             key: &installed.key,
             keys: &keys,
             incarnation: NewIncarnation {
-                origin: Origin::Node,
+                origin: if has_old_data { Origin::NodeWithOldData } else { Origin::Node },
                 node: node.clone(),
                 incarnation: rand::random(),
                 now_ms: self.now_ms,

@@ -221,3 +221,26 @@ fn a_new_incarnation_knows_no_mark_that_its_disk_lacks_and_keeps_data_waiting() 
     assert_eq!(recovered(&old, true).list::<NodeMark>().collect::<Vec<_>>(), [&waiting(1)]);
     assert_eq!(restored(&old, true).view.count::<NodeMark>(), 0);
 }
+
+#[test]
+fn a_recovery_on_a_node_that_was_put_back_keeps_its_data_waiting() {
+    let (mut old, folder) = (old_cluster(), tempfile::tempdir().unwrap());
+    let own = old.node.id;
+    let has_gone_back = |old: &Founded| jaco_consensus::has_data_gone_back(folder.path(), own, &old.view()).unwrap();
+    let shop = jaco_types::DeploymentName::new("shop").unwrap();
+    let copy = jaco_types::VolumeCopy::new("data".to_owned(), own, shop, "data".to_owned());
+    let mut transaction = Transaction::new("test");
+    transaction.put(ClusterMeta { feature_level: ClusterMeta::MARKS_LEVEL, ..old.view().cluster().unwrap().clone() });
+    transaction.put(jaco_types::VolumeCopy { is_written: true, ..copy });
+    old.commit(transaction);
+    assert!(!has_gone_back(&old));
+    old.commit(
+        Transaction::new("test").put(NodeMark { mark: Mark { count: 9, id: 1 }, ..NodeMark::unmarked(own) }).clone(),
+    );
+    assert!(has_gone_back(&old));
+
+    let (origin, node) = (Origin::NodeWithOldData, old.node.clone());
+    let new = NewIncarnation { origin, node, incarnation: 0xbeef, now_ms: NOW_MS, old_nodes_are_off: true };
+    let view = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap().view();
+    assert_eq!(view.get::<NodeMark>(&own.to_string()), Some(&NodeMark { data_waits: true, ..NodeMark::unmarked(own) }));
+}
