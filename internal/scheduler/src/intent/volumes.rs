@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, Placement, ReplicaDesired,
-    ReplicaObserved, Reschedule, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy, VolumeName,
-    store_key,
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, NodeMark, Placement,
+    ReplicaDesired, ReplicaObserved, Reschedule, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy,
+    VolumeName, store_key,
 };
 
 use super::volume_copies::{replace_copy, waits_for_data};
@@ -31,6 +31,10 @@ pub struct VolumeMove {
 
 fn conflict(text: String) -> UserError {
     UserError::new(ErrorCode::Conflict, text)
+}
+
+fn data_waits_on(view: &View, node: NodeId) -> bool {
+    view.get::<NodeMark>(&node.to_string()).is_some_and(|record| record.data_waits)
 }
 
 /// The services that are tied to a volume, directly or through each other.
@@ -109,6 +113,11 @@ impl VolumeMove {
         let spec = VolumeMove::owner(view, volume).ok_or_else(unused)?;
         if !Cluster::new(view, &Default::default(), &Facts::default()).get(to.id).is_some_and(|node| node.eligible) {
             return Err(conflict(format!("{} takes no replicas now; see `jaco node list`", to.hostname)));
+        }
+        // On the new node nothing would tell that the data has gone back, and on such a node good data would wait.
+        if let Some(node) = [from, to.id].into_iter().find(|node| data_waits_on(view, *node)) {
+            let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());
+            return Err(conflict(NodeMark::why_data_waits(hostname)));
         }
         // A service that was given the volumes of two nodes needs only those of one moved.
         let is_elsewhere = |volume: &str| {

@@ -402,3 +402,17 @@ fn a_service_that_only_reads_goes_to_the_copy_that_was_brought_in_for_it() {
     deploy(&world, shop([("web", reader)]));
     assert_eq!(placed(&world), ["web b"]);
 }
+
+#[test]
+fn no_volume_moves_from_or_to_a_node_whose_data_is_not_accepted() {
+    for put_back in ["a", "b"] {
+        let world = running();
+        let record = jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id(put_back)) };
+        world.commit(Transaction::new("test").put(record).clone()).unwrap();
+        let refusal = move_volume(&world, "a", "b").unwrap_err();
+        assert!(refusal.message.contains(&format!("`jaco node accept-data {put_back}`")), "{refusal:?}");
+        let accepted = intent::accept_data(&world.view(), &node(put_back).hostname, "local").unwrap();
+        world.commit(accepted.unwrap()).unwrap();
+        move_volume(&world, "a", "b").unwrap();
+    }
+}
