@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
-use crate::{NodeId, Reschedule, ServiceSpec};
+use crate::{Mount, NodeId, Reschedule, ServiceSpec, is_data_path};
 
 /// A point in the life of a node's disk. A disk that was never marked has the default.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -68,7 +68,9 @@ impl NodeMark {
 impl ServiceSpec {
     /// Whether a replica has data on its node that it must not lose unasked.
     pub fn keeps_data(&self) -> bool {
-        self.is_stateful() && self.reschedule != Reschedule::Always
+        let is_system_bind = |mount: &Mount| matches!(mount, Mount::Bind { source, .. } if !is_data_path(source));
+        let has_data = self.container.mounts.iter().any(|mount| mount.is_writable_state() && !is_system_bind(mount));
+        has_data && self.reschedule != Reschedule::Always
     }
 }
 

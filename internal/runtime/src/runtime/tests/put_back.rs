@@ -42,3 +42,19 @@ async fn a_replica_without_data_to_keep_does_not_wait() {
     put_back(true, Reschedule::Auto).running().await;
     put_back(false, Reschedule::Always).running().await;
 }
+
+#[test]
+fn a_bind_of_a_socket_is_no_data_that_could_go_back() {
+    for (source, keeps_data) in [("/var/run/docker.sock", false), ("/srv/uploads", true)] {
+        let (source, target) = (source.to_owned(), "/mounted".to_owned());
+        let mut web = testing::service("image");
+        web.container.mounts.push(Mount::Bind {
+            source,
+            target,
+            read_only: false,
+            create_host_path: false,
+            propagation: None,
+        });
+        assert_eq!(web.keeps_data(), keeps_data);
+    }
+}
