@@ -6,6 +6,7 @@ mod affinity;
 mod copies;
 mod data;
 mod dependencies;
+mod events;
 mod exclusive;
 mod histories;
 mod host_access;

@@ -1,71 +1,12 @@
 //! Tests random histories of a database: whenever it starts, it has every row, unless an operator has chosen otherwise.
-//!
-//! The leader's passes and the nodes' steps are events of their own, so every command may come between any two of them.
 
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::copies::{VOLUME, choice, move_volume, shop};
+use super::copies::{VOLUME, choice, move_volume};
+use super::events::{Event, NODES, change_store, events};
 use super::*;
-
-const NODES: [&str; 4] = ["a", "b", "c", "d"];
-
-#[derive(Debug, Clone, Copy)]
-enum Event {
-    Apply {
-        service: &'static str,
-        replicas: u32,
-        pin: Option<&'static str>,
-    },
-    RollBack,
-    Delete,
-    Move(&'static str),
-    /// With `--force`.
-    Operate(&'static str, NodeOperationKind),
-    /// The drain ends, or the removal does.
-    EndOperations,
-    Node(&'static str, NodeState),
-    Prune(&'static str),
-    Restore(&'static str),
-    Use(&'static str),
-    StartEmpty,
-    /// The leader commits the first transaction of a pass, and dies.
-    Plan,
-    /// The nodes stop and start containers, which write a row.
-    Run,
-}
-
-fn event() -> impl Strategy<Value = Event> {
-    let node = || prop::sample::select(&NODES[..]);
-    let apply =
-        (prop::sample::select(&["db", "postgres"][..]), prop::bool::weighted(0.8), prop::option::weighted(0.2, node()));
-    prop_oneof![
-        6 => apply.prop_map(|(service, runs, pin)| Event::Apply { service, replicas: runs.into(), pin }),
-        2 => Just(Event::RollBack),
-        1 => Just(Event::Delete),
-        4 => node().prop_map(Event::Move),
-        1 => node().prop_map(|node| Event::Operate(node, NodeOperationKind::Drain)),
-        1 => node().prop_map(|node| Event::Operate(node, NodeOperationKind::Remove)),
-        2 => Just(Event::EndOperations),
-        2 => (node(), prop::sample::select(&[NodeState::Ready, NodeState::Down][..])).prop_map(|(node, state)| Event::Node(node, state)),
-        2 => node().prop_map(Event::Prune),
-        1 => node().prop_map(Event::Restore),
-        1 => node().prop_map(Event::Use),
-        1 => Just(Event::StartEmpty),
-        20 => Just(Event::Plan),
-        14 => Just(Event::Run),
-    ]
-}
-
-/// Ends each drain, and each removal.
-pub(super) fn end_operations(world: &World) {
-    for name in NODES {
-        let Some(operation) = world.view().get::<NodeOperation>(&node_id(name).to_string()).cloned() else { continue };
-        world.commit(Transaction::new("test").delete::<NodeOperation>(operation.key()).clone()).unwrap();
-        if operation.kind == NodeOperationKind::Remove { world.remove_node(name) } else { world.report_ready(name) }
-    }
-}
 
 struct History {
     world: World,
@@ -130,24 +71,7 @@ impl History {
 
     fn happen(&mut self, event: Event, row: usize) {
         let (world, view) = (&self.world, self.world.view());
-        let is_member = |name: &str| view.get::<Node>(&node_id(name).to_string()).is_some();
-        let commit =
-            |transaction: Option<Transaction>| transaction.map(|transaction| world.commit(transaction).unwrap());
         match event {
-            Event::Apply { service: name, replicas, pin } => {
-                let placement = pin.filter(|pin| is_member(pin)).map_or(Placement::Spread, |pin| hosts(&[pin]));
-                world.apply(shop([(name, with_placement(with_volume(service(replicas)), placement))]));
-            }
-            Event::RollBack => {
-                commit(
-                    intent::rollback(&view, &deployment("shop"), None, &Requester::local(), 5)
-                        .ok()
-                        .map(|done| done.transaction),
-                );
-            }
-            Event::Delete => {
-                commit(intent::delete(&view, &deployment("shop"), "local").ok().map(|done| done.transaction));
-            }
             Event::Move(to) => {
                 let from = NODES.into_iter().find(|name| Some(node_id(name)) == self.home && self.is_up(name));
                 if let Some((from, rows)) = from.and_then(|from| Some((from, self.disks.get(&node_id(from))?.clone())))
@@ -157,12 +81,6 @@ impl History {
                     self.home = Some(node_id(to));
                 }
             }
-            Event::Operate(name, kind) if is_member(name) && view.count::<Node>() > 2 => {
-                super::moves::operate(world, name, kind, true);
-                self.drained.extend((kind == NodeOperationKind::Drain).then(|| node_id(name)));
-            }
-            Event::EndOperations => end_operations(world),
-            Event::Node(name, state) if is_member(name) => world.set_node(name, state),
             Event::Prune(name) if view.on_node::<ReplicaObserved>(node_id(name)).next().is_none() => {
                 drop(self.disks.remove(&node_id(name)))
             }
@@ -178,9 +96,9 @@ impl History {
             }
             Event::Use(name) if self.is_up(name) && self.disks.contains_key(&node_id(name)) => self.choose(Some(name)),
             Event::StartEmpty => self.choose(None),
-            Event::Plan => drop(commit(world.plan().transactions.into_iter().next())),
             Event::Run => self.run(row),
-            Event::Operate(..) | Event::Node(..) | Event::Prune(_) | Event::Restore(_) | Event::Use(_) => {}
+            Event::Store(event) => change_store(world, event, with_volume, &mut self.drained),
+            Event::Prune(_) | Event::Restore(_) | Event::Use(_) => {}
         }
     }
 }
@@ -189,7 +107,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_database_starts_only_on_its_rows(events in prop::collection::vec(event(), 40..160)) {
+    fn a_database_starts_only_on_its_rows(events in events()) {
         let world = World::current(&NODES);
         let mut history = History { world, disks: BTreeMap::new(), rows: Vec::new(), drained: BTreeSet::new(), home: None };
         for (row, event) in events.into_iter().enumerate() {

@@ -1,59 +1,13 @@
 //! Tests random histories of a database in an anonymous volume or a file: whenever it starts, it has every row, unless an operator has
-//! chosen otherwise. The leader's passes and the nodes' steps are events of their own, as in [`super::histories`].
+//! chosen otherwise.
 
 use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::copies::shop;
+use super::events::{Event, NODES, change_store, events};
 use super::unnamed::{reported, with_file};
 use super::*;
-
-const NODES: [&str; 4] = ["a", "b", "c", "d"];
-
-#[derive(Debug, Clone, Copy)]
-enum Event {
-    Apply {
-        service: &'static str,
-        replicas: u32,
-        pin: Option<&'static str>,
-    },
-    RollBack,
-    Delete,
-    Move(&'static str),
-    /// With `--force`.
-    Operate(&'static str, NodeOperationKind),
-    EndOperations,
-    Node(&'static str, NodeState),
-    /// Behind the cluster's back, while no container runs there.
-    Prune(&'static str),
-    StartEmpty,
-    /// The leader commits the first transaction of a pass, and dies.
-    Plan,
-    /// The nodes stop and start containers, which write a row.
-    Run,
-}
-
-fn event() -> impl Strategy<Value = Event> {
-    let node = || prop::sample::select(&NODES[..]);
-    let apply =
-        (prop::sample::select(&["db", "postgres"][..]), prop::bool::weighted(0.8), prop::option::weighted(0.2, node()));
-    let state = prop::sample::select(&[NodeState::Ready, NodeState::Down][..]);
-    prop_oneof![
-        6 => apply.prop_map(|(service, runs, pin)| Event::Apply { service, replicas: runs.into(), pin }),
-        2 => Just(Event::RollBack),
-        1 => Just(Event::Delete),
-        4 => node().prop_map(Event::Move),
-        1 => node().prop_map(|node| Event::Operate(node, NodeOperationKind::Drain)),
-        1 => node().prop_map(|node| Event::Operate(node, NodeOperationKind::Remove)),
-        2 => Just(Event::EndOperations),
-        2 => (node(), state).prop_map(|(node, state)| Event::Node(node, state)),
-        2 => node().prop_map(Event::Prune),
-        1 => Just(Event::StartEmpty),
-        20 => Just(Event::Plan),
-        14 => Just(Event::Run),
-    ]
-}
 
 /// What a database must find, and where it has last written.
 #[derive(Default)]
@@ -131,37 +85,12 @@ impl History {
 
     fn happen(&mut self, event: Event, row: usize) {
         let (world, view) = (&self.world, self.world.view());
-        let is_member = |name: &str| view.get::<Node>(&node_id(name).to_string()).is_some();
-        let commit =
-            |transaction: Option<Transaction>| drop(transaction.map(|transaction| world.commit(transaction).unwrap()));
         match event {
-            Event::Apply { service: name, replicas, pin } => {
-                let placement = pin.filter(|pin| is_member(pin)).map_or(Placement::Spread, |pin| hosts(&[pin]));
-                let plain = with_placement(service(replicas), placement);
-                world.apply(shop([(name, if self.is_file { with_file(plain) } else { plain })]));
-            }
-            Event::RollBack => {
-                commit(
-                    intent::rollback(&view, &deployment("shop"), None, &Requester::local(), 5)
-                        .ok()
-                        .map(|done| done.transaction),
-                );
-            }
-            Event::Delete => {
-                commit(intent::delete(&view, &deployment("shop"), "local").ok().map(|done| done.transaction))
-            }
             Event::Move(to) => self.move_to(to),
-            Event::Operate(name, kind) if is_member(name) && view.count::<Node>() > 2 => {
-                super::moves::operate(world, name, kind, true);
-                self.drained.extend((kind == NodeOperationKind::Drain).then(|| node_id(name)));
-            }
-            Event::EndOperations => super::histories::end_operations(world),
-            Event::Node(name, state) if is_member(name) => world.set_node(name, state),
             Event::Prune(name) if view.on_node::<ReplicaObserved>(node_id(name)).next().is_none() => {
                 self.disks.retain(|(_, node), _| *node != node_id(name));
             }
             Event::StartEmpty => self.start_empty(),
-            Event::Plan => commit(world.plan().transactions.into_iter().next()),
             Event::Run => {
                 world.stop_all();
                 let runs = |replica: &&ReplicaDesired| World::is_alive(&view, replica.node) && !replica.is_old_copy();
@@ -169,7 +98,10 @@ impl History {
                     self.start(replica, 10 * row + position);
                 }
             }
-            Event::Operate(..) | Event::Node(..) | Event::Prune(_) => {}
+            Event::Store(event) if self.is_file => change_store(world, event, with_file, &mut self.drained),
+            Event::Store(event) => change_store(world, event, |service| service, &mut self.drained),
+            // Restores and older copies are tried with the named volume alone.
+            Event::Prune(_) | Event::Restore(_) | Event::Use(_) => {}
         }
     }
 }
@@ -178,7 +110,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_database_without_a_named_volume_starts_only_on_its_rows(is_file: bool, events in prop::collection::vec(event(), 40..160)) {
+    fn a_database_without_a_named_volume_starts_only_on_its_rows(is_file: bool, events in events()) {
         let (disks, databases, drained) = Default::default();
         let mut history = History { world: World::current(&NODES), is_file, disks, databases, drained };
         for (row, event) in events.into_iter().enumerate() {
