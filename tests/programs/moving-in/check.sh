@@ -66,6 +66,16 @@ soon says 'in a file' lite 'SELECT * FROM notes'
 says "$cache on host2*$cache@" jaco volume prune "$name"
 lacks "$cache" jaco volume list
 
+# A restore makes a volume that has never existed, and its service starts where that is.
+mkdir fresh
+echo '{services: {cache: {image: "redis:7", volumes: ["data:/data"], deploy: {replicas: 0}}}, volumes: {data: }}' >fresh/compose.yml
+(cd fresh && apply)
+refuses 'make it with --node' jaco volume restore fresh/data first.tar.gz
+jaco volume restore fresh/data first.tar.gz --node host2
+jaco scale fresh/cache=1 --wait
+says host2 jaco status fresh/cache
+says first jaco exec fresh/cache redis-cli get key
+
 docker start "$name-db-1"
 soon says 'from compose' docker exec "$name-db-1" psql --host localhost --username postgres --command 'SELECT * FROM notes'
 docker rm --force --volumes "$name-db-1" "$name-cache-1"
