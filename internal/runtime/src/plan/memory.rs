@@ -12,7 +12,7 @@ use jaco_types::{
 use super::interruption::Interruption;
 use super::{EndCause, FinalState, MAX_FAILURES, RestartPolicy, SUSTAINED_MS, Step, backoff, is_serving};
 use crate::engine::{Container, Health, ProcessState};
-use crate::now::Now;
+use crate::now::{Now, Stopwatch};
 
 /// Window in which restarts are counted as flapping, milliseconds.
 const FLAP_WINDOW_MS: u64 = 60_000;
@@ -172,6 +172,10 @@ pub struct Memory {
     pub failed_steps: u32,
     /// The run that serves, and since when on the wall clock.
     pub running_since: Option<(Run, u64)>,
+    /// How long that run has served, for its trial.
+    pub(super) serving_for: Stopwatch,
+    /// The last run that was seen up, and how long it has been, for its trial.
+    pub(super) up_for: Option<(Run, Stopwatch)>,
     /// The run that was found alive after the time of its trial.
     pub passed: Option<Run>,
     /// What the last try of the routes' ports has found, if one was closed.
@@ -249,6 +253,9 @@ impl Memory {
             return;
         }
         let run = Run::of(container);
+        if container.is_up() && self.up_for.as_ref().is_none_or(|(known, _)| *known != run) {
+            self.up_for = container.started_at_ms.map(|started_ms| (run.clone(), Stopwatch::since(started_ms, now)));
+        }
         if is_serving(container, now) {
             self.note_serving(container, run, now);
             return;
@@ -323,6 +330,9 @@ impl Memory {
             (_, None) => container.started_at_ms.unwrap_or(now.wall_ms),
             (_, Some(_)) => now.wall_ms,
         };
+        if self.running_since.as_ref().is_none_or(|(known, _)| *known != run) {
+            self.serving_for = Stopwatch::since(since, now);
+        }
         self.running_since = Some((run, since));
         if now.wall_ms.saturating_sub(since) >= self.policy.window_ms() {
             self.failures = 0;

@@ -47,8 +47,6 @@ pub(super) fn judge(
 ) -> Option<Verdict> {
     let trial = wanted.desired.trial.filter(|_| memory.final_state != Some(FinalState::Completed))?;
     let now = world.facts.now;
-    // A time in the future means that the clock was set back. The trial must not last until the clock has caught up.
-    let left = |since_ms: u64, length_ms: u64| length_ms.saturating_sub(now.wall_ms.abs_diff(since_ms));
     let is_own_problem = memory
         .problem
         .as_ref()
@@ -65,7 +63,8 @@ pub(super) fn judge(
     if is_serving(current, now) {
         let default = if current.health.is_some() { Duration::ZERO } else { world.facts.default_monitor };
         let monitor_ms = milliseconds(trial.monitor.unwrap_or(default)).max(if has_failed { SUSTAINED_MS } else { 0 });
-        let left_ms = left(memory.running_since.as_ref().map_or(now.wall_ms, |(_, since)| *since), monitor_ms);
+        let served_ms = if memory.running_since.is_some() { memory.serving_for.elapsed_ms(now) } else { 0 };
+        let left_ms = monitor_ms.saturating_sub(served_ms);
         if left_ms > 0 {
             return Some(Verdict::new(state, Some(left_ms)));
         }
@@ -74,16 +73,12 @@ pub(super) fn judge(
         let has_passed = memory.passed.as_ref() == Some(&Run::of(current));
         return (!has_passed).then_some(Verdict { needs_examination: true, ..Verdict::new(state, None) });
     }
-    Some(
-        match current
-            .started_at_ms
-            .zip(step_timeout(wanted.service))
-            .map(|(started, timeout)| left(started, milliseconds(timeout)))
-        {
-            Some(0) => Verdict::new(TrialState::Failed, None),
-            changes_in_ms => Verdict::new(state, changes_in_ms),
-        },
-    )
+    let up_for = memory.up_for.as_ref().filter(|(run, _)| *run == Run::of(current));
+    let up_ms = up_for.map_or(0, |(_, stopwatch)| stopwatch.elapsed_ms(now));
+    Some(match step_timeout(wanted.service).map(|timeout| milliseconds(timeout).saturating_sub(up_ms)) {
+        Some(0) => Verdict::new(TrialState::Failed, None),
+        changes_in_ms => Verdict::new(state, changes_in_ms),
+    })
 }
 
 /// Where the routes of its service reach a container. Empty with a health check, which tells more than a connection does.

@@ -161,3 +161,42 @@ async fn a_clock_that_is_set_takes_no_time_from_a_port() {
         assert_eq!(standing(&fixture), (Some(TrialState::Failed), true), "{by_ms}");
     }
 }
+
+fn with_settable_clock() -> (Fixture, Arc<SetClock>) {
+    let clock = Arc::new(SetClock { right: TokioClock::start(), by_ms: Mutex::new(0) });
+    (Fixture::with(|options| options.clock = clock.clone()), clock)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_does_not_shorten_a_trial() {
+    for (by_ms, has_health_check) in [(-3_600_000, false), (3_600_000, false), (-3_600_000, true), (3_600_000, true)] {
+        let (fixture, clock) = with_settable_clock();
+        let fixture = on_trial(fixture, &[], has_health_check).await;
+        *clock.by_ms.lock().unwrap() = by_ms;
+        fixture.engine.change("shop-web-0", "update", |_, _| {});
+        sleep(Duration::from_secs(7)).await;
+        assert_eq!(standing(&fixture), (Some(TrialState::Open), true), "{by_ms}");
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(standing(&fixture), (None, false), "{by_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_takes_no_time_from_a_health_check() {
+    for by_ms in [-3_600_000, 3_600_000] {
+        let (fixture, clock) = with_settable_clock();
+        fixture.engine.state().health_at_start = Some(Health::Starting);
+        let mut service = testing::service("image");
+        let check = service.container.healthcheck.insert(Default::default());
+        check.test = jaco_types::HealthTest::Shell("true".into());
+        let trial = Some(Trial { monitor: None });
+        let desired = ReplicaDesired { trial, ..testing::desired("shop", "web", &service) };
+        fixture.bench.want(testing::deployment("shop", [("web", service)]), 1, vec![desired]);
+        fixture.until(|seen| seen.started_at_ms.is_some()).await;
+        *clock.by_ms.lock().unwrap() = by_ms;
+        sleep(Duration::from_secs(90)).await;
+        assert_eq!(standing(&fixture).0, Some(TrialState::Open), "{by_ms}");
+        sleep(Duration::from_secs(15)).await;
+        assert_eq!(standing(&fixture).0, Some(TrialState::Failed), "{by_ms}");
+    }
+}
