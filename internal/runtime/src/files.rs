@@ -59,6 +59,7 @@ pub(crate) struct Files {
     pub(crate) volume_commands: KeyedLock,
     /// All volumes that the engine had were reported once.
     pub(crate) has_listed: AtomicBool,
+    pub(crate) running_hours: replaced::RunningHours,
 }
 
 pub(crate) fn copy_failed(reason: impl Display) -> UserError {

@@ -169,6 +169,7 @@ impl Runtime {
             writing: Default::default(),
             volume_commands: Default::default(),
             has_listed: Default::default(),
+            running_hours: Default::default(),
         };
         let runner = StepRunner {
             files,
@@ -260,7 +261,7 @@ impl Runtime {
     pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
         let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
         let files = &self.shared.runner.files;
-        files.look_into_idle(&holdings).await.and(files.remove_expired(self.shared.clock.now_ms()).await)
+        files.look_into_idle(&holdings).await.and(files.remove_expired(self.shared.clock.monotonic()).await)
     }
 
     /// Removes helper containers that were never started.

@@ -61,6 +61,8 @@ pub(crate) struct Ledger {
     pub(crate) name: Option<String>,
     /// For a volume without a name of its own: what it held when it was last looked into. A start makes that void.
     pub(crate) look: Option<Look>,
+    /// For content that a restore has replaced: how many hours of the daemon's running time have ended since.
+    pub(crate) hours_aside: u32,
     /// For secrets: the versions in the files.
     pub(crate) versions: Vec<u64>,
     /// For secrets: the running container has not been told of these versions.

@@ -1,5 +1,6 @@
 //! Keeps the content that a restore replaces in a volume of its own, and deletes that after a week.
 
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::models::VolumeCreateRequest;
@@ -14,7 +15,7 @@ use super::ledger::{Ledger, Look, Phase};
 use crate::engine::Volume;
 
 const PREFIX: &str = "jaco-replaced-";
-const KEPT_FOR: Duration = Duration::from_hours(7 * 24);
+const KEPT_HOURS: u32 = 7 * 24;
 /// The disk must have this share more than the content takes.
 const MARGIN: u64 = 10;
 
@@ -25,8 +26,23 @@ pub(super) fn replaced_at_ms(name: &str) -> Option<u64> {
     time.parse().ok().filter(|_| key.len() == store_key("").len() && key.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
-fn is_expired(name: &str, now_ms: u64) -> bool {
-    replaced_at_ms(name).is_some_and(|at_ms| Duration::from_millis(now_ms.saturating_sub(at_ms)) >= KEPT_FOR)
+/// Counts the hours in which the daemon runs. The wall clock may be set weeks ahead, and must not decide about a deletion.
+#[derive(Default)]
+pub(crate) struct RunningHours {
+    /// The monotonic time at which the present hour began.
+    begun: Mutex<Option<Duration>>,
+}
+
+impl RunningHours {
+    /// Says yes once for each hour, if it is asked that often.
+    fn has_one_ended(&self, now: Duration) -> bool {
+        let mut begun = self.begun.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_ended = now.saturating_sub(*begun.get_or_insert(now)) >= Duration::from_hours(1);
+        if has_ended {
+            *begun = Some(now);
+        }
+        has_ended
+    }
 }
 
 impl Volume {
@@ -108,16 +124,28 @@ impl Files {
         target.write(0, Operation::Fill, source.read(0, Operation::Pack).await?).await.map(drop)
     }
 
-    /// Deletes replaced content that has had its week, and copies that were cut off.
-    pub(crate) async fn remove_expired(&self, now_ms: u64) -> Result<(), UserError> {
+    async fn count_hour(&self, location: &Location) -> Result<(), UserError> {
+        let (_writing, layout) = (self.writing.lock(&location.source()).await, &self.options.layout);
+        match Ledger::read(layout, location).await?.filter(|ledger| ledger.phase.has_content()) {
+            Some(ledger) => Ledger { hours_aside: ledger.hours_aside + 1, ..ledger }.write(layout, location).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Deletes replaced content that has had its week, and copies that were cut off. `now` is on the monotonic clock.
+    pub(crate) async fn remove_expired(&self, now: Duration) -> Result<(), UserError> {
+        let has_hour_ended = self.running_hours.has_one_ended(now);
         let names = Vec::from_iter(self.volumes_with_ledger().filter(|name| replaced_at_ms(name).is_some()));
         for name in names {
             let location = Location::Volume(name.clone());
+            if has_hour_ended {
+                self.count_hour(&location).await?;
+            }
             let is_spent = async || {
                 let ledger = Ledger::read(&self.options.layout, &location).await?;
-                Ok::<_, UserError>(
-                    is_expired(&name, now_ms) || ledger.is_some_and(|ledger| !ledger.phase.has_content()),
-                )
+                // Its first hour was not a whole one.
+                let is_spent = |ledger: Ledger| ledger.hours_aside > KEPT_HOURS || !ledger.phase.has_content();
+                Ok::<_, UserError>(ledger.is_some_and(is_spent))
             };
             // The first look keeps this loop from taking a lock that would refuse an operator's command.
             if is_spent().await?
@@ -129,18 +157,5 @@ impl Files {
             }
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_replaced_content_expires_and_not_before_seven_days() {
-        const WEEK_MS: u64 = 7 * 24 * 3_600_000;
-        let expired = |name| [0, WEEK_MS + 4999, WEEK_MS + 5000].map(|now_ms| is_expired(name, now_ms));
-        assert_eq!(expired("jaco-replaced-5000-3f9a1c3f9a1c"), [false, false, true]);
-        assert_eq!(expired("jaco-replaced-5000-data"), [false; 3]);
     }
 }

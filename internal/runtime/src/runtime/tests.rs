@@ -8,6 +8,7 @@ mod exclusive;
 mod holds;
 mod host_access;
 mod put_back;
+mod replaced;
 mod trials;
 mod unnamed;
 

@@ -29,8 +29,9 @@ impl EngineData for FakeEngine {
         let found = self.state().volumes.values().filter(has_label).cloned().collect();
         Box::pin(async { Ok(found) })
     }
-    fn remove_volume(&self, _: &str) -> Call<'_, ()> {
-        refused()
+    fn remove_volume(&self, name: &str) -> Call<'_, ()> {
+        self.state().volumes.remove(name);
+        Box::pin(async { Ok(()) })
     }
     fn is_directory(&self, _: &str, _: &str) -> Call<'_, bool> {
         refused()

@@ -1,0 +1,50 @@
+//! Tests how long the content that a restore has replaced stays.
+
+use super::*;
+use crate::engine::Volume;
+use crate::files::layout::Location;
+use crate::files::ledger::{Ledger, Phase};
+
+/// By the wall clock it was replaced in 1970.
+const REPLACED: &str = "jaco-replaced-5000-3f9a1c3f9a1c";
+const CUT_OFF: &str = "jaco-replaced-6000-3f9a1c3f9a1c";
+const SIMILAR: &str = "jaco-replaced-5000-data";
+
+/// A daemon that has just started on this folder.
+async fn started(folder: &tempfile::TempDir, volumes: &[&str]) -> Fixture {
+    let fixture = Fixture::with(|options| options.files.layout.files = folder.path().to_owned());
+    for name in volumes.iter().map(|name| (*name).to_owned()) {
+        let (options, labels) = Default::default();
+        let volume = Volume { name: name.clone(), mountpoint: String::new(), options, labels };
+        fixture.engine.state().volumes.insert(name, volume);
+    }
+    fixture.want("image", 1);
+    fixture.running().await;
+    fixture.runtime.tend_idle_volumes().await.unwrap();
+    fixture
+}
+
+/// Returns the volumes that are left.
+async fn run_for(fixture: &Fixture, hours: u64) -> Vec<String> {
+    for _ in 0..hours {
+        tokio::time::advance(Duration::from_hours(1)).await;
+        fixture.runtime.tend_idle_volumes().await.unwrap();
+    }
+    fixture.engine.state().volumes.keys().cloned().collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn replaced_content_stays_for_a_week_whatever_the_wall_clock_says() {
+    let folder = tempfile::tempdir().unwrap();
+    let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
+    for (name, phase) in [(REPLACED, Phase::InUse), (SIMILAR, Phase::InUse), (CUT_OFF, Phase::Receiving)] {
+        Ledger::in_phase(phase).write(&layout, &Location::Volume(name.to_owned())).await.unwrap();
+    }
+    let before = started(&folder, &[REPLACED, SIMILAR, CUT_OFF]).await;
+    assert_eq!(run_for(&before, 24).await, [REPLACED, SIMILAR]);
+    drop(before);
+
+    let restarted = started(&folder, &[REPLACED, SIMILAR]).await;
+    assert_eq!(run_for(&restarted, 6 * 24).await, [REPLACED, SIMILAR]);
+    assert_eq!(run_for(&restarted, 1).await, [SIMILAR]);
+}
