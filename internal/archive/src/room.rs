@@ -23,6 +23,14 @@ pub struct Room {
     pub is_empty: bool,
 }
 
+impl Room {
+    /// The free room that a copy of this size asks for. It is a tenth more, as data grows meanwhile and file systems differ, and a full
+    /// disk would make the other services of its node fail.
+    pub fn needed_for(used_bytes: u64) -> u64 {
+        used_bytes.saturating_add(used_bytes / 10)
+    }
+}
+
 pub(crate) fn measure(root: &Path) -> io::Result<Room> {
     let (mut used_bytes, mut linked) = (0, HashSet::new());
     walk(root, |_, metadata| {

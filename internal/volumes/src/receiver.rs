@@ -2,6 +2,7 @@
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
+use jaco_archive::Room;
 use jaco_archive::helper::MAX_FRAME_BYTES;
 use jaco_proto::v1;
 use jaco_proto::v1::receive_volume_request::{Message, RoundEnd, Start};
@@ -12,9 +13,6 @@ use jaco_types::{ErrorCode, UserError};
 use crate::node::Pieces;
 use crate::output::Output;
 use crate::{Volumes, cut_off};
-
-/// The disk must have this share more than the volumes take: they grow meanwhile, and file systems differ.
-const MARGIN: u64 = 10;
 
 type Messages = BoxStream<'static, v1::ReceiveVolumeRequest>;
 
@@ -62,9 +60,8 @@ pub(crate) async fn receive(
     Ok(confirmation(Step::LedgerOnDisk))
 }
 
-/// A disk that a move fills makes the other services of its node fail.
 fn check_room(needed_bytes: u64, free_bytes: u64) -> Result<(), UserError> {
-    let needed_bytes = needed_bytes.saturating_add(needed_bytes / MARGIN);
+    let needed_bytes = Room::needed_for(needed_bytes);
     if needed_bytes <= free_bytes {
         return Ok(());
     }

@@ -16,8 +16,6 @@ use crate::engine::Volume;
 
 const PREFIX: &str = "jaco-replaced-";
 const KEPT_HOURS: u32 = 7 * 24;
-/// The disk must have this share more than the content takes.
-const MARGIN: u64 = 10;
 
 /// When the content of a volume was put aside; `None` for any other volume.
 pub(super) fn replaced_at_ms(name: &str) -> Option<u64> {
@@ -104,7 +102,7 @@ impl Files {
         Ok(Some(Aside { location, bytes: room.used_bytes, _command }))
     }
 
-    /// Fills a location with the content of another, which takes this room. A full disk would make the node's other services fail.
+    /// Fills a location with the content of another, which takes this room.
     pub(crate) async fn copy_into(
         &self,
         location: &Location,
@@ -112,8 +110,7 @@ impl Files {
         room: Room,
     ) -> Result<(), UserError> {
         let mut target = self.start_helper(vec![location.clone()]).await?;
-        let (needed, free) =
-            (room.used_bytes.saturating_add(room.used_bytes / MARGIN), target.measure(0).await?.free_bytes);
+        let (needed, free) = (Room::needed_for(room.used_bytes), target.measure(0).await?.free_bytes);
         if needed > free {
             let text =
                 format!("the node has {} MiB free, and a copy needs {} MiB", free >> 20, needed.div_ceil(1 << 20));
