@@ -2,7 +2,7 @@
 
 use jaco_consensus::Sighting;
 use jaco_state::View;
-use jaco_types::{ErrorCode, Node, NodeId, NodeMark, UserError};
+use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, Node, NodeId, NodeMark, PUT_BACK_DETAIL, UserError};
 
 const PUT_BACK: &str = "it was put back to an earlier state, and counts for no majority until the other voters have \
                         answered it and it has caught up";
@@ -20,10 +20,11 @@ pub fn is_copy(original: &str) -> UserError {
 /// The details of a node's status that follow from its mark and from what machines have told this node.
 pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node) -> Vec<(String, String)> {
     let (record, hostname) = (view.get::<NodeMark>(&node.id.to_string()), node.hostname.as_str());
-    let waits = record.filter(|record| record.data_waits).map(|_| ("data_waits", NodeMark::why_data_waits(hostname)));
+    let waits =
+        record.filter(|record| record.data_waits).map(|_| (DATA_WAITS_DETAIL, NodeMark::why_data_waits(hostname)));
     let ahead = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::why_left_out(hostname)));
     let seen = sightings.iter().filter(|(seen, _)| *seen == node.id).map(|(_, sighting)| match sighting {
-        Sighting::PutBack => ("put_back", PUT_BACK.to_owned()),
+        Sighting::PutBack => (PUT_BACK_DETAIL, PUT_BACK.to_owned()),
         Sighting::Copy(address) => ("copy", format!("a copy of it runs at {address}, {KEPT_OUT}")),
     });
     seen.chain(waits).chain(ahead).map(|(key, text)| (key.to_owned(), text)).collect()

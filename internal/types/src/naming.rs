@@ -68,6 +68,10 @@ pub const CLOCK_SKEW_DETAIL: &str = "clock_skew";
 pub const MESH_DETAIL: &str = "mesh";
 /// The detail of a node's status that names the nodes which do not answer through the mesh.
 pub const MESH_PEERS_DETAIL: &str = "mesh_peers";
+/// Detail of a node's status: it was put back, and has not caught up.
+pub const PUT_BACK_DETAIL: &str = "put_back";
+/// Detail of a node's status: it was put back, and no operator has accepted its data yet.
+pub const DATA_WAITS_DETAIL: &str = "data_waits";
 
 /// Comments of the firewall's rules that decide between two containers. `jaco explain connection` names them.
 pub mod rule {

@@ -12,8 +12,8 @@ use std::time::Duration;
 use clap::Args;
 use jaco_archive::at_path;
 use jaco_client::{Client, Deadline};
-use jaco_proto::v1::{ListRequest, Volume};
-use jaco_types::{ErrorCode, UserError};
+use jaco_proto::v1::{ClusterStatusRequest, ListRequest, Volume};
+use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, PUT_BACK_DETAIL, UserError};
 use sha2::{Digest, Sha256};
 
 use crate::backup_set::{INDEX, Index, STATE, SavedVolume, folder_for_now, folders};
@@ -162,12 +162,23 @@ async fn fill(
     Ok(index)
 }
 
+/// Old data must not pass for today's: it would push out the sets with the newer data, which the operator has yet to restore.
+async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) -> Result<(), UserError> {
+    let nodes = client.cluster_status(ClusterStatusRequest {}, deadline).await?.nodes;
+    let Some(node) = nodes.iter().find(|node| node.hostname == volume.host) else { return Ok(()) };
+    match node.status_details.get(DATA_WAITS_DETAIL).or(node.status_details.get(PUT_BACK_DETAIL)) {
+        Some(reason) => Err(UserError::new(ErrorCode::DataMissing, reason.clone())),
+        None => Ok(()),
+    }
+}
+
 async fn save(
     client: &Client,
     volume: &Volume,
     set: &Path,
     invocation: &Invocation<'_>,
 ) -> Result<SavedVolume, UserError> {
+    check_is_current(client, volume, invocation.deadline(NORMAL)).await?;
     // The names come from another node, and must not lead out of the folder.
     let file = format!("{}@{}.tar.gz", volume.engine_name, volume.host).replace('/', "_");
     volume::back_up(client, volume, &set.join(&file), invocation).await?;
