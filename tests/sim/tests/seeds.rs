@@ -79,12 +79,19 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
 /// The seed that is tried first. It only saves time: a change of the code changes what happens in a seed, and then the others are tried.
 fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
-        Sabotage::EarlySync | Sabotage::NoLease => 2,
-        Sabotage::BlindTrials => 4,
-        Sabotage::MinorityCommits => 5,
-        Sabotage::UncastVotes => 16,
-        Sabotage::NoGuard => 19,
-        _ => 1,
+        Sabotage::NoGuard => 2,
+        Sabotage::UncastVotes | Sabotage::MinorityCommits => 8,
+        Sabotage::KeptMarks => 12,
+        Sabotage::EarlySync => 18,
+        Sabotage::NoLease => 29,
+        Sabotage::NoTerms
+        | Sabotage::StaleReads
+        | Sabotage::NewRequestIds
+        | Sabotage::LostChanges
+        | Sabotage::EarlyResults
+        | Sabotage::NewKeys
+        | Sabotage::BlindTrials
+        | Sabotage::LostMarks => 1,
     }
 }
 
