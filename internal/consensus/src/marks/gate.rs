@@ -115,8 +115,11 @@ impl Gate {
         self.state().is_unconfirmed
     }
 
-    pub(crate) fn set_floor(&self, floor: Floor) {
-        self.state().floor = Some(floor);
+    /// A learner that is ahead stays so: later answers of it are not examined.
+    pub(crate) fn set_floor(&self, mut floor: Floor) {
+        let mut state = self.state();
+        floor.ahead.extend(state.floor.iter().flat_map(|earlier| &earlier.ahead));
+        state.floor = Some(floor);
     }
 
     pub(crate) fn floor(&self) -> Option<Floor> {
@@ -267,5 +270,31 @@ impl Gate {
             at.elapsed() < SIGHTING && (*sighting != Sighting::PutBack || *known == rules::known_mark(&view, *node))
         };
         self.state().sightings.iter().filter(|(key, seen)| holds(key, seen)).map(|(key, _)| key.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transport::VoteRequest;
+
+    #[test]
+    fn a_second_floor_keeps_the_learners_that_are_ahead() {
+        let gate = Gate::new("a:1", &StoredMark::default(), View::default);
+        let floor = Floor { term: 1, last: LogId::default(), ahead: BTreeSet::new() };
+        gate.set_floor(Floor { ahead: [NodeId(2)].into(), ..floor });
+        gate.set_floor(floor);
+        assert_eq!([2, 3].map(|id| gate.is_ahead(&View::default(), NodeId(id))), [true, false]);
+    }
+
+    #[test]
+    fn a_node_whose_view_lags_behind_its_disk_sends_a_preface() {
+        let has_preface = |stored: StoredMark| {
+            let gate = Gate::new("a:1", &stored, View::default);
+            gate.preface(NodeId(2), &PeerCall::Vote(VoteRequest::default())).is_some()
+        };
+        assert!(!has_preface(StoredMark::default()), "the other node may be of a release without marks");
+        assert!(has_preface(StoredMark { mark: Mark { count: 1, id: 7 }.into(), ..StoredMark::default() }));
+        assert!(has_preface(StoredMark { is_put_back: true, ..StoredMark::default() }));
     }
 }
