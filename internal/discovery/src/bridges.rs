@@ -129,7 +129,7 @@ impl Bridges {
         for (name, scope) in unneeded {
             result = result.and(self.remove(cluster, &name, scope).await);
         }
-        self.assignments.files.remove_unused();
+        self.assignments.files.remove_unused(view);
         result
     }
 

@@ -1,7 +1,7 @@
 //! Keeps the files that containers have as their `/etc/resolv.conf`.
 //!
 //! A file is named by the settings of its container, with the placeholders filled and with the command of `jaco run`. The store has
-//! neither, so only a container can tell which file is its own.
+//! neither, so the containers tell which files are theirs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use jaco_runtime::{NetworkError, RESOLV_CONF_SUFFIX};
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, ErrorCode, ServiceSpec, Subnet, UserError};
+use jaco_types::{DeploymentName, DeploymentSpec, ErrorCode, ReplicaDesired, ServiceSpec, SpecHash, Subnet, UserError};
 use tokio::time::Instant;
 
 use super::RESERVED_FOR;
@@ -19,7 +19,7 @@ use crate::shared::Shared;
 
 pub(crate) struct ResolverFiles {
     shared: Arc<Shared>,
-    /// The files for which a container may still appear, and when each was written. Held while files are written or removed.
+    /// The files for which a container may still appear, and when each was written. Held while such a file is written, and while files are removed.
     reserved: Mutex<BTreeMap<PathBuf, Instant>>,
 }
 
@@ -36,8 +36,7 @@ impl ResolverFiles {
         service: &ServiceSpec,
     ) -> Result<Option<PathBuf>, NetworkError> {
         let Some(text) = self.text(view, spec, service) else { return Ok(None) };
-        // Containers of one deployment with equal settings share a file.
-        let path = self.folder().join(format!("{}-{}{RESOLV_CONF_SUFFIX}", spec.name, service.hash()));
+        let path = self.file(&spec.name, &service.hash());
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         write_text(&path, &text)?;
         reserved.insert(path.clone(), Instant::now());
@@ -60,12 +59,15 @@ impl ResolverFiles {
     }
 
     /// Removes the files that no container has, and that none is about to get.
-    pub(super) fn remove_unused(&self) {
+    pub(super) fn remove_unused(&self, view: &View) {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         // A reservation does not end when a container has the file: that may be another one, which is about to go.
         reserved.retain(|_, written| written.elapsed() < RESERVED_FOR);
-        let mounted: BTreeSet<PathBuf> =
+        let mut mounted: BTreeSet<PathBuf> =
             self.shared.local.borrow().containers().filter_map(|container| self.file_of(container)).collect();
+        // A container that the engine cannot describe is not among those.
+        let replicas = view.on_node::<ReplicaDesired>(self.shared.options.node);
+        mounted.extend(replicas.map(|replica| self.file(&replica.deployment, &replica.spec_hash)));
         let files = std::fs::read_dir(self.folder()).into_iter().flatten().flatten().map(|entry| entry.path());
         for file in files.filter(|file| !mounted.contains(file) && !reserved.contains_key(file)) {
             if let Err(error) = std::fs::remove_file(file) {
@@ -77,6 +79,11 @@ impl ResolverFiles {
     fn folder(&self) -> PathBuf {
         let folder = self.shared.options.data_dir.join("resolv");
         std::path::absolute(&folder).unwrap_or(folder)
+    }
+
+    /// Containers of one deployment with equal settings share a file.
+    fn file(&self, deployment: &DeploymentName, hash: &SpecHash) -> PathBuf {
+        self.folder().join(format!("{deployment}-{hash}{RESOLV_CONF_SUFFIX}"))
     }
 
     /// Only the name is taken from the engine, which may spell the folder in another way.

@@ -177,3 +177,14 @@ async fn a_new_gateway_is_written_to_the_file_that_the_container_has() {
     fixture.bridges.assignments.files.rewrite(&view, "shop");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), right);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_resolv_conf_of_a_replica_stays_while_its_container_is_unknown() {
+    let fixture = Fixture::new();
+    fixture.ensure().await.unwrap();
+    let spec = deployment_spec("shop", [("web", service(1, "{}"))]);
+    let written = fixture.bridges.assignments.files.write(&fixture.cluster.view(), &spec, &spec.services["web"]);
+    tokio::time::advance(Duration::from_secs(201)).await;
+    fixture.repair().await;
+    assert!(written.unwrap().unwrap().exists());
+}
