@@ -51,6 +51,10 @@ impl<S: Stream + Unpin> Stream for Lent<S> {
         let Some(stream) = &mut slot.stream else { return Poll::Ready(None) };
         let next = stream.poll_next_unpin(context);
         slot.waiting = next.is_pending().then(|| context.waker().clone());
+        // Raft's stream panics when it is polled after its end.
+        if matches!(next, Poll::Ready(None)) {
+            slot.stream = None;
+        }
         next
     }
 }
@@ -116,5 +120,11 @@ mod tests {
         fn is_woken(&self) -> bool {
             self.woken.0.load(std::sync::atomic::Ordering::Relaxed)
         }
+    }
+
+    #[tokio::test]
+    async fn a_stream_is_not_polled_after_its_end() {
+        let (_lender, mut lent) = lend(Box::pin(stream::unfold((), |()| async { None::<(u8, ())> })));
+        assert_eq!((lent.next().await, lent.next().await), (None, None));
     }
 }

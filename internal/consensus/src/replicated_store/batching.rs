@@ -7,7 +7,7 @@
 //! Callers often propose again right after an answer. The loop lets them run before it sends the next batch. Otherwise the first of them
 //! would go alone, and every other sync would carry one proposal.
 
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
 use jaco_state::ProposeError;
 use openraft::errors::ClientWriteError;
 use openraft::raft::WriteResult;
@@ -124,13 +124,15 @@ async fn gather(queue: &mut Queue, batch: &mut Vec<Queued>) {
 
 async fn send<R: Runtime>(inner: &Inner<R>, batch: &mut Vec<Queued>) {
     let (proposals, answers): (Vec<_>, Vec<_>) = batch.drain(..).map(|queued| (queued.proposal, queued.answer)).unzip();
-    let Ok(mut results) = inner.raft.client_write_many(proposals).await else { return };
+    let Ok(results) = inner.raft.client_write_many(proposals).await else { return };
+    // An error means that raft has ended. It may have written the proposal before.
+    hand_out(results.map(|result| result.map_or(Err(ProposeError::OutcomeUnknown), written)), answers).await;
+}
+
+/// The results end early when raft does. The remaining answers are dropped then, which their proposers take for an unknown outcome.
+async fn hand_out(mut results: impl Stream<Item = Written> + Unpin, answers: Vec<oneshot::Sender<Written>>) {
     for answer in answers {
-        let written = match results.next().await {
-            Some(Ok(result)) => written(result),
-            // Raft has ended; it may have written the proposal before.
-            Some(Err(_)) | None => Err(ProposeError::OutcomeUnknown),
-        };
+        let Some(written) = results.next().await else { return };
         // Fails only when the proposer has given up, after its deadline.
         let _ = answer.send(written);
     }
@@ -140,5 +142,21 @@ fn written<R: Runtime>(result: WriteResult<Types<R>>) -> Written {
     match result {
         Ok(response) => Ok((response.log_id.index, response.response)),
         Err(error) => Err(refusal(&error)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn results_that_end_before_their_batch_are_not_asked_for_again() {
+        // As raft's own stream, this one panics when it is polled after its end.
+        let results = futures_util::stream::unfold(true, |is_first| async move {
+            is_first.then_some((Err(ProposeError::OutcomeUnknown), false))
+        });
+        let (answers, mut outcomes): (Vec<_>, Vec<_>) = (0..3).map(|_| oneshot::channel()).unzip();
+        hand_out(Box::pin(results), answers).await;
+        assert_eq!(Vec::from_iter(outcomes.iter_mut().map(|outcome| outcome.try_recv().is_ok())), [true, false, false]);
     }
 }
