@@ -107,6 +107,7 @@ bench:
 # Below PREFIX=/usr everything is where a package has it. Any other prefix has its units in /usr/local/lib, as systemd looks nowhere else.
 # Nothing is put into /lib or /bin: a tree below DESTDIR can be unpacked over a host, whose own /etc/jaco/jacod.yaml stays as it is.
 LIB = $(if $(filter /usr,$(PREFIX)),/usr/lib,/usr/local/lib)
+# make expands the whole recipe before it runs a line, so `again` tells of the unit of an earlier install.
 install: $(if $(PROGRAMS),,optimised)
 	@install -D -m 0755 $(FOLDER)/jacod $(DESTDIR)$(PREFIX)/bin/jacod
 	@install -D -m 0755 $(FOLDER)/jaco $(DESTDIR)$(PREFIX)/bin/jaco
@@ -116,7 +117,7 @@ install: $(if $(PROGRAMS),,optimised)
 	done
 	@install -D -m 0644 systemd/sysusers.conf $(DESTDIR)$(LIB)/sysusers.d/jaco.conf
 	@[ -n "$(DESTDIR)" ] || [ -e /etc/jaco/jacod.yaml ] || install -D -m 0644 packaging/jacod.yaml /etc/jaco/jacod.yaml
-	@[ -n "$(DESTDIR)" ] || packaging/activate $(LIB)
+	@[ -n "$(DESTDIR)" ] || packaging/activate $(LIB) $(if $(wildcard $(LIB)/systemd/system/jaco.service),again)
 
 clean:
 	$(CARGO) clean

@@ -80,7 +80,9 @@ make_install_leaves_a_service_that_is_ready_for_init() {
     says 'the units and the user jaco are there' on 5 jaco doctor
     on 5 jaco cluster init >/dev/null 2>&1
     on 5 jaco apply /shared/shop --wait -q >/dev/null
-    says 'systemctl restart jaco' on 5 sh -s /usr/local/lib <packaging/activate
+    on 5 systemctl disable --quiet jaco.service
+    says 'systemctl restart jaco' on 5 sh -s /usr/local/lib again <packaging/activate
+    unit_is 5 jaco.service UnitFileState disabled
     power_cut 5
 }
 
