@@ -3,11 +3,6 @@
 use jaco_state::View;
 use jaco_types::{ErrorCode, Node, NodeId, NodeMark, Reschedule, ServiceSpec, UserError};
 
-/// Whether the replicas with data on this node wait for an operator.
-pub(crate) fn data_waits(view: &View, node: NodeId) -> bool {
-    view.get::<NodeMark>(&node.to_string()).is_some_and(|record| record.data_waits)
-}
-
 /// Errors: `data_missing` when the service would run on data that has gone back. Its spec does not tell of an anonymous volume
 /// or a changed file.
 pub(crate) fn check_data(
@@ -17,7 +12,7 @@ pub(crate) fn check_data(
     has_unnamed_data: bool,
 ) -> Result<(), UserError> {
     let keeps_data = service.keeps_data() || (has_unnamed_data && service.reschedule != Reschedule::Always);
-    if !keeps_data || !data_waits(view, node) {
+    if !keeps_data || !view.data_waits(node) {
         return Ok(());
     }
     let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());

@@ -15,6 +15,8 @@ pub(crate) enum Exclusion<'a> {
     MissingPath(&'a str),
     /// It has an older copy of the volume with this source.
     OlderCopy(&'a str),
+    /// It was put back, so new data would wait there with the old.
+    DataWaits,
     /// Another node has not looked for a path yet. Without this wait the fastest node would get all replicas.
     Undecided,
 }
@@ -82,6 +84,7 @@ impl Exclusion<'_> {
             Exclusion::Constraint(constraint) => format!("`{constraint}` is not true of"),
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
             Exclusion::OlderCopy(volume) => format!("an older copy of the volume {volume} is in the way on"),
+            Exclusion::DataWaits => "data waits for `jaco node accept-data` on".to_owned(),
             Exclusion::Undecided => "its paths are being looked for on".to_owned(),
         }
     }

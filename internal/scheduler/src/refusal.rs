@@ -88,6 +88,9 @@ impl PlacementRequest<'_> {
                 format!("it has an older copy of the volume {volume}"),
                 "`jaco volume remove` deletes it, `jaco volume use` takes it",
             ),
+            Some(Exclusion::DataWaits) => {
+                refused("it was put back, and its data is not accepted yet", format!("jaco node accept-data {host}"))
+            }
             Some(Exclusion::Undecided) => {
                 refused("the nodes have not looked for its paths yet", "they do after the apply")
             }

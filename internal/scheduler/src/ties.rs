@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, NodeId, ReplaceOrder, ReplicaDesired, Reschedule, ServiceName, ServiceSpec};
 
-use crate::admission::{self, Excluded};
+use crate::admission::{self, Excluded, Exclusion};
 use crate::affinity::{SharedNodes, is_placed_freely};
 use crate::cluster::Cluster;
 use crate::data::{self, ReplicaData};
@@ -39,8 +39,19 @@ impl<'a> Ties<'a> {
         let (mut data, mut excluded) = (BTreeMap::new(), BTreeMap::new());
         for (name, service) in &spec.services {
             let existing = by_service.get(name).map_or(&[][..], Vec::as_slice);
-            data.insert(name, data::nodes_of(view, (spec, name, service), cluster, existing));
-            excluded.insert(name, admission::excluded(view, cluster, spec, service));
+            let own = data::nodes_of(view, (spec, name, service), cluster, existing);
+            let mut unfit = admission::excluded(view, cluster, spec, service);
+            if service.keeps_data() && is_placed_freely(service) {
+                let is_there = |node: NodeId| {
+                    existing.iter().any(|record| record.node == node)
+                        || own.values().any(|data| data.node() == Some(node))
+                };
+                for node in cluster.nodes().filter(|node| view.data_waits(node.id) && !is_there(node.id)) {
+                    unfit.entry(node.id).or_insert(Exclusion::DataWaits);
+                }
+            }
+            data.insert(name, own);
+            excluded.insert(name, unfit);
         }
         data::bind_companions(spec, &mut data);
         SharedNodes::share_exclusions(spec, cluster, &mut excluded);

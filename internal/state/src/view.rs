@@ -254,6 +254,11 @@ impl View {
         self.records_volumes() && !self.copies_of(&VolumeCopy::name_of_host_path(path)).any(is_earlier_use)
     }
 
+    /// Whether a node was put back to an earlier state, and its replicas with data wait for an operator.
+    pub fn data_waits(&self, node: NodeId) -> bool {
+        self.get::<jaco_types::NodeMark>(&node.to_string()).is_some_and(|record| record.data_waits)
+    }
+
     /// Whether the cluster has records of the copies of volumes.
     pub fn records_volumes(&self) -> bool {
         self.cluster().is_some_and(ClusterMeta::records_volumes)

@@ -187,7 +187,8 @@ fn config(timing: &Timing) -> Config {
         enable_leader_restore: Some(false),
         // The check of this node's disk allows them.
         enable_elect: false,
-        // A leader must send a follower that was put back its entries again. The gate sees to it that this is safe.
+        // A leader must send a follower that was put back its entries again, or that follower never catches up. From feature level 7
+        // on, the gate keeps it out of majorities until then. Below that level it counts at once.
         allow_log_reversion: Some(true),
         ..Config::default()
     }

@@ -33,10 +33,6 @@ fn conflict(text: String) -> UserError {
     UserError::new(ErrorCode::Conflict, text)
 }
 
-fn data_waits_on(view: &View, node: NodeId) -> bool {
-    view.get::<NodeMark>(&node.to_string()).is_some_and(|record| record.data_waits)
-}
-
 /// The services that are tied to a volume, directly or through each other.
 fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
     let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
@@ -115,7 +111,7 @@ impl VolumeMove {
             return Err(conflict(format!("{} takes no replicas now; see `jaco node list`", to.hostname)));
         }
         // On the new node nothing would tell that the data has gone back, and on such a node good data would wait.
-        if let Some(node) = [from, to.id].into_iter().find(|node| data_waits_on(view, *node)) {
+        if let Some(node) = [from, to.id].into_iter().find(|node| view.data_waits(*node)) {
             let hostname = view.get::<Node>(&node.to_string()).map_or("NODE", |node| node.hostname.as_str());
             return Err(conflict(NodeMark::why_data_waits(hostname)));
         }

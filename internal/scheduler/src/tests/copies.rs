@@ -416,3 +416,13 @@ fn no_volume_moves_from_or_to_a_node_whose_data_is_not_accepted() {
         move_volume(&world, "a", "b").unwrap();
     }
 }
+
+#[test]
+fn new_data_avoids_a_node_whose_data_is_not_accepted_and_old_data_stays_there() {
+    let world = running();
+    world.put(jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id("b")) });
+    world.put(jaco_types::NodeMark { data_waits: true, ..jaco_types::NodeMark::unmarked(node_id("a")) });
+    deploy(&world, shop([("db", with_volume(service(0)))]));
+    deploy(&world, shop([("db", with_volume(service(2)))]));
+    assert_eq!(placed(&world), ["db a", "db c"]);
+}

@@ -55,7 +55,7 @@ impl Reconciler {
 
     /// Ends the pauses between attempts when an operator has accepted this node's data: they have grown while the replicas waited.
     pub(super) fn follow_acceptance(&mut self, view: &jaco_state::View) {
-        let waits = crate::put_back::data_waits(view, self.shared.node);
+        let waits = view.data_waits(self.shared.node);
         if std::mem::replace(&mut self.data_waited, waits) && !waits {
             for memory in self.memory.values_mut().filter(|memory| memory.failed_steps > 0) {
                 (memory.retry_at, memory.failed_steps) = (None, 0);
