@@ -172,7 +172,7 @@ impl Api {
             match answer {
                 Ok(answer) => found.volumes.extend(answer.volumes.into_iter().filter_map(|volume| {
                     let engine_name = counterpart(spec, &volume)?;
-                    let copy = Some(v1::VolumeOnNode { engine_name, host: host.clone(), discards_content: false });
+                    let copy = Some(v1::VolumeOnNode { engine_name, host: host.clone(), ..Default::default() });
                     Some(ComposeVolume { deployment: name.to_owned(), copy, ..volume })
                 })),
                 Err(_) if choice == ComposeData::Leave || spec.volumes.is_empty() => {}

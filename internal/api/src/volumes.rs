@@ -45,7 +45,7 @@ impl Volumes for Api {
         let Some(Message::Volume(volume)) = requests.message().await?.and_then(|first| first.message) else {
             return Err(to_status(&messages::malformed()));
         };
-        let verb = Verb::Restore { discards_content: volume.discards_content };
+        let verb = Verb::Restore(messages::restore(volume.discards_content, &volume.deployment));
         self.serve_command(&caller, &volume, verb, messages::archive(requests)).await
     }
 

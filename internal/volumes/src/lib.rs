@@ -8,6 +8,7 @@
 //!   whether that has happened, also when the client has gone.
 
 mod commit;
+mod making;
 mod node;
 mod output;
 mod receiver;
@@ -21,9 +22,9 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
-use jaco_scheduler::intent::{VolumeMove, forget_copy};
+use jaco_scheduler::intent::forget_copy;
 use jaco_state::{Retry, Store, UpdateError, View, update};
-use jaco_types::{ErrorCode, Hostname, NodeId, UserError};
+use jaco_types::{DeploymentName, ErrorCode, Hostname, NodeId, UserError};
 use tokio_util::task::TaskTracker;
 
 pub use jaco_archive::Room;
@@ -50,16 +51,22 @@ pub enum Verb {
     /// Answers with the volume's archive.
     Backup,
     /// Replaces its content by an archive.
-    Restore {
-        /// The content that it replaces is not kept.
-        discards_content: bool,
-    },
+    Restore(Restore),
     /// Moves it to this node, with its services and their other volumes.
     Move(Hostname),
     /// Deletes it.
     Remove,
     /// Makes it as a copy of this volume of docker compose.
     CopyFromCompose(Box<v1::ComposeVolume>),
+}
+
+/// The choices of a restore.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Restore {
+    /// The content that it replaces is not kept.
+    pub discards_content: bool,
+    /// While no deployment has this name, a missing volume is made for its first apply.
+    pub deployment: Option<DeploymentName>,
 }
 
 /// The volumes of one node. Cheap to clone.
@@ -129,9 +136,7 @@ impl Volumes {
         let name = &command.volume;
         match &command.verb {
             Verb::Backup => output.while_wanted(self.back_up(name, output)).await,
-            Verb::Restore { discards_content } => {
-                output.while_wanted(self.restore(name, archive, *discards_content, output)).await
-            }
+            Verb::Restore(restore) => output.while_wanted(self.restore(name, archive, restore, output)).await,
             Verb::Remove => {
                 output.while_wanted(self.disk.remove(name)).await?;
                 let forget = |view: &View| Ok::<_, UserError>(forget_copy(view, name, self.node, &command.identity));
@@ -179,17 +184,17 @@ impl Volumes {
         &self,
         name: &str,
         archive: Pieces<'static>,
-        discards_content: bool,
+        restore: &Restore,
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
         let view = self.store.view();
-        let mut volume = match VolumeMove::owner(&view, name) {
-            Some(spec) => self.disk.open_for_restore(spec, name).await?,
+        let mut volume = match making::spec_of(&view, name, restore.deployment.as_ref()) {
+            Some(spec) => self.disk.open_for_restore(&spec, name).await?,
             None => self.disk.open(name).await?,
         };
         drop(view);
         let _hold = self.hold(&[name.to_owned()], output).await?;
-        if !discards_content {
+        if !restore.discards_content {
             output.progress("keeping its content aside, with its services stopped", 0);
             volume.keep_aside().await?;
         }

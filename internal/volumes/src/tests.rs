@@ -112,17 +112,14 @@ async fn a_backup_is_of_one_moment_and_a_client_that_takes_nothing_ends_it() {
 #[tokio::test(start_paused = true)]
 async fn a_restore_changes_nothing_unless_its_archive_arrives_whole() {
     let (rig, piece) = (Rig::new(), || Ok(bytes::Bytes::from_static(b"new")));
-    ended(rig.start(Verb::Restore { discards_content: false }, [piece(), Err(cut_off("gone"))])).await.unwrap_err();
+    ended(rig.start(Verb::Restore(Restore::default()), [piece(), Err(cut_off("gone"))])).await.unwrap_err();
     rig.assert_whole_on(OLD).await;
-    let command = Command {
-        volume: NAMES[0].to_owned(),
-        verb: Verb::Restore { discards_content: false },
-        identity: "local".to_owned(),
-    };
+    let command =
+        Command { volume: NAMES[0].to_owned(), verb: Verb::Restore(Restore::default()), identity: "local".to_owned() };
     let silent = stream::iter([piece()]).chain(stream::pending()).boxed();
     assert!(ended(rig.old.start(command, silent)).await.unwrap_err().message.contains("stopped sending"));
     rig.assert_whole_on(OLD).await;
-    ended(rig.start(Verb::Restore { discards_content: false }, [piece(), piece()])).await.unwrap();
+    ended(rig.start(Verb::Restore(Restore::default()), [piece(), piece()])).await.unwrap();
     assert!(rig.disk(OLD).lock().volumes[NAMES[0]].starts_with(b"newnew"));
 }
 
@@ -130,7 +127,9 @@ async fn a_restore_changes_nothing_unless_its_archive_arrives_whole() {
 async fn a_restore_keeps_what_it_replaces_unless_it_is_told_not_to() {
     let rig = Rig::new();
     for (content, discards_content) in [("first", true), ("second", false), ("third", true)] {
-        ended(rig.start(Verb::Restore { discards_content }, [Ok(content.into())])).await.unwrap();
+        ended(rig.start(Verb::Restore(Restore { discards_content, deployment: None }), [Ok(content.into())]))
+            .await
+            .unwrap();
     }
     let kept = rig.disk(OLD).lock().kept_aside.clone();
     assert!(kept.len() == 1 && kept[0].starts_with(b"first"), "{kept:?}");

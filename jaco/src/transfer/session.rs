@@ -109,8 +109,12 @@ pub(super) async fn volume(
     deadline: Deadline,
 ) -> Result<Session, UserError> {
     let discards_content = command == VolumeCommand::Restore { discards_content: true };
-    let copy =
-        v1::VolumeOnNode { engine_name: volume.engine_name.clone(), host: volume.host.clone(), discards_content };
+    let copy = v1::VolumeOnNode {
+        engine_name: volume.engine_name.clone(),
+        host: volume.host.clone(),
+        discards_content,
+        deployment: volume.deployment.clone(),
+    };
     let without_input = |events| (None, Answers::Volume(events));
     let (started, verb, to) = match command {
         VolumeCommand::Backup => (client.volume_backup(copy, deadline).await.map(without_input), Verb::Backup, ""),

@@ -20,7 +20,7 @@ fn notes() -> DeploymentSpec {
 
 fn named(key: &str) -> ComposeVolume {
     let copy =
-        Some(v1::VolumeOnNode { engine_name: format!("jaco_notes_{key}"), host: "a".into(), discards_content: false });
+        Some(v1::VolumeOnNode { engine_name: format!("jaco_notes_{key}"), host: "a".into(), ..Default::default() });
     ComposeVolume { name: format!("notes_{key}"), key: key.into(), copy, ..Default::default() }
 }
 

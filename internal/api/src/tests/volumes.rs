@@ -75,7 +75,7 @@ async fn a_command_is_audited_and_goes_to_its_node_by_a_call_that_the_node_knows
     let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
     for (level, host) in [(7, "node-a"), (7, "node-b"), (6, "node-b")] {
         set_level(&server, level);
-        let volume = v1::VolumeOnNode { engine_name: "data".into(), host: host.into(), discards_content: false };
+        let volume = v1::VolumeOnNode { engine_name: "data".into(), host: host.into(), ..Default::default() };
         let events = VolumesClient::new(server.channel.clone()).remove(volume).await.unwrap().into_inner();
         events.try_collect::<Vec<_>>().await.unwrap();
     }

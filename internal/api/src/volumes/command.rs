@@ -106,7 +106,7 @@ pub(super) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
 fn audit(command: &Command, host: &Hostname) -> Transaction {
     let (event, other) = match &command.verb {
         Verb::Backup => ("volume_backup", None),
-        Verb::Restore { .. } => ("volume_restore", None),
+        Verb::Restore(_) => ("volume_restore", None),
         Verb::Move(to) => ("volume_move", Some(("to", to.to_string()))),
         Verb::Remove => ("volume_remove", None),
         Verb::CopyFromCompose(source) => ("volume_copy_from_compose", Some(("from", source.name.clone()))),

@@ -7,8 +7,8 @@ use jaco_proto::v1::volume_action::Verb as ActionVerb;
 use jaco_proto::v1::{
     self, exec_request, exec_response, node_exec_request, node_volume_request, restore_volume_request, volume_event,
 };
-use jaco_types::{ErrorCode, Hostname, UserError};
-use jaco_volumes::{Command, Pieces, Verb, cut_off};
+use jaco_types::{DeploymentName, ErrorCode, Hostname, UserError};
+use jaco_volumes::{Command, Pieces, Restore, Verb, cut_off};
 
 pub(super) fn malformed() -> UserError {
     UserError::new(ErrorCode::ValidationFailed, "the first message does not say what to do with which volume")
@@ -88,7 +88,7 @@ fn parts(verb: &Verb, archive: Pieces<'static>) -> BoxStream<'static, Part> {
             None => Some((Part::End, None)),
         }
     };
-    stream::unfold(matches!(verb, Verb::Restore { .. }).then_some(archive), next).boxed()
+    stream::unfold(matches!(verb, Verb::Restore(_)).then_some(archive), next).boxed()
 }
 
 pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'static, v1::NodeVolumeRequest> {
@@ -100,7 +100,10 @@ pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'
     });
     let verb = Some(match command.verb {
         Verb::Backup => wire::Verb::Backup(wire::Backup {}),
-        Verb::Restore { discards_content } => wire::Verb::Restore(wire::Restore { discards_content }),
+        Verb::Restore(Restore { discards_content, deployment }) => {
+            let deployment = deployment.map(String::from).unwrap_or_default();
+            wire::Verb::Restore(wire::Restore { discards_content, deployment })
+        }
         Verb::Move(to) => wire::Verb::MoveTo(to.into()),
         Verb::Remove => wire::Verb::Remove(wire::Remove {}),
         Verb::CopyFromCompose(source) => wire::Verb::CopyFromCompose(*source),
@@ -116,12 +119,16 @@ pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'
 pub(super) fn command(sent: node_volume_request::Command) -> Result<Command, UserError> {
     let verb = match sent.verb.ok_or_else(unknown_verb)? {
         wire::Verb::Backup(_) => Verb::Backup,
-        wire::Verb::Restore(wire::Restore { discards_content }) => Verb::Restore { discards_content },
+        wire::Verb::Restore(sent) => Verb::Restore(restore(sent.discards_content, &sent.deployment)),
         wire::Verb::MoveTo(to) => Verb::Move(Hostname::new(to)?),
         wire::Verb::Remove(_) => Verb::Remove,
         wire::Verb::CopyFromCompose(source) => Verb::CopyFromCompose(Box::new(source)),
     };
     Ok(Command { volume: sent.engine_name, verb, identity: sent.identity })
+}
+
+pub(super) fn restore(discards_content: bool, deployment: &str) -> Restore {
+    Restore { discards_content, deployment: DeploymentName::new(deployment).ok() }
 }
 
 fn unknown_verb() -> UserError {
@@ -144,7 +151,7 @@ pub(super) fn to_older_node(
     });
     let (verb, to) = match command.verb {
         Verb::Backup => (ActionVerb::Backup, String::new()),
-        Verb::Restore { .. } => (ActionVerb::Restore, String::new()),
+        Verb::Restore(_) => (ActionVerb::Restore, String::new()),
         Verb::Move(to) => (ActionVerb::Move, to.into()),
         Verb::Remove => (ActionVerb::Remove, String::new()),
         Verb::CopyFromCompose(_) => (ActionVerb::Unspecified, String::new()),
@@ -160,7 +167,7 @@ pub(super) fn to_older_node(
 pub(super) fn verb(action: &v1::VolumeAction) -> Result<Verb, UserError> {
     match action.verb() {
         ActionVerb::Backup => Ok(Verb::Backup),
-        ActionVerb::Restore => Ok(Verb::Restore { discards_content: false }),
+        ActionVerb::Restore => Ok(Verb::Restore(Restore::default())),
         ActionVerb::Move => Ok(Verb::Move(Hostname::new(&action.to)?)),
         ActionVerb::Remove => Ok(Verb::Remove),
         ActionVerb::Receive => {
@@ -208,7 +215,7 @@ mod tests {
     async fn an_archive_that_is_cut_off_does_not_reach_another_node_as_a_whole_one() {
         let command = || Command {
             volume: "data".to_owned(),
-            verb: Verb::Restore { discards_content: false },
+            verb: Verb::Restore(Restore::default()),
             identity: "local".to_owned(),
         };
         for (last, arrives) in [(Ok("b".into()), Some(b"ab".to_vec())), (Err(cut_off("gone")), None)] {

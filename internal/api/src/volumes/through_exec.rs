@@ -27,8 +27,7 @@ impl Api {
         requests: Streaming<v1::ExecRequest>,
         permits: Permits,
     ) -> Result<AnswerStream<v1::ExecResponse>, UserError> {
-        let volume =
-            v1::VolumeOnNode { engine_name: name.to_owned(), host: action.host.clone(), discards_content: false };
+        let volume = v1::VolumeOnNode { engine_name: name.to_owned(), host: action.host.clone(), ..Default::default() };
         let events =
             self.command_volume(caller, &volume, messages::verb(action)?, messages::archive(requests), permits).await?;
         let started =

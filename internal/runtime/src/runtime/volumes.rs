@@ -120,7 +120,10 @@ impl Runtime {
         let found =
             found.filter(|found| is_recorded || found.volume.labels.get(label::CLUSTER_ID) == Some(&self.cluster_id()));
         found.map(|found| found.location).ok_or_else(|| {
-            UserError::new(ErrorCode::VolumeNotFound, format!("the node has no volume {name} of this cluster"))
+            UserError::new(
+                ErrorCode::VolumeNotFound,
+                format!("the node has no volume {name} of this cluster; see `jaco volume list`"),
+            )
         })
     }
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use jaco_proto::v1::{ListVolumesResponse, Volume};
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{DeploymentName, ErrorCode, UserError, VolumeName, VolumeSpec};
 
 use crate::view::volume::name;
 
@@ -84,6 +84,19 @@ impl Choice {
     /// One of its copies, also a missing one.
     pub(super) fn any_copy<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
         self.copies(all.missing.iter().chain(&all.volumes)).first().copied().ok_or_else(|| self.not_found())
+    }
+
+    /// The volume on the named node that a first apply would mount, if the cluster knows none of that name.
+    pub(super) fn of_coming_deployment(&self, all: &ListVolumesResponse) -> Option<Volume> {
+        let (deployment, key) = self.volume.split_once('/')?;
+        let (deployment, key) = (DeploymentName::new(deployment).ok()?, VolumeName::new(key).ok()?);
+        self.copies(all.missing.iter().chain(&all.volumes)).is_empty().then_some(Volume {
+            engine_name: jaco_types::volume_name(&deployment, &key, &VolumeSpec::default()),
+            deployment: deployment.into(),
+            source: key.into(),
+            host: self.node.clone()?,
+            ..Volume::default()
+        })
     }
 
     /// The volume on the named node, if a service mounts it and no node has made it yet.
@@ -170,6 +183,14 @@ mod tests {
         {
             assert_eq!(replaced(node, instead_of), Err(ErrorCode::Usage), "{node:?} {instead_of:?}");
         }
+    }
+
+    #[test]
+    fn a_restore_makes_a_volume_for_a_first_apply_only_on_a_named_node_and_if_there_is_none() {
+        let made =
+            |node, volumes| choice(node).of_coming_deployment(&ListVolumesResponse { volumes, ..Default::default() });
+        assert_eq!(made(Some("a"), vec![]), Some(Volume { is_older: false, ..copy("a", false) }));
+        assert_eq!([made(None, vec![]), made(Some("a"), vec![copy("b", true)])], [None, None]);
     }
 
     #[test]

@@ -76,6 +76,15 @@ pub(super) async fn run(
         }
         return done(format!("Made {} on {}.", name(&volume), volume.host), &name(&volume), &volume.host, invocation);
     }
+    if let Some(volume) = arguments.volume.of_coming_deployment(listed) {
+        send(&volume, archive).await?;
+        let Volume { deployment, source, host, .. } = &volume;
+        let text = format!(
+            "Made {deployment}/{source} on {host}. There is no deployment {deployment} yet.\nIts first apply starts on this data if \
+             its compose file has a volume `{source}` without `name:`."
+        );
+        return done(text, &name(&volume), host, invocation);
+    }
     let Some((missing, host)) = arguments.volume.missing_one(listed, arguments.instead_of.as_deref())? else {
         let volume = find_for(&arguments.volume, listed, command, invocation)?;
         send(volume, archive).await?;
