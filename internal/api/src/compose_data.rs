@@ -102,7 +102,9 @@ fn objection(
              `jaco volume remove` deletes it"
         )
     };
-    let has_data = || view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written);
+    let has_data = || {
+        view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
+    };
     let is_own = |volume: &ComposeVolume, copy: &v1::VolumeOnNode| has_own(view, spec, volume, &copy.engine_name);
     match request.compose_data() {
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,

@@ -203,8 +203,12 @@ fn spare_used_paths(view: &View, spec: &mut jaco_types::DeploymentSpec) {
     let Some(counter) = view.get::<jaco_types::RevisionCounter>(spec.name.as_str()) else { return };
     let was_to_make =
         |path: &String| view.active_spec(&counter.deployment).is_some_and(|active| active.paths_to_make.contains(path));
-    spec.paths_to_make
-        .retain(|path| was_to_make(path) || !counter.data_nodes.contains_key(&jaco_types::store_key(path)));
+    let has_had_writer = |path: &String| {
+        let mut copies = view.copies_of(&jaco_types::VolumeCopy::name_of_host_path(path));
+        counter.data_nodes.contains_key(&jaco_types::store_key(path))
+            || copies.any(|copy| !copy.is_written && !copy.writers.is_empty())
+    };
+    spec.paths_to_make.retain(|path| was_to_make(path) || !has_had_writer(path));
 }
 
 fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {

@@ -69,8 +69,10 @@ pub(crate) fn excluded<'a>(
 fn may_make(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, node: NodeId, path: &str) -> bool {
     let is_lacked =
         |node: &Node| view.get::<HostPaths>(&node.id.to_string()).is_some_and(|known| known.has(path) == Some(false));
-    let is_nowhere =
-        || view.copies_of(&VolumeCopy::name_of_host_path(path)).next().is_none() && view.list::<Node>().all(is_lacked);
+    let is_nowhere = || {
+        !view.copies_of(&VolumeCopy::name_of_host_path(path)).any(|copy| copy.is_written)
+            && view.list::<Node>().all(is_lacked)
+    };
     // Each of several named hosts has a path of its own.
     spec.paths_to_make.contains(path)
         && view.is_first_use(path, service, node)

@@ -4,8 +4,11 @@
 //! node they would start with empty volumes. Each node has a volume of its own under a name, so two replicas may have their
 //! data on different nodes.
 
+mod data_mounts;
 mod homes;
 mod missing;
+mod templated;
+mod unassigned;
 pub(crate) mod unnamed;
 mod writers;
 
@@ -17,12 +20,12 @@ use jaco_types::{
     ServiceName, ServiceSpec, VolumeCopy,
 };
 
-pub(crate) use self::homes::{
-    DataMount, DataNodes, data_mounts, engine_name, homes, is_left_behind, is_listed, mounts, own_key, written_keys,
-};
+pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, written_keys};
+pub(crate) use self::homes::{DataNodes, homes, is_left_behind, is_listed, mounts, own_key};
 use self::homes::{Whose, without_writers};
 use self::missing::Missing;
 pub use self::missing::node_name;
+pub use self::unassigned::question_about_copies;
 pub(crate) use self::writers::{record, without_recorded};
 use crate::affinity::is_placed_freely;
 use crate::cluster::{Availability, Cluster};
@@ -125,12 +128,12 @@ pub(crate) fn nodes_of(
     }
     let is_guarded = service.reschedule != Reschedule::Always;
     let (mut missing, mut own_volumes) = (BTreeMap::new(), Vec::new());
-    let copy_of = |volume, node| missing::copy_of(view, spec, volume, node);
+    let copy_of = |data, node| missing::copy_of(view, spec, data, node);
     if let Some(ambiguous) = ambiguous(view, spec, name, service) {
         missing.extend((0..service.replicas).map(|number| (number, ambiguous.clone())));
     }
     for mount in data_mounts(spec, service) {
-        let (homes, guarded) = (homes(view, spec, name, &mount), mount.volume.filter(|_| is_guarded));
+        let (homes, guarded) = (homes(view, spec, name, &mount), mount.recorded.filter(|_| is_guarded));
         if homes.is_empty() {
             continue;
         }
@@ -143,7 +146,7 @@ pub(crate) fn nodes_of(
             let (node, guarded) = (home.node, guarded.filter(|_| !cluster.gives_up_volumes(home.node)));
             let is_own = mount.is_written && matches!(home.whose, Whose::Own | Whose::Former);
             // Below feature level 7 nobody could give up a copy that is there.
-            let own = guarded.filter(|volume| is_own && view.records_volumes() && spec.holds_its_data(volume));
+            let own = guarded.filter(|volume| is_own && view.records_volumes() && volume.holds_its_data(spec));
             if let Some(volume) = guarded.filter(|_| cluster.is_leaving(node)) {
                 missing.insert(number, Missing::Lost(copy_of(volume, node)));
             } else if let Some(volume) = own.filter(|_| !is_in_manifest(node)) {
@@ -159,8 +162,11 @@ pub(crate) fn nodes_of(
             }
         }
     }
-    let unnamed = unnamed::copies_for(view, spec, name);
-    for (number, copy) in unnamed.into_iter().filter(|(number, copy)| *number < service.replicas && copy.is_written) {
+    let mut of_one_replica = unnamed::copies_for(view, spec, name);
+    of_one_replica.extend(templated::lost_or_chosen(view, cluster, spec, name));
+    for (number, copy) in
+        of_one_replica.into_iter().filter(|(number, copy)| *number < service.replicas && copy.is_written)
+    {
         let is_guarded = is_guarded && !cluster.gives_up_volumes(copy.node);
         if is_guarded && cluster.is_leaving(copy.node) {
             missing.entry(number).or_insert_with(|| Missing::Lost(copy.clone()));
@@ -177,7 +183,7 @@ pub(crate) fn nodes_of(
     }
     // A replica that writes has its data where it is, whatever was remembered. The first feature level has remembered nothing.
     let first_volume =
-        data_mounts(spec, service).find_map(|mount| mount.volume.filter(|_| is_guarded && mount.is_written));
+        data_mounts(spec, service).find_map(|mount| mount.recorded.filter(|_| is_guarded && mount.is_written));
     for (number, node) in writing_now(view, (spec, service), cluster, existing) {
         // It was placed while a move committed, and its node does not start it.
         if service

@@ -217,7 +217,7 @@ impl View {
         self.copies_of(volume).filter(|copy| copy.owner.is_some()).min_by_key(|copy| copy.is_older)
     }
 
-    /// Whether a service of a spec mounts the volume with this name, or would take it as an anonymous volume or a file.
+    /// Whether a service of a spec mounts the volume or the path with this name, or would take it as an anonymous volume or a file.
     pub fn has_data_in(
         &self,
         spec: &jaco_types::DeploymentSpec,
@@ -226,7 +226,10 @@ impl View {
     ) -> bool {
         match self.unnamed_copy(volume) {
             Some(copy) => copy.is_for(spec, service),
-            None => spec.services.get(service).is_some_and(|service| spec.mounts_volume(service, volume)),
+            None => spec
+                .services
+                .get(service)
+                .is_some_and(|service| spec.mounts_volume(service, volume) || service.binds_path_of(volume)),
         }
     }
 
@@ -249,7 +252,7 @@ impl View {
             // A global service has a path of its own on each host.
             let is_of_other_host = service.placement == jaco_types::Placement::Global
                 && gone.zip(member(node)).is_some_and(|(gone, own)| gone.hostname != own.hostname);
-            copy.node == node || (member(copy.node).is_none() && !is_of_other_host)
+            copy.is_written && (copy.node == node || (member(copy.node).is_none() && !is_of_other_host))
         };
         self.records_volumes() && !self.copies_of(&VolumeCopy::name_of_host_path(path)).any(is_earlier_use)
     }

@@ -260,9 +260,14 @@ async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocati
     };
     let mut view = Drained::new(hostname.clone(), progress);
     if force {
-        let volumes = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await?.volumes;
-        view.kept_volumes =
-            volumes.iter().filter(|volume| volume.host == hostname).map(crate::view::volume::name).collect();
+        let listed = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await?;
+        view.kept_volumes = listed
+            .volumes
+            .iter()
+            .chain(&listed.paths)
+            .filter(|volume| volume.host == hostname)
+            .map(crate::view::volume::name)
+            .collect();
     }
     invocation.printer().show(&view)?;
     if view.staying.is_empty() {
@@ -304,11 +309,14 @@ async fn remove(hostname: &str, force: bool, no_wait: bool, invocation: &Invocat
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress?))?;
     // The removal has succeeded, also if this client was connected to that node and gets no list any more.
     if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
-        for volume in listed.missing.iter().filter(|volume| volume.host == hostname && !volume.services.is_empty()) {
-            let name = crate::view::volume::name(volume);
-            invocation.warn(&format!(
-                "{name} was on {hostname}; its replica waits for `jaco volume restore`, `use` or `start-empty`"
-            ));
+        let ways_out = [(&listed.missing, "restore`, `use"), (&listed.paths, "use")];
+        for (copies, commands) in ways_out {
+            for copy in copies.iter().filter(|copy| copy.host == hostname && !copy.services.is_empty()) {
+                let name = crate::view::volume::name(copy);
+                invocation.warn(&format!(
+                    "{name} was on {hostname}; its replica waits for `jaco volume {commands}` or `start-empty`"
+                ));
+            }
         }
     }
     invocation.note(&format!(

@@ -157,11 +157,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         }
         Command::Restore(arguments) => restore::run(arguments, &client, &listed, invocation).await,
         Command::Use { volume, instead_of } => {
-            // The copies of an anonymous volume may share a node. The one in use cannot be meant then.
-            let unused = Vec::from_iter(listed.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
-            let copy = volume
-                .find(&listed.volumes, false)
-                .or_else(|error| volume.find(&unused, false).ok().filter(|_| volume.node.is_some()).ok_or(error))?;
+            let copy = &volume.copy_to_use(&listed)?;
             let (name, old) = (name(copy), choose(copy, &copy.host, instead_of.as_ref()).await?);
             let replaced = if old.is_empty() { String::new() } else { format!(", in place of that of {old}") };
             done(format!("The copy of {name} on {} is the valid one now{replaced}.", copy.host), &name, &copy.host)
@@ -169,13 +165,12 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::StartEmpty(volume) => {
             let copy = volume.any_copy(&listed)?;
             let (name, old) = (name(copy), choose(copy, "", volume.node.as_ref()).await?);
-            done(
-                format!(
-                    "Gave up {name} of {old}. Its replicas start on an empty volume, on a node without an older copy."
-                ),
-                &name,
-                &old,
-            )
+            let next = if listed.paths.contains(copy) {
+                "on another node, with whatever that has at the path"
+            } else {
+                "on an empty volume, on a node without an older copy"
+            };
+            done(format!("Gave up {name} of {old}. Its replicas start {next}."), &name, &old)
         }
         Command::Move { volume, to } => {
             let (name, host, mut transfer) = start(volume, VolumeCommand::MoveTo(to)).await?;

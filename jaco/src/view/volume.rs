@@ -8,6 +8,9 @@ use crate::text::{bytes, one_line, timestamp_seconds};
 
 /// The name by which commands take a volume.
 pub fn name(volume: &Volume) -> String {
+    if volume.source.starts_with('/') {
+        return one_line(&volume.source);
+    }
     let time =
         Some(volume.replaced_at_ms).filter(|at_ms| *at_ms > 0).map(|at_ms| format!("@{}", timestamp_seconds(at_ms)));
     one_line(&format!("{}/{}{}", volume.deployment, volume.source, time.unwrap_or_default()))

@@ -18,6 +18,8 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
     let revision = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.name, record.active_revision));
     status_details.extend(revision.and_then(|revision| client_address_detail(view, &revision.spec)));
     status_details.extend(mesh_detail(view, &record.name));
+    let question = revision.and_then(|revision| jaco_controlplane::question_about_copies(view, &revision.spec));
+    status_details.extend(question.map(|question| ("unassigned_copy".to_owned(), question)));
     v1::Deployment {
         name: record.name.to_string(),
         applied_revision: record.active_revision,

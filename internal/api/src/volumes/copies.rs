@@ -7,7 +7,7 @@ use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
     Deployment, DeploymentName, ErrorCode, Hostname, Node, NodeId, Placement, ReplicaDesired, Reschedule, UserError,
-    VolumeCopy,
+    VolumeCopy, Writer,
 };
 
 use super::command::judge;
@@ -55,7 +55,7 @@ impl Api {
             list.not_made = not_made(view, &list);
         }
         list.replaced.sort_by_key(|volume| volume.replaced_at_ms);
-        v1::ListVolumesResponse { unlisted: super::unlisted::unlisted(view), ..list }
+        v1::ListVolumesResponse { unlisted: super::unlisted::unlisted(view), paths: written_paths(view), ..list }
     }
 
     pub(super) async fn choose_copy(
@@ -79,14 +79,20 @@ impl Api {
         };
         if !request.take.is_empty() {
             let node = find_node(&view, &Hostname::new(&request.take)?)?;
-            let text = format!("{} does not answer, or has no volume {volume}", node.hostname);
-            let found = on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
-            choice.take = Some(VolumeCopy::new(
-                volume.clone(),
-                node.id,
-                DeploymentName::new(&found.deployment)?,
-                found.source.clone(),
-            ));
+            choice.take = Some(match view.copies_of(volume).find(|copy| copy.is_host_path()) {
+                // If the node lacks the path, the replicas wait there until it exists.
+                Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
+                None => {
+                    let text = format!("{} does not answer, or has no volume {volume}", node.hostname);
+                    let found = on(node).ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, text))?;
+                    VolumeCopy::new(
+                        volume.clone(),
+                        node.id,
+                        DeploymentName::new(&found.deployment)?,
+                        found.source.clone(),
+                    )
+                }
+            });
         }
         let mut given_up = None;
         let plan = |view: &View| {
@@ -97,6 +103,28 @@ impl Api {
         update(&*self.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
         Ok(v1::ChooseCopyResponse { instead_of: given_up.unwrap_or_default() })
     }
+}
+
+/// The paths of hosts that replicas have written to, with the services that need them. A path that was only read has no generation.
+fn written_paths(view: &View) -> Vec<v1::Volume> {
+    let paths = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX);
+    let listed = |copy: &VolumeCopy| {
+        let still_writes = |writer: &&Writer| {
+            let service = view.active_spec(&writer.deployment).and_then(|spec| spec.services.get(&writer.service));
+            service
+                .is_some_and(|service| service.binds_path_of(&copy.volume) && service.reschedule != Reschedule::Always)
+        };
+        let services =
+            BTreeSet::from_iter(copy.writers.iter().filter(still_writes).map(|writer| writer.service.to_string()));
+        v1::Volume {
+            engine_name: copy.volume.clone(),
+            source: copy.source.clone(),
+            host: node_name(view, copy.node),
+            services: Vec::from_iter(services),
+            ..Default::default()
+        }
+    };
+    paths.filter(|copy| copy.is_host_path() && copy.generation > 0).map(listed).collect()
 }
 
 /// The volumes that active revisions mount, and that the list has neither as present nor as missing.

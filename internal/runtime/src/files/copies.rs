@@ -118,6 +118,7 @@ impl Files {
         let view = self.store.view();
         let mut names: BTreeSet<String> = view
             .on_node::<VolumeCopy>(self.node)
+            .filter(|copy| !copy.is_host_path())
             .map(|copy| copy.volume.clone())
             .chain(self.volumes_with_ledger())
             .collect();

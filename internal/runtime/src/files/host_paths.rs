@@ -84,9 +84,13 @@ impl Files {
                 used.insert(record.volume.clone(), record);
             }
         }
-        used.retain(|name, _| view.copy_on(name, self.node).is_none());
-        for (name, record) in used {
-            self.commit_record(&view, &name, Some(record)).await?;
+        for (name, first) in used {
+            // The scheduler makes the record of a path when it places a writer.
+            let before = view.copy_on(&name, self.node);
+            let record = VolumeCopy { is_written: true, ..before.cloned().unwrap_or(first) };
+            if before != Some(&record) {
+                self.commit_record(&view, &name, Some(record)).await?;
+            }
         }
         Ok(())
     }

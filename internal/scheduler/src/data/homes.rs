@@ -1,59 +1,21 @@
 //! Finds the node on which each replica has a volume or a host path. Pure.
 //!
-//! A named volume is found by the records of its copies. Host paths, volumes with placeholders in their names, and all volumes below
-//! feature level 7 are found by the deployment's [`DataNodes`].
+//! Both are found by the records of their copies. Below feature level 7, and for names with placeholders, the deployment's
+//! [`DataNodes`] find them.
 
 use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentSpec, Mount, Node, NodeId, Placeholder, Placement, ReplicaDesired, ReplicaId,
-    RevisionCounter, ServiceName, ServiceSpec, VolumeCopy, VolumeName, Writer, store_key,
+    Deployment, DeploymentSpec, Node, NodeId, Placement, ReplicaDesired, ReplicaId, Reschedule, RevisionCounter,
+    ServiceName, ServiceSpec, VolumeCopy, Writer, paths_overlap, store_key,
 };
+
+use super::data_mounts::{DataMount, data_mounts, written_keys};
 
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica. Each writing service has an entry of its own, and
 /// a common one serves readers, new services and renamed ones.
 pub(crate) type DataNodes = BTreeMap<String, BTreeMap<u32, NodeId>>;
-
-/// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
-pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) -> &'a str {
-    let literal = spec.volumes.get(volume).and_then(|volume| volume.literal_name.as_deref());
-    literal.unwrap_or(volume.as_str())
-}
-
-/// A volume or a host path that a service mounts.
-#[derive(Debug, Clone)]
-pub(crate) struct DataMount<'a> {
-    /// Its common entry in [`DataNodes`].
-    pub(crate) key: String,
-    pub(crate) is_written: bool,
-    /// The volume, if it is of those that have records.
-    pub(crate) volume: Option<&'a VolumeName>,
-}
-
-impl<'a> DataMount<'a> {
-    pub(crate) fn of_volume(spec: &DeploymentSpec, volume: &'a VolumeName, is_written: bool) -> Self {
-        let name = engine_name(spec, volume);
-        DataMount { key: store_key(name), is_written, volume: Some(volume).filter(|_| !Placeholder::is_in(name)) }
-    }
-}
-
-pub(crate) fn data_mounts<'a>(
-    spec: &'a DeploymentSpec,
-    service: &'a ServiceSpec,
-) -> impl Iterator<Item = DataMount<'a>> {
-    service.container.mounts.iter().filter_map(|mount| match mount {
-        Mount::Volume { source, read_only, .. } => Some(DataMount::of_volume(spec, source, !read_only)),
-        Mount::Bind { source, read_only, .. } => {
-            Some(DataMount { key: store_key(source), is_written: !read_only, volume: None })
-        }
-        Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
-    })
-}
-
-pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = String> {
-    data_mounts(spec, service).filter(|mount| mount.is_written).map(|mount| mount.key)
-}
 
 /// The key of a service's own entry for the volume or host path with this key.
 pub(crate) fn own_key(key: &str, service: &ServiceName) -> String {
@@ -77,8 +39,7 @@ impl Whose {
     pub(crate) fn of(view: &View, spec: &DeploymentSpec, service: &ServiceName, key: &str, writer: &Writer) -> Whose {
         let still_writes = |other: &ServiceSpec| written_keys(spec, other).any(|written| written == key);
         if writer.deployment != spec.name {
-            let exists = view.version::<Deployment>(writer.deployment.as_str()).is_some();
-            if exists { Whose::OtherDeployment } else { Whose::Former }
+            if is_of_other_deployment(view, spec, writer) { Whose::OtherDeployment } else { Whose::Former }
         } else if writer.service == *service {
             Whose::Own
         } else if spec.services.get(&writer.service).is_some_and(still_writes) {
@@ -96,9 +57,9 @@ pub(crate) struct Home {
     pub(crate) whose: Whose,
 }
 
-/// The copies of a mount's volume.
+/// The copies of a mount's volume or path.
 pub(crate) fn copies<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> Vec<&'v VolumeCopy> {
-    mount.volume.map(|volume| view.copies_of(&spec.engine_volume(volume)).collect()).unwrap_or_default()
+    mount.recorded.map(|data| view.copies_of(&data.name(spec)).collect()).unwrap_or_default()
 }
 
 /// Whether the records say whose data the copies are. From then on the entries of [`DataNodes`] mean nothing.
@@ -151,9 +112,34 @@ fn stored_homes(
         found.extend(chosen.map(|copy| (Whose::Former, copy.generation, 0, copy.node)));
     }
     let service = spec.services.get(service);
+    if let Some(path) = mount.path() {
+        for copy in overlapping(view, path) {
+            let foreign = copy.writers.iter().filter(|writer| is_of_other_deployment(view, spec, writer));
+            found.extend(foreign.map(|writer| (Whose::OtherDeployment, 0, writer.number, copy.node)));
+        }
+        // It says that all nodes see the same at the path.
+        if service.is_some_and(|service| service.reschedule == Reschedule::Always) {
+            found.retain(|(whose, ..)| *whose != Whose::OtherDeployment);
+        }
+    }
     let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));
     found.sort_unstable_by_key(|(whose, generation, _, node)| (*whose, is_listed(*node), *generation, *node));
     found.into_iter().map(|(whose, _, number, node)| (number, Home { node, whose })).collect()
+}
+
+fn is_of_other_deployment(view: &View, spec: &DeploymentSpec, writer: &Writer) -> bool {
+    writer.deployment != spec.name && view.version::<Deployment>(writer.deployment.as_str()).is_some()
+}
+
+/// The records of the paths inside a path, and of those that contain it. Those of lost nodes are left out: no choice about this path
+/// would give them up.
+fn overlapping<'v>(view: &'v View, path: &'v str) -> impl Iterator<Item = &'v VolumeCopy> {
+    let is_kept = |node: NodeId| {
+        let key = node.to_string();
+        view.version::<Node>(&key).is_some() && view.version::<jaco_types::NodeOperation>(&key).is_none()
+    };
+    let paths = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX).filter(|copy| copy.is_host_path());
+    paths.filter(move |copy| copy.source != path && paths_overlap(&copy.source, path) && is_kept(copy.node))
 }
 
 /// Whether the service's `hosts` allow a node.
@@ -181,7 +167,7 @@ pub(crate) fn exchanges(
         return Vec::new();
     }
     let replica = |number| view.get::<ReplicaDesired>(ReplicaId::indexed(&spec.name, name, number).ok()?.as_str());
-    let volume = mount.volume.map(|volume| spec.engine_volume(volume));
+    let volume = mount.recorded.map(|data| data.name(spec));
     let mut pairs = Vec::new();
     for (number, home) in wanted {
         let writer =
@@ -210,17 +196,20 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
     {
         return Vec::new();
     }
-    copies.retain(|copy| copy.is_written && !copy.is_older);
+    // A node also records a path that its containers only read. Such a path counts if an operator has chosen it.
+    copies.retain(|copy| copy.is_written && !copy.is_older && (!copy.is_host_path() || copy.generation > 0));
     copies
 }
 
-/// Whether a replica's container mounts a volume.
+/// Whether a replica's container mounts the volume or the path whose records have this name.
 pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> bool {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return false };
     if let Some(copy) = view.copy_on(volume, replica.node).filter(|copy| copy.owner.is_some()) {
         return !copy.writers.is_empty() && copy.is_taken_by(spec, replica);
     }
-    spec.services.get(&replica.service).is_some_and(|service| spec.mounts_volume(service, volume))
+    spec.services
+        .get(&replica.service)
+        .is_some_and(|service| spec.mounts_volume(service, volume) || service.binds_path_of(volume))
 }
 
 /// Whether a copy has data that is nobody's, such as one that an earlier version has left. It must not pass for the data of replicas that
@@ -229,6 +218,7 @@ pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
     let mut here = view.on_node::<ReplicaDesired>(copy.node);
     copy.is_written
         && !copy.is_older
+        && !copy.is_host_path()
         && copy.writers.is_empty()
         && !here.any(|replica| mounts(view, replica, &copy.volume))
 }

@@ -1,7 +1,9 @@
 //! Says why a replica waits for its data, and what ends the wait.
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Node, NodeId, Tombstone, VolumeCopy, VolumeName};
+use jaco_types::{DeploymentSpec, Node, NodeId, Tombstone, VolumeCopy};
+
+use super::data_mounts::Recorded;
 
 /// Why no node can give a replica all of its volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,10 +18,9 @@ pub(crate) enum Missing {
     Ambiguous(Vec<VolumeCopy>),
 }
 
-/// The record of a named volume on a node, also if none is stored.
-pub(super) fn copy_of(view: &View, spec: &DeploymentSpec, volume: &VolumeName, node: NodeId) -> VolumeCopy {
-    let stored = view.copy_on(&spec.engine_volume(volume), node).cloned();
-    stored.unwrap_or_else(|| VolumeCopy::of_spec(spec, volume, node))
+/// The record of a named volume or a path on a node, also if none is stored.
+pub(super) fn copy_of(view: &View, spec: &DeploymentSpec, data: Recorded<'_>, node: NodeId) -> VolumeCopy {
+    view.copy_on(&data.name(spec), node).cloned().unwrap_or_else(|| data.unused_copy(spec, node))
 }
 
 /// The name of a node, also of one that was removed. That is marked if a member has its name, as after a restore of the cluster.
@@ -47,7 +48,8 @@ impl Missing {
         match self {
             Missing::Lost(copy) => {
                 let host = node_name(view, copy.node);
-                format!("the volume {} was on {host}, which has left the cluster; {}", copy.name(), copy.ways_out())
+                let kind = if copy.is_host_path() { "path" } else { "volume" };
+                format!("the {kind} {} was on {host}, which has left the cluster; {}", copy.name(), copy.ways_out())
             }
             Missing::LeftOut(copy) => elsewhere(copy, "which the service's `hosts` leave out"),
             Missing::Apart(copy) => elsewhere(copy, "and the replica's other data is not"),

@@ -1,20 +1,18 @@
-//! Keeps the writers in the records of a deployment's volumes, after each pass. Pure.
+//! Keeps the writers in the records of a deployment's volumes and host paths, after each pass. Pure.
 
 use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, NodeId, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec, VolumeCopy, VolumeName,
-    Writer,
+    DeploymentSpec, NodeId, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec, VolumeCopy, Writer,
 };
 
-use super::homes::{
-    DataMount, DataNodes, Whose, copies, data_mounts, exchanges, is_left_behind, is_recorded, own_key, without_writers,
-};
+use super::data_mounts::{DataMount, Recorded, data_mounts};
+use super::homes::{DataNodes, Whose, copies, exchanges, is_left_behind, is_recorded, own_key, without_writers};
 use crate::cluster::{Availability, Cluster};
 use crate::service_plan::{Change, ServicePlan};
 
-/// Removes the entries of volumes that have their records. A service that comes back must not revive what was remembered of it.
+/// Removes the entries of volumes and paths that have their records. A service that comes back must not revive what was remembered of it.
 pub(crate) fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: DataNodes) -> DataNodes {
     for (name, service) in &spec.services {
         for mount in data_mounts(spec, service).filter(|mount| is_recorded(&copies(view, spec, mount))) {
@@ -25,7 +23,7 @@ pub(crate) fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: Da
     nodes
 }
 
-/// Takes the entries of named volumes out of `nodes`, and returns the changes of the records that say the same.
+/// Takes the entries of recorded data out of `nodes`, and returns the changes of the records that say the same.
 pub(crate) fn record(
     view: &View,
     cluster: &Cluster<'_>,
@@ -41,10 +39,10 @@ pub(crate) fn record(
     }
     let mut changes = Vec::new();
     for (key, (mount, services)) in volumes {
-        let Some(volume) = mount.volume else { continue };
+        let Some(data) = mount.recorded else { continue };
         let before = copies(view, spec, &mount);
         let after = before.iter().map(|copy| (copy.node, (*copy).clone())).collect();
-        let mut edit = Edit { view, cluster, spec, volume, key: &key, copies: after };
+        let mut edit = Edit { view, cluster, spec, data, key: &key, copies: after };
         for (name, service) in &services {
             exchanges(view, spec, name, &mount).into_iter().for_each(|pair| edit.exchange(name, pair));
             for (number, node) in plans.get(name).into_iter().flat_map(|plan| &plan.abandoned_data) {
@@ -71,12 +69,12 @@ pub(crate) fn record(
     changes
 }
 
-/// The copies of one volume while they are changed.
+/// The copies of one volume or path while they are changed.
 struct Edit<'a> {
     view: &'a View,
     cluster: &'a Cluster<'a>,
     spec: &'a DeploymentSpec,
-    volume: &'a VolumeName,
+    data: Recorded<'a>,
     key: &'a str,
     copies: BTreeMap<NodeId, VolumeCopy>,
 }
@@ -112,10 +110,8 @@ impl Edit<'_> {
         let generation = self.copies.values().map(|copy| copy.generation).max().unwrap_or(0) + 1;
         // Nobody can look at the volume of a node that is gone.
         let is_written = self.cluster.availability(node) == Availability::Removed;
-        let copy = self
-            .copies
-            .entry(node)
-            .or_insert_with(|| VolumeCopy { is_written, ..VolumeCopy::of_spec(spec, self.volume, node) });
+        let copy =
+            self.copies.entry(node).or_insert_with(|| VolumeCopy { is_written, ..self.data.unused_copy(spec, node) });
         if copy.writers.is_empty() {
             copy.generation = generation;
         }
@@ -135,7 +131,7 @@ impl Edit<'_> {
 
     /// Such a service may come back to any copy, and a share is the same on all nodes.
     fn stays_valid(&self, service: &ServiceSpec) -> bool {
-        service.reschedule == Reschedule::Always || !self.spec.holds_its_data(self.volume)
+        service.reschedule == Reschedule::Always || !self.data.holds_its_data(self.spec)
     }
 
     /// Whether a replica may part with a copy: somebody has chosen that, or another replica of its service keeps the copy.

@@ -84,7 +84,7 @@ impl CopyChoice {
             let writers = old.map(|old| old.writers.clone()).unwrap_or_default();
             let owner = view.unnamed_copy(&self.volume).and_then(|copy| copy.owner.clone());
             // Data without a name binds its replica only while it counts as written.
-            let is_written = taken.is_written || owner.is_some();
+            let is_written = taken.is_written || owner.is_some() || taken.is_host_path();
             let taken = VolumeCopy { writers, owner, is_written, ..taken.clone() };
             put_newest(&mut transaction, view, if taken.owner.is_some() { taken.attached() } else { taken });
         }
@@ -117,9 +117,14 @@ impl CopyChoice {
             })
         };
         let is_missing = |copy: &&VolumeCopy| self.is_absent(copy) || !cluster.availability(copy.node).is_alive();
-        let mut found = Vec::from_iter(
-            self.other_valid(view).filter(|copy| is_named(copy) && (self.take.is_none() || !copy.writers.is_empty())),
-        );
+        // No record names the writers of a volume with placeholders.
+        let is_lost_one = |copy: &VolumeCopy| self.instead_of.is_some() && cluster.is_leaving(copy.node);
+        let may_be_meant = |copy: &VolumeCopy| self.take.is_none() || !copy.writers.is_empty() || is_lost_one(copy);
+        let mut found = Vec::from_iter(self.other_valid(view).filter(|copy| is_named(copy) && may_be_meant(copy)));
+        // The other records of a path are of nodes whose containers have only read it.
+        if found.iter().any(|copy| copy.is_host_path() && !copy.writers.is_empty()) {
+            found.retain(|copy| !copy.writers.is_empty());
+        }
         if found.iter().any(is_missing) {
             found.retain(is_missing);
         }
@@ -158,9 +163,9 @@ impl CopyChoice {
             && !self.is_absent(old)
             && !users.any(waits_for_data)
         {
+            let way = if old.is_host_path() { "delete its files" } else { "run `jaco volume remove`" };
             let text = format!(
-                "the copy on {} is there, and no replica waits for it; to empty the volume, stop its services and run `jaco volume \
-                 remove`",
+                "the copy on {} is there, and no replica waits for it; to empty it, stop its services and {way}",
                 node_name(view, old.node)
             );
             return Err(UserError::new(ErrorCode::Conflict, text));
@@ -173,7 +178,7 @@ impl CopyChoice {
             put(transaction, view, VolumeCopy { is_written: false, seed: None, ..old.clone() });
             return Ok(());
         }
-        if is_removed || self.is_absent(old) {
+        if is_removed || self.is_absent(old) || old.is_host_path() {
             transaction
                 .check_unchanged::<VolumeCopy>(old.key(), view.version::<VolumeCopy>(&old.key()))
                 .delete::<VolumeCopy>(old.key());

@@ -11,7 +11,7 @@ use jaco_types::{
 
 use super::volume_copies::{replace_copy, waits_for_data};
 use crate::cluster::Cluster;
-use crate::data::{DataMount, engine_name, homes, mounts, own_key};
+use crate::data::{DataMount, data_mounts, engine_name, homes, mounts, own_key};
 use crate::dependencies::companions;
 use crate::facts::Facts;
 
@@ -294,10 +294,13 @@ pub fn one_off_node(
     let replicas =
         view.list::<ReplicaDesired>().filter(|replica| replica.deployment == spec.name && replica.service == *name);
     let is_listed = |hostname| !matches!(&service.placement, Placement::Hosts(hosts) if !hosts.contains(hostname));
+    let paths = data_mounts(spec, service)
+        .filter(|mount| mount.is_written && mount.path().is_some() && service.reschedule != Reschedule::Always);
     let mut nodes = service
         .container
         .volumes()
         .flat_map(|volume| data_nodes(view, spec, name, volume))
+        .chain(paths.flat_map(|mount| homes(view, spec, name, &mount).into_values().map(|home| home.node)))
         .chain(replicas.map(|replica| replica.node))
         .chain(
             cluster

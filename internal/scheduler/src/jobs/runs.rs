@@ -211,7 +211,7 @@ impl JobPlanner<'_> {
 
 /// Whether the data on a node still counts: no operator has given it up.
 fn has_data(cluster: &Cluster<'_>, service: &ServiceSpec, mount: &data::DataMount<'_>, node: NodeId) -> bool {
-    if mount.volume.is_some() && service.reschedule != jaco_types::Reschedule::Always {
+    if mount.recorded.is_some() && service.reschedule != jaco_types::Reschedule::Always {
         !cluster.gives_up_volumes(node)
     } else {
         cluster.availability(node) != Availability::Removed && !cluster.is_forced(node)

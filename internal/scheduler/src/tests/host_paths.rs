@@ -1,6 +1,6 @@
 //! Tests services that bind paths of the node.
 
-use super::copies::{deploy, placed, shop};
+use super::copies::{assert_waits, choose, deploy, placed, shop};
 use super::*;
 use crate::shared_data_warnings;
 
@@ -86,4 +86,63 @@ fn the_use_of_a_path_on_a_node_that_is_gone_counts_on_any_other_but_not_for_a_gl
     world.remove_node("c");
     world.put(Tombstone { node: node_id("c"), hostname: host("c"), public_keys: Vec::new(), removed_at_ms: 1 });
     assert_eq!([Placement::Spread, hosts(&["a"]), Placement::Global].map(is_first_use), [false, false, true]);
+}
+
+/// A choice about `/srv/db`.
+fn choice(take: Option<&str>) -> intent::CopyChoice {
+    let take = take.map(|host| VolumeCopy::of_host_path("/srv/db", node_id(host), deployment("shop")));
+    let volume = VolumeCopy::name_of_host_path("/srv/db");
+    intent::CopyChoice { volume, take, instead_of: None, absent_on: Default::default() }
+}
+
+#[test]
+fn a_replica_whose_path_was_on_a_lost_node_waits_although_other_nodes_have_that_path() {
+    for (take, node) in [(Some("c"), "db c"), (None, "db b")] {
+        let world = World::current(&["a", "b", "c"]);
+        deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
+        world.remove_node("a");
+        assert_waits(&world, "`jaco volume use /srv/db --node NODE`");
+        assert_eq!(placed(&world), ["db a"]);
+        choose(&world, &choice(take)).unwrap();
+        assert_eq!(placed(&world), [node]);
+    }
+}
+
+#[test]
+fn a_socket_and_a_share_are_not_waited_for() {
+    let share = ServiceSpec { reschedule: Reschedule::Always, ..binding(1, "/srv/db", false) };
+    for service in [binding(1, "/var/run/docker.sock", false), share] {
+        let world = World::current(&["a", "b"]);
+        deploy(&world, shop([("db", service)]));
+        world.remove_node("a");
+        world.settle();
+        assert_eq!(placed(&world), ["db b"]);
+    }
+}
+
+#[test]
+fn a_path_that_was_copied_by_hand_takes_its_replica_along_when_it_is_chosen() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
+    assert_eq!(choose(&world, &choice(None)), Err(ErrorCode::Conflict), "its data is there");
+    choose(&world, &choice(Some("b"))).unwrap();
+    assert_eq!(placed(&world), ["db b"]);
+    assert!(world.view().get::<RevisionCounter>("shop").unwrap().data_nodes.is_empty(), "the record alone decides");
+}
+
+#[test]
+fn a_service_of_another_deployment_goes_to_the_node_that_writes_into_its_path() {
+    let always = |service| ServiceSpec { reschedule: Reschedule::Always, ..service };
+    for (other, node) in [
+        (binding(1, "/srv/db", true), "a"),
+        (binding(1, "/srv", true), "a"),
+        (binding(1, "/srv/db/dumps", false), "a"),
+        (binding(1, "/srv/db2", true), "b"),
+        (always(binding(1, "/srv/db", true)), "b"),
+    ] {
+        let (world, mounts) = (World::current(&["a", "b"]), other.container.mounts.clone());
+        deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
+        deploy(&world, spec("backup", [("dump", other)]));
+        assert_eq!(world.replica("backup-dump-0").hostname.as_str(), node, "{mounts:?}");
+    }
 }

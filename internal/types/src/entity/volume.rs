@@ -1,4 +1,5 @@
-//! Defines the record of one copy of a volume: a named one, an anonymous one, or a file of the project that a container has changed.
+//! Defines the record of one copy of a volume: a named one, an anonymous one, a file of the project that a container has changed,
+//! or a path of the host.
 //!
 //! The rule that these records hold: **a container starts only on a valid copy.** If that is missing, its replica waits and names the
 //! ways out. Only an explicit choice starts it on an empty volume.
@@ -76,6 +77,9 @@ pub struct Writer {
 }
 
 impl VolumeCopy {
+    /// The beginning of [`VolumeCopy::name_of_host_path`].
+    pub const HOST_PATH_PREFIX: &str = "jaco-path-";
+
     /// The key of a copy. Those of one volume are next to each other.
     pub fn key_of(volume: &str, node: NodeId) -> String {
         format!("{volume}/{node}")
@@ -112,7 +116,7 @@ impl VolumeCopy {
 
     /// What stands for the volume's name in such a record.
     pub fn name_of_host_path(path: &str) -> String {
-        format!("jaco-path-{}", crate::store_key(path))
+        format!("{}{}", VolumeCopy::HOST_PATH_PREFIX, crate::store_key(path))
     }
 
     /// Whether it is such a record.
@@ -172,7 +176,7 @@ impl VolumeCopy {
 
     /// The name by which commands take it.
     pub fn name(&self) -> String {
-        format!("{}/{}", self.deployment, self.source)
+        if self.is_host_path() { self.source.clone() } else { format!("{}/{}", self.deployment, self.source) }
     }
 
     /// The record after another copy has taken its place.
@@ -197,10 +201,23 @@ impl VolumeCopy {
     /// What an operator can do when it is missing.
     pub fn ways_out(&self) -> String {
         let name = self.name();
+        if self.is_host_path() {
+            return format!(
+                "put its data there on a node and run `jaco volume use {name} --node NODE`, or run `jaco volume start-empty {name}`"
+            );
+        }
         format!(
             "restore it with `jaco volume restore {name} FILE --node NODE`, take another copy with `jaco volume use {name} --node NODE`, \
              or run `jaco volume start-empty {name}`"
         )
+    }
+}
+
+impl crate::ServiceSpec {
+    /// Whether it binds the path of the host whose records have this name.
+    pub fn binds_path_of(&self, name: &str) -> bool {
+        name.starts_with(VolumeCopy::HOST_PATH_PREFIX)
+            && self.data_paths().any(|(path, _)| VolumeCopy::name_of_host_path(path) == name)
     }
 }
 

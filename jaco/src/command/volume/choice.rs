@@ -9,7 +9,7 @@ use crate::view::volume::name;
 /// A volume on one node.
 #[derive(Debug, Args)]
 pub struct Choice {
-    /// As `jaco volume list` names it: shop/db, shop/./data, or shop/cache-0:/data.
+    /// As `jaco volume list` names it: shop/db, shop/./data, or shop/cache-0:/data. `use` and `start-empty` also take a path of a node.
     volume: String,
     /// Its node, if several have it.
     #[arg(long, value_name = "NODE")]
@@ -83,7 +83,24 @@ impl Choice {
 
     /// One of its copies, also a missing one.
     pub(super) fn any_copy<'a>(&self, all: &'a ListVolumesResponse) -> Result<&'a Volume, UserError> {
-        self.copies(all.missing.iter().chain(&all.volumes)).first().copied().ok_or_else(|| self.not_found())
+        self.copies(all.missing.iter().chain(&all.volumes).chain(&all.paths))
+            .first()
+            .copied()
+            .ok_or_else(|| self.not_found())
+    }
+
+    /// The copy that `volume use` takes. Any node may have a path of the host.
+    pub(super) fn copy_to_use(&self, all: &ListVolumesResponse) -> Result<Volume, UserError> {
+        if let Some(known) = self.copies(all.paths.iter()).pop() {
+            let text = format!("name the node that has the data in {} with --node", self.volume);
+            let host = self.node.clone().ok_or_else(|| UserError::new(ErrorCode::Usage, text))?;
+            return Ok(Volume { host, ..known.clone() });
+        }
+        // The copies of an anonymous volume may share a node. The one in use cannot be meant then.
+        let unused = Vec::from_iter(all.volumes.iter().filter(|copy| copy.services.is_empty()).cloned());
+        self.find(&all.volumes, false)
+            .or_else(|error| self.find(&unused, false).ok().filter(|_| self.node.is_some()).ok_or(error))
+            .cloned()
     }
 
     /// The volume on the named node that a first apply would mount, if the cluster knows none of that name.
