@@ -92,7 +92,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     #[Timed]
     failover::replicas_of_a_killed_host_run_elsewhere,
     #[Timed]
-    failover::each_host_is_killed_in_turn,
+    failover::hosts_are_killed_in_turn,
     affinity::services_with_one_volume_stay_together,
     failover::a_deletion_does_not_wait_for_a_dead_host,
     #[Timed]

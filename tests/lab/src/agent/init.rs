@@ -201,6 +201,8 @@ pub(crate) fn engine_arguments(spec: &HostSpec) -> Vec<String> {
     let path = format!("PATH={OWN_ENGINE}:{}", std::env::var("PATH").unwrap_or_default());
     let mut arguments = vec![
         path,
+        // The engine and its helpers are Go programs. With fewer collections they leave more of the processors to the other labs.
+        "GOGC=400".to_owned(),
         "dockerd".to_owned(),
         "--log-level=warn".to_owned(),
         format!("--insecure-registry=10.99.{}.0/24", spec.subnet),

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use jaco_e2e::{announce, eventually};
+use jaco_e2e::{announce, eventually, repeats};
 
 use super::Rig;
 use crate::support::cluster::{Cluster, DOWN_AFTER, options};
@@ -99,16 +99,18 @@ fn revive(cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()> {
     cluster.host(number).start_jacod(&options()).map(|_| ())
 }
 
-/// Kills each host in turn, the leader included, while clients write on all of them. The replicas run elsewhere, no acknowledged write is
-/// lost, and the cluster is complete again afterwards.
-pub(crate) fn each_host_is_killed_in_turn(rig: &mut Rig) -> anyhow::Result<()> {
+/// Kills the leader and then a follower, while clients write on all hosts; the soak kills the third host too. The replicas run elsewhere,
+/// no acknowledged write is lost, and the cluster is complete again afterwards.
+pub(crate) fn hosts_are_killed_in_turn(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let all = cluster.hosts(&[1, 2, 3]);
     deploy(cluster.host(1), "web", 3)?;
     let (times, report) = while_writing(&all, || {
-        let mut times = Vec::new();
-        for victim in 1..=3 {
-            times.push(kill_and_revive(&cluster, victim)?);
+        let (mut times, mut left) = (Vec::new(), vec![1, 2, 3]);
+        for round in 0..repeats(2, 3) {
+            let leader = cluster.leader(&[1, 2, 3])?;
+            let position = left.iter().position(|host| (*host == leader) == (round == 0)).unwrap_or(0);
+            times.push(kill_and_revive(&cluster, left.remove(position))?);
         }
         Ok(times)
     })?;
