@@ -49,11 +49,13 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
     {
         by_deployment.entry(&copy.deployment).or_default().push(copy);
     }
+    // Otherwise it is the same volume, or a restore has filled it.
+    let starts_empty =
+        |key: &jaco_types::VolumeName| !view.copies_of(&spec.engine_volume(key)).any(|copy| copy.is_written);
     let has_counterpart = |copy: &&VolumeCopy| {
         let mounts_it = |service: &ServiceSpec| {
             let mut keys = service.container.volumes();
-            copy.owner.is_some()
-                || keys.any(|key| spec.volume_source(key) == copy.source && spec.engine_volume(key) != copy.volume)
+            copy.owner.is_some() || keys.any(|key| spec.volume_source(key) == copy.source && starts_empty(key))
         };
         copy.writers.iter().any(|writer| spec.services.get(&writer.service).is_some_and(mounts_it))
     };
@@ -115,5 +117,9 @@ mod tests {
         let warnings =
             |(name, key)| rename_remarks(&cluster.store.view(), &with_mount(name, "volume", key, false)).len();
         assert_eq!([("store", "data"), ("store", "other"), ("shop", "data")].map(warnings), [1, 0, 0]);
+        let restored =
+            VolumeCopy::new("jaco_store_data".into(), NodeId(1), jaco_testkit::deployment_name("store"), "data".into());
+        cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..restored })).unwrap();
+        assert_eq!(warnings(("store", "data")), 0);
     }
 }

@@ -13,7 +13,7 @@ use jaco_types::{
 
 use crate::admission::Excluded;
 use crate::cluster::{Availability, Cluster, may_move};
-use crate::data::engine_name;
+use crate::data::{engine_name, follows_paths};
 use crate::dependencies::companions;
 use crate::resources::Need;
 
@@ -154,11 +154,6 @@ pub(crate) fn groups(spec: &DeploymentSpec, has_mesh: bool) -> BTreeMap<&Service
         .collect();
     groups.retain(|_, group| fixed.contains(group) || units_of.get(group).is_some_and(|units| units.len() > 1));
     groups
-}
-
-/// Whether a service goes to the others that bind its paths. `reschedule: always` says that all nodes see the same there.
-pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
-    is_placed_freely(service) && service.reschedule != Reschedule::Always
 }
 
 fn has_fixed_subnet(spec: &DeploymentSpec, service: &ServiceSpec) -> bool {

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jaco_state::{Change, Transaction, View};
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId, NodeStatus,
-    ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
+    Deployment, DeploymentName, DeploymentRevision, DeploymentStatus, ExclusiveSlot, Job, Kind, NodeId, NodeMark,
+    NodeStatus, ReplicaDesired, ReplicaId, ReplicaObserved, Rollout, VolumeCopy,
 };
 
 use crate::cluster::Cluster;
@@ -33,8 +33,8 @@ pub struct Plan {
 /// Plans everything that the leader of `term` has to change in this view. Pure and deterministic; looks at every
 /// deployment.
 ///
-/// The leader must plan again after any change of a deployment, a node, its status, schedulability or operation, a
-/// desired or an observed replica, an exclusive slot or the facts, and at [`Plan::again_at`].
+/// The leader must plan again after any change of a deployment, a node, its status, schedulability, mark or operation, a
+/// desired or an observed replica, a copy of a volume, an exclusive slot or the facts, and at [`Plan::again_at`].
 pub fn plan(view: &View, term: u64, facts: &Facts) -> Plan {
     Planner::new().plan_with(view, term, facts)
 }
@@ -118,7 +118,7 @@ impl Planner {
 
     /// Updates the planner's memory with the changes between the last view and this one.
     fn follow(&mut self, view: &View) {
-        let (mut nodes_changed, mut fell_silent) = (false, false);
+        let (mut nodes_changed, mut fell_silent, mut paths_changed) = (false, false, false);
         for change in view.changes_since(&self.last_view) {
             let Some(kind) = change.known_kind() else { continue };
             match kind {
@@ -134,6 +134,10 @@ impl Planner {
                     let state = |status: Option<&NodeStatus>| status.map(|status| status.state);
                     nodes_changed |= state(change.before()) != state(change.after());
                 }
+                Kind::NodeMark => {
+                    let data_waits = |record: Option<&NodeMark>| record.is_some_and(|record| record.data_waits);
+                    nodes_changed |= data_waits(change.before()) != data_waits(change.after());
+                }
                 Kind::ExclusiveSlot => {
                     self.reopen_by_slot(&change, view);
                     self.unused_slots.follow_slot(&change, view);
@@ -141,6 +145,7 @@ impl Planner {
                 Kind::Deployment => {
                     self.reopen::<Deployment>(&change, |deployment| &deployment.name);
                     self.orphaned_counters.follow_deployment(&change, view);
+                    paths_changed |= changes_writers_of_paths(&change, view);
                 }
                 Kind::RevisionCounter => self.orphaned_counters.follow_counter(&change, view),
                 Kind::DeploymentRevision => self.reopen::<DeploymentRevision>(&change, |revision| &revision.deployment),
@@ -155,6 +160,7 @@ impl Planner {
                     for copy in [change.before::<VolumeCopy>(), change.after()].into_iter().flatten() {
                         let writers = copy.writers.iter().map(|writer| &writer.deployment);
                         self.open.extend(writers.chain([&copy.deployment]).cloned());
+                        paths_changed |= copy.is_host_path() && !copy.writers.is_empty();
                     }
                 }
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
@@ -162,7 +168,6 @@ impl Planner {
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock
-                | Kind::NodeMark
                 | Kind::MeshPeer
                 | Kind::ExternalNetwork
                 | Kind::ManagedCertificate
@@ -185,6 +190,13 @@ impl Planner {
         }
         if nodes_changed {
             self.open.extend(view.list::<Deployment>().map(|deployment| deployment.name.clone()));
+        }
+        // A replica follows the paths that other deployments write to.
+        for deployment in view.list::<Deployment>().take_while(|_| paths_changed) {
+            let mut services = view.active_spec(&deployment.name).into_iter().flat_map(|spec| spec.services.values());
+            if services.any(|service| service.data_paths().next().is_some()) {
+                self.open.insert(deployment.name.clone());
+            }
         }
         // A silent node offers nothing new, so only the deployments with replicas on such nodes have work to do.
         for status in view.list::<NodeStatus>().take_while(|_| fell_silent).filter(|status| status.is_silent()) {
@@ -227,4 +239,12 @@ impl Planner {
             self.load.entry(after.node).or_default().add(&Need::of_replica(view, after));
         }
     }
+}
+
+/// Whether a deployment that has written to a path of a host has another revision, or none, after this change.
+fn changes_writers_of_paths(change: &Change, view: &View) -> bool {
+    let revision = |deployment: Option<&Deployment>| deployment.map(|deployment| deployment.active_revision);
+    let mut writers = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX).flat_map(|copy| &copy.writers);
+    revision(change.before()) != revision(change.after())
+        && writers.any(|writer| writer.deployment.as_str() == &*change.key)
 }

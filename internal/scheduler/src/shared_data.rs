@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Placement, ReplicaDesired, ReplicaRole, ServiceName, ServiceSpec, paths_overlap};
 
-use crate::affinity::{follows_paths, groups, is_placed_freely};
+use crate::affinity::{groups, is_placed_freely};
+use crate::data::{follows_paths, foreign_writers, node_name};
 
 /// The warnings for a spec. Those that follow from the files alone are given once: not if they hold for the active revision too.
 pub fn shared_data_warnings(view: &View, spec: &DeploymentSpec) -> Vec<String> {
     let known = view.active_spec(&spec.name).map(of_files).unwrap_or_default();
     let new = of_files(spec).into_iter().filter(|(subject, _)| known.iter().all(|(old, _)| old != subject));
-    new.map(|(_, warning)| warning).chain(running_apart(view, spec)).collect()
+    new.map(|(_, warning)| warning).chain(running_apart(view, spec)).chain(drawn_by_others(view, spec)).collect()
 }
 
 /// A path of one service that the other binds too, if either writes there.
@@ -87,4 +88,28 @@ fn running_apart(view: &View, spec: &DeploymentSpec) -> Vec<String> {
         }
     }
     warnings
+}
+
+/// The replicas that follow a path of another deployment. The warning comes when a service gets the bind, or a second replica.
+fn drawn_by_others(view: &View, spec: &DeploymentSpec) -> Vec<String> {
+    let has_several =
+        |service: &ServiceSpec| follows_paths(service) && (service.replicas > 1 || service.autoscale.is_some());
+    let warning = |(name, service): Service<'_>| {
+        let before = view
+            .active_spec(&spec.name)
+            .and_then(|active| active.services.get(name))
+            .filter(|before| has_several(before));
+        let is_new = |path: &str| before.is_none_or(|before| before.data_paths().all(|(known, _)| known != path));
+        let mut new_paths = service.data_paths().filter(|(path, _)| is_new(path));
+        let (path, (writer, node)) =
+            new_paths.find_map(|(path, _)| Some((path, foreign_writers(view, spec, path).next()?)))?;
+        Some(format!(
+            "replicas of {name} go to {}, because it binds {path}, and {}/{} writes there. If each node has its own, or all see \
+             the same share, say so with `reschedule: always`",
+            node_name(view, node),
+            writer.deployment,
+            writer.service
+        ))
+    };
+    spec.services.iter().filter(|(_, service)| has_several(service)).filter_map(warning).collect()
 }

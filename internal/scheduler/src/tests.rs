@@ -16,6 +16,7 @@ mod jobs;
 mod moves;
 mod nodes;
 mod one_shots;
+mod placeholders;
 mod placement;
 mod projects;
 mod property;

@@ -309,13 +309,14 @@ async fn remove(hostname: &str, force: bool, no_wait: bool, invocation: &Invocat
     invocation.printer().show(&Removed::new(hostname.clone(), force, progress?))?;
     // The removal has succeeded, also if this client was connected to that node and gets no list any more.
     if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
-        let ways_out = [(&listed.missing, "restore`, `use"), (&listed.paths, "use")];
+        let ways_out = [
+            (&listed.missing, "`jaco volume restore`, `use` or `start-empty`"),
+            (&listed.paths, "`jaco volume use` or `start-empty`"),
+        ];
         for (copies, commands) in ways_out {
             for copy in copies.iter().filter(|copy| copy.host == hostname && !copy.services.is_empty()) {
                 let name = crate::view::volume::name(copy);
-                invocation.warn(&format!(
-                    "{name} was on {hostname}; its replica waits for `jaco volume {commands}` or `start-empty`"
-                ));
+                invocation.warn(&format!("{name} was on {hostname}; its replica waits for {commands}"));
             }
         }
     }

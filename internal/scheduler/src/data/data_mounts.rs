@@ -1,7 +1,9 @@
 //! Lists the volumes and host paths that a service mounts, and says which records stand for them. Pure.
 
+use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Mount, NodeId, Placeholder, ServiceSpec, VolumeCopy, VolumeName, is_data_path, store_key,
+    DeploymentSpec, Mount, NodeId, Placeholder, ServiceName, ServiceSpec, VolumeCopy, VolumeName, is_data_path,
+    store_key,
 };
 
 /// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
@@ -10,27 +12,69 @@ pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) 
     literal.unwrap_or(volume.as_str())
 }
 
-/// Data whose records have one name on all nodes.
+/// A replica, by its service and its number.
+pub(crate) type Numbered<'a> = (&'a ServiceName, u32);
+
+/// Data whose records have the same name on all nodes.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Recorded<'a> {
     Volume(&'a VolumeName),
+    /// A volume with placeholders in its name, which stands for one of each replica.
+    PerReplica(&'a VolumeName),
     /// A path of the host. Like an external volume it may be a share, so no copy of it becomes an older one.
     Path(&'a str),
 }
 
-impl Recorded<'_> {
-    /// The [`VolumeCopy::volume`] of its records.
-    pub(crate) fn name(self, spec: &DeploymentSpec) -> String {
+impl<'a> Recorded<'a> {
+    /// `None` when the name depends on the node, or on the other replicas.
+    fn of_volume(key: &'a VolumeName, name: &str) -> Option<Self> {
+        let is_unsteady = |(_, placeholder): (_, _)| matches!(placeholder, Placeholder::Node | Placeholder::Peers);
+        if Placeholder::find(name).any(is_unsteady) {
+            None
+        } else if Placeholder::is_in(name) {
+            Some(Recorded::PerReplica(key))
+        } else {
+            Some(Recorded::Volume(key))
+        }
+    }
+
+    /// The [`VolumeCopy::volume`] of the records of a replica's data.
+    pub(crate) fn name(self, spec: &DeploymentSpec, (service, number): Numbered<'_>) -> String {
         match self {
             Recorded::Volume(key) => spec.engine_volume(key),
             Recorded::Path(path) => VolumeCopy::name_of_host_path(path),
+            Recorded::PerReplica(key) => Placeholder::fill(&spec.engine_volume(key), |placeholder| match placeholder {
+                Placeholder::Index => number.to_string(),
+                Placeholder::Slot => number.saturating_add(1).to_string(),
+                Placeholder::Id => format!("{}-{service}-{number}", spec.name),
+                Placeholder::Service => service.to_string(),
+                Placeholder::Deployment => spec.name.to_string(),
+                // Not reached: such a volume has no `Recorded`.
+                Placeholder::Node | Placeholder::Peers => String::new(),
+            }),
+        }
+    }
+
+    /// Its records, those of all replicas.
+    pub(crate) fn copies<'v>(self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
+        match self {
+            Recorded::Volume(key) => view.copies_of(&spec.engine_volume(key)).collect(),
+            Recorded::Path(path) => view.copies_of(&VolumeCopy::name_of_host_path(path)).collect(),
+            Recorded::PerReplica(key) => {
+                let named = view.list::<VolumeCopy>().filter(|copy| copy.owner.is_none() && !copy.is_host_path());
+                named.filter(|copy| spec.is_volume_of(key, &copy.volume)).collect()
+            }
         }
     }
 
     /// The record of a copy that nothing has used yet.
-    pub(crate) fn unused_copy(self, spec: &DeploymentSpec, node: NodeId) -> VolumeCopy {
+    pub(crate) fn unused_copy(self, spec: &DeploymentSpec, replica: Numbered<'_>, node: NodeId) -> VolumeCopy {
         match self {
             Recorded::Volume(key) => VolumeCopy::of_spec(spec, key, node),
+            Recorded::PerReplica(key) => {
+                let name = self.name(spec, replica);
+                VolumeCopy { volume: name.clone(), source: name, ..VolumeCopy::of_spec(spec, key, node) }
+            }
             Recorded::Path(path) => {
                 VolumeCopy { is_written: false, ..VolumeCopy::of_host_path(path, node, spec.name.clone()) }
             }
@@ -39,7 +83,7 @@ impl Recorded<'_> {
 
     /// See [`DeploymentSpec::holds_its_data`].
     pub(crate) fn holds_its_data(self, spec: &DeploymentSpec) -> bool {
-        matches!(self, Recorded::Volume(key) if spec.holds_its_data(key))
+        matches!(self, Recorded::Volume(key) | Recorded::PerReplica(key) if spec.holds_its_data(key))
     }
 }
 
@@ -49,14 +93,14 @@ pub(crate) struct DataMount<'a> {
     /// Its common entry in [`super::DataNodes`].
     pub(crate) key: String,
     pub(crate) is_written: bool,
-    /// `None` for a name with placeholders, and for a path of the running system.
+    /// `None` for a path of the running system or with placeholders, and for a volume that is named after its node.
     pub(crate) recorded: Option<Recorded<'a>>,
 }
 
 impl<'a> DataMount<'a> {
     pub(crate) fn of_volume(spec: &DeploymentSpec, volume: &'a VolumeName, is_written: bool) -> Self {
         let name = engine_name(spec, volume);
-        let recorded = (!Placeholder::is_in(name)).then_some(Recorded::Volume(volume));
+        let recorded = Recorded::of_volume(volume, name);
         DataMount { key: store_key(name), is_written, recorded }
     }
 
@@ -69,8 +113,13 @@ impl<'a> DataMount<'a> {
     pub(crate) fn path(&self) -> Option<&'a str> {
         match self.recorded? {
             Recorded::Path(path) => Some(path),
-            Recorded::Volume(_) => None,
+            Recorded::Volume(_) | Recorded::PerReplica(_) => None,
         }
+    }
+
+    /// Whether it is a volume with one name for all replicas.
+    pub(crate) fn is_plain_volume(&self) -> bool {
+        matches!(self.recorded, Some(Recorded::Volume(_)))
     }
 }
 

@@ -1,17 +1,22 @@
 //! Finds the node on which each replica has a volume or a host path. Pure.
 //!
-//! Both are found by the records of their copies. Below feature level 7, and for names with placeholders, the deployment's
+//! Both are found by the records of their copies. Below feature level 7, and for mounts without records, the deployment's
 //! [`DataNodes`] find them.
 
 use std::collections::BTreeMap;
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentSpec, Node, NodeId, Placement, ReplicaDesired, ReplicaId, Reschedule, RevisionCounter,
-    ServiceName, ServiceSpec, VolumeCopy, Writer, paths_overlap, store_key,
+    Deployment, DeploymentSpec, Node, NodeId, NodeOperation, Placement, ReplicaDesired, ReplicaId, Reschedule,
+    RevisionCounter, ServiceName, ServiceSpec, VolumeCopy, Writer, paths_overlap, store_key,
 };
 
-use super::data_mounts::{DataMount, data_mounts, written_keys};
+use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
+
+/// Whether a service goes to the others that bind its paths. `reschedule: always` says that all nodes see the same there.
+pub(crate) fn follows_paths(service: &ServiceSpec) -> bool {
+    matches!(service.placement, Placement::Spread | Placement::Pack) && service.reschedule != Reschedule::Always
+}
 
 /// Nodes by the [`store_key`] of a volume or host path, and by the number of the replica. Each writing service has an entry of its own, and
 /// a common one serves readers, new services and renamed ones.
@@ -39,7 +44,8 @@ impl Whose {
     pub(crate) fn of(view: &View, spec: &DeploymentSpec, service: &ServiceName, key: &str, writer: &Writer) -> Whose {
         let still_writes = |other: &ServiceSpec| written_keys(spec, other).any(|written| written == key);
         if writer.deployment != spec.name {
-            if is_of_other_deployment(view, spec, writer) { Whose::OtherDeployment } else { Whose::Former }
+            let exists = view.version::<Deployment>(writer.deployment.as_str()).is_some();
+            if exists { Whose::OtherDeployment } else { Whose::Former }
         } else if writer.service == *service {
             Whose::Own
         } else if spec.services.get(&writer.service).is_some_and(still_writes) {
@@ -59,12 +65,16 @@ pub(crate) struct Home {
 
 /// The copies of a mount's volume or path.
 pub(crate) fn copies<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMount<'_>) -> Vec<&'v VolumeCopy> {
-    mount.recorded.map(|data| view.copies_of(&data.name(spec)).collect()).unwrap_or_default()
+    mount.recorded.map(|data| data.copies(view, spec)).unwrap_or_default()
 }
 
 /// Whether the records say whose data the copies are. From then on the entries of [`DataNodes`] mean nothing.
-pub(crate) fn is_recorded(copies: &[&VolumeCopy]) -> bool {
-    copies.iter().any(|copy| copy.is_older || !copy.writers.is_empty())
+pub(crate) fn is_recorded(spec: &DeploymentSpec, mount: &DataMount<'_>, copies: &[&VolumeCopy]) -> bool {
+    if mount.is_plain_volume() {
+        return copies.iter().any(|copy| copy.is_older || !copy.writers.is_empty());
+    }
+    // Other deployments may have the same path on other nodes, or volumes that match the same placeholders.
+    copies.iter().flat_map(|copy| &copy.writers).any(|writer| writer.deployment == spec.name)
 }
 
 /// The homes of a service's replicas, by their number.
@@ -92,11 +102,19 @@ fn stored_homes(
 ) -> BTreeMap<u32, Home> {
     let copies = copies(view, spec, mount);
     let mut found = Vec::new();
-    for copy in &copies {
-        let whose = |writer| Whose::of(view, spec, service, &mount.key, writer);
-        found.extend(copy.writers.iter().map(|writer| (whose(writer), copy.generation, writer.number, copy.node)));
+    for (copy, writer) in copies.iter().flat_map(|copy| copy.writers.iter().map(move |writer| (copy, writer))) {
+        let whose = Whose::of(view, spec, service, &mount.key, writer);
+        let counts = match mount.recorded {
+            Some(data @ Recorded::PerReplica(_)) => copy.volume == data.name(spec, (service, writer.number)),
+            // Those of other deployments come below.
+            Some(Recorded::Path(_)) => whose != Whose::OtherDeployment,
+            Some(Recorded::Volume(_)) | None => true,
+        };
+        found.extend(counts.then_some((whose, copy.generation, writer.number, copy.node)));
     }
-    if let Some(counter) = view.get::<RevisionCounter>(spec.name.as_str()).filter(|_| !is_recorded(&copies)) {
+    if let Some(counter) =
+        view.get::<RevisionCounter>(spec.name.as_str()).filter(|_| !is_recorded(spec, mount, &copies))
+    {
         for (whose, key) in [(Whose::OtherService, &mount.key), (Whose::Own, &own_key(&mount.key, service))] {
             found.extend(
                 counter.data_nodes.get(key).into_iter().flatten().map(|(number, node)| (whose, 0, *number, *node)),
@@ -107,39 +125,41 @@ fn stored_homes(
         found.push((Whose::Former, only.generation, 0, only.node));
     }
     // No writer draws a reader to the copy that an operator has chosen.
-    if found.is_empty() && !mount.is_written {
+    if found.is_empty() && !mount.is_written && mount.is_plain_volume() {
         let chosen = copies.iter().filter(|copy| copy.is_written && !copy.is_older && copy.generation > 0);
         found.extend(chosen.map(|copy| (Whose::Former, copy.generation, 0, copy.node)));
     }
     let service = spec.services.get(service);
-    if let Some(path) = mount.path() {
-        for copy in overlapping(view, path) {
-            let foreign = copy.writers.iter().filter(|writer| is_of_other_deployment(view, spec, writer));
-            found.extend(foreign.map(|writer| (Whose::OtherDeployment, 0, writer.number, copy.node)));
-        }
-        // It says that all nodes see the same at the path.
-        if service.is_some_and(|service| service.reschedule == Reschedule::Always) {
-            found.retain(|(whose, ..)| *whose != Whose::OtherDeployment);
-        }
+    if let Some(path) = mount.path().filter(|_| service.is_some_and(follows_paths)) {
+        let foreign = foreign_writers(view, spec, path);
+        found.extend(foreign.map(|(writer, node)| (Whose::OtherDeployment, 0, writer.number, node)));
     }
     let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));
     found.sort_unstable_by_key(|(whose, generation, _, node)| (*whose, is_listed(*node), *generation, *node));
     found.into_iter().map(|(whose, _, number, node)| (number, Home { node, whose })).collect()
 }
 
-fn is_of_other_deployment(view: &View, spec: &DeploymentSpec, writer: &Writer) -> bool {
-    writer.deployment != spec.name && view.version::<Deployment>(writer.deployment.as_str()).is_some()
-}
-
-/// The records of the paths inside a path, and of those that contain it. Those of lost nodes are left out: no choice about this path
-/// would give them up.
-fn overlapping<'v>(view: &'v View, path: &'v str) -> impl Iterator<Item = &'v VolumeCopy> {
+/// The replicas of other deployments that write to a path, inside it or to one that contains it, each with its node.
+///
+/// Nodes that are drained or gone are left out: the choice about that data is the other deployment's.
+pub(crate) fn foreign_writers<'v>(
+    view: &'v View,
+    spec: &'v DeploymentSpec,
+    path: &'v str,
+) -> impl Iterator<Item = (&'v Writer, NodeId)> {
     let is_kept = |node: NodeId| {
         let key = node.to_string();
-        view.version::<Node>(&key).is_some() && view.version::<jaco_types::NodeOperation>(&key).is_none()
+        view.version::<Node>(&key).is_some() && view.version::<NodeOperation>(&key).is_none()
     };
-    let paths = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX).filter(|copy| copy.is_host_path());
-    paths.filter(move |copy| copy.source != path && paths_overlap(&copy.source, path) && is_kept(copy.node))
+    let still_writes = |writer: &Writer, path: &str| {
+        let service = view.active_spec(&writer.deployment).and_then(|other| other.services.get(&writer.service));
+        service.is_some_and(|service| follows_paths(service) && service.data_paths().any(|own| own == (path, true)))
+    };
+    view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
+        .filter(move |copy| copy.is_host_path() && paths_overlap(&copy.source, path) && is_kept(copy.node))
+        .flat_map(|copy| copy.writers.iter().map(move |writer| (writer, copy)))
+        .filter(move |(writer, copy)| writer.deployment != spec.name && still_writes(writer, &copy.source))
+        .map(|(writer, copy)| (writer, copy.node))
 }
 
 /// Whether the service's `hosts` allow a node.
@@ -158,7 +178,9 @@ pub(crate) fn exchanges(
     name: &ServiceName,
     mount: &DataMount<'_>,
 ) -> Vec<[(u32, NodeId); 2]> {
-    let Some(service) = spec.services.get(name) else { return Vec::new() };
+    // A volume with a replica's number in its name cannot become another replica's.
+    let can_exchange = !matches!(mount.recorded, Some(Recorded::PerReplica(_)));
+    let Some(service) = spec.services.get(name).filter(|_| can_exchange) else { return Vec::new() };
     let own = stored_homes(view, spec, name, mount).into_iter().filter(|(_, home)| home.whose == Whose::Own);
     let (wanted, mut surplus): (Vec<_>, Vec<_>) =
         own.map(|(number, home)| (number, home.node)).partition(|(number, _)| *number < service.replicas);
@@ -167,7 +189,7 @@ pub(crate) fn exchanges(
         return Vec::new();
     }
     let replica = |number| view.get::<ReplicaDesired>(ReplicaId::indexed(&spec.name, name, number).ok()?.as_str());
-    let volume = mount.recorded.map(|data| data.name(spec));
+    let volume = mount.recorded.map(|data| data.name(spec, (name, 0)));
     let mut pairs = Vec::new();
     for (number, home) in wanted {
         let writer =
@@ -190,14 +212,15 @@ pub(crate) fn without_writers<'v>(view: &'v View, spec: &DeploymentSpec, mount: 
     let is_global_user = |service: &ServiceSpec| {
         service.placement == Placement::Global && data_mounts(spec, service).any(|other| other.key == mount.key)
     };
+    // A node also records a path that its containers only read, and the volumes of several replicas are no alternatives.
     if !mount.is_written
+        || !mount.is_plain_volume()
         || copies.iter().any(|copy| !copy.writers.is_empty())
         || spec.services.values().any(is_global_user)
     {
         return Vec::new();
     }
-    // A node also records a path that its containers only read. Such a path counts if an operator has chosen it.
-    copies.retain(|copy| copy.is_written && !copy.is_older && (!copy.is_host_path() || copy.generation > 0));
+    copies.retain(|copy| copy.is_written && !copy.is_older);
     copies
 }
 

@@ -1,9 +1,7 @@
 //! Says why a replica waits for its data, and what ends the wait.
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Node, NodeId, Tombstone, VolumeCopy};
-
-use super::data_mounts::Recorded;
+use jaco_types::{Node, NodeId, Tombstone, VolumeCopy};
 
 /// Why no node can give a replica all of its volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,11 +14,6 @@ pub(crate) enum Missing {
     Apart(VolumeCopy),
     /// Nothing says which of these copies is meant.
     Ambiguous(Vec<VolumeCopy>),
-}
-
-/// The record of a named volume or a path on a node, also if none is stored.
-pub(super) fn copy_of(view: &View, spec: &DeploymentSpec, data: Recorded<'_>, node: NodeId) -> VolumeCopy {
-    view.copy_on(&data.name(spec), node).cloned().unwrap_or_else(|| data.unused_copy(spec, node))
 }
 
 /// The name of a node, also of one that was removed. That is marked if a member has its name, as after a restore of the cluster.
@@ -52,6 +45,12 @@ impl Missing {
                 format!("the {kind} {} was on {host}, which has left the cluster; {}", copy.name(), copy.ways_out())
             }
             Missing::LeftOut(copy) => elsewhere(copy, "which the service's `hosts` leave out"),
+            Missing::Apart(copy) if copy.is_host_path() => format!(
+                "the path {} is on {}, and the replica's other data is not; bring all of it to one node, and name that node with \
+                 `jaco volume use PATH --node NODE` for each path, and `jaco volume move` for volumes",
+                copy.name(),
+                node_name(view, copy.node)
+            ),
             Missing::Apart(copy) => elsewhere(copy, "and the replica's other data is not"),
             Missing::Ambiguous(copies) => {
                 let name = copies.first().map(VolumeCopy::name).unwrap_or_default();

@@ -7,7 +7,7 @@ use jaco_types::{
     DeploymentSpec, NodeId, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec, VolumeCopy, Writer,
 };
 
-use super::data_mounts::{DataMount, Recorded, data_mounts};
+use super::data_mounts::{DataMount, Numbered, Recorded, data_mounts};
 use super::homes::{DataNodes, Whose, copies, exchanges, is_left_behind, is_recorded, own_key, without_writers};
 use crate::cluster::{Availability, Cluster};
 use crate::service_plan::{Change, ServicePlan};
@@ -15,7 +15,7 @@ use crate::service_plan::{Change, ServicePlan};
 /// Removes the entries of volumes and paths that have their records. A service that comes back must not revive what was remembered of it.
 pub(crate) fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: DataNodes) -> DataNodes {
     for (name, service) in &spec.services {
-        for mount in data_mounts(spec, service).filter(|mount| is_recorded(&copies(view, spec, mount))) {
+        for mount in data_mounts(spec, service).filter(|mount| is_recorded(spec, mount, &copies(view, spec, mount))) {
             nodes.remove(&own_key(&mount.key, name));
             nodes.remove(&mount.key);
         }
@@ -41,8 +41,12 @@ pub(crate) fn record(
     for (key, (mount, services)) in volumes {
         let Some(data) = mount.recorded else { continue };
         let before = copies(view, spec, &mount);
-        let after = before.iter().map(|copy| (copy.node, (*copy).clone())).collect();
-        let mut edit = Edit { view, cluster, spec, data, key: &key, copies: after };
+        let mut edit = Edit { view, cluster, spec, data, key: &key, copies: BTreeMap::new(), others: Vec::new() };
+        if matches!(data, Recorded::PerReplica(_)) {
+            edit.others.extend(before.iter().copied().cloned());
+        } else {
+            edit.copies.extend(before.iter().map(|copy| (copy.node, (*copy).clone())));
+        }
         for (name, service) in &services {
             exchanges(view, spec, name, &mount).into_iter().for_each(|pair| edit.exchange(name, pair));
             for (number, node) in plans.get(name).into_iter().flat_map(|plan| &plan.abandoned_data) {
@@ -64,7 +68,9 @@ pub(crate) fn record(
                 edit.add(*first, number, node);
             }
         }
-        changes.extend(edit.copies.into_values().filter(|copy| !before.contains(&copy)).map(Change::put));
+        changes.extend(
+            edit.copies.into_values().chain(edit.others).filter(|copy| !before.contains(&copy)).map(Change::put),
+        );
     }
     changes
 }
@@ -77,19 +83,32 @@ struct Edit<'a> {
     data: Recorded<'a>,
     key: &'a str,
     copies: BTreeMap<NodeId, VolumeCopy>,
+    /// If each replica has a volume of its own: the copies of all but the [selected](Edit::select) one.
+    others: Vec<VolumeCopy>,
 }
 
 type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
 
 impl Edit<'_> {
+    /// Makes `copies` those of one replica's volume, if each replica has its own.
+    fn select(&mut self, replica: Numbered<'_>) {
+        if matches!(self.data, Recorded::PerReplica(_)) {
+            let name = self.data.name(self.spec, replica);
+            self.others.extend(std::mem::take(&mut self.copies).into_values());
+            self.copies.extend(self.others.extract_if(.., |copy| copy.volume == name).map(|copy| (copy.node, copy)));
+        }
+    }
+
     /// Whether a replica with this number has a copy that still counts.
     fn has_writer(&self, number: u32) -> bool {
-        let mut kept = self.copies.values().filter(|copy| !self.cluster.gives_up_volumes(copy.node));
+        let others = self.others.iter().filter(|copy| copy.deployment == self.spec.name);
+        let mut kept = self.copies.values().chain(others).filter(|copy| !self.cluster.gives_up_volumes(copy.node));
         kept.any(|copy| copy.writers.iter().any(|writer| writer.number == number))
     }
 
     /// Makes the copy on a node that of a replica, and no other.
     fn add(&mut self, service: Service<'_>, number: u32, node: NodeId) {
+        self.select((service.0, number));
         let Edit { view, spec, key, .. } = *self;
         let writer = Writer { deployment: spec.name.clone(), service: service.0.clone(), number };
         let mut elsewhere = self.copies.values().filter(|copy| copy.node != node && copy.writers.contains(&writer));
@@ -110,8 +129,10 @@ impl Edit<'_> {
         let generation = self.copies.values().map(|copy| copy.generation).max().unwrap_or(0) + 1;
         // Nobody can look at the volume of a node that is gone.
         let is_written = self.cluster.availability(node) == Availability::Removed;
-        let copy =
-            self.copies.entry(node).or_insert_with(|| VolumeCopy { is_written, ..self.data.unused_copy(spec, node) });
+        let copy = self
+            .copies
+            .entry(node)
+            .or_insert_with(|| VolumeCopy { is_written, ..self.data.unused_copy(spec, (service.0, number), node) });
         if copy.writers.is_empty() {
             copy.generation = generation;
         }
@@ -143,6 +164,7 @@ impl Edit<'_> {
 
     /// Takes a replica off the copy on a node if it may leave, and `with_former` also the services that it may have been.
     fn leave(&mut self, (name, service): Service<'_>, number: u32, node: NodeId, with_former: bool) {
+        self.select((name, number));
         let Edit { view, spec, key, cluster, .. } = *self;
         let Some(mut copy) =
             self.copies.get(&node).filter(|copy| self.may_leave((name, service), number, copy)).cloned()

@@ -117,10 +117,9 @@ impl CopyChoice {
             })
         };
         let is_missing = |copy: &&VolumeCopy| self.is_absent(copy) || !cluster.availability(copy.node).is_alive();
-        // No record names the writers of a volume with placeholders.
-        let is_lost_one = |copy: &VolumeCopy| self.instead_of.is_some() && cluster.is_leaving(copy.node);
-        let may_be_meant = |copy: &VolumeCopy| self.take.is_none() || !copy.writers.is_empty() || is_lost_one(copy);
-        let mut found = Vec::from_iter(self.other_valid(view).filter(|copy| is_named(copy) && may_be_meant(copy)));
+        let mut found = Vec::from_iter(
+            self.other_valid(view).filter(|copy| is_named(copy) && (self.take.is_none() || !copy.writers.is_empty())),
+        );
         // The other records of a path are of nodes whose containers have only read it.
         if found.iter().any(|copy| copy.is_host_path() && !copy.writers.is_empty()) {
             found.retain(|copy| !copy.writers.is_empty());

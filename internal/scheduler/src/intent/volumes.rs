@@ -61,6 +61,12 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
     };
     let lacks =
         |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
+    let is_chosen_there = |path: &str| {
+        let copy = view.copy_on(&VolumeCopy::name_of_host_path(path), to.id);
+        copy.is_some_and(|copy| copy.writers.iter().any(|writer| writer.deployment == spec.name))
+    };
+    let stays_behind =
+        |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if !is_chosen_there(source));
     let mut volumes = service.container.volumes().filter_map(|key| spec.volumes.get(key));
     let reasons = [
         (
@@ -72,8 +78,8 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
             "its placement does not allow that node; apply one that allows both nodes first",
         ),
         (
-            service.container.mounts.iter().any(|mount| matches!(mount, Mount::Bind { read_only: false, .. })),
-            "it writes to a path of its node",
+            service.container.mounts.iter().any(stays_behind),
+            "it writes to a path of its node; bring that there first, and choose it with `jaco volume use PATH --node NODE`",
         ),
         (spec.host_paths(service).any(lacks), "that node lacks a path that it mounts"),
         (

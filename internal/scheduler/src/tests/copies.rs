@@ -439,24 +439,3 @@ fn the_status_asks_about_a_second_copy_until_it_is_taken_or_removed() {
     choose(&world, &choice(Some("b"))).unwrap();
     assert_eq!((question(), placed(&world).concat()), (String::new(), "db b".to_owned()));
 }
-
-#[test]
-fn a_replica_waits_for_its_lost_volume_with_a_placeholder_in_the_name() {
-    for (take, node) in [(Some("c"), "db c"), (None, "db b")] {
-        let (world, mut spec) = (World::current(&["a", "b", "c"]), shop([("db", db())]));
-        spec.volumes.get_mut(&VolumeName::new("data").unwrap()).unwrap().literal_name =
-            Some("db-{{.Task.Slot}}".into());
-        deploy(&world, spec);
-        let copy = |host| VolumeCopy {
-            is_written: true,
-            ..VolumeCopy::new("db-1".to_owned(), node_id(host), deployment("shop"), "db-1".to_owned())
-        };
-        world.put(copy("a"));
-        world.remove_node("a");
-        assert_waits(&world, "shop/db-1 was on");
-        let instead_of = Some(crate::node_name(&world.view(), node_id("a")));
-        choose(&world, &CopyChoice { volume: "db-1".to_owned(), take: take.map(copy), instead_of, ..choice(None) })
-            .unwrap();
-        assert_eq!(placed(&world), [node]);
-    }
-}

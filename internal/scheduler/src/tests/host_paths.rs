@@ -1,6 +1,6 @@
 //! Tests services that bind paths of the node.
 
-use super::copies::{assert_waits, choose, deploy, placed, shop};
+use super::copies::{assert_waits, choose, deploy, move_volume, placed, shop};
 use super::*;
 use crate::shared_data_warnings;
 
@@ -145,4 +145,49 @@ fn a_service_of_another_deployment_goes_to_the_node_that_writes_into_its_path() 
         deploy(&world, spec("backup", [("dump", other)]));
         assert_eq!(world.replica("backup-dump-0").hostname.as_str(), node, "{mounts:?}");
     }
+}
+
+#[test]
+fn another_deployment_draws_replicas_only_while_it_writes_and_the_apply_says_so_once() {
+    let (world, readers) = (World::current(&["a", "b"]), spec("logs", [("ship", binding(2, "/srv", true))]));
+    deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
+    assert!(
+        shared_data_warnings(&world.view(), &readers)[0].starts_with("replicas of ship go to a, because it binds /srv")
+    );
+    deploy(&world, readers.clone());
+    assert_eq!((world.spread("logs").len(), shared_data_warnings(&world.view(), &readers).len()), (1, 0));
+    deploy(&world, shop([("db", service(1))]));
+    deploy(&world, DeploymentSpec { name: deployment("more"), ..readers });
+    assert_eq!(world.spread("more").len(), 2);
+}
+
+#[test]
+fn a_replica_starts_only_when_all_of_its_paths_and_volumes_are_on_one_node() {
+    let mut db = with_volume(binding(1, "/srv/db", false));
+    for _ in 0..2 {
+        let world = World::current(&["a", "b"]);
+        deploy(&world, shop([("db", db.clone())]));
+        assert!(move_volume(&world, "a", "b").unwrap_err().message.contains("jaco volume use PATH"));
+        choose(&world, &choice(Some("b"))).unwrap();
+        assert_waits(&world, "and the replica's other data is not");
+        assert_eq!(placed(&world), [""; 0]);
+        move_volume(&world, "a", "b").unwrap();
+        world.settle();
+        assert_eq!(placed(&world), ["db b"]);
+        db.container.mounts.reverse();
+    }
+}
+
+#[test]
+fn a_path_that_a_forced_drain_has_left_draws_no_replica_back() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
+    world.put(VolumeCopy { is_written: true, ..world.view().list::<VolumeCopy>().next().unwrap().clone() });
+    super::moves::operate(&world, "a", NodeOperationKind::Drain, true);
+    world.settle();
+    world.remove_node("a");
+    world.remove_node("b");
+    assert_waits(&world, "the path /srv/db was on");
+    choose(&world, &choice(None)).unwrap();
+    assert_eq!(placed(&world), ["db c"]);
 }

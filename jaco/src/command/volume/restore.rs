@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use jaco_archive::at_path;
 use jaco_client::Client;
-use jaco_proto::v1::{ChooseCopyRequest, ListRequest, ListVolumesResponse, Volume};
+use jaco_proto::v1::{ChooseCopyRequest, GetDeploymentsRequest, ListRequest, ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, UserError};
 
 use super::choice::Choice;
@@ -64,20 +64,14 @@ pub(super) async fn run(
     let archive = open(file)?;
     if let Some(volume) = arguments.volume.still_to_make(listed)? {
         send(&volume, archive).await?;
-        // A replica may have been placed elsewhere, and not have started yet. On the same node the copy is its own already.
-        let request = ChooseCopyRequest {
-            engine_name: volume.engine_name.clone(),
-            take: volume.host.clone(),
-            instead_of: String::new(),
-        };
-        let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
-        if now.volumes.iter().any(|made| made.engine_name == volume.engine_name && made.is_unassigned) {
-            client.volume_choose(request, invocation.deadline(NORMAL)).await?;
-        }
+        make_valid(client, &volume, invocation).await?;
         return done(format!("Made {} on {}.", name(&volume), volume.host), &name(&volume), &volume.host, invocation);
     }
-    if let Some(volume) = arguments.volume.of_coming_deployment(listed) {
+    if let Some(volume) = arguments.volume.of_coming_deployment(listed)
+        && !exists(client, &volume.deployment, invocation).await?
+    {
         send(&volume, archive).await?;
+        make_valid(client, &volume, invocation).await?;
         let Volume { deployment, source, host, .. } = &volume;
         let text = format!(
             "Made {deployment}/{source} on {host}. There is no deployment {deployment} yet.\nIts first apply starts on this data if \
@@ -112,6 +106,24 @@ pub(super) async fn run(
         host,
         invocation,
     )
+}
+
+async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) -> Result<bool, UserError> {
+    let all = client.get_deployments(GetDeploymentsRequest {}, invocation.deadline(NORMAL)).await?;
+    Ok(all.deployments.iter().any(|found| found.name == deployment))
+}
+
+/// Chooses a volume that a restore has made. Only that draws the services which only read it, and a replica that was placed elsewhere
+/// and has not started yet.
+async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
+    let (engine_name, take) = (volume.engine_name.clone(), volume.host.clone());
+    let request = ChooseCopyRequest { engine_name, take, instead_of: String::new() };
+    let Err(refusal) = client.volume_choose(request, invocation.deadline(NORMAL)).await else { return Ok(()) };
+    // The scheduler may have given it to a replica first.
+    let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
+    let is_made =
+        |copy: &&Volume| copy.engine_name == volume.engine_name && copy.host.eq_ignore_ascii_case(&volume.host);
+    if now.volumes.iter().find(is_made).is_some_and(|copy| !copy.services.is_empty()) { Ok(()) } else { Err(refusal) }
 }
 
 /// The content that the last restore of a copy has replaced.

@@ -1,0 +1,269 @@
+//! Finds, for each replica of a service, the nodes with its data, and why it must wait if no node has all of that. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_state::View;
+use jaco_types::{
+    DeploymentRevision, DeploymentSpec, Node, NodeId, Placement, ReplicaDesired, ReplicaIndex, Reschedule, ServiceName,
+    ServiceSpec, VolumeCopy,
+};
+
+use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
+use super::homes::{Home, Whose, homes, without_writers};
+use super::missing::Missing;
+use super::unnamed;
+use crate::cluster::{Availability, Cluster};
+
+/// The nodes that have the data of one replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ReplicaData {
+    /// The node of each volume and host path that the replica writes to, in the order of its mounts. The nodes differ
+    /// when a service is given volumes that were written on different nodes.
+    pub(super) written: Vec<NodeId>,
+    /// The node of each volume and host path that it only reads.
+    read: Vec<NodeId>,
+    /// The nodes with the data of replicas that follow this one, because it is their companion.
+    pub(super) of_followers: BTreeSet<NodeId>,
+    /// Why the replica gets no new container, on any node.
+    pub(crate) missing: Option<String>,
+}
+
+impl ReplicaData {
+    /// The node for a new replica.
+    pub(crate) fn node(&self) -> Option<NodeId> {
+        self.written.first().or(self.of_followers.first()).or(self.read.first()).copied()
+    }
+
+    /// Whether a move off this node would take a replica that follows this one away from its data.
+    pub(crate) fn is_held_by_follower(&self, node: NodeId) -> bool {
+        self.of_followers.contains(&node)
+    }
+
+    /// The node with the data that the replica itself writes.
+    pub(crate) fn written_node(&self) -> Option<NodeId> {
+        self.written.first().copied()
+    }
+
+    /// Whether the replica or its followers have data to write to, but none of it on this node.
+    pub(crate) fn is_elsewhere(&self, node: NodeId) -> bool {
+        let nodes = || self.written.iter().chain(&self.of_followers);
+        nodes().next().is_some() && nodes().all(|known| *known != node)
+    }
+}
+
+/// Number and node of the replicas that have anonymous volumes, or already write to one of the service's volumes or host paths.
+fn writing_now(
+    view: &View,
+    (spec, service): (&DeploymentSpec, &ServiceSpec),
+    cluster: &Cluster<'_>,
+    existing: &[&ReplicaDesired],
+) -> Vec<(u32, NodeId)> {
+    let keys: BTreeSet<String> = written_keys(spec, service).collect();
+    let writes = |record: &ReplicaDesired| {
+        let running =
+            &view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.deployment, record.revision))?.spec;
+        Some(written_keys(running, running.services.get(&record.service)?).any(|key| keys.contains(&key)))
+    };
+    let mut by_revision = BTreeMap::new();
+    let mut found = Vec::new();
+    for record in existing.iter().filter(|record| !record.is_old_copy()) {
+        let ReplicaIndex::Index(number) = record.index else { continue };
+        let is_writing = *by_revision.entry(record.revision).or_insert_with(|| writes(record) == Some(true));
+        if is_writing || cluster.has_anonymous_volumes(record) {
+            found.push((number, record.node));
+        }
+    }
+    found
+}
+
+/// Finds the data that binds the replicas of a service, by their number. `existing` are its desired replicas.
+///
+/// Data with a record binds until an operator or `reschedule: always` gives it up. Other data does not bind to nodes that the manifest
+/// excludes, or that leave the cluster.
+pub(crate) fn nodes_of(
+    view: &View,
+    (spec, name, service): (&DeploymentSpec, &ServiceName, &ServiceSpec),
+    cluster: &Cluster<'_>,
+    existing: &[&ReplicaDesired],
+) -> BTreeMap<u32, ReplicaData> {
+    if service.placement == Placement::Global {
+        return BTreeMap::new();
+    }
+    let (data, missing, indispensable) = Default::default();
+    let mut binding = Binding { view, spec, name, service, cluster, data, missing, indispensable };
+    if let Some(ambiguous) = ambiguous(view, spec, name, service) {
+        binding.missing.extend((0..service.replicas).map(|number| (number, ambiguous.clone())));
+    }
+    data_mounts(spec, service).for_each(|mount| binding.add_mount(&mount));
+    for (number, copy) in unnamed::copies_for(view, spec, name) {
+        if number < service.replicas && copy.is_written {
+            binding.add_unnamed(number, copy);
+        }
+    }
+    for (number, node) in writing_now(view, (spec, service), cluster, existing) {
+        binding.add_writing(number, node);
+    }
+    let mut data = binding.finish();
+    if let Placement::Hosts(_) = service.placement {
+        // A pinned service has one replica on each host. When a host has the data of several replicas, only the first
+        // returns to it.
+        let taken: BTreeMap<NodeId, &ReplicaIndex> =
+            existing.iter().map(|record| (record.node, &record.index)).collect();
+        let mut chosen = BTreeSet::new();
+        data.retain(|number, data| {
+            let is_free = |node: &NodeId| taken.get(node).is_none_or(|index| **index == ReplicaIndex::Index(*number));
+            data.missing.is_some() || data.node().is_some_and(|node| is_free(&node) && chosen.insert(node))
+        });
+    }
+    data
+}
+
+/// The data of one service's replicas while it is collected.
+struct Binding<'a> {
+    view: &'a View,
+    spec: &'a DeploymentSpec,
+    name: &'a ServiceName,
+    service: &'a ServiceSpec,
+    cluster: &'a Cluster<'a>,
+    data: BTreeMap<u32, ReplicaData>,
+    missing: BTreeMap<u32, Missing>,
+    /// The copies without which a replica must not start, each with the number of that replica.
+    indispensable: Vec<(u32, VolumeCopy)>,
+}
+
+impl Binding<'_> {
+    fn is_in_manifest(&self, node: NodeId) -> bool {
+        match &self.service.placement {
+            Placement::Spread | Placement::Pack | Placement::Global => true,
+            Placement::Hosts(hosts) => self.cluster.get(node).is_some_and(|node| hosts.contains(node.hostname)),
+        }
+    }
+
+    fn meets_constraints(&self, node: NodeId) -> bool {
+        self.view.get::<Node>(&node.to_string()).is_some_and(|node| self.service.node_rules.unmet_by(node).is_none())
+    }
+
+    /// Whether data on this node draws a replica there.
+    fn binds(&self, node: NodeId) -> bool {
+        match self.cluster.availability(node) {
+            Availability::Active => self.is_in_manifest(node),
+            Availability::Draining | Availability::Down => {
+                self.is_in_manifest(node)
+                    && self.service.reschedule != Reschedule::Always
+                    && !self.cluster.is_forced(node)
+            }
+            Availability::Removed => false,
+        }
+    }
+
+    /// Whether a replica waits for its data on this node: neither the manifest nor an operator has given that up.
+    fn waits_for(&self, node: NodeId) -> bool {
+        self.service.reschedule != Reschedule::Always && !self.cluster.gives_up_volumes(node)
+    }
+
+    /// The record of a replica's data on a node, also if none is stored.
+    fn copy_of(&self, data: Recorded<'_>, number: u32, node: NodeId) -> VolumeCopy {
+        let stored = self.view.copy_on(&data.name(self.spec, (self.name, number)), node);
+        stored.cloned().unwrap_or_else(|| data.unused_copy(self.spec, (self.name, number), node))
+    }
+
+    fn bind(&mut self, number: u32, node: NodeId, is_written: bool) {
+        let data = self.data.entry(number).or_default();
+        let nodes = if is_written { &mut data.written } else { &mut data.read };
+        if !nodes.contains(&node) {
+            nodes.push(node);
+        }
+    }
+
+    fn add_mount(&mut self, mount: &DataMount<'_>) {
+        let homes = homes(self.view, self.spec, self.name, mount);
+        // The numbers are those of the replicas that write. A reader with another number goes to the data of the first of them.
+        let first = homes.values().next().filter(|_| !mount.is_written);
+        for number in (0..self.service.replicas).take_while(|_| !homes.is_empty()) {
+            if let Some(home) = homes.get(&number).or(first) {
+                self.add_home(mount, number, *home);
+            }
+        }
+    }
+
+    fn add_home(&mut self, mount: &DataMount<'_>, number: u32, Home { node, whose }: Home) {
+        let awaited = mount.recorded.filter(|_| self.waits_for(node));
+        // Below feature level 7 nobody could give up a copy that is there.
+        let is_own = mount.is_written && matches!(whose, Whose::Own | Whose::Former) && self.view.records_volumes();
+        let own = awaited.filter(|_| is_own);
+        // Only a volume can be brought along, so only a volume holds a replica against its `hosts`.
+        let own_volume = own.filter(|data| data.holds_its_data(self.spec));
+        if let Some(data) = awaited.filter(|_| self.cluster.is_leaving(node)) {
+            self.missing.insert(number, Missing::Lost(self.copy_of(data, number, node)));
+        } else if let Some(data) = own_volume.filter(|_| !self.is_in_manifest(node)) {
+            let copy = self.copy_of(data, number, node);
+            self.missing.entry(number).or_insert(Missing::LeftOut(copy));
+        } else if !self.binds(node) || (whose == Whose::OtherDeployment && !self.meets_constraints(node)) {
+            return;
+        }
+        // An external volume is left out, as it may be the same share on the node of the other data.
+        if let Some(data) = own_volume.or(own.filter(|_| mount.path().is_some())) {
+            self.indispensable.push((number, self.copy_of(data, number, node)));
+        }
+        self.bind(number, node, mount.is_written);
+    }
+
+    fn add_unnamed(&mut self, number: u32, copy: &VolumeCopy) {
+        let is_awaited = self.waits_for(copy.node);
+        if is_awaited && self.cluster.is_leaving(copy.node) {
+            self.missing.entry(number).or_insert_with(|| Missing::Lost(copy.clone()));
+        } else if is_awaited && !self.is_in_manifest(copy.node) {
+            self.missing.entry(number).or_insert_with(|| Missing::LeftOut(copy.clone()));
+        } else if !self.binds(copy.node) {
+            return;
+        }
+        self.indispensable.extend(is_awaited.then(|| (number, copy.clone())));
+        self.bind(number, copy.node, true);
+    }
+
+    /// A replica that writes has its data where it is, whatever was remembered. The first feature level has remembered nothing.
+    fn add_writing(&mut self, number: u32, node: NodeId) {
+        let Binding { view, spec, service, .. } = *self;
+        // It was placed while a move committed, and its node does not start it.
+        let is_on_older_copy =
+            service.container.volumes().any(|key| view.is_older_copy(&spec.engine_volume(key), node));
+        if is_on_older_copy || number >= service.replicas {
+            return;
+        }
+        let is_unknown_loss = self.waits_for(node) && self.cluster.is_leaving(node) && !self.data.contains_key(&number);
+        let lost =
+            data_mounts(spec, service).find_map(|mount| mount.recorded.filter(|_| is_unknown_loss && mount.is_written));
+        if self.binds(node) || lost.is_some() {
+            self.data.entry(number).or_default().written = vec![node];
+        }
+        if let Some(data) = lost {
+            self.missing.insert(number, Missing::Lost(self.copy_of(data, number, node)));
+        }
+    }
+
+    fn finish(mut self) -> BTreeMap<u32, ReplicaData> {
+        for (number, copy) in self.indispensable {
+            if self.data.get(&number).and_then(ReplicaData::node) != Some(copy.node) {
+                self.missing.entry(number).or_insert(Missing::Apart(copy));
+            }
+        }
+        for (number, why) in self.missing {
+            self.data.entry(number).or_default().missing = Some(why.described(self.view));
+        }
+        self.data
+    }
+}
+
+/// A volume of a service that several nodes have, while nothing says whose their copies are. Its first writer would settle that by chance.
+pub(crate) fn ambiguous(
+    view: &View,
+    spec: &DeploymentSpec,
+    name: &ServiceName,
+    service: &ServiceSpec,
+) -> Option<Missing> {
+    data_mounts(spec, service).filter(|_| service.reschedule != Reschedule::Always).find_map(|mount| {
+        let copies = without_writers(view, spec, &mount);
+        (copies.len() > 1 && homes(view, spec, name, &mount).is_empty())
+            .then(|| Missing::Ambiguous(copies.into_iter().cloned().collect()))
+    })
+}

@@ -1,0 +1,59 @@
+//! Tests volumes with placeholders in their names, of which each replica has its own.
+
+use super::copies::{assert_waits, choose, deploy, placed, shop};
+use super::moves::operate;
+use super::*;
+
+fn each_its_own(replicas: u32) -> DeploymentSpec {
+    let mut spec = shop([("db", with_volume(service(replicas)))]);
+    spec.volumes.get_mut(&VolumeName::new("data").unwrap()).unwrap().literal_name = Some("db-{{.Task.Slot}}".into());
+    spec
+}
+
+/// A choice about the volume of the first replica.
+fn choice(take: Option<&str>) -> intent::CopyChoice {
+    let take =
+        take.map(|host| VolumeCopy::new("db-1".to_owned(), node_id(host), deployment("shop"), "db-1".to_owned()));
+    intent::CopyChoice { volume: "db-1".to_owned(), take, instead_of: None, absent_on: Default::default() }
+}
+
+#[test]
+fn each_replica_finds_its_volume_by_the_record_and_waits_when_that_is_lost() {
+    for (take, expected) in [(Some("b"), ["db b", "db b"]), (None, ["db c", "db b"])] {
+        let world = World::current(&["a", "b", "c"]);
+        deploy(&world, each_its_own(2));
+        assert!(world.view().get::<RevisionCounter>("shop").unwrap().data_nodes.is_empty());
+        deploy(&world, each_its_own(0));
+        world.remove_node("a");
+        deploy(&world, each_its_own(2));
+        assert_waits(&world, "shop/db-1 was on");
+        assert_eq!(placed(&world), ["db b"]);
+        choose(&world, &choice(take)).unwrap();
+        assert_eq!(placed(&world), expected);
+    }
+}
+
+#[test]
+fn a_volume_that_only_an_earlier_version_has_remembered_is_waited_for() {
+    let world = World::new(&["a", "b"]);
+    deploy(&world, each_its_own(1));
+    deploy(&world, each_its_own(0));
+    world.remove_node("a");
+    world.put(ClusterMeta { feature_level: ClusterMeta::ONE_SHOTS_LEVEL, ..cluster_meta() });
+    deploy(&world, each_its_own(1));
+    assert_waits(&world, "shop/db-1 was on");
+    choose(&world, &choice(None)).unwrap();
+    assert_eq!(placed(&world), ["db b"]);
+}
+
+#[test]
+fn a_copy_that_a_forced_drain_has_left_does_not_stand_in_for_a_lost_one() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, each_its_own(1));
+    operate(&world, "a", NodeOperationKind::Drain, true);
+    world.settle();
+    assert_eq!(placed(&world), ["db b"]);
+    assert!(world.view().is_older_copy("db-1", node_id("a")));
+    world.remove_node("b");
+    assert_waits(&world, "shop/db-1 was on");
+}
