@@ -3,7 +3,9 @@
 #[cfg(test)]
 mod tests;
 
-use jaco_controlplane::find_node;
+use std::collections::BTreeSet;
+
+use jaco_controlplane::{find_node, node_name};
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{
@@ -49,8 +51,8 @@ fn may_use_data(spec: &DeploymentSpec) -> bool {
     })
 }
 
-/// Whether the cluster has data of its own for a volume, on which its service would start whatever is copied.
-fn has_own(view: &View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> bool {
+/// The cluster's own data for a volume, on which its service would start whatever is copied.
+fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
     let source = format!("{}-{}:{}", found.service, found.number, found.path);
     let is_meant = |copy: &&VolumeCopy| {
         if found.key.is_empty() {
@@ -59,7 +61,20 @@ fn has_own(view: &View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str
             copy.volume == name
         }
     };
-    view.list::<VolumeCopy>().filter(is_meant).any(|copy| copy.is_written && !copy.writers.is_empty())
+    view.list::<VolumeCopy>().filter(is_meant).filter(|copy| copy.is_written && !copy.writers.is_empty()).collect()
+}
+
+/// The commands that delete what the cluster has in the place of these volumes.
+fn removals(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> String {
+    let mut commands = BTreeSet::new();
+    for (volume, place) in volumes.iter().filter_map(|volume| Some((volume, volume.copy.as_ref()?))) {
+        let copies =
+            own_data(view, spec, volume, &place.engine_name).into_iter().chain(view.copies_of(&place.engine_name));
+        commands.extend(
+            copies.map(|copy| format!("`jaco volume remove {} --node {}`", copy.name(), node_name(view, copy.node))),
+        );
+    }
+    Vec::from_iter(commands).join(", ")
 }
 
 fn described(volumes: &[ComposeVolume]) -> String {
@@ -98,14 +113,15 @@ fn objection(
     };
     let in_the_way = |names: String| {
         format!(
-            "the cluster has earlier data in the place of {names}; `jaco volume list` shows it, and \
-             `jaco volume remove` deletes it"
+            "the cluster has earlier data in the place of {names}; if you need none of it, delete it with {}",
+            removals(view, spec, volumes)
         )
     };
     let has_data = || {
         view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
     };
-    let is_own = |volume: &ComposeVolume, copy: &v1::VolumeOnNode| has_own(view, spec, volume, &copy.engine_name);
+    let is_own =
+        |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
     match request.compose_data() {
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
@@ -157,7 +173,9 @@ impl Api {
             ));
         }
         if view.version::<Deployment>(name).is_some() {
-            let text = format!("{name} exists, so nothing is copied from docker compose");
+            let text = format!(
+                "{name} exists, so nothing is copied from docker compose, and it goes on with the cluster's data"
+            );
             found.remarks.extend((choice == ComposeData::Copy).then(|| warning(text)));
             return Ok(found);
         }

@@ -44,7 +44,7 @@ pub use put_back::accept_data;
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};
-pub use volume_copies::{CopyChoice, forget_copy};
+pub use volume_copies::{CopyChoice, check_keeps_volumes, forget_copy};
 pub use volumes::{VolumeMove, data_nodes, needs_copy, one_off_node};
 
 use jaco_state::View;

@@ -252,8 +252,21 @@ async fn reset(invocation: &Invocation<'_>) -> Result<(), Failure> {
 async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
     let client = invocation.connect().await?;
+    // Afterwards no service uses the node's volumes, so the list would not tell which of them were given up.
+    let mut before = jaco_proto::v1::ListVolumesResponse::default();
+    if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
+        before = listed;
+    }
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
+    let copies = before.volumes.iter().chain(&before.missing).chain(&before.paths);
+    for copy in copies.filter(|copy| copy.host == hostname && !copy.services.is_empty()) {
+        let (name, services) = (crate::view::volume::name(copy), copy.services.join(", "));
+        invocation.warn(&format!(
+            "{services} goes on without {name} of {hostname}. To go back to that data, run \
+             `jaco node uncordon {hostname}` and `jaco volume use {name} --node {hostname}`"
+        ));
+    }
     let progress = match no_wait {
         true => None,
         false => Some(until_done(&client, &hostname, Goal::Drained, deadline).await?),

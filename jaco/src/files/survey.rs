@@ -331,7 +331,7 @@ impl Surveyor<'_> {
             source.starts_with(absolute) || (absolute.starts_with(source) && source.starts_with(&self.root))
         };
         let (_, name) = self.local_mounts.iter().find(|(source, _)| overlaps(source))?;
-        Some(format!("the running container {name} mounts it (`docker compose down` stops it)"))
+        Some(format!("the running container {name} mounts it (`docker compose stop` stops it)"))
     }
 
     fn copy_data(&mut self, path: &str) -> Result<(Found, String), UserError> {

@@ -28,19 +28,24 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
         let users = if volume.services.is_empty() { "no service".to_owned() } else { listed(&volume.services) };
         (true, format!("{} of {} is missing; it is used by {users}", name(volume), one_line(&volume.host)))
     };
+    let path_note = |path: &Volume| {
+        (false, format!("The path {} of {} is used by {}.", name(path), one_line(&path.host), listed(&path.services)))
+    };
     Listing::new(
         |mut volumes: Vec<VolumeFacts>| Volumes { replaced: volumes.split_off(all.volumes.len()), volumes, missing },
         ["VOLUME", "NODE", "USED_BY", "COPY"],
         all.volumes.iter().chain(&all.replaced).map(row),
     )
-    .with_notes(all.missing.iter().map(note))
+    .with_notes(
+        all.missing.iter().map(note).chain(all.paths.iter().filter(|path| !path.services.is_empty()).map(path_note)),
+    )
 }
 
 /// What `volume prune` has removed, or would remove.
 pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
     let line = |volume: &&Volume| {
-        let size = volume.bytes.map(|size| format!(", {}", bytes(size))).unwrap_or_default();
-        format!("\n  {} on {}{size}", name(volume), one_line(&volume.host))
+        let size = volume.bytes.map_or_else(|| "size not known yet".to_owned(), bytes);
+        format!("\n  {} on {}, {size}", name(volume), one_line(&volume.host))
     };
     let mut text = match (volumes.is_empty(), dry_run) {
         (true, _) => "Nothing was removed.",

@@ -1,7 +1,7 @@
 mkdir -m 700 data; echo data >.gitignore; echo old >data/table; head -c 3M /dev/urandom >data/large; chown -R 999 data
 refuses 'data_choice_needed*--copy-data ./data*--empty-data ./data' apply
 docker run --detach --name local --network none --volume "$PWD/data:/data" jaco.test/web:1
-refuses 'docker compose down' apply --copy-data data
+refuses 'docker compose stop' apply --copy-data data
 docker rm --force local
 apply --copy-data data
 says 'old?999 700' inside db 'cat /data/table; stat -c "%u %a" /data'

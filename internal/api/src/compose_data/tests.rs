@@ -68,6 +68,9 @@ fn an_apply_goes_on_only_with_a_choice_and_after_the_copy() {
 
     let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
     cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() })).unwrap();
-    assert!(objection(ComposeData::Copy, &stopped).contains("earlier data"), "it would start on that");
+    assert!(
+        objection(ComposeData::Copy, &stopped).contains("`jaco volume remove notes/pgdata --node a`"),
+        "it would start on that"
+    );
     assert_eq!(objection(ComposeData::Unspecified, &stopped), "");
 }

@@ -108,3 +108,17 @@ async fn the_released_client_is_served_through_exec_and_cannot_act_as_a_node() {
     assert_eq!(*server.fake.requests.lock().unwrap(), ["remove data"]);
     server.end().await;
 }
+
+#[tokio::test]
+async fn no_restore_goes_to_a_node_whose_volumes_are_given_up() {
+    let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
+    set_level(&server, 7);
+    let drain = serde_json::json!({"node": jaco_types::NodeId(1), "kind": "drain", "force": true, "requested_by": "local", "requested_at_ms": 1});
+    server
+        .write(|transaction| _ = transaction.put(serde_json::from_value::<jaco_types::NodeOperation>(drain).unwrap()));
+    let volume = v1::VolumeOnNode { engine_name: "data".into(), host: "node-a".into(), ..Default::default() };
+    let first = v1::RestoreVolumeRequest { message: Some(v1::restore_volume_request::Message::Volume(volume)) };
+    let refusal = VolumesClient::new(server.channel.clone()).restore(stream::iter([first])).await.unwrap_err();
+    assert!(from_status(&refusal).message.contains("`jaco node uncordon node-a`"), "{refusal:?}");
+    server.end().await;
+}

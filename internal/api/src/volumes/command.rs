@@ -3,7 +3,7 @@
 //! That node checks the rights again, as the first node's copy of the store may be old.
 
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_controlplane::{AllowedBinds, check_projects_level, find_node, judge_host_access};
+use jaco_controlplane::{AllowedBinds, check_keeps_volumes, check_projects_level, find_node, judge_host_access};
 use jaco_proto::v1::node_volume_request::Message;
 use jaco_proto::{from_status, to_status, v1};
 use jaco_state::{Transaction, View};
@@ -31,6 +31,9 @@ impl Api {
         let command = Command { volume: volume.engine_name.clone(), verb, identity: caller.name.to_string() };
         let view = self.permit(&command).await?;
         let node = find_node(&view, &Hostname::new(&volume.host)?)?;
+        if matches!(command.verb, Verb::Restore(_) | Verb::CopyFromCompose(_)) {
+            check_keeps_volumes(&view, node.id)?;
+        }
         self.parts().store.propose(audit(&command, &node.hostname)).await.map_err(|error| error.user_error())?;
         let others = &*self.parts().other_nodes;
         let events = if node.id == self.parts().node {

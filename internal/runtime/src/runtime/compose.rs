@@ -128,6 +128,8 @@ impl Runtime {
             .await?
             .is_some_and(|found| found.ledger.phase.has_content() && !found.ledger.is_from_compose)
         {
+            let view = self.shared.store.view();
+            let name = view.copy_on(name, self.shared.node).map_or_else(|| name.to_owned(), VolumeCopy::name);
             return Err(conflict(format!(
                 "the volume {name} has data of its own; `jaco volume remove {name}` deletes that"
             )));

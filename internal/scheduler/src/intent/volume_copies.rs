@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Deployment, ErrorCode, NodeId, ReplicaDesired, ReplicaRole, Stored, UserError, VolumeCopy};
+use jaco_types::{
+    Deployment, ErrorCode, NodeId, NodeOperation, ReplicaDesired, ReplicaRole, Stored, UserError, VolumeCopy,
+};
 
 use crate::cluster::{Availability, Cluster};
 use crate::data::{is_left_behind, is_listed, mounts, node_name};
@@ -54,10 +56,23 @@ fn belongs_there(view: &View, replica: &ReplicaDesired) -> bool {
     replica.role != ReplicaRole::EndedRun && service.is_some_and(|service| is_listed(view, service, replica.node))
 }
 
+/// Errors: `conflict` while an operator has given up the volumes of a node. Data that is put or chosen there would be given up at once.
+pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
+    if !Cluster::new(view, &Default::default(), &Facts::default()).is_forced(node) {
+        return Ok(());
+    }
+    let host = node_name(view, node);
+    let text = format!(
+        "{host} is drained or removed with --force, so no replica would start on its data; run `jaco node uncordon {host}` first"
+    );
+    Err(UserError::new(ErrorCode::Conflict, text))
+}
+
 impl CopyChoice {
     /// Returns the transaction, and the host name of the copy that it gives up.
     ///
-    /// Errors: `usage` when several copies could be meant; `volume_not_found` when none; `conflict` when the choice is not needed.
+    /// Errors: `usage` when several copies could be meant; `volume_not_found` when none; `conflict` when the choice is not needed,
+    /// or would not last.
     pub fn plan(&self, view: &View, actor: &str) -> Result<(Transaction, Option<String>), UserError> {
         if !view.records_volumes() {
             return Err(UserError::new(
@@ -72,6 +87,11 @@ impl CopyChoice {
             return Err(UserError::new(ErrorCode::Conflict, text));
         }
         let (mut transaction, old) = (Transaction::new(actor), self.to_give_up(view, &cluster)?);
+        if let Some(taken) = taken {
+            check_keeps_volumes(view, taken.node)?;
+            let key = taken.node.to_string();
+            transaction.check_unchanged::<NodeOperation>(&key, view.version::<NodeOperation>(&key));
+        }
         if let Some(old) = old {
             self.give_up(&mut transaction, view, &cluster, old)?;
         }

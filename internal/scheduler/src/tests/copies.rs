@@ -439,3 +439,15 @@ fn the_status_asks_about_a_second_copy_until_it_is_taken_or_removed() {
     choose(&world, &choice(Some("b"))).unwrap();
     assert_eq!((question(), placed(&world).concat()), (String::new(), "db b".to_owned()));
 }
+
+#[test]
+fn a_forced_drain_is_undone_only_after_its_node_takes_replicas_again() {
+    let world = running();
+    operate(&world, "a", NodeOperationKind::Drain, true);
+    world.settle();
+    assert_eq!(choose(&world, &choice(Some("a"))), Err(ErrorCode::Conflict), "it would start empty on a third node");
+    world.commit(intent::uncordon(&world.view(), &host("a"), "local").unwrap()).unwrap();
+    world.report_ready("a");
+    choose(&world, &choice(Some("a"))).unwrap();
+    assert_eq!(placed(&world), ["db a"]);
+}

@@ -36,6 +36,7 @@ impl History {
                 return;
             }
             self.home = take.map(node_id);
+            self.drained.retain(|node| Some(*node) != self.home);
             self.rows = self.home.map(|node| self.disks[&node].clone()).unwrap_or_default();
             self.home.into_iter().for_each(|node| self.report(node));
         }

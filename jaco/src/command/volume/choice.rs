@@ -39,7 +39,12 @@ impl Choice {
 
     fn not_found(&self) -> UserError {
         let place = self.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-        let text = format!("there is no volume {}{place}; `jaco volume list` shows those there are", self.volume);
+        let advice = if self.volume.starts_with('/') {
+            "a path of a node is taken only by `use` and `start-empty`, once a service has written to it"
+        } else {
+            "`jaco volume list` shows those there are"
+        };
+        let text = format!("there is no volume {}{place}; {advice}", self.volume);
         UserError::new(ErrorCode::VolumeNotFound, text)
     }
 
