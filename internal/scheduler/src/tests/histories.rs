@@ -86,7 +86,7 @@ impl History {
                 drop(self.disks.remove(&node_id(name)))
             }
             // The backup has all rows. It goes where the volume was, or replaces a copy on a lost node.
-            Event::Restore(name) if self.is_up(name) => {
+            Event::Restore(name) if self.is_up(name) && intent::check_keeps_volumes(&view, node_id(name)).is_ok() => {
                 let is_lost = self.home.is_some_and(|home| !World::is_alive(&view, home));
                 if is_lost || self.home == Some(node_id(name)) {
                     self.disks.insert(node_id(name), self.rows.clone());

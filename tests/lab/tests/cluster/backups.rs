@@ -3,10 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use jaco_e2e::Project;
+use jaco_lab::Host;
 
 use super::Rig;
 use crate::support::cluster::{Cluster, cluster_status, erase, join, options, owned_by_the_service, refused};
-use crate::support::workload::{deploy, idle_project, spread};
+use crate::support::hosts::{project, shell, within};
+use crate::support::workload::{apply, deploy, idle_project, spread};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -17,7 +20,8 @@ pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()
     let leader = cluster.leader(&[1, 2, 3])?;
     let follower = cluster.host(leader % 3 + 1);
     deploy(follower, "web", 2)?;
-    crate::support::workload::apply(follower, &idle_project("kept")?)?;
+    apply(follower, &idle_project("kept")?)?;
+    apply(follower, &with_mount("rows", "/srv/rows:/data")?)?;
     let archive = tempfile::tempdir()?;
     let path = archive.path().join("backup.tar.gz");
     let path = path.display().to_string();
@@ -26,7 +30,7 @@ pub(crate) fn a_backup_becomes_a_new_cluster(rig: &mut Rig) -> anyhow::Result<()
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&path)?) & 0o777;
     ensure!(mode == 0o600, "a backup with mode {mode:o}");
     // Written after the backup, so it is gone.
-    crate::support::workload::apply(follower, &idle_project("late")?)?;
+    apply(follower, &idle_project("late")?)?;
     for number in 1..=3 {
         erase(lab.host(number))?;
     }
@@ -43,6 +47,7 @@ fn restore(rig: &Rig, cluster: &Cluster<'_>, folder: &std::path::Path, archive: 
     let restored = fresh.jaco_json(&arguments)?;
     ensure!(restored["cluster_id"] == cluster.founded["cluster_id"] && restored["hostname"] == "host4", "{restored}");
     refused(fresh, &arguments, 7, &["restore_not_empty"])?;
+    shell(fresh, "mkdir -p /srv/rows; echo brought >/srv/rows/row")?;
     fresh.start_jacod(&options())?;
     owned_by_the_service(fresh)?;
     cluster.settled(&[4])?;
@@ -51,11 +56,44 @@ fn restore(rig: &Rig, cluster: &Cluster<'_>, folder: &std::path::Path, archive: 
     fresh.jaco_json(&["get", "deployment", "kept"])?;
     refused(fresh, &["get", "deployment", "late"], 4, &["deployment_not_found"])?;
     spread(fresh, "web", 2, &[4], LONG)?;
+    a_path_of_the_same_name_counts_once_it_is_chosen(fresh)?;
 
     let joiner = rig.lab().host(5);
     joiner.start_jacod(&options())?;
     let token = cluster.token(4, &[])?;
     join(joiner, fresh, &token)?.ok()?;
     cluster.settled(&[4, 5])?;
+    a_first_apply_finds_a_restored_volume(fresh)?;
     spread(fresh, "web", 2, &[4, 5], LONG).map(|_| ())
+}
+
+fn with_mount(name: &str, mount: &str) -> anyhow::Result<Project> {
+    let volumes = if mount.starts_with('/') { "" } else { "volumes: {data: {}}\n" };
+    project(name, "", &format!("services:\n  db: {{$, init: true, tmpfs: [/tmp], volumes: ['{mount}']}}\n{volumes}"))
+}
+
+fn has_the_row(host: &Host, deployment: &str) -> anyhow::Result<()> {
+    within(60, "the replica runs on the data that was brought", || {
+        let row = host.jaco(&["exec", &format!("{deployment}/db"), "--", "cat", "/data/row"])?.ok()?;
+        ensure!(row.trim() == "brought", "{row}");
+        Ok(())
+    })
+}
+
+fn a_path_of_the_same_name_counts_once_it_is_chosen(host: &Host) -> anyhow::Result<()> {
+    within(60, "the replica waits for its path", || {
+        let status = host.jaco_json(&["status", "rows"])?;
+        ensure!(status["deployments"][0]["status_details"]["reason"] == "data_missing", "{status}");
+        Ok(())
+    })?;
+    host.jaco_json(&["volume", "use", "/srv/rows", "--node", host.name()])?;
+    has_the_row(host, "rows")
+}
+
+fn a_first_apply_finds_a_restored_volume(host: &Host) -> anyhow::Result<()> {
+    shell(host, "tar -C /srv/rows -cf /srv/rows.tar .")?;
+    refused(host, &["volume", "restore", "rows/data", "/srv/rows.tar", "--node", "host5"], 4, &["volume_not_found"])?;
+    host.jaco_json(&["volume", "restore", "early/data", "/srv/rows.tar", "--node", "host5"])?;
+    apply(host, &with_mount("early", "data:/data:ro")?)?;
+    has_the_row(host, "early")
 }
