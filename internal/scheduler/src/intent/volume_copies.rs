@@ -28,7 +28,7 @@ pub(super) fn waits_for_data(deployment: &Deployment) -> bool {
     deployment.status_details.get("reason").is_some_and(|reason| reason == ErrorCode::DataMissing.as_str())
 }
 
-fn put(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
+pub(super) fn put(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
     transaction.check_unchanged::<VolumeCopy>(copy.key(), view.version::<VolumeCopy>(&copy.key())).put(copy);
 }
 

@@ -9,7 +9,7 @@ use jaco_types::{
     VolumeName, store_key,
 };
 
-use super::volume_copies::{replace_copy, waits_for_data};
+use super::volume_copies::{put, replace_copy, waits_for_data};
 use crate::cluster::Cluster;
 use crate::data::{DataMount, data_mounts, engine_name, homes, mounts, own_key};
 use crate::dependencies::companions;
@@ -224,6 +224,13 @@ impl VolumeMove {
         }
         for old in self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from)) {
             replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, is_older: false, ..old.clone() });
+            // The replica may have left an empty anonymous volume there. Its node could not tell which of the two to mount.
+            let is_rival = |other: &&VolumeCopy| {
+                other.is_rival_of(old) && !other.writers.is_empty() && !self.volumes.contains(&other.volume)
+            };
+            for rival in view.on_node::<VolumeCopy>(self.to).filter(is_rival) {
+                put(&mut transaction, view, rival.superseded());
+            }
         }
         for replica in self.replicas_on(view, self.from) {
             transaction.delete::<ReplicaDesired>(replica.id.as_str());

@@ -112,3 +112,13 @@ fn a_replica_that_is_pinned_away_from_its_anonymous_volume_waits_for_a_choice() 
     choose(&world, &choice(&copy, None)).unwrap();
     assert_eq!(placed(&world), ["db b"]);
 }
+
+#[test]
+fn a_moved_volume_takes_the_place_of_an_empty_one_that_its_replica_has_left_on_the_new_node() {
+    let (world, copy) = running(service(1), "/data");
+    let empty = VolumeCopy { is_written: false, ..reported(2, "a", "db", "/data") };
+    world.put(empty.clone());
+    let planned = VolumeMove::plan(&world.view(), &copy.volume, copy.node, &node("a")).unwrap();
+    world.commit(planned.transaction(&world.view(), "local")).unwrap();
+    assert!(world.view().is_older_copy(&empty.volume, empty.node), "the node could mount either");
+}
