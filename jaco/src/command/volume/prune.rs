@@ -3,6 +3,7 @@
 use clap::Args;
 use jaco_client::Client;
 use jaco_proto::v1::{ListVolumesResponse, Volume};
+use jaco_types::ErrorCode;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -46,6 +47,8 @@ pub(super) async fn run(
             async { Transfer::of_volume(client, volume, VolumeCommand::Remove, invocation).await?.next().await };
         match remove.await {
             Ok(_) => removed.push(volume),
+            // Its node has deleted it since the list: it was empty, or had had its 7 days.
+            Err(error) if error.code == ErrorCode::VolumeNotFound => {}
             Err(error) => errors.push(error.with("volume", name(volume))),
         }
     }
