@@ -71,14 +71,17 @@ impl History {
 
     fn start_empty(&mut self) {
         for database in self.databases.values_mut() {
-            let (view, Some((volume, _))) = (self.world.view(), database.home.clone()) else { continue };
+            let (view, Some((volume, home))) = (self.world.view(), database.home.clone()) else { continue };
             let lacks_it =
                 |node: &NodeId| World::is_alive(&view, *node) && !self.disks.contains_key(&(volume.clone(), *node));
             let absent_on = NODES.into_iter().map(node_id).filter(lacks_it).collect();
             let choice = intent::CopyChoice { volume, take: None, instead_of: None, absent_on };
-            if let Ok((transaction, _)) = choice.plan(&view, "local") {
+            if let Ok((transaction, given_up)) = choice.plan(&view, "local") {
                 self.world.commit(transaction).unwrap();
-                *database = Database::default();
+                // The command names the copy that it gives up. That may be a missing one which the database had left before.
+                if given_up == Some(crate::data::node_name(&view, home)) {
+                    *database = Database::default();
+                }
             }
         }
     }
