@@ -66,6 +66,12 @@ soon says 'in a file' lite 'SELECT * FROM notes'
 says "$cache on host2*$cache@" jaco volume prune "$name"
 lacks "$cache" jaco volume list
 
+# The delete makes the node look into the idle volume, and the removal comes during that look.
+jaco exec "$name/redis" redis-cli save
+jaco stop "$name" --wait
+jaco delete "$name" --wait
+jaco volume remove "$name/redis-0:/data"
+
 # A restore makes a volume that has never existed, and its service starts where that is.
 mkdir fresh
 echo '{services: {cache: {image: "redis:7", volumes: ["data:/data"], deploy: {replicas: 0}}}, volumes: {data: }}' >fresh/compose.yml

@@ -13,7 +13,7 @@ use super::layout::Location;
 use super::ledger::{Ledger, Look};
 
 /// A volume that takes longer to measure is listed without its size.
-const MEASURE_LIMIT: Duration = Duration::from_secs(30);
+pub(super) const MEASURE_LIMIT: Duration = Duration::from_secs(30);
 
 impl Files {
     /// Brings the records of one container's data up to date.
@@ -104,7 +104,8 @@ impl Files {
         // No lock is held for this, so that it delays no start and refuses no command.
         let mut helper = self.start_helper(vec![location.clone()]).await?;
         let mut room = tokio::time::timeout(MEASURE_LIMIT, helper.measure(0)).await.ok().transpose()?;
-        let writing = self.writing.lock(name).await;
+        // A removal holds the lock until no container mounts the volume, so it must not be waited for with the helper on it.
+        let Some(writing) = self.writing.try_lock(name) else { return Ok(()) };
         if room.is_some_and(|room| room.is_empty) {
             room = Some(helper.measure(0).await?);
         }

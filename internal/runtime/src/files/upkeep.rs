@@ -105,8 +105,10 @@ impl Files {
             }
             Location::Volume(name) => {
                 // The container of a replica or a helper that has just ended is removed a moment later, and no event tells of a helper.
+                // A helper that measures the volume may go on for longer.
                 let mut attempts = tokio::time::interval(Duration::from_millis(250));
-                let deadline = tokio::time::Instant::now() + crate::container::DEFAULT_GRACE * 2;
+                let deadline =
+                    tokio::time::Instant::now() + crate::container::DEFAULT_GRACE * 2 + super::unnamed::MEASURE_LIMIT;
                 while let Err(error) = self.engine.remove_volume(name).await {
                     if !matches!(error, EngineError::Conflict { .. }) || attempts.tick().await > deadline {
                         return Err(error.into());
