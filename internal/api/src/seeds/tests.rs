@@ -74,3 +74,66 @@ fn the_question_names_the_first_files() {
     );
     assert!(question("./d", Some(&files[..1])).contains("last (f1);"));
 }
+
+/// A seeded volume and its deployment, after some commands.
+#[derive(Clone, Default)]
+struct History {
+    /// The active revision is the last. Empty after a delete.
+    revisions: Vec<Reseed>,
+    /// The archives that were unpacked into the volume, the present one last.
+    unpacked: Vec<BlobId>,
+    /// The archive that `--merge-files` or a rollback has asked for last.
+    asked: Option<BlobId>,
+    commands: String,
+}
+
+impl History {
+    fn apply(mut self, sent: u8, choice: Option<SeedChoice>) -> Self {
+        let (active, unpacked) = (self.revisions.last().cloned().unwrap_or_default(), self.unpacked.last().cloned());
+        let known = Known { active, is_written: unpacked.is_some(), unpacked };
+        self.revisions.extend(known.judge(&blob(sent), choice));
+        if choice.is_some() {
+            self.asked = (choice == MERGE).then(|| blob(sent));
+        }
+        self.commands += &format!("apply {sent} {choice:?}; ");
+        self
+    }
+
+    /// A container starts and writes. Its node merges as `next_write` of the runtime does.
+    fn start(mut self, merges: &mut u32) -> Self {
+        self.commands += "start; ";
+        let Some(Reseed { seed: Some(seed), choice, .. }) = self.revisions.last().cloned() else { return self };
+        let may_merge = choice.map_or(self.unpacked.contains(&seed), |choice| choice == SeedChoice::Merge);
+        if self.unpacked.is_empty() {
+            self.unpacked.push(seed);
+        } else if may_merge && self.unpacked.last() != Some(&seed) {
+            assert_eq!(self.asked.as_ref(), Some(&seed), "{}", self.commands);
+            self.unpacked.push(seed);
+            *merges += 1;
+        }
+        self
+    }
+
+    fn try_all(&self, commands_left: u32, merges: &mut u32) {
+        let Some(left) = commands_left.checked_sub(1) else { return };
+        for (sent, choice) in [1, 2].into_iter().flat_map(|sent| [None, MERGE, KEEP].map(|choice| (sent, choice))) {
+            self.clone().apply(sent, choice).try_all(left, merges);
+        }
+        self.clone().start(merges).try_all(left, merges);
+        let commands = format!("{}delete; ", self.commands);
+        History { unpacked: self.unpacked.clone(), commands, ..History::default() }.try_all(left, merges);
+        if let [.., before, _] = &self.revisions[..] {
+            let mut back = History { asked: before.seed.clone(), ..self.clone() };
+            back.revisions.push(before.clone());
+            back.commands += "rollback; ";
+            back.try_all(left, merges);
+        }
+    }
+}
+
+#[test]
+fn in_no_history_of_six_commands_are_files_merged_unasked() {
+    let mut merges = 0;
+    History::default().try_all(6, &mut merges);
+    assert!(merges > 0);
+}
