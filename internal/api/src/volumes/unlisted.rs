@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use jaco_state::View;
-use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole, VolumeCopy};
+use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole, VolumeCopy, Writer};
 
 pub(super) fn unlisted(view: &View) -> Vec<String> {
     let mut found = BTreeSet::new();
@@ -36,6 +36,18 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
             | Mount::Project(_) => None,
         }));
     }
+    // A stopped service has no replica, but the records say where it has written.
+    for copy in view.list::<VolumeCopy>().filter(|copy| copy.is_external && copy.is_written) {
+        let still_mounts = |writer: &Writer| {
+            view.active_spec(&writer.deployment)
+                .is_some_and(|spec| view.has_data_in(spec, &writer.service, &copy.volume))
+        };
+        if copy.writers.iter().any(still_mounts) {
+            let (kind, name) =
+                if copy.is_host_path() { ("path", &copy.source) } else { ("external volume", &copy.volume) };
+            found.insert(format!("the {kind} {name} of {}", jaco_controlplane::node_name(view, copy.node)));
+        }
+    }
     found.into_iter().collect()
 }
 
@@ -60,5 +72,18 @@ mod tests {
         cluster.write(|transaction| _ = transaction.put(shop.revision).put(desired).put(seen)).unwrap();
         let expected = ["the anonymous volumes and changed project files of shop-db-0 on a", "the path /srv/db of a"];
         assert_eq!(unlisted(&cluster.store.view()), expected);
+    }
+
+    #[test]
+    fn the_path_of_a_stopped_service_is_named() {
+        let mut db = service("db:1", 0);
+        let bind = serde_json::json!({"type": "bind", "source": "/srv/db", "target": "/data", "read_only": false});
+        db.container.mounts.push(serde_json::from_value(bind).unwrap());
+        let (cluster, shop) = (cluster_store(&["a"]), deployed(deployment_spec("shop", [("db", db)])));
+        let deployment = jaco_testkit::deployment_name("shop");
+        let mut path = VolumeCopy::of_host_path("/srv/db", jaco_types::NodeId(1), deployment.clone());
+        path.writers.insert(Writer { deployment, service: jaco_testkit::service_name("db"), number: 0 });
+        cluster.write(|transaction| shop.put_into(transaction.put(path))).unwrap();
+        assert_eq!(unlisted(&cluster.store.view()), ["the path /srv/db of a"]);
     }
 }
