@@ -24,6 +24,8 @@ pub(crate) struct ReplicaData {
     read: Vec<NodeId>,
     /// The nodes with the data of replicas that follow this one, because it is their companion.
     pub(super) of_followers: BTreeSet<NodeId>,
+    /// The nodes with an older copy of a volume that is this replica's alone.
+    pub(crate) older: BTreeSet<NodeId>,
     /// Why the replica gets no new container, on any node.
     pub(crate) missing: Option<String>,
 }
@@ -103,6 +105,7 @@ pub(crate) fn nodes_of(
     for (number, node) in writing_now(view, (spec, service), cluster, existing) {
         binding.add_writing(number, node);
     }
+    data_mounts(spec, service).for_each(|mount| binding.add_older_copies(&mount));
     let mut data = binding.finish();
     if let Placement::Hosts(_) = service.placement {
         // A pinned service has one replica on each host. When a host has the data of several replicas, only the first
@@ -112,7 +115,8 @@ pub(crate) fn nodes_of(
         let mut chosen = BTreeSet::new();
         data.retain(|number, data| {
             let is_free = |node: &NodeId| taken.get(node).is_none_or(|index| **index == ReplicaIndex::Index(*number));
-            data.missing.is_some() || data.node().is_some_and(|node| is_free(&node) && chosen.insert(node))
+            data.missing.is_some()
+                || data.node().map_or(!data.older.is_empty(), |node| is_free(&node) && chosen.insert(node))
         });
     }
     data
@@ -225,8 +229,8 @@ impl Binding<'_> {
     fn add_writing(&mut self, number: u32, node: NodeId) {
         let Binding { view, spec, service, .. } = *self;
         // It was placed while a move committed, and its node does not start it.
-        let is_on_older_copy =
-            service.container.volumes().any(|key| view.is_older_copy(&spec.engine_volume(key), node));
+        let mut recorded = data_mounts(spec, service).filter_map(|mount| mount.recorded);
+        let is_on_older_copy = recorded.any(|data| view.is_older_copy(&data.name(spec, (self.name, number)), node));
         if is_on_older_copy || number >= service.replicas {
             return;
         }
@@ -238,6 +242,21 @@ impl Binding<'_> {
         }
         if let Some(data) = lost {
             self.missing.insert(number, Missing::Lost(self.copy_of(data, number, node)));
+        }
+    }
+
+    /// An older copy of a plain volume keeps the whole service off its node. This is for volumes of which each replica has its own.
+    fn add_older_copies(&mut self, mount: &DataMount<'_>) {
+        let Some(volume @ Recorded::PerReplica(_)) = mount.recorded else { return };
+        let Binding { view, spec, name, cluster, .. } = *self;
+        for number in 0..self.service.replicas {
+            let older = Vec::from_iter(view.copies_of(&volume.name(spec, (name, number))).filter(|copy| copy.is_older));
+            let Some(first) = older.first() else { continue };
+            let data = self.data.entry(number).or_default();
+            data.older.extend(older.iter().map(|copy| copy.node));
+            if data.node().is_none() && cluster.eligible().all(|node| data.older.contains(&node.id)) {
+                self.missing.entry(number).or_insert_with(|| Missing::OnlyOlder((*first).clone()));
+            }
         }
     }
 

@@ -106,9 +106,13 @@ fn stored_homes(
         let whose = Whose::of(view, spec, service, &mount.key, writer);
         let counts = match mount.recorded {
             Some(data @ Recorded::PerReplica(_)) => copy.volume == data.name(spec, (service, writer.number)),
-            // Those of other deployments come below.
-            Some(Recorded::Path(_)) => whose != Whose::OtherDeployment,
-            Some(Recorded::Volume(_)) | None => true,
+            // The path may come from another deployment with its service. A reader follows a present writer only, see below.
+            Some(Recorded::Path(path)) if whose == Whose::OtherDeployment => {
+                let is_drawn =
+                    present_writer(view, writer, path).is_none_or(|other| mount.is_written && follows_paths(other));
+                is_drawn && spec.services.get(service).is_some_and(follows_paths)
+            }
+            Some(Recorded::Volume(_) | Recorded::Path(_)) | None => true,
         };
         found.extend(counts.then_some((whose, copy.generation, writer.number, copy.node)));
     }
@@ -139,6 +143,12 @@ fn stored_homes(
     found.into_iter().map(|(whose, _, number, node)| (number, Home { node, whose })).collect()
 }
 
+/// The service of a writer, if its active revision still writes to the path.
+fn present_writer<'v>(view: &'v View, writer: &Writer, path: &str) -> Option<&'v ServiceSpec> {
+    let service = view.active_spec(&writer.deployment)?.services.get(&writer.service)?;
+    service.data_paths().any(|own| own == (path, true)).then_some(service)
+}
+
 /// The replicas of other deployments that write to a path, inside it or to one that contains it, each with its node.
 ///
 /// Nodes that are drained or gone are left out: the choice about that data is the other deployment's.
@@ -151,10 +161,7 @@ pub(crate) fn foreign_writers<'v>(
         let key = node.to_string();
         view.version::<Node>(&key).is_some() && view.version::<NodeOperation>(&key).is_none()
     };
-    let still_writes = |writer: &Writer, path: &str| {
-        let service = view.active_spec(&writer.deployment).and_then(|other| other.services.get(&writer.service));
-        service.is_some_and(|service| follows_paths(service) && service.data_paths().any(|own| own == (path, true)))
-    };
+    let still_writes = |writer: &Writer, path: &str| present_writer(view, writer, path).is_some_and(follows_paths);
     view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
         .filter(move |copy| copy.is_host_path() && paths_overlap(&copy.source, path) && is_kept(copy.node))
         .flat_map(|copy| copy.writers.iter().map(move |writer| (writer, copy)))

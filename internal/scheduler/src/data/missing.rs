@@ -12,6 +12,8 @@ pub(crate) enum Missing {
     LeftOut(VolumeCopy),
     /// The copy is on another node than the replica's other data.
     Apart(VolumeCopy),
+    /// Each node that takes replicas has an older copy, such as this one.
+    OnlyOlder(VolumeCopy),
     /// Nothing says which of these copies is meant.
     Ambiguous(Vec<VolumeCopy>),
 }
@@ -45,13 +47,20 @@ impl Missing {
                 format!("the {kind} {} was on {host}, which has left the cluster; {}", copy.name(), copy.ways_out())
             }
             Missing::LeftOut(copy) => elsewhere(copy, "which the service's `hosts` leave out"),
-            Missing::Apart(copy) if copy.is_host_path() => format!(
-                "the path {} is on {}, and the replica's other data is not; bring all of it to one node, and name that node with \
-                 `jaco volume use PATH --node NODE` for each path, and `jaco volume move` for volumes",
-                copy.name(),
-                node_name(view, copy.node)
-            ),
+            Missing::Apart(copy) if copy.is_host_path() => {
+                let (path, host) = (copy.name(), node_name(view, copy.node));
+                format!(
+                    "the path {path} is on {host}, and the replica's other data is not; bring all of it to one node, with \
+                     `jaco volume use PATH --node NODE` for each path and `jaco volume move` for volumes, or leave \
+                     this one with `jaco volume start-empty {path} --node {host}`"
+                )
+            }
             Missing::Apart(copy) => elsewhere(copy, "and the replica's other data is not"),
+            Missing::OnlyOlder(copy) => format!(
+                "each node that takes replicas has an older copy of the volume {}; take one with `jaco volume use`, or \
+                 delete one with `jaco volume remove`",
+                copy.name()
+            ),
             Missing::Ambiguous(copies) => {
                 let name = copies.first().map(VolumeCopy::name).unwrap_or_default();
                 let hosts = Vec::from_iter(copies.iter().map(|copy| node_name(view, copy.node))).join(", ");

@@ -65,8 +65,7 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
         let copy = view.copy_on(&VolumeCopy::name_of_host_path(path), to.id);
         copy.is_some_and(|copy| copy.writers.iter().any(|writer| writer.deployment == spec.name))
     };
-    let stays_behind =
-        |mount: &Mount| matches!(mount, Mount::Bind { source, read_only: false, .. } if !is_chosen_there(source));
+    let written_paths = || service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| path);
     let mut volumes = service.container.volumes().filter_map(|key| spec.volumes.get(key));
     let reasons = [
         (
@@ -77,16 +76,18 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
             is_pinned || service.node_rules.unmet_by(to).is_some(),
             "its placement does not allow that node; apply one that allows both nodes first",
         ),
-        (
-            service.container.mounts.iter().any(stays_behind),
-            "it writes to a path of its node; bring that there first, and choose it with `jaco volume use PATH --node NODE`",
-        ),
+        (written_paths().any(jaco_types::Placeholder::is_in), "it writes to a path of its node"),
         (spec.host_paths(service).any(lacks), "that node lacks a path that it mounts"),
         (
             volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()),
             "it has a volume that is external or has driver_opts",
         ),
         (spec.fixed_subnets_of(service).next().is_some(), "its network has a fixed subnet"),
+        // This comes last: following the advice stops the service until the move is done.
+        (
+            !written_paths().all(is_chosen_there),
+            "it writes to a path of its node; bring that there first, and choose it with `jaco volume use PATH --node NODE`",
+        ),
     ];
     reasons.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason.to_owned())
 }
@@ -140,6 +141,9 @@ impl VolumeMove {
                 volumes.insert(spec.engine_volume(key));
                 data_keys.extend(data_keys_of(spec, name, key));
             }
+            // A socket has no record, but its remembered node would draw the replica back.
+            let unrecorded = data_mounts(spec, service).filter(|mount| mount.recorded.is_none());
+            data_keys.extend(unrecorded.map(|mount| own_key(&mount.key, name)));
             // Also those that its present image does without: a rollback must find them.
             let unnamed = view.on_node::<VolumeCopy>(from).filter(|copy| !copy.is_older && copy.is_for(spec, name));
             volumes.extend(unnamed.map(|copy| copy.volume.clone()));

@@ -145,6 +145,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     pub(super) fn may_go_to(&self, owner: Option<NodeId>, place: &Place<'a>, node: NodeId) -> bool {
         !self.input.ties.excluded.contains_key(&node)
             && self.input.ties.missing_data(place.number).is_none()
+            && self.input.ties.data.get(&place.number).is_none_or(|data| !data.older.contains(&node))
             && self.bonds.allow(place.number, node)
             && self.only_node(place).is_none_or(|only| only == node)
             && owner.is_none_or(|owner| owner == node)

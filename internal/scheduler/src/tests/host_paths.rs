@@ -191,3 +191,26 @@ fn a_path_that_a_forced_drain_has_left_draws_no_replica_back() {
     choose(&world, &choice(None)).unwrap();
     assert_eq!(placed(&world), ["db c"]);
 }
+
+#[test]
+fn a_service_that_comes_from_another_deployment_follows_its_path_and_waits_for_it() {
+    for (is_lost, expected) in [(false, vec!["a"]), (true, vec![])] {
+        let world = World::current(&["a", "b", "c"]);
+        deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
+        deploy(&world, shop([("web", with_placement(service(1), hosts(&["a"])))]));
+        if is_lost {
+            world.remove_node("a");
+        }
+        deploy(&world, spec("shopdb", [("db", binding(1, "/srv/db", false))]));
+        assert_eq!(Vec::from_iter(world.spread("shopdb").into_keys()), expected);
+    }
+}
+
+#[test]
+fn a_socket_keeps_no_volume_from_moving() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, shop([("db", with_volume(binding(1, "/var/run/docker.sock", false)))]));
+    move_volume(&world, "a", "b").unwrap();
+    world.settle();
+    assert_eq!(placed(&world), ["db b"]);
+}

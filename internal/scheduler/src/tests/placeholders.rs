@@ -57,3 +57,19 @@ fn a_copy_that_a_forced_drain_has_left_does_not_stand_in_for_a_lost_one() {
     world.remove_node("b");
     assert_waits(&world, "shop/db-1 was on");
 }
+
+#[test]
+fn a_replica_avoids_its_older_copies_and_says_so_when_there_is_no_other_node() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, each_its_own(1));
+    for (drained, next) in [("a", "db b"), ("b", "db c")] {
+        operate(&world, drained, NodeOperationKind::Drain, true);
+        world.settle();
+        assert_eq!(placed(&world), [next]);
+        world.commit(intent::uncordon(&world.view(), &host(drained), "local").unwrap()).unwrap();
+        world.report_ready(drained);
+    }
+    world.remove_node("c");
+    choose(&world, &choice(None)).unwrap();
+    assert_waits(&world, "has an older copy of the volume shop/db-1");
+}

@@ -118,7 +118,17 @@ async fn exists(client: &Client, deployment: &str, invocation: &Invocation<'_>) 
 async fn make_valid(client: &Client, volume: &Volume, invocation: &Invocation<'_>) -> Result<(), UserError> {
     let (engine_name, take) = (volume.engine_name.clone(), volume.host.clone());
     let request = ChooseCopyRequest { engine_name, take, instead_of: String::new() };
-    let Err(refusal) = client.volume_choose(request, invocation.deadline(NORMAL)).await else { return Ok(()) };
+    let refusal = match client.volume_choose(request, invocation.deadline(NORMAL)).await {
+        Ok(chosen) if chosen.instead_of.is_empty() => return Ok(()),
+        Ok(chosen) => {
+            let (name, old) = (name(volume), chosen.instead_of);
+            invocation.warn(&format!(
+                "it replaces the copy of {old}; `jaco volume use {name} --node {old}` goes back to that"
+            ));
+            return Ok(());
+        }
+        Err(refusal) => refusal,
+    };
     // The scheduler may have given it to a replica first.
     let now = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
     let is_made =
