@@ -122,3 +122,20 @@ async fn no_restore_goes_to_a_node_whose_volumes_are_given_up() {
     assert!(from_status(&refusal).message.contains("`jaco node uncordon node-a`"), "{refusal:?}");
     server.end().await;
 }
+
+#[tokio::test]
+async fn only_an_admin_who_may_reach_the_host_copies_the_data_of_compose() {
+    let server = super::secured::Secured::cluster().await;
+    let meta = server.store.view().cluster().unwrap().clone();
+    let meta = ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..meta };
+    server.store.write(|transaction| _ = transaction.put(meta)).unwrap();
+    for (name, allows_privileged) in [("eve", false), ("ops", true)] {
+        let rights = jaco_types::Rights { role: jaco_types::Role::Admin, allows_privileged };
+        let client = server.client(&server.operator_with(name, rights)).await;
+        let copy = Some(v1::VolumeOnNode { engine_name: "data".into(), host: "node-a".into(), ..Default::default() });
+        let deadline = jaco_client::Deadline::after(Duration::from_secs(10));
+        let started = client.volume_copy_from_compose(v1::ComposeVolume { copy, ..Default::default() }, deadline).await;
+        assert_eq!(started.err().map(|error| error.code), (!allows_privileged).then_some(ErrorCode::PrivilegeDenied));
+    }
+    server.end().await;
+}
