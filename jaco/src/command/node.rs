@@ -273,14 +273,9 @@ async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocati
     };
     let mut view = Drained::new(hostname.clone(), progress);
     if force {
-        let listed = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await?;
-        view.kept_volumes = listed
-            .volumes
-            .iter()
-            .chain(&listed.paths)
-            .filter(|volume| volume.host == hostname)
-            .map(crate::view::volume::name)
-            .collect();
+        let volumes = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await?.volumes;
+        view.kept_volumes =
+            volumes.iter().filter(|volume| volume.host == hostname).map(crate::view::volume::name).collect();
     }
     invocation.printer().show(&view)?;
     if view.staying.is_empty() {
