@@ -34,6 +34,10 @@ pub(crate) async fn receive(
     let view = volumes.store.linearizable_view().await.map_err(|error| error.user_error())?;
     let spec = VolumeMove::owner(&view, &engine_name).cloned();
     let spec = spec.ok_or_else(|| UserError::new(ErrorCode::Conflict, format!("no service mounts {engine_name}")))?;
+    // The sender may have planned its move just before another one committed. The ledger does not tell a move's new end from its old one.
+    if view.copy_on(&engine_name, volumes.node).is_some_and(|copy| copy.is_written && !copy.writers.is_empty()) {
+        return Err(UserError::new(ErrorCode::Conflict, format!("it has a valid copy of {engine_name} already")));
+    }
     drop(view);
     // An older copy makes way for the move, but not for one that cannot fit.
     if let Ok(mut older) = volumes.disk.open(&engine_name).await {

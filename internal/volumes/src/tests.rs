@@ -144,3 +144,14 @@ async fn a_move_goes_on_without_a_volume_only_if_that_never_had_data() {
         assert_eq!(rig.data_node(), node);
     }
 }
+
+/// Its sender has planned it just before another move committed.
+#[tokio::test(start_paused = true)]
+async fn a_move_does_not_clear_the_valid_copy_of_its_new_node() {
+    use v1::receive_volume_request::{Message, Start};
+    let (rig, start) = (Rig::new(), Start { engine_name: NAMES[0].to_owned(), needed_bytes: 0 });
+    let messages = stream::iter([v1::ReceiveVolumeRequest { message: Some(Message::Start(start)) }]).boxed();
+    let answers: Result<Vec<_>, _> = rig.old.receive(messages).try_collect().await;
+    rig.assert_whole_on(OLD).await;
+    assert_eq!(answers.unwrap_err().code, ErrorCode::Conflict);
+}
