@@ -2,6 +2,7 @@
 //!
 //! An exclusive container is started only while the node has a lease, and only after a read during that lease has shown that the node owns
 //! the replica's slot. A migration takes seconds, and goes on without the daemon. A new container has a trial, which a bad release fails.
+//! The database starts as a node would start it: by the record of its volume, and after a move by a leader's word.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,10 +11,12 @@ use jaco_state::{Clock, Store, Transaction, View};
 use jaco_testkit::{JumpingClock, SeededStore, replica_observed};
 use jaco_types::{
     ErrorCode, ExclusiveSlot, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, ReplicaDesired, ReplicaId,
-    ReplicaObserved, ReplicaRole, ReplicaState, ServiceSpec, Tombstone, TrialState,
+    ReplicaObserved, ReplicaRole, ReplicaState, ServiceSpec, Stored, Tombstone, TrialState, VolumeCopy,
 };
 use tokio::time::Instant;
 
+use crate::database::{Phase, VOLUME, Volume};
+use crate::disk::Daemon;
 use crate::host::Guard;
 use crate::random::Random;
 use crate::releases::Program;
@@ -26,6 +29,7 @@ pub(crate) struct Agent {
     pub(crate) store: SeededStore,
     pub(crate) clock: Arc<JumpingClock>,
     pub(crate) guard: Arc<Guard>,
+    pub(crate) daemon: Arc<Daemon>,
     pub(crate) random: Random,
 }
 
@@ -73,9 +77,11 @@ impl Agent {
             .map(|desired| (&desired.id, desired.generation))
             .collect();
         for (replica, container) in &running {
-            if !wanted.contains(&(replica, container.generation)) && container.gone_at.is_none() {
+            let is_held = container.program == Program::Database && self.daemon.is_held();
+            if (is_held || !wanted.contains(&(replica, container.generation))) && container.gone_at.is_none() {
                 self.world.trace.note(format_args!("node {} stops {replica}", self.node));
-                self.world.stop_container(self.node, replica, Instant::now() + self.random.millis(0, 3_000));
+                let longest_ms = if is_held { 300 } else { 3_000 };
+                self.world.stop_container(self.node, replica, Instant::now() + self.random.millis(0, longest_ms));
             }
         }
         for desired in self.desired(view) {
@@ -93,12 +99,33 @@ impl Agent {
         if exclusive && !self.world.is_broken(Sabotage::NoLease) && !self.has_right(desired).await {
             return;
         }
+        if program == Program::Database && !self.provide_volume(view, desired).await {
+            return;
+        }
         self.world.trace.note(format_args!("node {} starts {} ({})", self.node, desired.id, desired.generation));
         // Some migrations outlast the time after which a silent node is down.
         let longest_ms = if desired.is_run() && self.random.percent(40) { 9_000 } else { 800 };
         let done_at = Instant::now() + self.random.millis(100, longest_ms);
         let container = Container { generation: desired.generation, exclusive, program, done_at, gone_at: None };
         self.world.start_container(self.node, &desired.id, container);
+    }
+
+    /// Whether the database may start on this node's volume, which is made if it is missing.
+    async fn provide_volume(&self, view: &View, desired: &ReplicaDesired) -> bool {
+        let phase = || self.world.database.lock().volumes.get(&self.node).map(|volume| volume.phase);
+        let (before, mut view) = (phase(), view.clone());
+        if before == Some(Phase::Moved) {
+            let Ok(current) = self.store.linearizable_view().await else { return false };
+            view = current;
+        }
+        let is_wanted = self.desired(&view).any(|wanted| wanted.id == desired.id);
+        let is_valid = view.copy_on(VOLUME, self.node).is_none_or(|copy| copy.objection(before.is_some()).is_none());
+        if !is_wanted || !is_valid || before == Some(Phase::Receiving) || phase() != before || self.daemon.is_held() {
+            return false;
+        }
+        let mut data = self.world.database.lock();
+        data.volumes.entry(self.node).or_insert(Volume { rows: Vec::new(), phase: Phase::InUse }).phase = Phase::InUse;
+        true
     }
 
     /// Whether this node may start an exclusive replica now.
@@ -141,6 +168,11 @@ impl Agent {
                 transaction.put(ExclusiveSlot { released: true, ..slot.clone() });
             }
         }
+        let has_rows = self.world.hosts_running(Program::Database).contains(&self.node);
+        if let Some(copy) = view.copy_on(VOLUME, self.node).filter(|copy| has_rows && !copy.is_written) {
+            transaction.check_unchanged::<VolumeCopy>(copy.key(), view.version::<VolumeCopy>(&copy.key()));
+            transaction.put(VolumeCopy { is_written: true, ..copy.clone() });
+        }
         if transaction.is_empty() {
             return;
         }
@@ -174,7 +206,9 @@ impl Agent {
             Program::Migration(_) | Program::Web { .. } if !is_done => {
                 on_trial(ReplicaState::Running, TrialState::Open)
             }
-            Program::Migration(_) | Program::Web { .. } | Program::Other => plain(ReplicaState::Running),
+            Program::Migration(_) | Program::Web { .. } | Program::Database | Program::Other => {
+                plain(ReplicaState::Running)
+            }
         }
     }
 

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::agent::Agent;
 use crate::certificates::{self, Certified};
+use crate::disk::{Daemon, HostDisk};
 use crate::forged::WithoutTerms;
 use crate::invariant::Failure;
 use crate::random::Random;
@@ -100,6 +101,7 @@ pub(crate) struct Host {
 
 struct Running {
     store: SeededStore,
+    daemon: Arc<Daemon>,
     _supervisor: Supervisor,
     _tasks: JoinSet<()>,
 }
@@ -208,9 +210,10 @@ impl Host {
         tasks.spawn(async move { log.sync().await });
         let store = SeededStore::open_on(self.options(world)).await?;
         world.network.attach(self.machine, Arc::new(store.clone()));
+        let daemon = Arc::new(Daemon::default());
         // A daemon starts nothing else on a copy. The run fails if the store does not find out that it is one.
         if self.machine != self.id {
-            self.running = Some(Running { store, _supervisor: Supervisor::new(), _tasks: tasks });
+            self.running = Some(Running { store, daemon, _supervisor: Supervisor::new(), _tasks: tasks });
             return Ok(());
         }
         let shared: Arc<dyn Store> = match world.is_broken(Sabotage::NoTerms) {
@@ -224,7 +227,10 @@ impl Host {
             clock: self.clock.clone(),
             terms: TERMS,
         });
-        world.enter(self.id, Member { store: store.clone(), sessions: table.clone() });
+        let random = Arc::new(self.random.split());
+        let disk = Arc::new(HostDisk { world: world.clone(), node: self.id, daemon: daemon.clone(), random });
+        let volumes = jaco_volumes::Volumes::new(self.id, Arc::new(store.clone()), disk.clone(), disk);
+        world.enter(self.id, Member { store: store.clone(), sessions: table.clone(), volumes });
         let jitter = self.random.split();
         let supervisor = Supervisor::with_jitter(move || jitter.fraction());
         LeaderLoops::new(shared.clone(), table.clone(), Arc::new(store.clone())).spawn(&supervisor);
@@ -246,6 +252,7 @@ impl Host {
             store: store.clone(),
             clock: self.clock.clone(),
             guard: self.guard.clone(),
+            daemon: daemon.clone(),
             random: self.random.split(),
         };
         let mut checks = store.self_check();
@@ -254,7 +261,7 @@ impl Host {
             agent.run().await;
         });
         tasks.spawn(certificates::keep(world.clone(), self.id, store.clone(), self.random.split()));
-        self.running = Some(Running { store, _supervisor: supervisor, _tasks: tasks });
+        self.running = Some(Running { store, daemon, _supervisor: supervisor, _tasks: tasks });
         Ok(())
     }
 
@@ -271,6 +278,7 @@ impl Host {
     /// Ends the daemon, if it runs.
     pub(crate) async fn end(&mut self, world: &World, how: End) {
         let Some(running) = self.running.take() else { return };
+        running.daemon.end();
         if self.machine != self.id {
             world.network.detach(self.machine);
             self.log.cut_power(0);

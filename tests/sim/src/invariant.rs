@@ -27,6 +27,8 @@ pub enum Invariant {
     MigratedOnceAndFirst,
     /// No release whose containers crash becomes the baseline.
     BaselineHasRun,
+    /// Wherever the database runs, it has every row that it has written.
+    NoRowLost,
     /// No node leaves unless it was removed.
     NoUnaskedLeave,
     /// A server that was put back or copied finds that out before it starts anything, and a copy takes no vote and no entry.

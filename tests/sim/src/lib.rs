@@ -1,6 +1,6 @@
 //! Simulates whole clusters in one process, with faults that follow from a seed.
 //!
-//! Stores over raft, sessions, membership and scheduler are the real code. Time (tokio's, paused), the network and the disks of
+//! Stores over raft, sessions, membership, the scheduler and the moves of volumes are the real code. Time (tokio's, paused), the network and the disks of
 //! [`jaco_testkit`], and the nodes' engines are simulated. [`run`] makes one run. Its choices follow from the seed alone, so the same seed
 //! gives the same trace.
 //!
@@ -10,6 +10,8 @@
 mod agent;
 mod certificates;
 mod client;
+mod database;
+mod disk;
 mod entropy;
 mod forged;
 mod host;

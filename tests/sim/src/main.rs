@@ -59,6 +59,7 @@ struct Totals {
     aborts: u64,
     spares: u64,
     moves: u64,
+    volume_moves: u64,
     put_back: u64,
     copied: u64,
     /// The report of each seed that failed, by its position in the order of the seeds.
@@ -82,6 +83,7 @@ impl Totals {
         self.aborts += number("aborts");
         self.spares += number("spares");
         self.moves += number("moves");
+        self.volume_moves += number("volume_moves");
         self.put_back += number("put_back");
         self.copied += number("copied");
     }
@@ -209,6 +211,7 @@ fn main() -> ExitCode {
         aborts,
         spares,
         moves,
+        volume_moves,
         put_back,
         copied,
         failed: _,
@@ -219,7 +222,8 @@ fn main() -> ExitCode {
         out,
         "{passed} seeds passed in {:.0} s: {entries} entries, {operations} operations on registers ({undecided} histories undecided), \
          {watched} watched changes, {exclusive_starts} starts of exclusive containers, {migrations} migrations, \
-         {aborts} aborted releases, {spares} spares, {moves} moves, {put_back} servers put back, {copied} copied",
+         {aborts} aborted releases, {spares} spares, {moves} moves of replicas, {volume_moves} of volumes, \
+         {put_back} servers put back, {copied} copied",
         begun.elapsed().as_secs_f64()
     );
     ExitCode::SUCCESS

@@ -27,6 +27,8 @@ pub struct Passed {
     pub spares: u64,
     /// Replicas that have moved to another node.
     pub moves: u64,
+    /// Moves of a volume that were reported as done.
+    pub volume_moves: u64,
     /// Servers that were put back to a snapshot.
     pub put_back: u64,
     /// Servers that were copied.
@@ -42,12 +44,12 @@ impl std::fmt::Display for Passed {
         let Passed {
             trace_hash, events, entries, operations, undecided, watched, exclusive_starts, joined, terms, ..
         } = self;
-        let Passed { migrations, aborts, spares, moves, put_back, copied, .. } = self;
+        let Passed { migrations, aborts, spares, moves, volume_moves, put_back, copied, .. } = self;
         write!(
             f,
             "trace={trace_hash:016x} events={events} entries={entries} operations={operations} undecided={undecided} watched={watched} \
              exclusive_starts={exclusive_starts} migrations={migrations} aborts={aborts} spares={spares} moves={moves} \
-             put_back={put_back} copied={copied} joined={joined} terms={terms}"
+             volume_moves={volume_moves} put_back={put_back} copied={copied} joined={joined} terms={terms}"
         )
     }
 }

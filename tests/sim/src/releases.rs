@@ -26,6 +26,8 @@ const LAST_VERSION: u64 = 1_000_000;
 pub(crate) enum Program {
     /// It is not of the shop, and simply runs.
     Other,
+    /// It writes to the volume of [`crate::database`].
+    Database,
     /// It migrates to this version, and ends.
     Migration(u64),
     /// It needs the migration of its version.
@@ -38,6 +40,7 @@ impl Program {
         match parts.and_then(|(name, version)| Some((name, version.parse().ok()?))) {
             Some(("migration", version)) => Program::Migration(version),
             Some((name @ ("good" | "bad"), version)) => Program::Web { version, crashes: name == "bad" },
+            None if service.container.image == "database" => Program::Database,
             Some(_) | None => Program::Other,
         }
     }
@@ -78,7 +81,9 @@ async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> b
 }
 
 async fn uncordon_all(world: &World, random: &Random) {
-    let Some(view) = world.any_store(random).map(|store| jaco_state::Store::view(&store)) else { return };
+    // A host whose join was cut off knows no nodes.
+    let views = world.members().into_iter().map(|(_, member)| jaco_state::Store::view(&member.store));
+    let Some(view) = views.max_by_key(View::index) else { return };
     for node in view.list::<Node>() {
         let plan = |view: &View| {
             intent::uncordon(view, &node.hostname, "local").map(|change| (!change.is_empty()).then_some(change))
@@ -139,7 +144,7 @@ pub(crate) fn check_baseline(view: &View) -> Result<(), Failure> {
     match baseline.and_then(|spec| spec.services.get("web")).map(Program::of) {
         Some(Program::Web { version, crashes: true }) => Err(Invariant::BaselineHasRun
             .violated(format!("release {version} crashes, and is the baseline at index {}", view.index()))),
-        Some(Program::Web { .. } | Program::Migration(_) | Program::Other) | None => Ok(()),
+        Some(Program::Web { .. } | Program::Migration(_) | Program::Database | Program::Other) | None => Ok(()),
     }
 }
 

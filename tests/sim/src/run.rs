@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 pub use self::faults::faults;
 use crate::client::Client;
+use crate::database;
 use crate::forged;
 use crate::host::{End, Host, node_record};
 use crate::invariant::{Failure, Invariant};
@@ -161,6 +162,7 @@ impl Run {
             aborts: audited("rollout_aborted"),
             spares: audited("spare_started"),
             moves: audited("replica_rescheduled") + audited("rebalance_moved"),
+            volume_moves: self.world.database.lock().moves,
             put_back: self.servers.put_back,
             copied: self.servers.copied,
             joined: self.joined,
@@ -268,6 +270,7 @@ impl Run {
         for host in self.hosts.values() {
             host.guard(&self.world);
         }
+        database::write_rows(&self.world)?;
         self.check()?;
         self.check_servers()?;
         for node in self.world.take_removed() {
@@ -326,6 +329,7 @@ impl Run {
             self.tasks.spawn(Client { number, world: self.world.clone(), random: self.random.split() }.run());
         }
         self.tasks.spawn(releases::team(self.world.clone(), self.random.split()));
+        self.tasks.spawn(database::operator(self.world.clone(), self.random.split()));
         let end = Instant::now() + TROUBLE;
         let mut next = Instant::now() + self.random.millis(200, 1_500);
         while Instant::now() < end {
@@ -388,6 +392,7 @@ impl Run {
         }
         self.meanwhile(releases::last_release(self.world.clone(), self.random.split())).await?;
         self.until("the last release arrives", |run| releases::has_arrived(&run.model.view(), &run.world)).await?;
+        self.until("the database runs again", |run| database::is_back(&run.model.view(), &run.world)).await?;
         self.until("all nodes have the same", Run::is_together).await?;
         self.joined = self.model.view().count::<Node>() as u64 + self.model.view().count::<Tombstone>() as u64;
         self.model.complete()

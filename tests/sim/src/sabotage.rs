@@ -25,6 +25,8 @@ pub enum Sabotage {
     EarlyResults,
     /// A container that crashes passes its trial.
     BlindTrials,
+    /// A move of a volume does not stop its database for the last round.
+    NoHold,
     /// A renewed certificate has a new key, which the other nodes have yet to learn.
     NewKeys,
     /// A restart loses the mark of the disk.

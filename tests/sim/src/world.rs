@@ -8,6 +8,7 @@ use jaco_testkit::{MemoryNetwork, SeededStore};
 use jaco_types::{NodeId, ReplicaId};
 
 use crate::certificates::Certificates;
+use crate::database::Database;
 use crate::invariant::{Failure, Invariant};
 use crate::linearizable::Operation;
 use crate::random::Random;
@@ -22,6 +23,8 @@ pub(crate) struct Member {
     pub(crate) store: SeededStore,
     /// Its sessions with other nodes, while it leads.
     pub(crate) sessions: SessionTable,
+    /// Its commands on volumes.
+    pub(crate) volumes: jaco_volumes::Volumes,
 }
 
 /// A container on a host.
@@ -55,6 +58,8 @@ pub(crate) struct World {
     pub(crate) network: MemoryNetwork,
     /// The certificates of the nodes.
     pub(crate) certificates: Certificates,
+    /// The volumes of the database.
+    pub(crate) database: Database,
     /// The part of the cluster that is broken on purpose.
     pub(crate) sabotage: Option<Sabotage>,
     inner: Mutex<Inner>,
@@ -84,6 +89,7 @@ impl World {
             trace: Trace::new(),
             network: MemoryNetwork::new(random.next()),
             certificates: Certificates::new(),
+            database: Database::default(),
             sabotage,
             inner: Mutex::default(),
         }
@@ -201,6 +207,19 @@ impl World {
         self.lock().given_up.insert(node);
     }
 
+    /// Whether an operator has asked to remove a node.
+    pub(crate) fn is_given_up(&self, node: NodeId) -> bool {
+        self.lock().given_up.contains(&node)
+    }
+
+    /// The hosts with a container of this program, also one that is stopping.
+    pub(crate) fn hosts_running(&self, program: Program) -> Vec<NodeId> {
+        let inner = self.lock();
+        let hosts =
+            inner.containers.iter().filter(|(_, all)| all.values().any(|container| container.program == program));
+        hosts.map(|(node, _)| *node).collect()
+    }
+
     /// Number of versions whose migration has ended.
     pub(crate) fn migrations(&self) -> u64 {
         self.lock().migrated.len() as u64
@@ -210,7 +229,7 @@ impl World {
     fn objection(&self, node: NodeId, program: Program) -> Option<String> {
         let (inner, now) = (self.lock(), tokio::time::Instant::now());
         match program {
-            Program::Other => None,
+            Program::Other | Program::Database => None,
             Program::Web { version, .. } => {
                 // `migrated` follows the clock in steps, and a node may have reported the end before the next one.
                 let mut all = inner.containers.values().flat_map(BTreeMap::values);
@@ -275,7 +294,7 @@ impl World {
         for containers in containers.values_mut() {
             migrated.extend(containers.values().filter_map(|container| match container.program {
                 Program::Migration(version) if container.done_at <= now => Some(version),
-                Program::Migration(_) | Program::Web { .. } | Program::Other => None,
+                Program::Migration(_) | Program::Web { .. } | Program::Database | Program::Other => None,
             }));
             containers.retain(|_, container| container.gone_at.is_none_or(|gone_at| now < gone_at));
         }

@@ -70,6 +70,7 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
         Sabotage::NoGuard | Sabotage::NoLease => Invariant::ExclusiveRunsOnce,
         Sabotage::EarlyResults => Invariant::MigratedOnceAndFirst,
         Sabotage::BlindTrials => Invariant::BaselineHasRun,
+        Sabotage::NoHold => Invariant::NoRowLost,
         Sabotage::NewKeys => Invariant::Available,
         Sabotage::LostMarks => Invariant::NoFalseAlarm,
         Sabotage::KeptMarks => Invariant::OldDiskIsNoticed,
@@ -79,18 +80,19 @@ fn violated_by(sabotage: Sabotage) -> Invariant {
 /// The seed that is tried first. It only saves time: a change of the code changes what happens in a seed, and then the others are tried.
 fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
-        Sabotage::NoGuard => 2,
-        Sabotage::UncastVotes | Sabotage::MinorityCommits => 8,
-        Sabotage::KeptMarks => 12,
-        Sabotage::EarlySync => 18,
-        Sabotage::NoLease => 29,
+        Sabotage::StaleReads => 2,
+        Sabotage::KeptMarks => 3,
+        Sabotage::BlindTrials => 6,
+        Sabotage::EarlySync => 8,
+        Sabotage::MinorityCommits => 13,
+        Sabotage::UncastVotes => 16,
+        Sabotage::NoGuard | Sabotage::NoLease => 35,
         Sabotage::NoTerms
-        | Sabotage::StaleReads
         | Sabotage::NewRequestIds
         | Sabotage::LostChanges
         | Sabotage::EarlyResults
+        | Sabotage::NoHold
         | Sabotage::NewKeys
-        | Sabotage::BlindTrials
         | Sabotage::LostMarks => 1,
     }
 }

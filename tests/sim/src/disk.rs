@@ -1,0 +1,226 @@
+//! Gives the real code of a move the database's volume on a simulated host, and a way to the other hosts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_proto::v1;
+use jaco_types::{DeploymentSpec, ErrorCode, Node, NodeId, UserError};
+use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room, cut_off};
+
+use crate::database::{Phase, Volume};
+use crate::random::Random;
+use crate::releases::Program;
+use crate::sabotage::Sabotage;
+use crate::world::World;
+
+/// Rows in one message.
+const PIECE: usize = 128;
+
+/// What one daemon knows of its volume, and forgets when it ends.
+#[derive(Default)]
+pub(crate) struct Daemon {
+    /// The tasks of its commands outlive a simulated daemon, but must have no effect any more.
+    has_ended: AtomicBool,
+    is_open: AtomicBool,
+    is_held: AtomicBool,
+}
+
+impl Daemon {
+    pub(crate) fn end(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a command keeps the database stopped.
+    pub(crate) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Relaxed)
+    }
+
+    fn runs(&self) -> bool {
+        !self.has_ended.load(Ordering::Relaxed)
+    }
+}
+
+/// The disk and the connections of one daemon.
+#[derive(Clone)]
+pub(crate) struct HostDisk {
+    pub(crate) world: Arc<World>,
+    pub(crate) node: NodeId,
+    pub(crate) daemon: Arc<Daemon>,
+    pub(crate) random: Arc<Random>,
+}
+
+fn refused<'a, T>(code: ErrorCode) -> Call<'a, T> {
+    Box::pin(async move { Err(UserError::new(code, "the simulated disk refuses that")) })
+}
+
+impl HostDisk {
+    /// Takes a moment, and fails once the daemon has ended.
+    async fn work(&self) -> Result<(), UserError> {
+        tokio::time::sleep(self.random.millis(1, 60)).await;
+        if self.daemon.runs() { Ok(()) } else { Err(cut_off("the daemon has ended")) }
+    }
+
+    async fn with_volume<T>(&self, act: impl FnOnce(&mut Volume) -> T) -> Result<T, UserError> {
+        self.work().await?;
+        let acted = self.world.database.lock().volumes.get_mut(&self.node).map(act);
+        acted.ok_or_else(|| UserError::new(ErrorCode::VolumeNotFound, "the host has no volume"))
+    }
+
+    fn lock(&self) -> Result<Box<dyn OpenVolume>, UserError> {
+        if self.daemon.is_open.swap(true, Ordering::Relaxed) {
+            return Err(UserError::new(ErrorCode::Conflict, "another command has the volume"));
+        }
+        Ok(Box::new(Opened { disk: self.clone(), sent: 0 }))
+    }
+
+    /// The messages as they arrive. The stream ends where one is lost, or either daemon has ended.
+    fn carry<T: Send + 'static>(
+        &self,
+        (from, to): (NodeId, NodeId),
+        messages: BoxStream<'static, T>,
+    ) -> BoxStream<'static, T> {
+        let disk = self.clone();
+        let arrives = move |_: &T| {
+            let disk = disk.clone();
+            async move { disk.world.network.pass(from, to).await && disk.daemon.runs() }
+        };
+        messages.take_while(arrives).boxed()
+    }
+}
+
+struct Held(Arc<Daemon>);
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.0.is_held.store(false, Ordering::Relaxed);
+    }
+}
+
+impl Disk for HostDisk {
+    fn open<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        Box::pin(async { self.with_volume(|_| ()).await.and_then(|()| self.lock()) })
+    }
+
+    fn open_for_move<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        Box::pin(async {
+            self.work().await?;
+            let (opened, mut data) = (self.lock()?, self.world.database.lock());
+            if data.volumes.get(&self.node).is_some_and(|volume| volume.phase == Phase::InUse) {
+                return Err(UserError::new(ErrorCode::Conflict, "the host has earlier data"));
+            }
+            data.volumes.insert(self.node, Volume { rows: Vec::new(), phase: Phase::Receiving });
+            Ok(opened)
+        })
+    }
+
+    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+        Box::pin(async {
+            self.daemon.is_held.store(!self.world.is_broken(Sabotage::NoHold), Ordering::Relaxed);
+            let held: Hold = Box::new(Held(self.daemon.clone()));
+            while self.daemon.is_held() && self.world.hosts_running(Program::Database).contains(&self.node) {
+                self.work().await?;
+            }
+            Ok(held)
+        })
+    }
+
+    // The operator only moves the volume.
+
+    fn list(&self) -> Call<'_, Vec<v1::Volume>> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn open_for_restore<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn remove<'a>(&'a self, _: &'a str) -> Call<'a, ()> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn run_pre_backup<'a>(&'a self, _: &'a str) -> Call<'a, bool> {
+        refused(ErrorCode::Internal)
+    }
+}
+
+struct Opened {
+    disk: HostDisk,
+    /// The database only appends, so the changes are the rows from here on.
+    sent: usize,
+}
+
+impl Drop for Opened {
+    fn drop(&mut self) {
+        self.disk.daemon.is_open.store(false, Ordering::Relaxed);
+    }
+}
+
+impl OpenVolume for Opened {
+    fn measure(&mut self) -> Call<'_, Room> {
+        let room =
+            |volume: &mut Volume| Room { used_bytes: volume.rows.len() as u64, free_bytes: 1 << 30, is_empty: false };
+        Box::pin(self.disk.with_volume(room))
+    }
+
+    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+        Box::pin(async {
+            let rows = self.disk.with_volume(|volume| volume.rows.clone()).await?;
+            let new = rows.get(std::mem::replace(&mut self.sent, rows.len())..).unwrap_or_default();
+            Ok(stream::iter(Vec::from_iter(new.chunks(PIECE).map(|piece| Ok(Bytes::copy_from_slice(piece))))).boxed())
+        })
+    }
+
+    fn receive<'a>(&'a mut self, mut changes: Pieces<'a>) -> Call<'a, ()> {
+        Box::pin(async move {
+            while let Some(piece) = changes.try_next().await? {
+                self.disk.with_volume(|volume| volume.rows.extend(piece)).await?;
+            }
+            Ok(())
+        })
+    }
+
+    fn hand_over(&mut self) -> Call<'_, Vec<u8>> {
+        Box::pin(async { self.disk.with_volume(|volume| volume.phase = Phase::Moved).await.map(|()| Vec::new()) })
+    }
+
+    fn take_over<'a>(&'a mut self, _: &'a [u8]) -> Call<'a, ()> {
+        Box::pin(self.disk.with_volume(|volume| volume.phase = Phase::Moved))
+    }
+
+    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn keep_aside(&mut self) -> Call<'_, ()> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn restore<'a>(&'a mut self, _: Pieces<'a>) -> Call<'a, ()> {
+        refused(ErrorCode::Internal)
+    }
+}
+
+impl Peers for HostDisk {
+    fn receive<'a>(
+        &'a self,
+        node: &'a Node,
+        messages: BoxStream<'static, v1::ReceiveVolumeRequest>,
+    ) -> Call<'a, Answers<v1::ReceiveVolumeResponse>> {
+        Box::pin(async {
+            let other = self.world.member(node.id).ok_or_else(|| cut_off("the node is not there"))?;
+            let answers = other.volumes.receive(self.carry((self.node, node.id), messages));
+            Ok(self.carry((node.id, self.node), answers))
+        })
+    }
+}
