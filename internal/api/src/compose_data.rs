@@ -9,8 +9,8 @@ use jaco_controlplane::{find_node, node_name};
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentSpec, ErrorCode, Hostname, Mount, Placement, RevisionCounter, UserError, VolumeCopy,
-    derived_volume_name,
+    Deployment, DeploymentSpec, ErrorCode, HostPaths, Hostname, Mount, Node, Placement, RevisionCounter, UserError,
+    VolumeCopy, derived_volume_name, store_key,
 };
 
 use crate::Api;
@@ -98,10 +98,10 @@ fn objection(
 ) -> Option<String> {
     let those = |is_meant: &dyn Fn(&ComposeVolume, &v1::VolumeOnNode) -> bool| {
         let meant = volumes.iter().filter(|volume| volume.copy.as_ref().is_some_and(|copy| is_meant(volume, copy)));
-        Some(described(&Vec::from_iter(meant.cloned()))).filter(|names| !names.is_empty())
+        Some(Vec::from_iter(meant.cloned())).filter(|meant| !meant.is_empty())
     };
     // The node of such a volume could run the service neither on a copy nor on an empty volume.
-    if let Some(names) = those(&|volume, copy| volume.name == copy.engine_name) {
+    if let Some(names) = those(&|volume, copy| volume.name == copy.engine_name).as_deref().map(described) {
         return Some(format!(
             "docker compose has made {names} under the `name:` of the compose file; remove that line, so that the cluster gets a \
              volume of its own, or declare the volume external and pin its services to that node"
@@ -111,10 +111,11 @@ fn objection(
         let node = Hostname::new(&copy.host).ok().and_then(|host| Some(find_node(view, &host).ok()?.id));
         node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
     };
-    let in_the_way = |names: String| {
+    let in_the_way = |meant: Vec<ComposeVolume>| {
         format!(
-            "the cluster has earlier data in the place of {names}; if you need none of it, delete it with {}",
-            removals(view, spec, volumes)
+            "the cluster has earlier data in the place of {}; if you need none of it, delete it with {}",
+            described(&meant),
+            removals(view, spec, &meant)
         )
     };
     let has_data = || {
@@ -126,7 +127,7 @@ fn objection(
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
         ComposeData::Unspecified => {
-            let names = those(&|volume, copy| !is_own(volume, copy))?;
+            let names = described(&those(&|volume, copy| !is_own(volume, copy))?);
             Some(format!(
                 "docker compose has data of this project: {names}. Stop its containers and apply with \
                  `--copy-compose-data` to take that along, or apply with `--empty-compose-data` to start empty. \
@@ -139,16 +140,51 @@ fn objection(
             projects(spec, request).join(" or ")
         )),
         ComposeData::Copy => {
-            if let Some(names) = those(&|volume, _| volume.is_in_use) {
+            if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
                 return Some(format!("containers of docker compose run on {names}; run `docker compose stop` first"));
             }
-            if let Some(names) = those(&is_own) {
-                return Some(in_the_way(names));
+            if let Some(meant) = those(&is_own) {
+                return Some(in_the_way(meant));
             }
-            let names = those(&|_, copy| !request.dry_run && !is_copied(copy))?;
+            let names = described(&those(&|_, copy| !request.dry_run && !is_copied(copy))?);
             Some(format!("there is no copy of {names} yet; apply again"))
         }
     }
+}
+
+/// What follows when a node does not say which volumes of compose it has.
+///
+/// Unless it is known to have had some, that is only a warning: a cluster must take new deployments while a node is down.
+fn about_silent_node(
+    view: &View,
+    spec: &DeploymentSpec,
+    request: &v1::ApplyRequest,
+    node: &Node,
+) -> Result<Option<v1::Remark>, UserError> {
+    let (host, reported) = (&node.hostname, view.get::<HostPaths>(&node.id.to_string()));
+    let had =
+        |project: &String| reported.is_some_and(|reported| reported.compose_projects.contains(&store_key(project)));
+    let text = match (request.compose_data(), projects(spec, request).into_iter().find(had)) {
+        (ComposeData::Leave, _) => return Ok(None),
+        (ComposeData::Unspecified, _) if spec.volumes.is_empty() => return Ok(None),
+        (ComposeData::Unspecified, None) => {
+            return Ok(Some(warning(format!(
+                "{host} does not say whether docker compose has data of this project there"
+            ))));
+        }
+        (ComposeData::Unspecified, Some(project)) => format!(
+            "{host} does not answer, and docker compose has data of {project} there. Apply with `--copy-compose-data` \
+             when that node is back, or with `--empty-compose-data` to start empty"
+        ),
+        (ComposeData::Copy, _) => format!(
+            "{host} does not say whether docker compose has data of this project there, so the copy could be \
+             incomplete; apply again when that node is back, or has been removed"
+        ),
+    };
+    if request.dry_run && request.compose_data() == ComposeData::Unspecified {
+        return Ok(Some(warning(text)));
+    }
+    Err(UserError::new(ErrorCode::DataChoiceNeeded, text))
 }
 
 /// The names that the project may have had, the likelier one first.
@@ -195,10 +231,7 @@ impl Api {
                     let copy = Some(v1::VolumeOnNode { engine_name, host: host.clone(), ..Default::default() });
                     Some(ComposeVolume { deployment: name.to_owned(), copy, ..volume })
                 })),
-                Err(_) if choice == ComposeData::Leave || spec.volumes.is_empty() => {}
-                Err(_) => found.remarks.push(warning(format!(
-                    "{host} does not say whether docker compose has data of this project there"
-                ))),
+                Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
             }
         }
         let project = projects.iter().find(|project| found.volumes.iter().any(|volume| volume.project == **project));

@@ -7,7 +7,7 @@ mod changed_files;
 mod copies;
 pub(crate) mod helper;
 pub(crate) mod holding;
-mod host_paths;
+pub(crate) mod host_paths;
 pub(crate) mod layout;
 pub(crate) mod ledger;
 mod provide;
@@ -59,6 +59,8 @@ pub(crate) struct Files {
     pub(crate) volume_commands: KeyedLock,
     /// All volumes that the engine had were reported once.
     pub(crate) has_listed: AtomicBool,
+    /// See [`jaco_types::HostPaths::compose_projects`]. The engine is asked once.
+    pub(crate) compose_projects: tokio::sync::OnceCell<std::collections::BTreeSet<String>>,
     pub(crate) running_hours: replaced::RunningHours,
 }
 

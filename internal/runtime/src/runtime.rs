@@ -169,6 +169,7 @@ impl Runtime {
             writing: Default::default(),
             volume_commands: Default::default(),
             has_listed: Default::default(),
+            compose_projects: Default::default(),
             running_hours: Default::default(),
         };
         let runner = StepRunner {

@@ -74,3 +74,35 @@ fn an_apply_goes_on_only_with_a_choice_and_after_the_copy() {
     );
     assert_eq!(objection(ComposeData::Unspecified, &stopped), "");
 }
+
+#[test]
+fn only_the_data_that_is_in_the_way_is_named_for_removal() {
+    let (cluster, volumes) = (cluster_store(&["a"]), [named("pgdata"), named("uploads")]);
+    let writers = [Writer { deployment: notes().name, service: service_name("db"), number: 0 }].into();
+    let fresh = VolumeCopy { volume: "jaco_notes_uploads".into(), source: "uploads".into(), ..record() };
+    cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..record() }).put(fresh)).unwrap();
+    let request = v1::ApplyRequest { compose_data: ComposeData::Copy.into(), ..Default::default() };
+    let text = objection(&cluster.store.view(), &notes(), &request, &volumes).unwrap();
+    assert!(text.ends_with("delete it with `jaco volume remove notes/pgdata --node a`"), "{text}");
+}
+
+#[test]
+fn a_silent_node_stops_a_copy_and_an_apply_beside_data_that_it_has_reported() {
+    let cluster = cluster_store(&["a"]);
+    let spec = DeploymentSpec { volumes: [(VolumeName::new("pgdata").unwrap(), Default::default())].into(), ..notes() };
+    let outcome = |choice: ComposeData| {
+        let (view, request) =
+            (cluster.store.view(), v1::ApplyRequest { compose_data: choice.into(), ..Default::default() });
+        match about_silent_node(&view, &spec, &request, view.list::<Node>().next().unwrap()) {
+            Ok(None) => "goes on",
+            Ok(Some(_)) => "warns",
+            Err(_) => "refuses",
+        }
+    };
+    let choices = [ComposeData::Copy, ComposeData::Unspecified, ComposeData::Leave];
+    assert_eq!(choices.map(outcome), ["refuses", "warns", "goes on"]);
+    let report =
+        HostPaths { node: NodeId(1), exists: Default::default(), compose_projects: [store_key("notes")].into() };
+    cluster.write(|transaction| _ = transaction.put(report)).unwrap();
+    assert_eq!(choices.map(outcome), ["refuses", "refuses", "goes on"]);
+}

@@ -15,6 +15,9 @@ use super::layout::bind;
 use crate::engine::EngineError;
 use crate::plan::Records;
 
+/// The label by which docker compose names the project of a container or a volume.
+pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+
 impl Files {
     /// A known path is looked at again only while a deployment that binds it is pending, or while a replica here may make it.
     pub(crate) async fn report_host_paths(&self) -> Result<(), UserError> {
@@ -39,8 +42,11 @@ impl Files {
                 *is_awaited.entry(path).or_default() |= deployment.status == DeploymentStatus::Pending || may_appear;
             }
         }
-        let (before, mut report) =
-            (view.get::<HostPaths>(&key), HostPaths { node: self.node, exists: BTreeMap::new() });
+        let before = view.get::<HostPaths>(&key);
+        let compose_projects = if view.records_volumes() { self.compose_projects().await } else { None };
+        let compose_projects =
+            compose_projects.or(before.map(|before| &before.compose_projects)).cloned().unwrap_or_default();
+        let mut report = HostPaths { node: self.node, exists: BTreeMap::new(), compose_projects };
         for (path, is_awaited) in is_awaited.into_iter().take(HostPaths::MAX_PATHS) {
             let exists = match before.and_then(|before| before.has(path)) {
                 Some(known) if !is_awaited => Some(known),
@@ -54,6 +60,15 @@ impl Files {
         let mut transaction = Transaction::new(Actor::Runtime);
         transaction.put(report);
         self.store.propose(transaction).await.map(drop).map_err(|error| error.user_error())
+    }
+
+    /// `None` while the engine is away.
+    async fn compose_projects(&self) -> Option<&BTreeSet<String>> {
+        let look = async || {
+            let names = self.engine.label_values_of_volumes(COMPOSE_PROJECT).await?;
+            Ok::<_, EngineError>(names.iter().take(HostPaths::MAX_PATHS).map(|name| store_key(name)).collect())
+        };
+        self.compose_projects.get_or_try_init(look).await.ok()
     }
 
     /// Makes the missing directories of a service that no container has had on this node.

@@ -7,10 +7,10 @@ use jaco_types::{DataOwner, DeploymentName, ErrorCode, UserError, VolumeCopy, la
 
 use super::Runtime;
 use crate::engine::Container;
+use crate::files::host_paths::COMPOSE_PROJECT;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
 
-const PROJECT: &str = "com.docker.compose.project";
 const VOLUME: &str = "com.docker.compose.volume";
 const SERVICE: &str = "com.docker.compose.service";
 /// Counts from 1.
@@ -57,7 +57,7 @@ impl Runtime {
     /// An image that compose has built has the project's label too, and so have the cluster's containers of that image.
     async fn compose_containers(&self, project: &str) -> Result<Vec<Container>, UserError> {
         let mut containers = Vec::new();
-        for id in self.engine().list(PROJECT, project).await? {
+        for id in self.engine().list(COMPOSE_PROJECT, project).await? {
             containers
                 .extend(self.engine().inspect(&id).await?.filter(|found| found.label(label::CLUSTER_ID).is_empty()));
         }
@@ -68,7 +68,7 @@ impl Runtime {
     pub async fn compose_volumes(&self, project: &str) -> Result<Vec<ComposeVolume>, UserError> {
         let mut containers = self.compose_containers(project).await?;
         let mut uses = BTreeMap::new();
-        for volume in self.engine().volumes(PROJECT, project).await? {
+        for volume in self.engine().volumes(COMPOSE_PROJECT, project).await? {
             if let Some(key) = volume.labels.get(VOLUME).filter(|_| !volume.labels.contains_key(label::CLUSTER_ID)) {
                 uses.insert(volume.name.clone(), ComposeUse::Named(key.clone()));
             }

@@ -64,7 +64,11 @@ fn a_missing_path_is_made_only_when_no_node_has_it_or_has_had_it() {
     let runs_on = |has_it: &str, has_had_it: bool| {
         let world = World::current(&["a", "b"]);
         for name in ["a", "b"] {
-            world.put(HostPaths { node: node_id(name), exists: [(store_key("/srv/db"), name == has_it)].into() });
+            world.put(HostPaths {
+                node: node_id(name),
+                exists: [(store_key("/srv/db"), name == has_it)].into(),
+                compose_projects: Default::default(),
+            });
         }
         if has_had_it {
             world.put(VolumeCopy::of_host_path("/srv/db", node_id("gone"), deployment("shop")));

@@ -90,6 +90,7 @@ fn a_bind_waits_for_all_nodes_to_look_and_goes_where_the_path_is() {
                 transaction.put(HostPaths {
                     node: node_id(name),
                     exists: exists.map(|exists| (store_key("/srv"), exists)).into_iter().collect(),
+                    compose_projects: Default::default(),
                 });
             });
         }

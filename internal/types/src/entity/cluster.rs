@@ -227,17 +227,21 @@ pub struct NodeSchedulability {
     pub schedulable: bool,
 }
 
-/// Which of the paths that deployments bind exist on a node. The node writes this record.
+/// Which of the paths that deployments bind exist on a node, and whose data docker compose has there. The node writes this record.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostPaths {
     /// The node.
     pub node: NodeId,
     /// Whether each path exists, by its [`crate::store_key`].
     pub exists: BTreeMap<String, bool>,
+    /// The compose projects that had named volumes there when its daemon started, by their [`crate::store_key`].
+    /// It tells a first apply what a silent node would say.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub compose_projects: BTreeSet<String>,
 }
 
 impl HostPaths {
-    /// Maximum number of paths that a node looks for. Further ones count as present.
+    /// Maximum number of paths that a node looks for, and of projects that it reports. Further paths count as present.
     pub const MAX_PATHS: usize = 1024;
 
     /// Whether the path exists; `None` until the node has looked.

@@ -1,5 +1,6 @@
 //! Carries data to and from a Docker engine.
 
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use bollard::query_parameters::{
@@ -63,6 +64,14 @@ impl EngineData for DockerEngine {
             let options = ListVolumesOptionsBuilder::new().filters(&by_label(label, value)).build();
             let found = self.bounded("list volumes", SHORT, self.client().await?.list_volumes(Some(options))).await?;
             Ok(found.volumes.into_iter().flatten().map(volume).collect())
+        })
+    }
+
+    fn label_values_of_volumes<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>> {
+        Box::pin(async move {
+            let options = ListVolumesOptionsBuilder::new().filters(&HashMap::from([("label", vec![label])])).build();
+            let found = self.bounded("list volumes", SHORT, self.client().await?.list_volumes(Some(options))).await?;
+            Ok(found.volumes.into_iter().flatten().filter_map(|mut volume| volume.labels.remove(label)).collect())
         })
     }
 

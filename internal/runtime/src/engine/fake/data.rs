@@ -1,5 +1,7 @@
 //! Refuses the calls that carry data: the fake engine has no files. The tests of projects use real engines.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 
@@ -27,6 +29,10 @@ impl EngineData for FakeEngine {
     fn volumes(&self, label: &str, value: &str) -> Call<'_, Vec<Volume>> {
         let has_label = |volume: &&Volume| volume.labels.get(label).is_some_and(|found| found == value);
         let found = self.state().volumes.values().filter(has_label).cloned().collect();
+        Box::pin(async { Ok(found) })
+    }
+    fn label_values_of_volumes(&self, label: &str) -> Call<'_, BTreeSet<String>> {
+        let found = self.state().volumes.values().filter_map(|volume| volume.labels.get(label).cloned()).collect();
         Box::pin(async { Ok(found) })
     }
     fn remove_volume(&self, name: &str) -> Call<'_, ()> {

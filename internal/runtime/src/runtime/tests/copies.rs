@@ -96,3 +96,19 @@ async fn a_record_that_names_another_seed_than_the_volume_has_is_corrected() {
     fixture.runtime.tend_files().await.unwrap();
     assert_eq!(record(&fixture), Some(right));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_reports_the_compose_projects_that_have_volumes_there() {
+    let fixture = Fixture::new();
+    let cluster = fixture.bench.store.view().cluster().unwrap().clone();
+    put(&fixture, ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..cluster });
+    put(&fixture, jaco_testkit::ready_node(NODE.0, "own").node);
+    put(&fixture, jaco_testkit::ready_node(NODE.0 + 1, "other").node);
+    let (name, labels) =
+        ("notes_db".to_owned(), [("com.docker.compose.project".to_owned(), "notes".to_owned())].into());
+    let volume = crate::engine::Volume { name: name.clone(), mountpoint: String::new(), labels, options: [].into() };
+    fixture.engine.state().volumes.insert(name, volume);
+    fixture.runtime.report_host_paths().await.unwrap();
+    let report = fixture.bench.store.view().get::<jaco_types::HostPaths>(&NODE.to_string()).cloned().unwrap();
+    assert_eq!(report.compose_projects, [jaco_types::store_key("notes")].into());
+}
