@@ -8,7 +8,8 @@ use jaco_lab::Host;
 
 use super::Rig;
 use crate::support::cluster::{cluster_status, condition_becomes, options, refused};
-use crate::support::workload::{apply, containers, placement};
+use crate::support::hosts::shell;
+use crate::support::workload::{answers, apply, ask, containers, placement};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -25,11 +26,12 @@ fn start_from(host: &Host, snapshot: &std::path::Path) -> anyhow::Result<()> {
     host.spawn_jacod(&options()).map(drop)
 }
 
-/// The copy starts nothing and joins as a new node. The node that is put back catches up, and its database waits for an operator.
+/// The copy starts nothing, gets no traffic, and joins as a new node. The node that is put back catches up, and its database waits for an operator.
 pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<()> {
     let cluster = rig.cluster(3)?;
     let (first, original, copy) = (cluster.host(1), cluster.host(2), cluster.host(4));
-    let jaco = "{deployment: shop, services: [{name: db, placement: hosts, hosts: [host2]}]}";
+    let jaco = "{deployment: shop, services: [{name: db, placement: hosts, hosts: [host2]}], \
+                routes: [{domain: shop.test, service: db, port: 8080, tls: 'off'}]}";
     let compose = "{services: {db: {image: 'jaco.test/web:1', pull_policy: never, tmpfs: [/tmp], volumes: ['data:/data']}}, \
                    volumes: {data: {}}}";
     apply(first, &Project::new(jaco, compose)?)?;
@@ -38,11 +40,19 @@ pub(crate) fn a_server_is_copied_and_put_back(rig: &mut Rig) -> anyhow::Result<(
     copy_data(&original.path("/var/lib/jaco")?, snapshot.path())?;
     original.start_jacod(&options())?;
     cluster.settled(&[1, 2, 3])?;
+    answers(cluster.lab, first, "shop", SOON)?;
 
     start_from(copy, snapshot.path())?;
     condition_becomes(first, 2, "copy", true)?;
     refused(copy, &["cluster", "status"], 7, &["node_is_copy"])?;
     ensure!(copy.docker(&["ps", "--all", "--quiet"])?.trim().is_empty(), "the copy has made a container");
+    // With the node's key on a second interface, the mesh would send to whichever machine has spoken last.
+    ensure!(!shell(copy, "ls /sys/class/net")?.contains("jaco0"), "the copy has joined the mesh");
+    ensure!(shell(original, "ls /sys/class/net")?.contains("jaco0"), "the node has left the mesh");
+    for _ in 0..20 {
+        let reply = ask(cluster.lab, first, "shop")?;
+        ensure!(reply.status == 200, "a request has not reached the node: {reply:?}");
+    }
     refused(original, &["node", "reset"], 7, &["conflict"])?;
     copy.jaco(&["node", "reset"])?.ok()?;
     cluster.add(4, 1)?;
