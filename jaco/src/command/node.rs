@@ -282,8 +282,13 @@ async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocati
         return Ok(());
     }
     let names = view.staying.into_keys().collect::<Vec<_>>().join(",");
+    let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await.unwrap_or_default().nodes;
+    let is_down =
+        nodes.iter().any(|node| node.hostname == hostname && node.status() == jaco_proto::v1::NodeState::Down);
     let way_out = if force {
         ""
+    } else if is_down {
+        "; it is down, so `jaco volume restore --node` brings a backup to another node, and --force starts on empty volumes"
     } else {
         "; `jaco volume move` brings data to another node, and --force starts on empty volumes"
     };

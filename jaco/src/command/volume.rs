@@ -41,6 +41,8 @@ pub enum Command {
         file: PathBuf,
     },
     /// Replace the content of a volume by a tar file, or make a missing one from it. Its services stop meanwhile.
+    ///
+    /// With --node it also makes a volume before the first apply of its deployment.
     Restore(restore::Arguments),
     /// Go on with the copy on a node, in place of the valid one. Nothing is deleted.
     Use {
