@@ -61,6 +61,7 @@ pub(crate) fn run(arguments: &RecoverArguments, config: &Config) -> Result<Recov
     }
     let recovery = Recovery {
         data_dir: &config.data_dir,
+        feature_level: config.feature_level,
         now_ms: SystemClock::new().now_ms(),
         old_nodes_are_off: arguments.old_nodes_are_off,
     };

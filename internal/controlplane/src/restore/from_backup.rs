@@ -53,6 +53,7 @@ impl Restore<'_> {
             keys: &keys,
             incarnation: NewIncarnation {
                 origin: Origin::Backup,
+                feature_level: self.reader.feature_level,
                 node: Node { id, ..self.node },
                 incarnation: rand::random(),
                 now_ms: self.now_ms,

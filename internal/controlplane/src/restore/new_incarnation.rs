@@ -8,9 +8,9 @@ use jaco_identity::{DataKeyCopy, Keyring, RecoveryKey, SealPublicKey};
 use jaco_scheduler::replace_by_tombstone;
 use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transaction, View, Write};
 use jaco_types::{
-    Actor, Claim, ClaimKind, ClusterMeta, DataKey, DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken, Node,
-    NodeId, NodeMark, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient, ReplicaDesired,
-    ReplicaObserved, Stored, Subnet, UserError,
+    Actor, Claim, ClaimKind, ClusterMeta, DataKey, DataOwner, DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken,
+    Node, NodeId, NodeMark, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient,
+    ReplicaDesired, ReplicaObserved, ReplicaRole, Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
 };
 
 use crate::rotation::plan_rotation;
@@ -51,6 +51,8 @@ pub(super) struct NewIncarnation {
     pub origin: Origin,
     /// Its only node, with the public parts of its keys.
     pub node: Node,
+    /// The highest feature level that this node supports.
+    pub feature_level: u32,
     /// Its number: random, never used before.
     pub incarnation: u64,
     /// Milliseconds since the Unix epoch.
@@ -164,7 +166,15 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     let cluster = view.cluster().ok_or_else(none)?;
     let own = new.node.id;
     let mut all = Transaction::new(Actor::System);
-    all.put(ClusterMeta { incarnation: new.incarnation, ..cluster.clone() });
+    let mut feature_level = cluster.feature_level;
+    if !cluster.records_volumes() && new.feature_level >= ClusterMeta::VOLUME_COPIES_LEVEL {
+        for copy in unrecorded_data(view, own) {
+            // The only node would raise the level anyway, but its scheduler could place the replica before that.
+            feature_level = ClusterMeta::VOLUME_COPIES_LEVEL;
+            all.put(copy);
+        }
+    }
+    all.put(ClusterMeta { incarnation: new.incarnation, feature_level, ..cluster.clone() });
     for record in view.list::<DataKey>() {
         all.put(with_copy(record, new, keys, &cluster.cluster_id)?);
     }
@@ -199,6 +209,26 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     });
     all.put(NodeSchedulability { id: own, schedulable: true });
     Ok(all.writes)
+}
+
+/// A record for each replica of another node that had anonymous volumes or changed files. Only its observation tells of those, which is
+/// deleted, and the replica must not start empty unasked.
+fn unrecorded_data(view: &View, own: NodeId) -> impl Iterator<Item = VolumeCopy> {
+    let has_data = move |replica: &&ReplicaDesired| {
+        let seen = view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| seen.node == replica.node);
+        replica.role == ReplicaRole::Current
+            && replica.node != own
+            && replica.index.number().is_some()
+            && seen.is_some_and(|seen| seen.has_anonymous_volumes && !seen.has_ended())
+    };
+    view.list::<ReplicaDesired>().filter(has_data).map(|replica| {
+        let (service, index, path) =
+            (replica.service.clone(), replica.index.clone(), DataOwner::UNKNOWN_PATH.to_owned());
+        let (name, owner) =
+            (derived_volume_name(replica.id.as_str()), DataOwner { service, index, path, is_file: false });
+        VolumeCopy { is_written: true, ..VolumeCopy::unnamed(name, replica.node, replica.deployment.clone(), owner) }
+            .attached()
+    })
 }
 
 fn delete_all<T: Stored>(all: &mut Transaction, view: &View, which: impl Fn(&T) -> bool) {

@@ -22,6 +22,8 @@ use crate::sealing::Sealing;
 pub struct Recovery<'a> {
     /// Data directory of a node of the cluster.
     pub data_dir: &'a Path,
+    /// The highest feature level that this node supports.
+    pub feature_level: u32,
     /// Milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// The operator says that no other node of the cluster runs: exclusive replicas may start.
@@ -79,6 +81,7 @@ impl Recovery<'_> {
             key: &installed.key,
             keys: &keys,
             incarnation: NewIncarnation {
+                feature_level: self.feature_level,
                 origin: if has_old_data { Origin::NodeWithOldData } else { Origin::Node },
                 node: node.clone(),
                 incarnation: rand::random(),

@@ -60,6 +60,11 @@ pub struct DataOwner {
     pub is_file: bool,
 }
 
+impl DataOwner {
+    /// Stands for the paths of data of which a cluster without records knew only that a replica has some.
+    pub const UNKNOWN_PATH: &str = "unknown";
+}
+
 /// Whether a name has the form that the engine makes up for anonymous volumes: 64 hexadecimal digits.
 pub fn is_random_name(name: &str) -> bool {
     name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
@@ -134,6 +139,11 @@ impl VolumeCopy {
         VolumeCopy { writers: self.owner.iter().map(writer).collect(), ..self.clone() }
     }
 
+    /// Whether it stands for data at [`DataOwner::UNKNOWN_PATH`], which no container could mount.
+    pub fn has_unknown_path(&self) -> bool {
+        self.owner.as_ref().is_some_and(|owner| !owner.is_file && owner.path == DataOwner::UNKNOWN_PATH)
+    }
+
     /// Whether it is a file of the project.
     pub fn is_file(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.is_file)
@@ -201,6 +211,12 @@ impl VolumeCopy {
     /// What an operator can do when it is missing.
     pub fn ways_out(&self) -> String {
         let name = self.name();
+        if self.has_unknown_path() {
+            return format!(
+                "it stands for anonymous volumes or changed files of which the backup knows no more; run `jaco volume start-empty {name}`, \
+                 and then restore what you have into the volumes that `jaco volume list` shows"
+            );
+        }
         if self.is_host_path() {
             return format!(
                 "put its data there on a node and run `jaco volume use {name} --node NODE`, or run `jaco volume start-empty {name}`"

@@ -110,6 +110,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
     let keys = open_with_recovery_key(&backup.machine.view(), &founded.recovery).unwrap();
     let seal = SealSecretKey::generate().unwrap();
     let new = NewIncarnation {
+        feature_level: jaco_consensus::FEATURE_LEVEL,
         origin: Origin::Backup,
         node: node_with_keys(9, "fresh", &seal),
         incarnation: 5,

@@ -69,6 +69,7 @@ struct Restored {
 fn restored(old: &Founded, old_nodes_are_off: bool) -> Restored {
     let seal = SealSecretKey::generate().unwrap();
     let new = NewIncarnation {
+        feature_level: jaco_consensus::FEATURE_LEVEL,
         origin: Origin::Backup,
         node: node_with_keys(NEW, "fresh", &seal),
         incarnation: 0xbeef,
@@ -83,6 +84,7 @@ fn restored(old: &Founded, old_nodes_are_off: bool) -> Restored {
 
 fn recovered(old: &Founded, old_nodes_are_off: bool) -> View {
     let new = NewIncarnation {
+        feature_level: jaco_consensus::FEATURE_LEVEL,
         origin: Origin::Node,
         node: old.node.clone(),
         incarnation: 0xbeef,
@@ -240,7 +242,26 @@ fn a_recovery_on_a_node_that_was_put_back_keeps_its_data_waiting() {
     assert!(has_gone_back(&old));
 
     let (origin, node) = (Origin::NodeWithOldData, old.node.clone());
-    let new = NewIncarnation { origin, node, incarnation: 0xbeef, now_ms: NOW_MS, old_nodes_are_off: true };
+    let new = NewIncarnation {
+        feature_level: jaco_consensus::FEATURE_LEVEL,
+        origin,
+        node,
+        incarnation: 0xbeef,
+        now_ms: NOW_MS,
+        old_nodes_are_off: true,
+    };
     let view = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap().view();
     assert_eq!(view.get::<NodeMark>(&own.to_string()), Some(&NodeMark { data_waits: true, ..NodeMark::unmarked(own) }));
+}
+
+#[test]
+fn a_replica_of_which_an_old_backup_knows_only_that_it_had_anonymous_volumes_waits_for_a_choice() {
+    let mut old = old_cluster();
+    let seen = old.view().get::<ReplicaObserved>("shop-web-1").unwrap().clone();
+    old.commit(Transaction::new("test").put(ReplicaObserved { has_anonymous_volumes: true, ..seen }).clone());
+    assert!(!old.view().records_volumes());
+    let view = restored(&old, true).view;
+    let waits = &jaco_scheduler::preview(&view, &jaco_testkit::deployment_name("shop")).unwrap().unplaced["web"];
+    assert!(waits.contains("was on b") && waits.contains("`jaco volume start-empty shop/web-1:unknown`"), "{waits}");
+    assert_eq!((view.records_volumes(), view.count::<jaco_types::VolumeCopy>()), (true, 1));
 }

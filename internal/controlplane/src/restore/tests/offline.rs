@@ -61,6 +61,7 @@ async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
     let folder = tempfile::tempdir().unwrap();
     let old = Founded::new(1, "a");
     let new = NewIncarnation {
+        feature_level: jaco_consensus::FEATURE_LEVEL,
         origin: Origin::Node,
         node: old.node.clone(),
         incarnation: 0xbeef,
