@@ -17,13 +17,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentSpec, NodeId, Placement, ReplicaDesired, ReplicaIndex, Reschedule,
-    ServiceName, VolumeCopy,
+    ServiceName, VolumeCopy, Writer,
 };
 
 pub(crate) use self::binding::{ReplicaData, ambiguous, nodes_of};
-pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, written_keys};
+pub use self::data_mounts::volume_on_node;
+pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, name_on_node};
 pub(crate) use self::homes::{
-    DataNodes, follows_paths, foreign_writers, homes, is_left_behind, is_listed, mounts, own_key,
+    DataNodes, follows_paths, foreign_writers, homes, is_left_behind, is_listed, mounts, own_key, writers_without_home,
 };
 pub use self::missing::node_name;
 pub use self::unassigned::question_about_copies;
@@ -32,7 +33,7 @@ use crate::affinity::is_placed_freely;
 use crate::dependencies::{companions, planning_order};
 use crate::service_plan::ServicePlan;
 
-/// Maximum number of entries that are remembered of a deployment. Each apply writes them all, with some 50 bytes
+/// Maximum number of entries that are remembered of a deployment, without those that become records. Each apply writes them all, with some 50 bytes
 /// for each.
 const REMEMBERED: usize = 1024;
 
@@ -89,22 +90,26 @@ fn current_replicas<'a>(plan: &'a ServicePlan<'_>) -> impl Iterator<Item = (u32,
 
 /// The nodes to remember after a pass.
 pub(crate) fn nodes_after(
+    view: &View,
     before: &DataNodes,
     spec: &DeploymentSpec,
     plans: &BTreeMap<&ServiceName, ServicePlan<'_>>,
 ) -> DataNodes {
     let entries_of = |key: &String| before.get(key).into_iter().flatten();
     let mut entries: BTreeMap<(String, u32), NodeId> = BTreeMap::new();
-    let mut abandoned = BTreeSet::new();
+    let (mut abandoned, mut room) = (BTreeSet::new(), REMEMBERED);
     for (name, service) in &spec.services {
         let Some(plan) = plans.get(name) else { continue };
-        for common in written_keys(spec, service) {
+        for mount in data_mounts(spec, service).filter(|mount| mount.is_written) {
+            let is_stored = mount.recorded.is_none() || !view.records_volumes();
+            let (common, known) = (mount.key, entries.len());
             let own = own_key(&common, name);
             for key in [&common, &own] {
                 let left = entries_of(key).filter(|(number, node)| plan.abandoned_data.get(number) == Some(node));
                 abandoned.extend(left.map(|(number, _)| (key.clone(), *number)));
             }
-            for (number, node) in current_replicas(plan).take(REMEMBERED.saturating_sub(entries.len()) / 2) {
+            let most = if is_stored { room.saturating_sub(known) / 2 } else { usize::MAX };
+            for (number, node) in current_replicas(plan).take(most) {
                 entries.insert((own.clone(), number), node);
                 // The common entry keeps its node while any replica writes there.
                 let entry = entries.entry((common.clone(), number)).or_insert(node);
@@ -112,13 +117,16 @@ pub(crate) fn nodes_after(
                     *entry = node;
                 }
             }
+            if !is_stored {
+                room += entries.len() - known;
+            }
         }
     }
     // Data without a replica gets the room that is left.
     for (key, nodes) in before {
         for (number, node) in nodes {
             let pair = (key.clone(), *number);
-            if entries.len() < REMEMBERED && !abandoned.contains(&pair) {
+            if entries.len() < room && !abandoned.contains(&pair) {
                 entries.entry(pair).or_insert(*node);
             }
         }
@@ -156,4 +164,15 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
         }
     }
     services
+}
+
+/// The volumes, files and paths that a replica writes to on its node, by the names that commands take.
+pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
+    let is_replica = |writer: &Writer| {
+        writer.deployment == replica.deployment
+            && writer.service == replica.service
+            && replica.index.number() == Some(writer.number)
+    };
+    let copies = view.on_node::<VolumeCopy>(replica.node).filter(|copy| copy.writers.iter().any(is_replica));
+    Vec::from_iter(BTreeSet::from_iter(copies.map(VolumeCopy::name)))
 }

@@ -160,8 +160,9 @@ fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
         other => other == "delete" && has(event, "deployment", record.deployment.as_str()),
     };
     let event = view.audit().filter(concerns).last().filter(|event| has(event, "dst", record.hostname.as_str()))?;
+    let left = event.payload.get("left_behind").map(|names| format!(" It left {names} behind.")).unwrap_or_default();
     Some(format!(
-        "It moved there from {} ({}).",
+        "It moved there from {} ({}).{left}",
         event.payload.get("src")?,
         event.payload.get("reason")?.replace('_', " ")
     ))

@@ -1,9 +1,11 @@
-//! Words the warnings of an apply about services that share a volume or a path of the node. Pure.
+//! Words the warnings of an apply about services that share a volume or a path of the node, or may leave theirs. Pure.
 
 use std::collections::BTreeSet;
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Placement, ReplicaDesired, ReplicaRole, ServiceName, ServiceSpec, paths_overlap};
+use jaco_types::{
+    DeploymentSpec, Mount, Placement, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec, paths_overlap,
+};
 
 use crate::affinity::{groups, is_placed_freely};
 use crate::data::{follows_paths, foreign_writers, node_name};
@@ -66,7 +68,29 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
         );
         warnings.push((name.to_string(), text));
     }
+    warnings.extend(spec.services.iter().flat_map(|service| volumes_to_leave(spec, service)));
     warnings
+}
+
+/// `reschedule: always` is a choice to start empty, so each volume that it concerns is named. A share is the same on all nodes.
+fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<(String, String)> {
+    if service.reschedule != Reschedule::Always || service.placement == Placement::Global {
+        return Vec::new();
+    }
+    let written = service.container.mounts.iter().filter_map(|mount| match mount {
+        Mount::Volume { source, read_only: false, .. } if spec.holds_its_data(source) => {
+            Some(format!("{}/{}", spec.name, spec.volume_source(source)))
+        }
+        Mount::Anonymous { .. } => Some(format!("its anonymous volume at {}", mount.target())),
+        Mount::Volume { .. } | Mount::Bind { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
+    });
+    let warning = |volume| {
+        let text = format!(
+            "{name} has `reschedule: always`: when its node is down or drained, it goes on without the data in {volume}"
+        );
+        (format!("{name} {volume}"), text)
+    };
+    written.map(warning).collect()
 }
 
 /// No replica is moved for a shared path, so services may still run apart.

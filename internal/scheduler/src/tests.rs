@@ -16,6 +16,7 @@ mod jobs;
 mod moves;
 mod nodes;
 mod one_shots;
+mod path_histories;
 mod placeholders;
 mod placement;
 mod projects;
@@ -241,6 +242,12 @@ impl World {
         let key = node_id(name).to_string();
         transaction.delete::<Node>(key.as_str()).delete::<NodeStatus>(key.as_str());
         transaction.delete::<NodeSchedulability>(key.as_str());
+        transaction.put(Tombstone {
+            node: node_id(name),
+            hostname: host(name),
+            public_keys: Vec::new(),
+            removed_at_ms: 1,
+        });
         self.commit(transaction).unwrap();
     }
 

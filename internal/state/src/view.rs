@@ -226,11 +226,21 @@ impl View {
     ) -> bool {
         match self.unnamed_copy(volume) {
             Some(copy) => copy.is_for(spec, service),
-            None => spec
-                .services
-                .get(service)
-                .is_some_and(|service| spec.mounts_volume(service, volume) || service.binds_path_of(volume)),
+            None => spec.services.get(service).is_some_and(|service| spec.mounts_data(service, volume)),
         }
+    }
+
+    /// The service of a copy's writer, if its active revision still mounts that data.
+    pub fn present_writer(&self, writer: &jaco_types::Writer, copy: &VolumeCopy) -> Option<&jaco_types::ServiceSpec> {
+        let spec = self.active_spec(&writer.deployment)?;
+        spec.services.get(&writer.service).filter(|_| self.has_data_in(spec, &writer.service, &copy.volume))
+    }
+
+    /// The host name of a node, also of one that was removed.
+    pub fn hostname_of(&self, node: NodeId) -> Option<&jaco_types::Hostname> {
+        let key = node.to_string();
+        let member = self.get::<jaco_types::Node>(&key).map(|node| &node.hostname);
+        member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname))
     }
 
     /// The copy of a volume on a node.

@@ -188,12 +188,14 @@ impl Volumes {
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
         let view = self.store.view();
-        let mut volume = match making::spec_of(&view, name, restore.deployment.as_ref()) {
-            Some(spec) => self.disk.open_for_restore(&spec, name).await?,
-            None => self.disk.open(name).await?,
+        let target = making::target(&view, name, self.node, restore.deployment.as_ref())?;
+        let mut volume = match target.spec {
+            Some(spec) => self.disk.open_for_restore(&spec, &target.volume).await?,
+            None => self.disk.open(&target.volume).await?,
         };
+        let held = [target.volume];
         drop(view);
-        let _hold = self.hold(&[name.to_owned()], output).await?;
+        let _hold = self.hold(&held, output).await?;
         if !restore.discards_content {
             output.progress("keeping its content aside, with its services stopped", 0);
             volume.keep_aside().await?;

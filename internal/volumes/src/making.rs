@@ -1,29 +1,61 @@
-//! Finds the spec by which a restore makes a volume that its node lacks. Pure.
+//! Finds the volume that a restore writes to on a node, and the spec by which it is made if the node lacks it. Pure.
 
 use std::borrow::Cow;
 
 use jaco_scheduler::intent::VolumeMove;
+use jaco_scheduler::{node_name, volume_on_node};
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentName, DeploymentSpec, Placeholder, VolumeName, VolumeSpec};
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, NodeId, NodeState, NodeStatus, Placeholder, UserError,
+    VolumeCopy, VolumeName, VolumeSpec,
+};
 
-/// `None` when no restore makes the volume with this name in the engine. `deployment` is the one that the operator has named.
-pub(crate) fn spec_of<'v>(
-    view: &'v View,
-    volume: &str,
-    deployment: Option<&DeploymentName>,
-) -> Option<Cow<'v, DeploymentSpec>> {
-    match VolumeMove::owner(view, volume) {
-        Some(spec) => Some(with_name_filled(view, spec, volume)),
-        None => before_first_apply(view, volume, deployment?).map(Cow::Owned),
-    }
+/// What a restore writes to.
+pub(crate) struct Target<'v> {
+    /// The volume's name in this node's engine.
+    pub(crate) volume: String,
+    /// `None` when no restore makes it.
+    pub(crate) spec: Option<Cow<'v, DeploymentSpec>>,
 }
 
-/// A name with placeholders stands for many volumes. Only one that has a record is made.
-fn with_name_filled<'v>(view: &View, spec: &'v DeploymentSpec, volume: &str) -> Cow<'v, DeploymentSpec> {
-    let is_pattern = |key: &&VolumeName| Placeholder::is_in(&spec.engine_volume(key)) && spec.is_volume_of(key, volume);
+/// `named` and `deployment` are those that the operator has named. Errors: `conflict` when the restore would take the place of data that
+/// the operator has not named.
+pub(crate) fn target<'v>(
+    view: &'v View,
+    named: &str,
+    node: NodeId,
+    deployment: Option<&DeploymentName>,
+) -> Result<Target<'v>, UserError> {
+    let (volume, conflict) = (volume_on_node(view, named, node), |text| Err(UserError::new(ErrorCode::Conflict, text)));
+    if volume != named && view.copy_on(&volume, node).is_some_and(|copy| !copy.writers.is_empty()) {
+        return conflict(format!(
+            "on that node the volume is {volume}, and another replica has its data there; name another node"
+        ));
+    }
+    if let Some(copy) = view.unnamed_copy(named).filter(|copy| copy.has_unknown_path()) {
+        return conflict(format!("{} cannot be restored: {}", copy.name(), copy.ways_out()));
+    }
+    if let Some(spec) = VolumeMove::owner(view, named) {
+        return Ok(Target { spec: Some(with_name_filled(view, spec, named, &volume)), volume });
+    }
+    // The client takes the volume for a new one if the node that has it did not answer the list.
+    let is_up =
+        |node: NodeId| view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state != NodeState::Down);
+    let is_unseen = |copy: &&VolumeCopy| copy.is_written && !copy.is_older && is_up(copy.node);
+    if let Some(copy) = view.copies_of(named).find(is_unseen).filter(|_| view.copy_on(named, node).is_none()) {
+        let (name, host) = (copy.name(), node_name(view, copy.node));
+        return conflict(format!("{name} is on {host}; restore it there, or remove that copy first"));
+    }
+    let spec = deployment.and_then(|deployment| before_first_apply(view, named, deployment));
+    Ok(Target { volume, spec: spec.map(Cow::Owned) })
+}
+
+/// A name with placeholders stands for many volumes. Only one that has a record is made, under the name that it has on this node.
+fn with_name_filled<'v>(view: &View, spec: &'v DeploymentSpec, named: &str, here: &str) -> Cow<'v, DeploymentSpec> {
+    let is_pattern = |key: &&VolumeName| Placeholder::is_in(&spec.engine_volume(key)) && spec.is_volume_of(key, named);
     let mut filled = Cow::Borrowed(spec);
-    if let Some(key) = spec.volumes.keys().find(is_pattern).filter(|_| view.copies_of(volume).next().is_some()) {
-        filled.to_mut().volumes.entry(key.clone()).or_default().literal_name = Some(volume.to_owned());
+    if let Some(key) = spec.volumes.keys().find(is_pattern).filter(|_| view.copies_of(named).next().is_some()) {
+        filled.to_mut().volumes.entry(key.clone()).or_default().literal_name = Some(here.to_owned());
     }
     filled
 }
@@ -49,13 +81,15 @@ fn before_first_apply(view: &View, volume: &str, deployment: &DeploymentName) ->
 #[cfg(test)]
 mod tests {
     use jaco_state::Store;
-    use jaco_testkit::{cluster_meta, cluster_store, deployed, deployment_name, deployment_spec, service};
-    use jaco_types::{ClusterMeta, NodeId, VolumeCopy};
+    use jaco_testkit::{
+        cluster_meta, cluster_store, deployed, deployment_name, deployment_spec, service, service_name,
+    };
+    use jaco_types::{ClusterMeta, Writer};
 
     use super::*;
 
     fn is_made(view: &View, volume: &str, deployment: &str) -> bool {
-        let spec = spec_of(view, volume, Some(&deployment_name(deployment)));
+        let spec = target(view, volume, NodeId(1), Some(&deployment_name(deployment))).unwrap().spec;
         spec.is_some_and(|spec| spec.volumes.keys().any(|key| spec.engine_volume(key) == volume))
     }
 
@@ -79,5 +113,41 @@ mod tests {
         let lost = VolumeCopy::new("db-1".into(), NodeId(9), deployment_name("shop"), "db-1".into());
         cluster.write(|transaction| _ = transaction.put(lost)).unwrap();
         assert_eq!(["db-1", "db-2"].map(|volume| is_made(&cluster.store.view(), volume, "shop")), [true, false]);
+    }
+
+    #[test]
+    fn a_volume_that_is_named_after_its_node_is_restored_under_the_name_of_the_new_one() {
+        let (cluster, mut spec) =
+            (cluster_store(&["a", "b", "c"]), deployment_spec("shop", [("db", service("db:1", 2))]));
+        let of_its_node = VolumeSpec { literal_name: Some("db-{{.Node.Hostname}}".into()), ..VolumeSpec::default() };
+        spec.volumes.insert(VolumeName::new("data").unwrap(), of_its_node);
+        cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
+        for (number, volume) in [(0, "db-a"), (1, "db-b")] {
+            let writers = [Writer { deployment: deployment_name("shop"), service: service_name("db"), number }].into();
+            let copy =
+                VolumeCopy::new(volume.into(), NodeId(u64::from(number) + 1), deployment_name("shop"), volume.into());
+            cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, ..copy })).unwrap();
+        }
+        let view = cluster.store.view();
+        let made = |node| {
+            Ok(target(&view, "db-a", NodeId(node), None)?
+                .spec
+                .unwrap()
+                .engine_volume(&VolumeName::new("data").unwrap()))
+        };
+        let made = [1, 2, 3].map(|node| made(node).map_err(|error: UserError| error.code));
+        assert_eq!(made, [Ok("db-a".to_owned()), Err(ErrorCode::Conflict), Ok("db-c".to_owned())]);
+    }
+
+    #[test]
+    fn a_restore_before_an_apply_does_not_replace_the_copy_of_a_node_that_is_only_silent() {
+        let (cluster, shop) = (cluster_store(&["a", "b"]), deployment_name("shop"));
+        let copy = VolumeCopy::new("jaco_shop_db".into(), NodeId(2), shop.clone(), "db".into());
+        cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy })).unwrap();
+        let is_refused = |node| target(&cluster.store.view(), "jaco_shop_db", NodeId(node), Some(&shop)).is_err();
+        assert_eq!([1, 2].map(is_refused), [true, false]);
+        let status = cluster.store.view().get::<NodeStatus>(&NodeId(2).to_string()).unwrap().clone();
+        cluster.write(|transaction| _ = transaction.put(NodeStatus { state: NodeState::Down, ..status })).unwrap();
+        assert!(!is_refused(1), "the list names it as missing");
     }
 }

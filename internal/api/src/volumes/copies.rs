@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_controlplane::{CopyChoice, data_nodes, find_node, needs_copy, node_name};
+use jaco_controlplane::{CopyChoice, data_nodes, find_node, needs_copy, node_name, volume_on_node};
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
@@ -63,12 +63,17 @@ impl Api {
         caller: &Identity,
         request: &v1::ChooseCopyRequest,
     ) -> Result<v1::ChooseCopyResponse, UserError> {
-        let (identity, volume) = (caller.name.to_string(), &request.engine_name);
+        let identity = caller.name.to_string();
         let view = self.current_view().await.map_err(|status| from_status(&status))?;
-        judge(&view, &identity, volume)?;
+        judge(&view, &identity, &request.engine_name)?;
+        let (mut volume, mut new_node) = (request.engine_name.clone(), None);
+        if !request.take.is_empty() {
+            let node = find_node(&view, &Hostname::new(&request.take)?)?;
+            (volume, new_node) = (volume_on_node(&view, &volume, node.id), Some(node));
+        }
         let list = self.list_copies(&view).await;
         let on = |node: &Node| {
-            list.volumes.iter().find(|found| found.engine_name == *volume && found.host == node.hostname.as_str())
+            list.volumes.iter().find(|found| found.engine_name == volume && found.host == node.hostname.as_str())
         };
         let lacks_it = |node: &&Node| on(node).is_none() && !list.unanswered.contains_key(node.hostname.as_str());
         let mut choice = CopyChoice {
@@ -77,9 +82,8 @@ impl Api {
             instead_of: Some(request.instead_of.clone()).filter(|host| !host.is_empty()),
             absent_on: view.list::<Node>().filter(lacks_it).map(|node| node.id).collect(),
         };
-        if !request.take.is_empty() {
-            let node = find_node(&view, &Hostname::new(&request.take)?)?;
-            choice.take = Some(match view.copies_of(volume).find(|copy| copy.is_host_path()) {
+        if let Some(node) = new_node {
+            choice.take = Some(match view.copies_of(&volume).find(|copy| copy.is_host_path()) {
                 // If the node lacks the path, the replicas wait there until it exists.
                 Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
                 None => {
@@ -110,9 +114,7 @@ fn written_paths(view: &View) -> Vec<v1::Volume> {
     let paths = view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX);
     let listed = |copy: &VolumeCopy| {
         let still_writes = |writer: &&Writer| {
-            let service = view.active_spec(&writer.deployment).and_then(|spec| spec.services.get(&writer.service));
-            service
-                .is_some_and(|service| service.binds_path_of(&copy.volume) && service.reschedule != Reschedule::Always)
+            view.present_writer(writer, copy).is_some_and(|service| service.reschedule != Reschedule::Always)
         };
         let services =
             BTreeSet::from_iter(copy.writers.iter().filter(still_writes).map(|writer| writer.service.to_string()));

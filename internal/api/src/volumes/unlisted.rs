@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use jaco_state::View;
-use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole, VolumeCopy, Writer};
+use jaco_types::{Mount, ReplicaDesired, ReplicaObserved, ReplicaRole, VolumeCopy};
 
 pub(super) fn unlisted(view: &View) -> Vec<String> {
     let mut found = BTreeSet::new();
@@ -24,7 +24,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
         found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
             Mount::Bind { source, .. } if jaco_types::is_data_path(source) => {
-                Some(format!("the path {source} of {host}"))
+                Some(format!("the path {} of {host}", spec.recorded_path(source)))
             }
             Mount::Volume { source, .. } if is_foreign(source) => {
                 Some(format!("the external volume {} of {host}", spec.engine_volume(source)))
@@ -38,11 +38,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
     }
     // A stopped service has no replica, but the records say where it has written.
     for copy in view.list::<VolumeCopy>().filter(|copy| copy.is_external && copy.is_written) {
-        let still_mounts = |writer: &Writer| {
-            view.active_spec(&writer.deployment)
-                .is_some_and(|spec| view.has_data_in(spec, &writer.service, &copy.volume))
-        };
-        if copy.writers.iter().any(still_mounts) {
+        if copy.writers.iter().any(|writer| view.present_writer(writer, copy).is_some()) {
             let (kind, name) =
                 if copy.is_host_path() { ("path", &copy.source) } else { ("external volume", &copy.volume) };
             found.insert(format!("the {kind} {name} of {}", jaco_controlplane::node_name(view, copy.node)));
@@ -55,7 +51,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
 mod tests {
     use jaco_state::Store;
     use jaco_testkit::{cluster_store, deployed, deployment_spec, replica_desired, replica_observed, service};
-    use jaco_types::{Node, ReplicaState};
+    use jaco_types::{Node, ReplicaState, Writer};
 
     use super::*;
 

@@ -80,7 +80,7 @@ fn writing_now(
 
 /// Finds the data that binds the replicas of a service, by their number. `existing` are its desired replicas.
 ///
-/// Data with a record binds until an operator or `reschedule: always` gives it up. Other data does not bind to nodes that the manifest
+/// Data with a record binds until an operator or `reschedule: always` gives it up. A socket does not bind to nodes that the manifest
 /// excludes, or that leave the cluster.
 pub(crate) fn nodes_of(
     view: &View,
@@ -167,8 +167,8 @@ impl Binding<'_> {
 
     /// The record of a replica's data on a node, also if none is stored.
     fn copy_of(&self, data: Recorded<'_>, number: u32, node: NodeId) -> VolumeCopy {
-        let stored = self.view.copy_on(&data.name(self.spec, (self.name, number)), node);
-        stored.cloned().unwrap_or_else(|| data.unused_copy(self.spec, (self.name, number), node))
+        let stored = self.view.copy_on(&data.name(self.view, self.spec, (self.name, number), node), node);
+        stored.cloned().unwrap_or_else(|| data.unused_copy(self.view, self.spec, (self.name, number), node))
     }
 
     fn bind(&mut self, number: u32, node: NodeId, is_written: bool) {
@@ -230,7 +230,8 @@ impl Binding<'_> {
         let Binding { view, spec, service, .. } = *self;
         // It was placed while a move committed, and its node does not start it.
         let mut recorded = data_mounts(spec, service).filter_map(|mount| mount.recorded);
-        let is_on_older_copy = recorded.any(|data| view.is_older_copy(&data.name(spec, (self.name, number)), node));
+        let is_on_older_copy =
+            recorded.any(|data| view.is_older_copy(&data.name(view, spec, (self.name, number), node), node));
         if is_on_older_copy || number >= service.replicas {
             return;
         }
@@ -249,8 +250,10 @@ impl Binding<'_> {
     fn add_older_copies(&mut self, mount: &DataMount<'_>) {
         let Some(volume @ Recorded::PerReplica(_)) = mount.recorded else { return };
         let Binding { view, spec, name, cluster, .. } = *self;
+        let all_older = Vec::from_iter(volume.copies(view, spec).into_iter().filter(|copy| copy.is_older));
         for number in 0..self.service.replicas {
-            let older = Vec::from_iter(view.copies_of(&volume.name(spec, (name, number))).filter(|copy| copy.is_older));
+            let is_own = |copy: &&VolumeCopy| volume.is_copy(view, spec, (name, number), copy);
+            let older = Vec::from_iter(all_older.iter().copied().filter(is_own));
             let Some(first) = older.first() else { continue };
             let data = self.data.entry(number).or_default();
             data.older.extend(older.iter().map(|copy| copy.node));

@@ -2,8 +2,8 @@
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Mount, NodeId, Placeholder, ServiceName, ServiceSpec, VolumeCopy, VolumeName, is_data_path,
-    store_key,
+    DeploymentSpec, Hostname, Mount, NodeId, Placeholder, ReplicaIndex, ServiceName, ServiceSpec, VolumeCopy,
+    VolumeName, Writer, is_data_path, store_key,
 };
 
 /// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
@@ -15,43 +15,42 @@ pub(crate) fn engine_name<'a>(spec: &'a DeploymentSpec, volume: &'a VolumeName) 
 /// A replica, by its service and its number.
 pub(crate) type Numbered<'a> = (&'a ServiceName, u32);
 
-/// Data whose records have the same name on all nodes.
+/// Data that has records.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Recorded<'a> {
     Volume(&'a VolumeName),
-    /// A volume with placeholders in its name, which stands for one of each replica.
+    /// A volume with placeholders in its name, which stands for one of each replica or each node.
     PerReplica(&'a VolumeName),
     /// A path of the host. Like an external volume it may be a share, so no copy of it becomes an older one.
     Path(&'a str),
 }
 
-impl<'a> Recorded<'a> {
-    /// `None` when the name depends on the node, or on the other replicas.
-    fn of_volume(key: &'a VolumeName, name: &str) -> Option<Self> {
-        let is_unsteady = |(_, placeholder): (_, _)| matches!(placeholder, Placeholder::Node | Placeholder::Peers);
-        if Placeholder::find(name).any(is_unsteady) {
-            None
-        } else if Placeholder::is_in(name) {
-            Some(Recorded::PerReplica(key))
-        } else {
-            Some(Recorded::Volume(key))
+impl Recorded<'_> {
+    /// The [`VolumeCopy::volume`] of the record of a replica's data on a node.
+    pub(crate) fn name(self, view: &View, spec: &DeploymentSpec, replica: Numbered<'_>, node: NodeId) -> String {
+        match self {
+            Recorded::Volume(key) => spec.engine_volume(key),
+            Recorded::Path(path) => spec.name_of_path(path),
+            Recorded::PerReplica(key) => {
+                let (service, index) = (replica.0, ReplicaIndex::Index(replica.1));
+                let host = view.hostname_of(node).map_or("", Hostname::as_str);
+                let value = |placeholder: Placeholder| placeholder.value_in_name(&spec.name, service, &index, host);
+                Placeholder::fill(&spec.engine_volume(key), value)
+            }
         }
     }
 
-    /// The [`VolumeCopy::volume`] of the records of a replica's data.
-    pub(crate) fn name(self, spec: &DeploymentSpec, (service, number): Numbered<'_>) -> String {
+    /// Whether a record is that of a replica's data on the record's node.
+    pub(crate) fn is_copy(self, view: &View, spec: &DeploymentSpec, replica: Numbered<'_>, copy: &VolumeCopy) -> bool {
+        copy.volume == self.name(view, spec, replica, copy.node)
+    }
+
+    /// Whether its name has a replica's number, so that it cannot become another replica's.
+    pub(crate) fn is_numbered(self, spec: &DeploymentSpec) -> bool {
         match self {
-            Recorded::Volume(key) => spec.engine_volume(key),
-            Recorded::Path(path) => VolumeCopy::name_of_host_path(path),
-            Recorded::PerReplica(key) => Placeholder::fill(&spec.engine_volume(key), |placeholder| match placeholder {
-                Placeholder::Index => number.to_string(),
-                Placeholder::Slot => number.saturating_add(1).to_string(),
-                Placeholder::Id => format!("{}-{service}-{number}", spec.name),
-                Placeholder::Service => service.to_string(),
-                Placeholder::Deployment => spec.name.to_string(),
-                // Not reached: such a volume has no `Recorded`.
-                Placeholder::Node | Placeholder::Peers => String::new(),
-            }),
+            Recorded::Volume(_) => false,
+            Recorded::PerReplica(key) => Placeholder::is_numbered(&spec.engine_volume(key)),
+            Recorded::Path(path) => Placeholder::is_numbered(path),
         }
     }
 
@@ -59,7 +58,7 @@ impl<'a> Recorded<'a> {
     pub(crate) fn copies<'v>(self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
         match self {
             Recorded::Volume(key) => view.copies_of(&spec.engine_volume(key)).collect(),
-            Recorded::Path(path) => view.copies_of(&VolumeCopy::name_of_host_path(path)).collect(),
+            Recorded::Path(path) => view.copies_of(&spec.name_of_path(path)).collect(),
             Recorded::PerReplica(key) => {
                 let named = view.list::<VolumeCopy>().filter(|copy| copy.owner.is_none() && !copy.is_host_path());
                 named.filter(|copy| spec.is_volume_of(key, &copy.volume)).collect()
@@ -68,15 +67,22 @@ impl<'a> Recorded<'a> {
     }
 
     /// The record of a copy that nothing has used yet.
-    pub(crate) fn unused_copy(self, spec: &DeploymentSpec, replica: Numbered<'_>, node: NodeId) -> VolumeCopy {
+    pub(crate) fn unused_copy(
+        self,
+        view: &View,
+        spec: &DeploymentSpec,
+        replica: Numbered<'_>,
+        node: NodeId,
+    ) -> VolumeCopy {
         match self {
             Recorded::Volume(key) => VolumeCopy::of_spec(spec, key, node),
             Recorded::PerReplica(key) => {
-                let name = self.name(spec, replica);
+                let name = self.name(view, spec, replica, node);
                 VolumeCopy { volume: name.clone(), source: name, ..VolumeCopy::of_spec(spec, key, node) }
             }
             Recorded::Path(path) => {
-                VolumeCopy { is_written: false, ..VolumeCopy::of_host_path(path, node, spec.name.clone()) }
+                let used = VolumeCopy::of_host_path(&spec.recorded_path(path), node, spec.name.clone());
+                VolumeCopy { is_written: false, ..used }
             }
         }
     }
@@ -93,19 +99,20 @@ pub(crate) struct DataMount<'a> {
     /// Its common entry in [`super::DataNodes`].
     pub(crate) key: String,
     pub(crate) is_written: bool,
-    /// `None` for a path of the running system or with placeholders, and for a volume that is named after its node.
+    /// `None` for a socket or a path of the running system, which is no data.
     pub(crate) recorded: Option<Recorded<'a>>,
 }
 
 impl<'a> DataMount<'a> {
     pub(crate) fn of_volume(spec: &DeploymentSpec, volume: &'a VolumeName, is_written: bool) -> Self {
         let name = engine_name(spec, volume);
-        let recorded = Recorded::of_volume(volume, name);
+        let recorded =
+            Some(if Placeholder::is_in(name) { Recorded::PerReplica(volume) } else { Recorded::Volume(volume) });
         DataMount { key: store_key(name), is_written, recorded }
     }
 
     fn of_path(path: &'a str, is_written: bool) -> Self {
-        let recorded = (is_data_path(path) && !Placeholder::is_in(path)).then_some(Recorded::Path(path));
+        let recorded = is_data_path(path).then_some(Recorded::Path(path));
         DataMount { key: store_key(path), is_written, recorded }
     }
 
@@ -136,4 +143,21 @@ pub(crate) fn data_mounts<'a>(
 
 pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpec) -> impl Iterator<Item = String> {
     data_mounts(spec, service).filter(|mount| mount.is_written).map(|mount| mount.key)
+}
+
+/// The name under which the writers of a copy would mount their volume on another node. It differs if it has the name of its node.
+pub(crate) fn name_on_node(view: &View, copy: &VolumeCopy, node: NodeId) -> String {
+    let of_writer = |writer: &Writer| {
+        let (spec, replica) = (view.active_spec(&writer.deployment)?, (&writer.service, writer.number));
+        let mut volumes = spec.volumes.keys().map(Recorded::PerReplica);
+        let volume = volumes.find(|volume| volume.is_copy(view, spec, replica, copy))?;
+        Some(volume.name(view, spec, replica, node))
+    };
+    copy.writers.iter().find_map(of_writer).unwrap_or_else(|| copy.volume.clone())
+}
+
+/// The name of the volume that takes the place of this one on a node. It is the same, unless the volume is named after another node.
+pub fn volume_on_node(view: &View, volume: &str, node: NodeId) -> String {
+    let used = view.copies_of(volume).find(|copy| !copy.writers.is_empty());
+    used.map_or_else(|| volume.to_owned(), |copy| name_on_node(view, copy, node))
 }

@@ -1,9 +1,8 @@
 //! Finds the node on which each replica has a volume or a host path. Pure.
 //!
-//! Both are found by the records of their copies. Below feature level 7, and for mounts without records, the deployment's
-//! [`DataNodes`] find them.
+//! Both are found by the records of their copies. Below feature level 7 the deployment's [`DataNodes`] find them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
@@ -105,11 +104,11 @@ fn stored_homes(
     for (copy, writer) in copies.iter().flat_map(|copy| copy.writers.iter().map(move |writer| (copy, writer))) {
         let whose = Whose::of(view, spec, service, &mount.key, writer);
         let counts = match mount.recorded {
-            Some(data @ Recorded::PerReplica(_)) => copy.volume == data.name(spec, (service, writer.number)),
+            Some(data @ Recorded::PerReplica(_)) => data.is_copy(view, spec, (service, writer.number), copy),
             // The path may come from another deployment with its service. A reader follows a present writer only, see below.
-            Some(Recorded::Path(path)) if whose == Whose::OtherDeployment => {
+            Some(Recorded::Path(_)) if whose == Whose::OtherDeployment => {
                 let is_drawn =
-                    present_writer(view, writer, path).is_none_or(|other| mount.is_written && follows_paths(other));
+                    still_writing(view, writer, copy).is_none_or(|other| mount.is_written && follows_paths(other));
                 is_drawn && spec.services.get(service).is_some_and(follows_paths)
             }
             Some(Recorded::Volume(_) | Recorded::Path(_)) | None => true,
@@ -144,9 +143,10 @@ fn stored_homes(
 }
 
 /// The service of a writer, if its active revision still writes to the path.
-fn present_writer<'v>(view: &'v View, writer: &Writer, path: &str) -> Option<&'v ServiceSpec> {
-    let service = view.active_spec(&writer.deployment)?.services.get(&writer.service)?;
-    service.data_paths().any(|own| own == (path, true)).then_some(service)
+fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Option<&'v ServiceSpec> {
+    let spec = view.active_spec(&writer.deployment)?;
+    let service = spec.services.get(&writer.service)?;
+    service.data_paths().any(|(own, writes)| writes && spec.recorded_path(own) == path.source).then_some(service)
 }
 
 /// The replicas of other deployments that write to a path, inside it or to one that contains it, each with its node.
@@ -155,17 +155,19 @@ fn present_writer<'v>(view: &'v View, writer: &Writer, path: &str) -> Option<&'v
 pub(crate) fn foreign_writers<'v>(
     view: &'v View,
     spec: &'v DeploymentSpec,
-    path: &'v str,
-) -> impl Iterator<Item = (&'v Writer, NodeId)> {
+    path: &str,
+) -> impl Iterator<Item = (&'v Writer, NodeId)> + use<'v> {
+    let path = spec.recorded_path(path);
     let is_kept = |node: NodeId| {
         let key = node.to_string();
         view.version::<Node>(&key).is_some() && view.version::<NodeOperation>(&key).is_none()
     };
-    let still_writes = |writer: &Writer, path: &str| present_writer(view, writer, path).is_some_and(follows_paths);
+    let still_writes =
+        |writer: &Writer, path: &VolumeCopy| still_writing(view, writer, path).is_some_and(follows_paths);
     view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
-        .filter(move |copy| copy.is_host_path() && paths_overlap(&copy.source, path) && is_kept(copy.node))
+        .filter(move |copy| copy.is_host_path() && paths_overlap(&copy.source, &path) && is_kept(copy.node))
         .flat_map(|copy| copy.writers.iter().map(move |writer| (writer, copy)))
-        .filter(move |(writer, copy)| writer.deployment != spec.name && still_writes(writer, &copy.source))
+        .filter(move |(writer, copy)| writer.deployment != spec.name && still_writes(writer, copy))
         .map(|(writer, copy)| (writer, copy.node))
 }
 
@@ -185,8 +187,7 @@ pub(crate) fn exchanges(
     name: &ServiceName,
     mount: &DataMount<'_>,
 ) -> Vec<[(u32, NodeId); 2]> {
-    // A volume with a replica's number in its name cannot become another replica's.
-    let can_exchange = !matches!(mount.recorded, Some(Recorded::PerReplica(_)));
+    let can_exchange = !mount.recorded.is_some_and(|data| data.is_numbered(spec));
     let Some(service) = spec.services.get(name).filter(|_| can_exchange) else { return Vec::new() };
     let own = stored_homes(view, spec, name, mount).into_iter().filter(|(_, home)| home.whose == Whose::Own);
     let (wanted, mut surplus): (Vec<_>, Vec<_>) =
@@ -196,11 +197,12 @@ pub(crate) fn exchanges(
         return Vec::new();
     }
     let replica = |number| view.get::<ReplicaDesired>(ReplicaId::indexed(&spec.name, name, number).ok()?.as_str());
-    let volume = mount.recorded.map(|data| data.name(spec, (name, 0)));
+    let mounts_it = |replica: &&ReplicaDesired| {
+        mount.recorded.is_some_and(|data| mounts(view, replica, &data.name(view, spec, (name, 0), replica.node)))
+    };
     let mut pairs = Vec::new();
     for (number, home) in wanted {
-        let writer =
-            replica(number).filter(|replica| volume.as_ref().is_some_and(|volume| mounts(view, replica, volume)));
+        let writer = replica(number).filter(mounts_it);
         let is_in_use = |(_, node): &(u32, NodeId)| *node != home && writer.is_some_and(|writer| writer.node == *node);
         let is_ending = |(number, node): &(u32, NodeId)| replica(*number).is_some_and(|replica| replica.node == *node);
         let mut other = surplus.iter().position(is_in_use);
@@ -237,9 +239,7 @@ pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> boo
     if let Some(copy) = view.copy_on(volume, replica.node).filter(|copy| copy.owner.is_some()) {
         return !copy.writers.is_empty() && copy.is_taken_by(spec, replica);
     }
-    spec.services
-        .get(&replica.service)
-        .is_some_and(|service| spec.mounts_volume(service, volume) || service.binds_path_of(volume))
+    spec.services.get(&replica.service).is_some_and(|service| spec.mounts_data(service, volume))
 }
 
 /// Whether a copy has data that is nobody's, such as one that an earlier version has left. It must not pass for the data of replicas that
@@ -251,4 +251,24 @@ pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
         && !copy.is_host_path()
         && copy.writers.is_empty()
         && !here.any(|replica| mounts(view, replica, &copy.volume))
+}
+
+/// The replicas that would write to a path, or to a volume with placeholders, on this node, and that have no such data elsewhere.
+/// `None` for any other data, which draws its replicas without that.
+pub(crate) fn writers_without_home(view: &View, copy: &VolumeCopy) -> Option<BTreeSet<Writer>> {
+    let (mut writers, mut needs_writers) = (BTreeSet::new(), copy.is_host_path());
+    let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    for (spec, name, service) in specs.flat_map(|spec| spec.services.iter().map(move |(name, own)| (spec, name, own))) {
+        let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas).max(1);
+        for mount in data_mounts(spec, service).filter(|mount| mount.is_written && !mount.is_plain_volume()) {
+            let Some(data) = mount.recorded else { continue };
+            let homes = homes(view, spec, name, &mount);
+            let numbers =
+                Vec::from_iter((0..replicas).filter(|number| data.is_copy(view, spec, (name, *number), copy)));
+            needs_writers |= !numbers.is_empty();
+            let first = numbers.into_iter().find(|number| !homes.contains_key(number));
+            writers.extend(first.map(|number| Writer { deployment: spec.name.clone(), service: name.clone(), number }));
+        }
+    }
+    needs_writers.then_some(writers)
 }

@@ -3,7 +3,8 @@
 use jaco_state::View;
 use jaco_types::{DeploymentSpec, Node, Placement, Reschedule, ServiceSpec, VolumeCopy};
 
-use super::homes::is_left_behind;
+use super::data_mounts::DataMount;
+use super::homes::{copies, is_left_behind};
 use super::missing::node_name;
 
 /// The question for a deployment's status, about the first such copy. Nothing tells which of the two has the data that is wanted, so
@@ -14,14 +15,14 @@ pub fn question_about_copies(view: &View, spec: &DeploymentSpec) -> Option<Strin
         let placement = service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement);
         *placement == Placement::Global || service.reschedule == Reschedule::Always
     };
-    let mut volumes = spec.volumes.keys().filter(|key| spec.holds_its_data(key)).map(|key| spec.engine_volume(key));
-    volumes.find_map(|volume| {
-        if spec.services.values().any(|service| roams(service) && spec.mounts_volume(service, &volume)) {
+    let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
+    let held = spec.volumes.keys().filter(|key| spec.holds_its_data(key));
+    let all = held.flat_map(|key| copies(view, spec, &DataMount::of_volume(spec, key, true)));
+    all.filter(is_on_member).filter(|copy| !copy.writers.is_empty()).find_map(|used| {
+        if spec.services.values().any(|service| roams(service) && spec.mounts_volume(service, &used.volume)) {
             return None;
         }
-        let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
-        let used = view.copies_of(&volume).filter(is_on_member).find(|copy| !copy.writers.is_empty())?;
-        let other = view.copies_of(&volume).filter(is_on_member).find(|copy| is_left_behind(view, copy))?;
+        let other = view.copies_of(&used.volume).filter(is_on_member).find(|copy| is_left_behind(view, copy))?;
         let (name, used, other) = (used.name(), node_name(view, used.node), node_name(view, other.node));
         Some(format!(
             "{name} is used on {used}, and {other} has data under that name too. If that is the right one, run \

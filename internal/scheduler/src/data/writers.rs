@@ -93,9 +93,13 @@ impl Edit<'_> {
     /// Makes `copies` those of one replica's volume, if each replica has its own.
     fn select(&mut self, replica: Numbered<'_>) {
         if matches!(self.data, Recorded::PerReplica(_)) {
-            let name = self.data.name(self.spec, replica);
+            let Edit { view, spec, data, .. } = *self;
             self.others.extend(std::mem::take(&mut self.copies).into_values());
-            self.copies.extend(self.others.extract_if(.., |copy| copy.volume == name).map(|copy| (copy.node, copy)));
+            let mut names = BTreeMap::new();
+            let selected = self.others.extract_if(.., |copy| {
+                copy.volume == *names.entry(copy.node).or_insert_with(|| data.name(view, spec, replica, copy.node))
+            });
+            self.copies.extend(selected.map(|copy| (copy.node, copy)));
         }
     }
 
@@ -129,10 +133,10 @@ impl Edit<'_> {
         let generation = self.copies.values().map(|copy| copy.generation).max().unwrap_or(0) + 1;
         // Nobody can look at the volume of a node that is gone.
         let is_written = self.cluster.availability(node) == Availability::Removed;
-        let copy = self
-            .copies
-            .entry(node)
-            .or_insert_with(|| VolumeCopy { is_written, ..self.data.unused_copy(spec, (service.0, number), node) });
+        let copy = self.copies.entry(node).or_insert_with(|| VolumeCopy {
+            is_written,
+            ..self.data.unused_copy(view, spec, (service.0, number), node)
+        });
         if copy.writers.is_empty() {
             copy.generation = generation;
         }
@@ -141,6 +145,7 @@ impl Edit<'_> {
     }
 
     fn exchange(&mut self, name: &ServiceName, [first, second]: [(u32, NodeId); 2]) {
+        self.select((name, first.0));
         let writer = |number| Writer { deployment: self.spec.name.clone(), service: name.clone(), number };
         for ((old, node), (new, _)) in [(first, second), (second, first)] {
             if let Some(copy) = self.copies.get_mut(&node).filter(|copy| copy.writers.contains(&writer(old))) {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Deployment, ErrorCode, NodeId, NodeOperation, ReplicaDesired, ReplicaRole, Stored, UserError, VolumeCopy,
+    Deployment, ErrorCode, NodeId, NodeOperation, ReplicaDesired, ReplicaRole, Stored, UserError, VolumeCopy, Writer,
 };
 
 use crate::cluster::{Availability, Cluster};
-use crate::data::{is_left_behind, is_listed, mounts, node_name};
+use crate::data::{is_left_behind, is_listed, mounts, name_on_node, node_name, writers_without_home};
 use crate::facts::Facts;
 
 /// Gives up a valid copy. Its replicas go on with another copy, or with an empty volume.
@@ -68,6 +68,17 @@ pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
     Err(UserError::new(ErrorCode::Conflict, text))
 }
 
+/// The writers of a copy that takes the place of none. Errors: `conflict` if the choice would draw no replica.
+fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, UserError> {
+    match writers_without_home(view, taken) {
+        Some(writers) if writers.is_empty() => {
+            let text = format!("no replica lacks {}; apply its service first, with 0 replicas", taken.name());
+            Err(UserError::new(ErrorCode::Conflict, text))
+        }
+        writers => Ok(writers.unwrap_or_default()),
+    }
+}
+
 impl CopyChoice {
     /// Returns the transaction, and the host name of the copy that it gives up.
     ///
@@ -101,7 +112,7 @@ impl CopyChoice {
             left_behind.for_each(|other| put(&mut transaction, view, other.superseded()));
         }
         if let Some(taken) = taken {
-            let writers = old.map(|old| old.writers.clone()).unwrap_or_default();
+            let writers = old.map_or_else(|| first_writers(view, taken), |old| Ok(old.writers.clone()))?;
             let owner = view.unnamed_copy(&self.volume).and_then(|copy| copy.owner.clone());
             // Data without a name binds its replica only while it counts as written.
             let is_written = taken.is_written || owner.is_some() || taken.is_host_path();
@@ -119,8 +130,11 @@ impl CopyChoice {
     fn other_valid<'v>(&self, view: &'v View) -> impl Iterator<Item = &'v VolumeCopy> + use<'v> {
         let (volume, unnamed) = (self.volume.clone(), view.unnamed_copy(&self.volume));
         let taken = self.take.as_ref().map(Stored::key);
-        let is_rival =
-            move |copy: &&VolumeCopy| copy.volume == volume || unnamed.is_some_and(|own| own.is_rival_of(copy));
+        let new_node = self.take.as_ref().map(|taken| taken.node);
+        let is_rival = move |copy: &&VolumeCopy| {
+            name_on_node(view, copy, new_node.unwrap_or(copy.node)) == volume
+                || unnamed.is_some_and(|own| own.is_rival_of(copy))
+        };
         view.list::<VolumeCopy>().filter(is_rival).filter(move |copy| !copy.is_older && Some(copy.key()) != taken)
     }
 

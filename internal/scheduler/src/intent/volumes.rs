@@ -62,7 +62,7 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
     let lacks =
         |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
     let is_chosen_there = |path: &str| {
-        let copy = view.copy_on(&VolumeCopy::name_of_host_path(path), to.id);
+        let copy = view.copy_on(&spec.name_of_path(path), to.id);
         copy.is_some_and(|copy| copy.writers.iter().any(|writer| writer.deployment == spec.name))
     };
     let written_paths = || service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| path);
@@ -76,7 +76,6 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
             is_pinned || service.node_rules.unmet_by(to).is_some(),
             "its placement does not allow that node; apply one that allows both nodes first",
         ),
-        (written_paths().any(jaco_types::Placeholder::is_in), "it writes to a path of its node"),
         (spec.host_paths(service).any(lacks), "that node lacks a path that it mounts"),
         (
             volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()),
@@ -152,6 +151,13 @@ impl VolumeMove {
         if planned.has_data_on(view, to.id) {
             return Err(conflict(format!("{} has data in {volume} already", to.hostname)));
         }
+        if let Some(rival) = planned.rivals(view).find(|rival| rival.is_written) {
+            let (host, name) = (&to.hostname, rival.name());
+            return Err(conflict(format!(
+                "{host} has other data of {name}; if you do not need it, run `jaco volume remove {} --node {host}`",
+                rival.volume
+            )));
+        }
         if !planned.has_data_on(view, from) || !planned.volumes.contains(volume) {
             return Err(unused());
         }
@@ -161,6 +167,16 @@ impl VolumeMove {
     fn replicas_on<'a>(&self, view: &'a View, node: NodeId) -> impl Iterator<Item = &'a ReplicaDesired> {
         view.on_node::<ReplicaDesired>(node)
             .filter(|replica| replica.deployment == self.deployment && self.services.contains(&replica.service))
+    }
+
+    /// The anonymous volumes and files that the replicas have left on the new node, in the place of those that move.
+    fn rivals<'a>(&self, view: &'a View) -> impl Iterator<Item = &'a VolumeCopy> {
+        view.on_node::<VolumeCopy>(self.to).filter(|other| {
+            let mut moved = self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from));
+            !other.writers.is_empty()
+                && !self.volumes.contains(&other.volume)
+                && moved.any(|old| other.is_rival_of(old))
+        })
     }
 
     fn has_data_on(&self, view: &View, node: NodeId) -> bool {
@@ -228,13 +244,10 @@ impl VolumeMove {
         }
         for old in self.volumes.iter().filter_map(|volume| view.copy_on(volume, self.from)) {
             replace_copy(&mut transaction, view, old, VolumeCopy { node: self.to, is_older: false, ..old.clone() });
-            // The replica may have left an empty anonymous volume there. Its node could not tell which of the two to mount.
-            let is_rival = |other: &&VolumeCopy| {
-                other.is_rival_of(old) && !other.writers.is_empty() && !self.volumes.contains(&other.volume)
-            };
-            for rival in view.on_node::<VolumeCopy>(self.to).filter(is_rival) {
-                put(&mut transaction, view, rival.superseded());
-            }
+        }
+        // Their node could not tell which of the two to mount.
+        for rival in self.rivals(view) {
+            put(&mut transaction, view, rival.superseded());
         }
         for replica in self.replicas_on(view, self.from) {
             transaction.delete::<ReplicaDesired>(replica.id.as_str());

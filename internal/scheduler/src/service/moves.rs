@@ -262,15 +262,15 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         reason: &str,
     ) {
         let dst = cluster.get(to).map(|node| node.hostname.to_string()).unwrap_or_default();
-        self.audit(
-            event,
-            [
-                ("replica_id", record.id.to_string()),
-                ("src", record.hostname.to_string()),
-                ("dst", dst),
-                ("reason", reason.to_owned()),
-            ],
-        );
+        let facts = [
+            ("replica_id", record.id.to_string()),
+            ("src", record.hostname.to_string()),
+            ("dst", dst),
+            ("reason", reason.to_owned()),
+        ];
+        let left = crate::data::written_by(self.input.view, record);
+        let left = (!left.is_empty() && to != record.node).then(|| ("left_behind", left.join(", ")));
+        self.audit(event, facts.into_iter().chain(left));
     }
 
     fn move_kind(&self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>) -> MoveKind {

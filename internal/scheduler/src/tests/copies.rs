@@ -174,7 +174,7 @@ fn each_replica_has_its_own_copy_and_a_choice_must_name_one() {
     assert_waits(&world, "has left the cluster");
     assert_eq!(choose(&world, &choice(Some("d"))), Err(ErrorCode::Usage));
     assert_eq!(choose(&world, &choice(Some("a"))), Err(ErrorCode::Conflict));
-    choose(&world, &CopyChoice { instead_of: Some(node_id("c").to_string()), ..choice(Some("d")) }).unwrap();
+    choose(&world, &CopyChoice { instead_of: Some("c".to_owned()), ..choice(Some("d")) }).unwrap();
     assert_eq!(placed(&world), ["db a", "db b", "db d"]);
     assert_waits(&world, "has left the cluster");
 }
@@ -450,4 +450,11 @@ fn a_forced_drain_is_undone_only_after_its_node_takes_replicas_again() {
     world.report_ready("a");
     choose(&world, &choice(Some("a"))).unwrap();
     assert_eq!(placed(&world), ["db a"]);
+}
+
+#[test]
+fn every_replica_of_a_large_service_has_its_record() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, shop([("db", with_volume(service(600)))]));
+    assert_eq!(world.view().copies_of(VOLUME).map(|copy| copy.writers.len()).sum::<usize>(), 600);
 }

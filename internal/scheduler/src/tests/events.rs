@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::copies::shop;
 use super::*;
 
 pub(super) const NODES: [&str; 4] = ["a", "b", "c", "d"];
@@ -21,8 +20,11 @@ pub(super) enum StoreEvent {
     },
     RollBack,
     Delete,
-    /// With `--force`.
-    Operate(&'static str, NodeOperationKind),
+    Operate {
+        node: &'static str,
+        kind: NodeOperationKind,
+        force: bool,
+    },
     /// The drain ends, or the removal does.
     EndOperations,
     Node(&'static str, NodeState),
@@ -48,12 +50,12 @@ fn event() -> impl Strategy<Value = Event> {
     let apply =
         (prop::sample::select(&["db", "postgres"][..]), prop::bool::weighted(0.8), prop::option::weighted(0.2, node()));
     let state = prop::sample::select(&[NodeState::Ready, NodeState::Down][..]);
+    let kind = prop::sample::select(&[NodeOperationKind::Drain, NodeOperationKind::Remove][..]);
     let of_store = prop_oneof![
         6 => apply.prop_map(|(service, runs, pin)| StoreEvent::Apply { service, replicas: runs.into(), pin }),
         2 => Just(StoreEvent::RollBack),
         1 => Just(StoreEvent::Delete),
-        1 => node().prop_map(|node| StoreEvent::Operate(node, NodeOperationKind::Drain)),
-        1 => node().prop_map(|node| StoreEvent::Operate(node, NodeOperationKind::Remove)),
+        3 => (node(), kind, prop::bool::weighted(0.7)).prop_map(|(node, kind, force)| StoreEvent::Operate { node, kind, force }),
         2 => Just(StoreEvent::EndOperations),
         2 => (node(), state).prop_map(|(node, state)| StoreEvent::Node(node, state)),
         20 => Just(StoreEvent::Plan),
@@ -82,11 +84,11 @@ fn end_operations(world: &World) {
     }
 }
 
-/// `with_data` gives a service its kind of data. `drained` gets the nodes whose copies a forced drain gives up.
+/// `with_data` makes the spec with the service and its kind of data. `drained` gets the nodes whose copies a forced drain gives up.
 pub(super) fn change_store(
     world: &World,
     event: StoreEvent,
-    with_data: fn(ServiceSpec) -> ServiceSpec,
+    with_data: impl Fn(&str, ServiceSpec) -> DeploymentSpec,
     drained: &mut BTreeSet<NodeId>,
 ) {
     let view = world.view();
@@ -99,7 +101,7 @@ pub(super) fn change_store(
     match event {
         StoreEvent::Apply { service: name, replicas, pin } => {
             let placement = pin.filter(|pin| is_member(pin)).map_or(Placement::Spread, |pin| hosts(&[pin]));
-            world.apply(shop([(name, with_placement(with_data(service(replicas)), placement))]));
+            world.apply(with_data(name, with_placement(service(replicas), placement)));
         }
         StoreEvent::RollBack => {
             let done = intent::rollback(&view, &deployment("shop"), None, &Requester::local(), 5);
@@ -108,13 +110,13 @@ pub(super) fn change_store(
         StoreEvent::Delete => {
             commit(intent::delete(&view, &deployment("shop"), "local").ok().map(|done| done.transaction))
         }
-        StoreEvent::Operate(name, kind) if is_member(name) && view.count::<Node>() > 2 => {
-            super::moves::operate(world, name, kind, true);
-            drained.extend((kind == NodeOperationKind::Drain).then(|| node_id(name)));
+        StoreEvent::Operate { node: name, kind, force } if is_member(name) && view.count::<Node>() > 2 => {
+            super::moves::operate(world, name, kind, force);
+            drained.extend((force && kind == NodeOperationKind::Drain).then(|| node_id(name)));
         }
         StoreEvent::EndOperations => end_operations(world),
         StoreEvent::Node(name, state) if is_member(name) => world.set_node(name, state),
         StoreEvent::Plan => commit(world.plan().transactions.into_iter().next()),
-        StoreEvent::Operate(..) | StoreEvent::Node(..) => {}
+        StoreEvent::Operate { .. } | StoreEvent::Node(..) => {}
     }
 }

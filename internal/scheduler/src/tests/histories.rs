@@ -4,12 +4,37 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::copies::{VOLUME, choice, move_volume};
+use super::copies::{VOLUME, move_volume, shop};
 use super::events::{Event, NODES, change_store, events};
 use super::*;
 
+/// The volume of the database, by its `name:`.
+#[derive(Debug, Clone, Copy)]
+struct Volume(Option<&'static str>);
+
+const VOLUMES: [Volume; 3] = [Volume(None), Volume(Some("db-{{.Task.Slot}}")), Volume(Some("db-{{.Node.Hostname}}"))];
+
+impl Volume {
+    fn spec(self, name: &str, service: ServiceSpec) -> DeploymentSpec {
+        let mut spec = shop([(name, with_volume(service))]);
+        spec.volumes.get_mut(&VolumeName::new("data").unwrap()).unwrap().literal_name = self.0.map(str::to_owned);
+        spec
+    }
+
+    /// Its name in the engine of a node.
+    fn on(self, node: NodeId) -> String {
+        let host = NODES.into_iter().find(|name| node_id(name) == node).unwrap();
+        self.0.unwrap_or(VOLUME).replace("{{.Task.Slot}}", "1").replace("{{.Node.Hostname}}", host)
+    }
+
+    fn first_record(self, node: NodeId) -> VolumeCopy {
+        VolumeCopy::new(self.on(node), node, deployment("shop"), "data".to_owned())
+    }
+}
+
 struct History {
     world: World,
+    volume: Volume,
     /// The rows in each node's volume.
     disks: BTreeMap<NodeId, Vec<usize>>,
     /// The rows that the database must have.
@@ -27,7 +52,12 @@ impl History {
 
     fn choose(&mut self, take: Option<&str>) {
         let absent = NODES.into_iter().filter(|name| self.is_up(name) && !self.disks.contains_key(&node_id(name)));
-        let choice = intent::CopyChoice { absent_on: absent.map(node_id).collect(), ..choice(take) };
+        let choice = intent::CopyChoice {
+            volume: self.volume.on(take.map(node_id).or(self.home).unwrap_or(node_id("a"))),
+            take: take.map(|name| self.volume.first_record(node_id(name))),
+            instead_of: None,
+            absent_on: absent.map(node_id).collect(),
+        };
         if let Ok((transaction, given_up)) = choice.plan(&self.world.view(), "local") {
             let home = self.home.map(|home| crate::data::node_name(&self.world.view(), home));
             self.world.commit(transaction).unwrap();
@@ -44,9 +74,8 @@ impl History {
 
     /// As the node does once its volume has content.
     fn report(&self, node: NodeId) {
-        let first = VolumeCopy::new(VOLUME.to_owned(), node, deployment("shop"), "data".to_owned());
-        self.world
-            .put(VolumeCopy { is_written: true, ..self.world.view().copy_on(VOLUME, node).cloned().unwrap_or(first) });
+        let known = self.world.view().copy_on(&self.volume.on(node), node).cloned();
+        self.world.put(VolumeCopy { is_written: true, ..known.unwrap_or_else(|| self.volume.first_record(node)) });
     }
 
     fn run(&mut self, row: usize) {
@@ -54,7 +83,8 @@ impl History {
         let view = self.world.view();
         for replica in view.list::<ReplicaDesired>().filter(|replica| World::is_alive(&view, replica.node)) {
             let is_there = self.disks.contains_key(&replica.node);
-            if view.copy_on(VOLUME, replica.node).is_some_and(|copy| copy.objection(is_there).is_some()) {
+            let record = view.copy_on(&self.volume.on(replica.node), replica.node);
+            if record.is_some_and(|copy| copy.objection(is_there).is_some()) {
                 continue;
             }
             if !is_there && self.home.is_some_and(|home| self.drained.contains(&home)) {
@@ -98,7 +128,10 @@ impl History {
             Event::Use(name) if self.is_up(name) && self.disks.contains_key(&node_id(name)) => self.choose(Some(name)),
             Event::StartEmpty => self.choose(None),
             Event::Run => self.run(row),
-            Event::Store(event) => change_store(world, event, with_volume, &mut self.drained),
+            Event::Store(event) => {
+                let volume = self.volume;
+                change_store(world, event, |name, service| volume.spec(name, service), &mut self.drained);
+            }
             Event::Prune(_) | Event::Restore(_) | Event::Use(_) => {}
         }
     }
@@ -108,9 +141,9 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_database_starts_only_on_its_rows(events in events()) {
-        let world = World::current(&NODES);
-        let mut history = History { world, disks: BTreeMap::new(), rows: Vec::new(), drained: BTreeSet::new(), home: None };
+    fn a_database_starts_only_on_its_rows(volume in prop::sample::select(&VOLUMES[..]), events in events()) {
+        let (disks, rows, drained) = Default::default();
+        let mut history = History { world: World::current(&NODES), volume, disks, rows, drained, home: None };
         for (row, event) in events.into_iter().enumerate() {
             history.happen(event, row);
         }

@@ -4,7 +4,7 @@ use super::copies::{assert_waits, choose, deploy, move_volume, placed, shop};
 use super::*;
 use crate::shared_data_warnings;
 
-fn binding(replicas: u32, source: &str, read_only: bool) -> ServiceSpec {
+pub(super) fn binding(replicas: u32, source: &str, read_only: bool) -> ServiceSpec {
     let (mut service, source, target) = (service(replicas), source.to_owned(), "/data".to_owned());
     service.container.mounts.push(Mount::Bind {
         source,
@@ -217,4 +217,25 @@ fn a_socket_keeps_no_volume_from_moving() {
     move_volume(&world, "a", "b").unwrap();
     world.settle();
     assert_eq!(placed(&world), ["db b"]);
+}
+
+#[test]
+fn a_path_with_the_name_of_its_deployment_is_waited_for_by_that_deployment_alone() {
+    let (world, db) =
+        (World::current(&["a", "b"]), binding(1, "/srv/{{ .Replica.Deployment }}/{{ .Task.Slot }}", false));
+    deploy(&world, shop([("db", db.clone())]));
+    world.remove_node("a");
+    assert_waits(&world, "`jaco volume use /srv/shop/{{.Task.Slot}} --node NODE`");
+    deploy(&world, spec("blog", [("db", db)]));
+    assert_eq!(world.replica("blog-db-0").hostname.as_str(), "b");
+}
+
+#[test]
+fn a_choice_of_a_path_that_replaces_none_draws_the_replica_or_is_refused() {
+    let world = World::current(&["a", "b", "c"]);
+    assert_eq!(choose(&world, &choice(Some("c"))), Err(ErrorCode::Conflict));
+    deploy(&world, shop([("db", binding(0, "/srv/db", false))]));
+    choose(&world, &choice(Some("c"))).unwrap();
+    deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
+    assert_eq!(placed(&world), ["db c"]);
 }

@@ -73,3 +73,39 @@ fn a_replica_avoids_its_older_copies_and_says_so_when_there_is_no_other_node() {
     choose(&world, &choice(None)).unwrap();
     assert_waits(&world, "has an older copy of the volume shop/db-1");
 }
+
+fn of_its_node(service: ServiceSpec) -> DeploymentSpec {
+    let mut spec = shop([("db", with_volume(service))]);
+    spec.volumes.get_mut(&VolumeName::new("data").unwrap()).unwrap().literal_name =
+        Some("db-{{.Node.Hostname}}".into());
+    spec
+}
+
+#[test]
+fn a_volume_that_is_named_after_its_node_is_waited_for_and_replaced_by_that_of_another_node() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, of_its_node(service(1)));
+    assert!(world.view().get::<RevisionCounter>("shop").unwrap().data_nodes.is_empty());
+    world.remove_node("a");
+    assert_waits(&world, "shop/db-a was on a");
+    let take = Some(VolumeCopy::new("db-c".to_owned(), node_id("c"), deployment("shop"), "db-c".to_owned()));
+    choose(&world, &intent::CopyChoice { volume: "db-c".to_owned(), take, ..choice(None) }).unwrap();
+    assert_eq!(placed(&world), ["db c"]);
+}
+
+#[test]
+fn the_other_hosts_keep_their_volumes_when_one_is_struck() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, of_its_node(with_placement(service(3), hosts(&["a", "b", "c"]))));
+    deploy(&world, of_its_node(with_placement(service(2), hosts(&["b", "c"]))));
+    assert_eq!(placed(&world), ["db c", "db b"]);
+}
+
+#[test]
+fn the_status_asks_about_a_second_copy_of_a_replicas_volume() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, each_its_own(1));
+    world.put(VolumeCopy { is_written: true, ..choice(Some("b")).take.unwrap() });
+    let question = crate::question_about_copies(&world.view(), &each_its_own(1)).unwrap();
+    assert!(question.starts_with("shop/db-1 is used on a, and b has data"), "{question}");
+}

@@ -122,3 +122,25 @@ fn a_moved_volume_takes_the_place_of_an_empty_one_that_its_replica_has_left_on_t
     world.commit(planned.transaction(&world.view(), "local")).unwrap();
     assert!(world.view().is_older_copy(&empty.volume, empty.node), "the node could mount either");
 }
+
+#[test]
+fn a_move_does_not_take_the_place_of_a_written_volume_on_the_new_node() {
+    let (world, copy) = running(service(1), "/data");
+    let written = reported(2, "a", "db", "/data");
+    world.put(written.clone());
+    let refusal = VolumeMove::plan(&world.view(), &copy.volume, copy.node, &node("a")).unwrap_err();
+    assert!(refusal.message.contains(&format!("`jaco volume remove {} --node a`", written.volume)), "{refusal:?}");
+}
+
+#[test]
+fn reschedule_always_names_each_volume_at_the_apply_and_when_a_replica_leaves_it() {
+    let db = ServiceSpec { reschedule: Reschedule::Always, ..with_volume(service(1)) };
+    let warnings = |world: &World| crate::shared_data_warnings(&world.view(), &shop([("db", db.clone())]));
+    assert!(warnings(&World::current(&["a"]))[0].contains("it goes on without the data in shop/data"));
+    let (world, _) = running(db.clone(), "/cache");
+    assert_eq!(warnings(&world), [""; 0], "it is said once");
+    world.set_node("c", NodeState::Down);
+    world.settle();
+    let reasons = crate::explain(&world.view(), "shop/db").unwrap().reasons.join(" ");
+    assert!(reasons.ends_with("(node down). It left shop/data, shop/db-0:/cache behind."), "{reasons}");
+}

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
+use super::copies::shop;
 use super::events::{Event, NODES, change_store, events};
 use super::unnamed::{reported, with_file};
 use super::*;
@@ -101,8 +102,11 @@ impl History {
                     self.start(replica, 10 * row + position);
                 }
             }
-            Event::Store(event) if self.is_file => change_store(world, event, with_file, &mut self.drained),
-            Event::Store(event) => change_store(world, event, |service| service, &mut self.drained),
+            Event::Store(event) => {
+                let is_file = self.is_file;
+                let spec = |name: &str, service| shop([(name, if is_file { with_file(service) } else { service })]);
+                change_store(world, event, spec, &mut self.drained);
+            }
             // Restores and older copies are tried with the named volume alone.
             Event::Prune(_) | Event::Restore(_) | Event::Use(_) => {}
         }

@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
-use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName};
+use crate::{
+    BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, ServiceSpec, VolumeName,
+};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
 /// up. A volume has several valid copies when several replicas write to it, each on its own node.
@@ -229,15 +231,18 @@ impl VolumeCopy {
     }
 }
 
-impl crate::ServiceSpec {
-    /// Whether it binds the path of the host whose records have this name.
-    pub fn binds_path_of(&self, name: &str) -> bool {
-        name.starts_with(VolumeCopy::HOST_PATH_PREFIX)
-            && self.data_paths().any(|(path, _)| VolumeCopy::name_of_host_path(path) == name)
-    }
-}
-
 impl DeploymentSpec {
+    /// The [`VolumeCopy::volume`] of the records of a path that a service binds.
+    pub fn name_of_path(&self, path: &str) -> String {
+        VolumeCopy::name_of_host_path(&self.recorded_path(path))
+    }
+
+    /// Whether a service mounts the volume, or binds the path, whose records have this name.
+    pub fn mounts_data(&self, service: &ServiceSpec, name: &str) -> bool {
+        let binds_it = || service.data_paths().any(|(path, _)| self.name_of_path(path) == name);
+        self.mounts_volume(service, name) || (name.starts_with(VolumeCopy::HOST_PATH_PREFIX) && binds_it())
+    }
+
     /// What commands call a volume after the deployment's name.
     pub fn volume_source<'a>(&'a self, key: &'a VolumeName) -> &'a str {
         let volume = self.volumes.get(key);

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{ContainerSpec, DeploymentSpec, Mount, Templates};
-use crate::{ReplicaDesired, ReplicaIndex, VolumeName};
+use crate::{DeploymentName, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName};
 
 /// A value that a text can refer to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,23 +61,51 @@ impl Placeholder {
         filled + &text[done..]
     }
 
+    /// The first of its names.
+    fn name(self) -> &'static str {
+        Self::NAMES.iter().find(|(_, known)| *known == self).map_or("", |(name, _)| name)
+    }
+
     /// The value for a replica of a service with this many replicas.
     pub fn value(self, replica: &ReplicaDesired, replicas: u32) -> String {
-        match (self, &replica.index) {
+        let ReplicaDesired { deployment, service, index, hostname, .. } = replica;
+        match self {
+            // That of a spare has an ending.
+            Placeholder::Id => replica.id.to_string(),
+            Placeholder::Peers => {
+                let others = (0..replicas).filter(|other| ReplicaIndex::Index(*other) != *index);
+                Vec::from_iter(others.map(|other| format!("{deployment}-{service}-{other}"))).join(",")
+            }
+            Placeholder::Index
+            | Placeholder::Slot
+            | Placeholder::Node
+            | Placeholder::Service
+            | Placeholder::Deployment => self.value_in_name(deployment, service, index, hostname.as_str()),
+        }
+    }
+
+    /// The value in a path or the name of a volume, also for a replica that does not exist now. The peers cannot be in those.
+    pub fn value_in_name(
+        self,
+        deployment: &DeploymentName,
+        service: &ServiceName,
+        index: &ReplicaIndex,
+        host: &str,
+    ) -> String {
+        match (self, index) {
             (Placeholder::Slot, ReplicaIndex::Index(index)) => index.saturating_add(1).to_string(),
             (Placeholder::Index | Placeholder::Slot, index) => index.to_string(),
-            (Placeholder::Id, _) => replica.id.to_string(),
-            (Placeholder::Node, _) => replica.hostname.to_string(),
-            (Placeholder::Service, _) => replica.service.to_string(),
-            (Placeholder::Deployment, _) => replica.deployment.to_string(),
-            (Placeholder::Peers, own) => {
-                let others = (0..replicas).filter(|index| ReplicaIndex::Index(*index) != *own);
-                others
-                    .map(|index| format!("{}-{}-{index}", replica.deployment, replica.service))
-                    .collect::<Vec<_>>()
-                    .join(",")
-            }
+            (Placeholder::Id, _) => format!("{deployment}-{service}-{index}"),
+            (Placeholder::Node, _) => host.to_owned(),
+            (Placeholder::Service, _) => service.to_string(),
+            (Placeholder::Deployment, _) => deployment.to_string(),
+            (Placeholder::Peers, _) => String::new(),
         }
+    }
+
+    /// Whether a text differs between the replicas of a service that are on one node.
+    pub fn is_numbered(text: &str) -> bool {
+        Self::find(text).any(|(_, found)| matches!(found, Placeholder::Index | Placeholder::Slot | Placeholder::Id))
     }
 }
 
@@ -114,7 +142,7 @@ impl DeploymentSpec {
     }
 
     /// Fills the placeholders of a service, and those in the names of volumes, with the values of a replica.
-    pub fn fill_templates(&mut self, service: &crate::ServiceName, replica: &ReplicaDesired) {
+    pub fn fill_templates(&mut self, service: &ServiceName, replica: &ReplicaDesired) {
         let replicas =
             self.services.get(&replica.service).map_or(0, |service| service.replicas.min(Templates::MAX_PEERS));
         let texts = self.services.get_mut(service).into_iter().flat_map(|service| service.container.template_texts());
@@ -128,10 +156,17 @@ impl DeploymentSpec {
         Placeholder::fill(&self.engine_volume(key), |placeholder| match placeholder {
             Placeholder::Deployment => self.name.to_string(),
             Placeholder::Id => format!("{}-{{{{ .Replica.ID }}}}", self.name),
-            other => {
-                let name = Placeholder::NAMES.iter().find(|(_, known)| *known == other).map_or("", |(name, _)| name);
-                format!("{{{{ {name} }}}}")
-            }
+            other => format!("{{{{ {} }}}}", other.name()),
+        })
+    }
+
+    /// What the records and the commands call a path of the host. With placeholders it stands for the paths of this deployment's
+    /// replicas on one node, and has no spaces, so that a shell takes it as one word.
+    pub fn recorded_path(&self, path: &str) -> String {
+        Placeholder::fill(path, |placeholder| match placeholder {
+            Placeholder::Deployment => self.name.to_string(),
+            Placeholder::Id => format!("{}-{{{{.Replica.Service}}}}-{{{{.Replica.Index}}}}", self.name),
+            other => format!("{{{{{}}}}}", other.name()),
         })
     }
 

@@ -1,0 +1,90 @@
+//! Tests random histories of a database in a path of the host: it starts only on the node that has its rows, unless an operator has
+//! chosen otherwise.
+
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::copies::shop;
+use super::events::{Event, NODES, StoreEvent, change_store, events};
+use super::host_paths::binding;
+use super::*;
+
+const PATHS: [&str; 3] = ["/srv/db", "/srv/db-{{.Task.Slot}}", "/srv/{{.Replica.Node}}/db"];
+
+struct History {
+    world: World,
+    path: &'static str,
+    /// The node of the last row. Every node has a directory of that name.
+    home: Option<NodeId>,
+    /// The nodes whose paths a forced drain has given up.
+    drained: BTreeSet<NodeId>,
+}
+
+impl History {
+    fn record(&self, node: NodeId) -> VolumeCopy {
+        VolumeCopy::of_host_path(self.path, node, deployment("shop"))
+    }
+
+    fn choose(&mut self, take: Option<&str>) {
+        let (view, take) = (self.world.view(), take.map(|name| self.record(node_id(name))));
+        let volume = VolumeCopy::name_of_host_path(self.path);
+        let choice = intent::CopyChoice { volume, take, instead_of: None, absent_on: BTreeSet::new() };
+        let Ok((transaction, given_up)) = choice.plan(&view, "local") else { return };
+        self.world.commit(transaction).unwrap();
+        if choice.take.is_some() || given_up == self.home.map(|home| crate::data::node_name(&view, home)) {
+            self.home = choice.take.map(|taken| taken.node);
+            self.drained.retain(|node| Some(*node) != self.home);
+        }
+    }
+
+    fn run(&mut self) {
+        self.world.stop_all();
+        let view = self.world.view();
+        for replica in view.list::<ReplicaDesired>().filter(|replica| World::is_alive(&view, replica.node)) {
+            let may_start = self.home.is_none_or(|home| home == replica.node || self.drained.contains(&home));
+            assert!(may_start, "{} starts on {}, and its rows are on {:?}", replica.id, replica.hostname, self.home);
+            self.home = Some(replica.node);
+            let known = view.copy_on(&VolumeCopy::name_of_host_path(self.path), replica.node).cloned();
+            self.world.put(VolumeCopy { is_written: true, ..known.unwrap_or_else(|| self.record(replica.node)) });
+            self.world.observe(replica.id.as_str(), ReplicaState::Running, None);
+        }
+    }
+
+    fn happen(&mut self, event: Event) {
+        match event {
+            // The operator has copied the rows there.
+            Event::Move(to) | Event::Restore(to) | Event::Use(to) => {
+                if self.home.is_some() && World::is_alive(&self.world.view(), node_id(to)) {
+                    self.choose(Some(to));
+                }
+            }
+            Event::StartEmpty => self.choose(None),
+            Event::Run => self.run(),
+            Event::Store(mut event) => {
+                // To name other hosts is to choose their paths, and the apply warns of that.
+                if let StoreEvent::Apply { pin, .. } = &mut event {
+                    *pin = None;
+                }
+                let mounts = binding(1, self.path, false).container.mounts;
+                let spec = |name: &str, mut service: ServiceSpec| {
+                    service.container.mounts.clone_from(&mounts);
+                    shop([(name, service)])
+                };
+                change_store(&self.world, event, spec, &mut self.drained);
+            }
+            // The engine starts no container whose path is gone.
+            Event::Prune(_) => {}
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_database_in_a_path_starts_only_beside_its_rows(path in prop::sample::select(&PATHS[..]), events in events()) {
+        let mut history = History { world: World::current(&NODES), path, home: None, drained: BTreeSet::new() };
+        events.into_iter().for_each(|event| history.happen(event));
+    }
+}
