@@ -10,7 +10,8 @@ use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transact
 use jaco_types::{
     Actor, Claim, ClaimKind, ClusterMeta, DataKey, DataOwner, DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken,
     Node, NodeId, NodeMark, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient,
-    ReplicaDesired, ReplicaObserved, ReplicaRole, Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
+    ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState, Stored, Subnet, UserError, VolumeCopy,
+    derived_volume_name,
 };
 
 use crate::rotation::plan_rotation;
@@ -93,6 +94,10 @@ pub(super) fn begin_incarnation(
         let rest = writes.split_off(writes.len().min(CHUNK));
         transaction.writes = std::mem::replace(&mut writes, rest);
         if writes.is_empty() {
+            if let Some(cluster) = old.cluster().filter(|_| !unrecorded_data(&old, new).is_empty()) {
+                let (from, to) = (cluster.feature_level.to_string(), ClusterMeta::VOLUME_COPIES_LEVEL.to_string());
+                transaction.audit("feature_level_raised", [("from", from), ("to", to)]);
+            }
             transaction.audit.push(event(&old, new));
         }
         apply(&mut machine, &mut meta, transaction)?;
@@ -167,12 +172,10 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     let own = new.node.id;
     let mut all = Transaction::new(Actor::System);
     let mut feature_level = cluster.feature_level;
-    if !cluster.records_volumes() && new.feature_level >= ClusterMeta::VOLUME_COPIES_LEVEL {
-        for copy in unrecorded_data(view, own) {
-            // The only node would raise the level anyway, but its scheduler could place the replica before that.
-            feature_level = ClusterMeta::VOLUME_COPIES_LEVEL;
-            all.put(copy);
-        }
+    for copy in unrecorded_data(view, new) {
+        // The only node would raise the level anyway, but its scheduler could place the replica before that.
+        feature_level = ClusterMeta::VOLUME_COPIES_LEVEL;
+        all.put(copy);
     }
     all.put(ClusterMeta { incarnation: new.incarnation, feature_level, ..cluster.clone() });
     for record in view.list::<DataKey>() {
@@ -213,22 +216,26 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
 
 /// A record for each replica of another node that had anonymous volumes or changed files. Only its observation tells of those, which is
 /// deleted, and the replica must not start empty unasked.
-fn unrecorded_data(view: &View, own: NodeId) -> impl Iterator<Item = VolumeCopy> {
-    let has_data = move |replica: &&ReplicaDesired| {
+fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
+    if view.records_volumes() || new.feature_level < ClusterMeta::VOLUME_COPIES_LEVEL {
+        return Vec::new();
+    }
+    let has_data = |replica: &&ReplicaDesired| {
         let seen = view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| seen.node == replica.node);
         replica.role == ReplicaRole::Current
-            && replica.node != own
+            && replica.node != new.node.id
             && replica.index.number().is_some()
-            && seen.is_some_and(|seen| seen.has_anonymous_volumes && !seen.has_ended())
+            && seen.is_some_and(|seen| seen.has_anonymous_volumes && seen.state != ReplicaState::Completed)
     };
-    view.list::<ReplicaDesired>().filter(has_data).map(|replica| {
+    let record = |replica: &ReplicaDesired| {
         let (service, index, path) =
             (replica.service.clone(), replica.index.clone(), DataOwner::UNKNOWN_PATH.to_owned());
         let (name, owner) =
             (derived_volume_name(replica.id.as_str()), DataOwner { service, index, path, is_file: false });
         VolumeCopy { is_written: true, ..VolumeCopy::unnamed(name, replica.node, replica.deployment.clone(), owner) }
             .attached()
-    })
+    };
+    view.list::<ReplicaDesired>().filter(has_data).map(record).collect()
 }
 
 fn delete_all<T: Stored>(all: &mut Transaction, view: &View, which: impl Fn(&T) -> bool) {
