@@ -166,7 +166,7 @@ fn about_silent_node(
         |project: &String| reported.is_some_and(|reported| reported.compose_projects.contains(&store_key(project)));
     let text = match (request.compose_data(), projects(spec, request).into_iter().find(had)) {
         (ComposeData::Leave, _) => return Ok(None),
-        (ComposeData::Unspecified, _) if spec.volumes.is_empty() => return Ok(None),
+        (ComposeData::Unspecified, None) if spec.volumes.is_empty() => return Ok(None),
         (ComposeData::Unspecified, None) => {
             return Ok(Some(warning(format!(
                 "{host} does not say whether docker compose has data of this project there"

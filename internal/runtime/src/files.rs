@@ -59,8 +59,8 @@ pub(crate) struct Files {
     pub(crate) volume_commands: KeyedLock,
     /// All volumes that the engine had were reported once.
     pub(crate) has_listed: AtomicBool,
-    /// See [`jaco_types::HostPaths::compose_projects`]. The engine is asked once.
-    pub(crate) compose_projects: tokio::sync::OnceCell<std::collections::BTreeSet<String>>,
+    /// The last look for [`jaco_types::HostPaths::compose_projects`].
+    pub(crate) compose_projects: tokio::sync::Mutex<Option<host_paths::ComposeProjects>>,
     pub(crate) running_hours: replaced::RunningHours,
 }
 

@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
 use jaco_state::Transaction;
 use jaco_types::{
     Actor, ClusterMeta, Deployment, DeploymentSpec, DeploymentStatus, HostPaths, Node, ServiceSpec, UserError,
     VolumeCopy, store_key,
 };
+use tokio::time::Instant;
 
 use super::Files;
 use super::layout::bind;
@@ -17,6 +19,14 @@ use crate::plan::Records;
 
 /// The label by which docker compose names the project of a container or a volume.
 pub(crate) const COMPOSE_PROJECT: &str = "com.docker.compose.project";
+/// Time between two looks for such projects. The events of their containers are not followed.
+const COMPOSE_LOOK: Duration = Duration::from_secs(30);
+
+/// The projects that the engine had at one time.
+pub(crate) struct ComposeProjects {
+    keys: BTreeSet<String>,
+    seen_at: Instant,
+}
 
 impl Files {
     /// A known path is looked at again only while a deployment that binds it is pending, or while a replica here may make it.
@@ -44,8 +54,7 @@ impl Files {
         }
         let before = view.get::<HostPaths>(&key);
         let compose_projects = if view.records_volumes() { self.compose_projects().await } else { None };
-        let compose_projects =
-            compose_projects.or(before.map(|before| &before.compose_projects)).cloned().unwrap_or_default();
+        let compose_projects = compose_projects.or_else(|| Some(before?.compose_projects.clone())).unwrap_or_default();
         let mut report = HostPaths { node: self.node, exists: BTreeMap::new(), compose_projects };
         for (path, is_awaited) in is_awaited.into_iter().take(HostPaths::MAX_PATHS) {
             let exists = match before.and_then(|before| before.has(path)) {
@@ -62,13 +71,16 @@ impl Files {
         self.store.propose(transaction).await.map(drop).map_err(|error| error.user_error())
     }
 
-    /// `None` while the engine is away.
-    async fn compose_projects(&self) -> Option<&BTreeSet<String>> {
-        let look = async || {
-            let names = self.engine.label_values_of_volumes(COMPOSE_PROJECT).await?;
-            Ok::<_, EngineError>(names.iter().take(HostPaths::MAX_PATHS).map(|name| store_key(name)).collect())
-        };
-        self.compose_projects.get_or_try_init(look).await.ok()
+    /// `None` until the engine has answered.
+    async fn compose_projects(&self) -> Option<BTreeSet<String>> {
+        let mut last = self.compose_projects.lock().await;
+        if last.as_ref().is_none_or(|last| last.seen_at.elapsed() >= COMPOSE_LOOK)
+            && let Ok(names) = self.engine.label_values(COMPOSE_PROJECT).await
+        {
+            let keys = names.iter().take(HostPaths::MAX_PATHS).map(|name| store_key(name)).collect();
+            *last = Some(ComposeProjects { keys, seen_at: Instant::now() });
+        }
+        last.as_ref().map(|last| last.keys.clone())
     }
 
     /// Makes the missing directories of a service that no container has had on this node.

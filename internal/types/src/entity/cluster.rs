@@ -234,7 +234,7 @@ pub struct HostPaths {
     pub node: NodeId,
     /// Whether each path exists, by its [`crate::store_key`].
     pub exists: BTreeMap<String, bool>,
-    /// The compose projects that had named volumes there when its daemon started, by their [`crate::store_key`].
+    /// The compose projects that have volumes there, by their [`crate::store_key`].
     /// It tells a first apply what a silent node would say.
     #[serde(default, skip_serializing_if = "is_default")]
     pub compose_projects: BTreeSet<String>,

@@ -3,9 +3,11 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use bollard::models::ContainerSummary;
 use bollard::query_parameters::{
     ContainerArchiveInfoOptionsBuilder, CreateImageOptionsBuilder, DownloadFromContainerOptionsBuilder,
-    ListVolumesOptionsBuilder, RemoveVolumeOptions, ResizeContainerTTYOptionsBuilder, UploadToContainerOptionsBuilder,
+    ListContainersOptionsBuilder, ListVolumesOptionsBuilder, RemoveVolumeOptions, ResizeContainerTTYOptionsBuilder,
+    UploadToContainerOptionsBuilder,
 };
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
@@ -67,11 +69,19 @@ impl EngineData for DockerEngine {
         })
     }
 
-    fn label_values_of_volumes<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>> {
+    fn label_values<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>> {
         Box::pin(async move {
-            let options = ListVolumesOptionsBuilder::new().filters(&HashMap::from([("label", vec![label])])).build();
+            let filters = HashMap::from([("label", vec![label])]);
+            let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+            let containers =
+                self.bounded("list containers", SHORT, self.client().await?.list_containers(Some(options))).await?;
+            let has_volume = |found: &ContainerSummary| found.mounts.iter().flatten().any(|mount| mount.name.is_some());
+            let of_containers =
+                containers.into_iter().filter(has_volume).filter_map(|found| found.labels?.remove(label));
+            let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
             let found = self.bounded("list volumes", SHORT, self.client().await?.list_volumes(Some(options))).await?;
-            Ok(found.volumes.into_iter().flatten().filter_map(|mut volume| volume.labels.remove(label)).collect())
+            let of_volumes = found.volumes.into_iter().flatten().filter_map(|mut volume| volume.labels.remove(label));
+            Ok(of_volumes.chain(of_containers).collect())
         })
     }
 

@@ -31,7 +31,7 @@ impl EngineData for FakeEngine {
         let found = self.state().volumes.values().filter(has_label).cloned().collect();
         Box::pin(async { Ok(found) })
     }
-    fn label_values_of_volumes(&self, label: &str) -> Call<'_, BTreeSet<String>> {
+    fn label_values(&self, label: &str) -> Call<'_, BTreeSet<String>> {
         let found = self.state().volumes.values().filter_map(|volume| volume.labels.get(label).cloned()).collect();
         Box::pin(async { Ok(found) })
     }
