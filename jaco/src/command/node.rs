@@ -5,8 +5,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use jaco_client::secrets;
 use jaco_proto::v1::{
-    CordonRequest, IssueJoinTokenRequest, ListRequest, NodeAcceptDataRequest, NodeDrainRequest, NodeJoinRequest,
-    NodeListRequest, NodeRemoveRequest, NodeResetRequest, NodeStatusRequest, NodeUncordonRequest, SetLogLevelRequest,
+    CordonRequest, IssueJoinTokenRequest, ListRequest, ListVolumesResponse, NodeAcceptDataRequest, NodeDrainRequest,
+    NodeJoinRequest, NodeListRequest, NodeRemoveRequest, NodeResetRequest, NodeStatusRequest, NodeUncordonRequest,
+    SetLogLevelRequest, Volume,
 };
 use jaco_types::{ErrorCode, UserError};
 
@@ -249,28 +250,50 @@ async fn reset(invocation: &Invocation<'_>) -> Result<(), Failure> {
     invocation.printer().show(&Sentence::new(text, &hostname, &NamedNode { hostname: hostname.clone() }))
 }
 
+/// The volumes and paths of a node that services use.
+fn used_copies<'a>(listed: &'a ListVolumesResponse, hostname: &str) -> Vec<&'a Volume> {
+    let copies = listed.volumes.iter().chain(&listed.missing).chain(&listed.paths);
+    copies.filter(|copy| copy.host == hostname && !copy.services.is_empty()).collect()
+}
+
+/// Those of them that a later list shows without a service.
+fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Iterator<Item = &'a Volume> {
+    used.iter().copied().filter(|copy| {
+        let mut unused = after.volumes.iter().filter(|now| now.services.is_empty());
+        unused.any(|now| now.engine_name == copy.engine_name && now.host == copy.host)
+    })
+}
+
 async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
     let client = invocation.connect().await?;
     // Afterwards no service uses the node's volumes, so the list would not tell which of them were given up.
-    let mut before = jaco_proto::v1::ListVolumesResponse::default();
-    if force && let Ok(listed) = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await {
-        before = listed;
-    }
+    let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await;
+    let before = if force || !no_wait { list().await.unwrap_or_default() } else { Default::default() };
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
-    let copies = before.volumes.iter().chain(&before.missing).chain(&before.paths);
-    for copy in copies.filter(|copy| copy.host == hostname && !copy.services.is_empty()) {
+    let used = used_copies(&before, &hostname);
+    let warn_of = |copy: &Volume| {
         let (name, services) = (crate::view::volume::name(copy), copy.services.join(", "));
         invocation.warn(&format!(
             "{services} goes on without {name} of {hostname}. To go back to that data, run \
              `jaco node uncordon {hostname}` and `jaco volume use {name} --node {hostname}`"
         ));
+    };
+    if force {
+        used.iter().copied().for_each(warn_of);
     }
     let progress = match no_wait {
         true => None,
         false => Some(until_done(&client, &hostname, Goal::Drained, deadline).await?),
     };
+    // Without --force only the services with `reschedule: always` leave their data.
+    if !force
+        && !used.is_empty()
+        && let Ok(after) = list().await
+    {
+        left_copies(&used, &after).for_each(warn_of);
+    }
     let mut view = Drained::new(hostname.clone(), progress);
     if force {
         let volumes = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await?.volumes;
@@ -338,4 +361,30 @@ async fn remove(hostname: &str, force: bool, no_wait: bool, invocation: &Invocat
          authority: jaco cluster rotate-ca"
     ));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drain_names_the_copies_that_their_services_have_left() {
+        let copy = |name: &str, host: &str, is_used: bool| Volume {
+            engine_name: name.into(),
+            host: host.into(),
+            services: Vec::from_iter(is_used.then(|| "db".to_owned())),
+            ..Default::default()
+        };
+        let list = |is_used| ListVolumesResponse {
+            volumes: vec![
+                copy("left", "a", is_used),
+                copy("stays", "a", true),
+                copy("old", "a", false),
+                copy("left", "b", is_used),
+            ],
+            ..Default::default()
+        };
+        let (before, after) = (list(true), list(false));
+        assert_eq!(Vec::from_iter(left_copies(&used_copies(&before, "a"), &after)), [&copy("left", "a", true)]);
+    }
 }

@@ -112,9 +112,7 @@ pub(crate) fn shared_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1:
 
 /// Warnings about the volumes that the active revision mounts and this spec does not, such as one that was renamed.
 pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
-    let Some(active) = view.active_spec(&spec.name) else { return Vec::new() };
-    let is_mounted =
-        |by: &DeploymentSpec, volume: &str| by.services.values().any(|service| by.mounts_volume(service, volume));
+    let Some(active) = view.active_spec(&spec.name) else { return unused_restores(view, spec) };
     let mut remarks = Vec::new();
     for (key, volume) in &active.volumes {
         let (engine_name, source) = (active.engine_volume(key), active.volume_source(key));
@@ -135,6 +133,28 @@ pub(crate) fn unmounted_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<
     remarks
 }
 
+fn is_mounted(by: &DeploymentSpec, volume: &str) -> bool {
+    by.services.values().any(|service| by.mounts_volume(service, volume))
+}
+
+/// Warnings about the volumes that a restore has made for a first apply, if that mounts others.
+fn unused_restores(view: &View, spec: &DeploymentSpec) -> Vec<v1::Remark> {
+    let is_unused = |copy: &&jaco_types::VolumeCopy| {
+        let was_chosen = copy.generation > 0 && copy.writers.is_empty() && !copy.is_older && !copy.is_external;
+        copy.deployment == spec.name && copy.owner.is_none() && was_chosen && !is_mounted(spec, &copy.volume)
+    };
+    let remark = |copy: &jaco_types::VolumeCopy| {
+        let text = format!(
+            "no service mounts {}, which was restored before this apply: that needs a volume `{}` without `name:`",
+            copy.name(),
+            copy.source
+        );
+        let error = UserError::new(ErrorCode::ValidationFailed, text).with("volume", &copy.source);
+        jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error)
+    };
+    view.list::<jaco_types::VolumeCopy>().filter(is_unused).map(remark).collect()
+}
+
 /// The warning about an anonymous volume or a file that the active revision mounts, if this spec does not.
 fn unnamed_data_remark(
     active: &DeploymentSpec,
@@ -142,14 +162,14 @@ fn unnamed_data_remark(
     copy: &jaco_types::VolumeCopy,
 ) -> Option<v1::Remark> {
     let owner = copy.owner.as_ref().filter(|_| copy.is_written && !copy.writers.is_empty())?;
-    let is_mounted = |by: &DeploymentSpec| {
+    let is_taken = |by: &DeploymentSpec| {
         by.services.iter().filter(|(name, _)| copy.is_for(by, name)).any(|(_, service)| {
             let mut others = service.container.mounts.iter().filter(|mount| !matches!(mount, Mount::Anonymous { .. }));
             owner.is_file
                 || others.all(|mount| mount.target().trim_end_matches('/') != owner.path.trim_end_matches('/'))
         })
     };
-    if !is_mounted(active) || is_mounted(spec) {
+    if !is_taken(active) || is_taken(spec) {
         return None;
     }
     let name = copy.name();
@@ -191,5 +211,28 @@ fn result(deployment: &Deployment, revision: u64) -> &'static str {
         "ran"
     } else {
         "superseded"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_state::Store;
+    use jaco_testkit::{cluster_store, deployment_name, deployment_spec, service};
+    use jaco_types::{NodeId, VolumeCopy};
+
+    use super::*;
+
+    #[test]
+    fn a_first_apply_says_when_it_does_not_mount_what_was_restored_for_it() {
+        let restored = VolumeCopy::new("jaco_shop_data".into(), NodeId(1), deployment_name("shop"), "data".into());
+        let cluster = cluster_store(&["a"]);
+        cluster.write(|transaction| _ = transaction.put(VolumeCopy { generation: 1, ..restored })).unwrap();
+        let warnings = |key: &str| {
+            let (mut db, mount) =
+                (service("db:1", 1), serde_json::json!({"type": "volume", "source": key, "target": "/data"}));
+            db.container.mounts.push(serde_json::from_value(mount).unwrap());
+            unmounted_data_remarks(&cluster.store.view(), &deployment_spec("shop", [("db", db)])).len()
+        };
+        assert_eq!(["data", "pgdata"].map(warnings), [0, 1]);
     }
 }
