@@ -45,7 +45,7 @@ pub use jaco_scheduler::intent::{
     data_nodes, find_node, judge_exec, judge_host_access, needs_copy, one_off_node,
 };
 pub use jaco_scheduler::{
-    Explanation, explain, node_name, question_about_copies, shared_data_warnings, staying, volume_on_node,
+    Explanation, explain, lost_data, namesake_on, node_name, question_about_copies, shared_data_warnings, staying,
 };
 pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};
 pub use membership_loop::{

@@ -17,16 +17,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentSpec, NodeId, Placement, ReplicaDesired, ReplicaIndex, Reschedule,
-    ServiceName, VolumeCopy, Writer,
+    ServiceName, VolumeCopy,
 };
 
 pub(crate) use self::binding::{ReplicaData, ambiguous, nodes_of};
-pub use self::data_mounts::volume_on_node;
-pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, name_on_node};
+pub use self::data_mounts::namesake_on;
+pub(crate) use self::data_mounts::{DataMount, data_mounts, engine_name, has_filled_name, renamed_on};
 pub(crate) use self::homes::{
     DataNodes, follows_paths, foreign_writers, homes, is_left_behind, is_listed, mounts, own_key, writers_without_home,
 };
-pub use self::missing::node_name;
+pub use self::missing::{lost_data, node_name};
 pub use self::unassigned::question_about_copies;
 pub(crate) use self::writers::{record, without_recorded};
 use crate::affinity::is_placed_freely;
@@ -117,6 +117,7 @@ pub(crate) fn nodes_after(
                     *entry = node;
                 }
             }
+            // Entries that become records in this pass take none of the room.
             if !is_stored {
                 room += entries.len() - known;
             }
@@ -166,13 +167,15 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
     services
 }
 
-/// The volumes, files and paths that a replica writes to on its node, by the names that commands take.
+/// The volumes, files and paths that a replica writes to on its node, by the names that commands take. With `reschedule: always` a path or a share is the same on all nodes, and is left out.
 pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
-    let is_replica = |writer: &Writer| {
-        writer.deployment == replica.deployment
-            && writer.service == replica.service
-            && replica.index.number() == Some(writer.number)
+    let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return Vec::new() };
+    let sees_shares = spec.services.get(&replica.service).is_some_and(|own| own.reschedule == Reschedule::Always);
+    let is_share = |copy: &VolumeCopy| {
+        copy.is_external
+            || spec.volumes.keys().any(|key| !spec.holds_its_data(key) && spec.is_volume_of(key, &copy.volume))
     };
-    let copies = view.on_node::<VolumeCopy>(replica.node).filter(|copy| copy.writers.iter().any(is_replica));
+    let copies = view.on_node::<VolumeCopy>(replica.node).filter(|copy| copy.is_written_by(replica));
+    let copies = copies.filter(|copy| !(sees_shares && is_share(copy)));
     Vec::from_iter(BTreeSet::from_iter(copies.map(VolumeCopy::name)))
 }

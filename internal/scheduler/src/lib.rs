@@ -74,7 +74,7 @@ mod usage;
 mod voters;
 
 pub use autoscaler::Autoscaler;
-pub use data::{node_name, question_about_copies, volume_on_node};
+pub use data::{lost_data, namesake_on, node_name, question_about_copies};
 pub use explain::{Explanation, Preview, explain, preview, staying};
 pub use facts::{Capacity, Facts, LeaseTerms, Leases};
 pub use liveness::{RECONNECT, Sessions, UNREACHABLE_AFTER, judge};

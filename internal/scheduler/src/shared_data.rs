@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Mount, Placement, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec, paths_overlap,
+    DeploymentSpec, Mount, Placeholder, Placement, ReplicaDesired, ReplicaRole, Reschedule, ServiceName, ServiceSpec,
+    paths_overlap,
 };
 
 use crate::affinity::{groups, is_placed_freely};
@@ -68,8 +69,31 @@ fn of_files(spec: &DeploymentSpec) -> Vec<(String, String)> {
         );
         warnings.push((name.to_string(), text));
     }
+    warnings.extend(spec.services.iter().filter_map(|service| shared_by_accident(spec, service)));
     warnings.extend(spec.services.iter().flat_map(|service| volumes_to_leave(spec, service)));
     warnings
+}
+
+/// Data that is named after its node looks like each replica's own, and is that only until two of them meet on a node.
+fn shared_by_accident(spec: &DeploymentSpec, (name, service): Service<'_>) -> Option<(String, String)> {
+    let has_several = service.replicas > 1 || service.autoscale.is_some();
+    if !has_several || !is_placed_freely(service) || service.node_rules.max_replicas_per_node == Some(1) {
+        return None;
+    }
+    let mut written = service.container.mounts.iter().filter_map(|mount| match mount {
+        Mount::Volume { source, read_only: false, subpath: None, .. } => Some(spec.volume_source(source)),
+        Mount::Bind { source, read_only: false, .. } => Some(source.as_str()),
+        Mount::Volume { .. } | Mount::Bind { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => {
+            None
+        }
+    });
+    let has_node = |data: &str| Placeholder::find(data).any(|(_, found)| found == Placeholder::Node);
+    let data = written.find(|data| has_node(data) && !Placeholder::is_numbered(data))?;
+    let text = format!(
+        "replicas of {name} that meet on a node, as after a drain or a lost node, write to the same {data}, which ruins a database. \
+         Put `{{{{ .Replica.Index }}}}` into that name, or set `max_replicas_per_node: 1`"
+    );
+    Some((format!("{name} meets"), text))
 }
 
 /// `reschedule: always` is a choice to start empty, so each volume that it concerns is named. A share is the same on all nodes.
@@ -82,6 +106,7 @@ fn volumes_to_leave(spec: &DeploymentSpec, (name, service): Service<'_>) -> Vec<
             Some(format!("{}/{}", spec.name, spec.volume_source(source)))
         }
         Mount::Anonymous { .. } => Some(format!("its anonymous volume at {}", mount.target())),
+        Mount::Project(file) if !file.read_only => Some(format!("its copy of {}", file.source)),
         Mount::Volume { .. } | Mount::Bind { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
     });
     let warning = |volume| {

@@ -8,7 +8,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use jaco_types::{
     ClusterMeta, CustomCertificate, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, Domain, Job,
-    JobSpec, NodeId, ReplicaDesired, ServiceName, Stored, VolumeCopy,
+    JobSpec, NodeId, Placeholder, ReplicaDesired, ServiceName, Stored, VolumeCopy,
 };
 
 use crate::audit::{AuditLog, AuditRecord};
@@ -224,23 +224,49 @@ impl View {
         service: &jaco_types::ServiceName,
         volume: &str,
     ) -> bool {
-        match self.unnamed_copy(volume) {
-            Some(copy) => copy.is_for(spec, service),
-            None => spec.services.get(service).is_some_and(|service| spec.mounts_data(service, volume)),
+        if let Some(copy) = self.unnamed_copy(volume) {
+            return copy.is_for(spec, service);
         }
+        let Some(own) = spec.services.get(service) else { return false };
+        let binds_it = |(path, _): (&str, bool)| {
+            let is_of_replica = |copy: &VolumeCopy| {
+                let mut numbers = copy.writers.iter().map(|writer| writer.number);
+                numbers.any(|number| self.filled_on(copy.node, path, spec, (service, number)) == copy.source)
+            };
+            VolumeCopy::name_of_host_path(path) == volume || self.copies_of(volume).any(is_of_replica)
+        };
+        spec.mounts_volume(own, volume)
+            || (volume.starts_with(VolumeCopy::HOST_PATH_PREFIX) && own.data_paths().any(binds_it))
+    }
+
+    /// A path or the name of a volume, as the replica with this service and number would have it on a node.
+    pub fn filled_on(
+        &self,
+        node: NodeId,
+        text: &str,
+        spec: &DeploymentSpec,
+        (service, number): (&jaco_types::ServiceName, u32),
+    ) -> String {
+        let (index, key) = (jaco_types::ReplicaIndex::Index(number), node.to_string());
+        let member = self.get::<jaco_types::Node>(&key).map(|node| &node.hostname);
+        let host = member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname));
+        let host = host.map_or("", jaco_types::Hostname::as_str);
+        Placeholder::fill(text, |placeholder| placeholder.value_in_name(&spec.name, service, &index, host))
+    }
+
+    /// The records of a path of the host. With placeholders, those of all paths that it may stand for.
+    pub fn copies_of_path(&self, path: &str) -> Vec<&VolumeCopy> {
+        if !Placeholder::is_in(path) {
+            return self.copies_of(&VolumeCopy::name_of_host_path(path)).collect();
+        }
+        let all = self.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX);
+        all.filter(|copy| copy.is_host_path() && Placeholder::may_become(path, &copy.source)).collect()
     }
 
     /// The service of a copy's writer, if its active revision still mounts that data.
     pub fn present_writer(&self, writer: &jaco_types::Writer, copy: &VolumeCopy) -> Option<&jaco_types::ServiceSpec> {
         let spec = self.active_spec(&writer.deployment)?;
         spec.services.get(&writer.service).filter(|_| self.has_data_in(spec, &writer.service, &copy.volume))
-    }
-
-    /// The host name of a node, also of one that was removed.
-    pub fn hostname_of(&self, node: NodeId) -> Option<&jaco_types::Hostname> {
-        let key = node.to_string();
-        let member = self.get::<jaco_types::Node>(&key).map(|node| &node.hostname);
-        member.or_else(|| Some(&self.get::<jaco_types::Tombstone>(&key)?.hostname))
     }
 
     /// The copy of a volume on a node.

@@ -36,7 +36,7 @@ pub use files::{
     SecretSource, SecretSpec, SeedChoice,
 };
 pub use hash::SpecHash;
-pub use host_path::{is_data_path, paths_overlap};
+pub use host_path::{is_data_path, is_socket_path, paths_overlap};
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};

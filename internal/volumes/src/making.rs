@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use jaco_scheduler::intent::VolumeMove;
-use jaco_scheduler::{node_name, volume_on_node};
+use jaco_scheduler::{namesake_on, node_name};
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentName, DeploymentSpec, ErrorCode, NodeId, NodeState, NodeStatus, Placeholder, UserError,
@@ -26,10 +26,13 @@ pub(crate) fn target<'v>(
     node: NodeId,
     deployment: Option<&DeploymentName>,
 ) -> Result<Target<'v>, UserError> {
-    let (volume, conflict) = (volume_on_node(view, named, node), |text| Err(UserError::new(ErrorCode::Conflict, text)));
-    if volume != named && view.copy_on(&volume, node).is_some_and(|copy| !copy.writers.is_empty()) {
+    let conflict = |text| Err(UserError::new(ErrorCode::Conflict, text));
+    let volume = namesake_on(view, named, node).map_or_else(|| named.to_owned(), |copy| copy.volume);
+    let has_data = |copy: &&VolumeCopy| copy.is_written || !copy.writers.is_empty();
+    if let Some(copy) = view.copy_on(&volume, node).filter(has_data).filter(|_| volume != named) {
+        let name = copy.name();
         return conflict(format!(
-            "on that node the volume is {volume}, and another replica has its data there; name another node"
+            "on that node the volume is {name}, which has other data; name another node, or run `jaco volume remove {name}`"
         ));
     }
     if let Some(copy) = view.unnamed_copy(named).filter(|copy| copy.has_unknown_path()) {
@@ -84,7 +87,7 @@ mod tests {
     use jaco_testkit::{
         cluster_meta, cluster_store, deployed, deployment_name, deployment_spec, service, service_name,
     };
-    use jaco_types::{ClusterMeta, Writer};
+    use jaco_types::{ClusterMeta, Mount, Writer};
 
     use super::*;
 
@@ -121,6 +124,9 @@ mod tests {
             (cluster_store(&["a", "b", "c"]), deployment_spec("shop", [("db", service("db:1", 2))]));
         let of_its_node = VolumeSpec { literal_name: Some("db-{{.Node.Hostname}}".into()), ..VolumeSpec::default() };
         spec.volumes.insert(VolumeName::new("data").unwrap(), of_its_node);
+        let (source, target_path) = (VolumeName::new("data").unwrap(), "/data".to_owned());
+        let mount = Mount::Volume { source, target: target_path, read_only: false, nocopy: false, subpath: None };
+        spec.services.get_mut("db").unwrap().container.mounts.push(mount);
         cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
         for (number, volume) in [(0, "db-a"), (1, "db-b")] {
             let writers = [Writer { deployment: deployment_name("shop"), service: service_name("db"), number }].into();
@@ -137,6 +143,9 @@ mod tests {
         };
         let made = [1, 2, 3].map(|node| made(node).map_err(|error: UserError| error.code));
         assert_eq!(made, [Ok("db-a".to_owned()), Err(ErrorCode::Conflict), Ok("db-c".to_owned())]);
+        let nobodys = VolumeCopy::new("db-c".into(), NodeId(3), deployment_name("shop"), "db-c".into());
+        cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..nobodys })).unwrap();
+        assert!(target(&cluster.store.view(), "db-a", NodeId(3), None).is_err());
     }
 
     #[test]

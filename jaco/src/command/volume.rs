@@ -169,10 +169,18 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let (name, old) = (name(copy), choose(copy, "", volume.node.as_ref()).await?);
             let next = if listed.paths.contains(copy) {
                 "on another node, with whatever that has at the path"
+            } else if copy.source.ends_with(&format!(":{}", jaco_types::DataOwner::UNKNOWN_PATH)) {
+                "on the volumes that `jaco volume list` shows for them, or else on empty ones"
             } else {
                 "on an empty volume, on a node without an older copy"
             };
-            done(format!("Gave up {name} of {old}. Its replicas start {next}."), &name, &old)
+            let is_of_sibling = |other: &jaco_proto::v1::Volume| {
+                other.host != old && other.engine_name == copy.engine_name && !other.services.is_empty()
+            };
+            let has_siblings = listed.volumes.iter().chain(&listed.paths).any(is_of_sibling);
+            let shares =
+                if has_siblings { "\nOn a node where another replica has it, they share that copy." } else { "" };
+            done(format!("Gave up {name} of {old}. Its replicas start {next}.{shares}"), &name, &old)
         }
         Command::Move { volume, to } => {
             let (name, host, mut transfer) = start(volume, VolumeCommand::MoveTo(to)).await?;

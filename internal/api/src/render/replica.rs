@@ -177,7 +177,7 @@ fn fill_lost(replica: &mut v1::Replica, view: &View, desired: &ReplicaDesired) {
     if is("reason", ErrorCode::DataMissing.as_str()) {
         replica.code = Some(ErrorCode::DataMissing.as_str().to_owned());
         let own = status.and_then(|details| details.get("message")).filter(|_| is("service", desired.service.as_str()));
-        replica.message = own.cloned().or(replica.message.take());
+        replica.message = jaco_controlplane::lost_data(view, desired).or(own.cloned()).or(replica.message.take());
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_controlplane::{CopyChoice, data_nodes, find_node, needs_copy, node_name, volume_on_node};
+use jaco_controlplane::{CopyChoice, data_nodes, find_node, namesake_on, needs_copy, node_name};
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
@@ -66,11 +66,10 @@ impl Api {
         let identity = caller.name.to_string();
         let view = self.current_view().await.map_err(|status| from_status(&status))?;
         judge(&view, &identity, &request.engine_name)?;
-        let (mut volume, mut new_node) = (request.engine_name.clone(), None);
-        if !request.take.is_empty() {
-            let node = find_node(&view, &Hostname::new(&request.take)?)?;
-            (volume, new_node) = (volume_on_node(&view, &volume, node.id), Some(node));
-        }
+        let new_node =
+            if request.take.is_empty() { None } else { Some(find_node(&view, &Hostname::new(&request.take)?)?) };
+        let namesake = new_node.and_then(|node| namesake_on(&view, &request.engine_name, node.id));
+        let volume = namesake.as_ref().map_or(&request.engine_name, |copy| &copy.volume).clone();
         let list = self.list_copies(&view).await;
         let on = |node: &Node| {
             list.volumes.iter().find(|found| found.engine_name == volume && found.host == node.hostname.as_str())
@@ -83,7 +82,7 @@ impl Api {
             absent_on: view.list::<Node>().filter(lacks_it).map(|node| node.id).collect(),
         };
         if let Some(node) = new_node {
-            choice.take = Some(match view.copies_of(&volume).find(|copy| copy.is_host_path()) {
+            choice.take = Some(match namesake.iter().chain(view.copies_of(&volume)).find(|copy| copy.is_host_path()) {
                 // If the node lacks the path, the replicas wait there until it exists.
                 Some(known) => VolumeCopy::of_host_path(&known.source, node.id, known.deployment.clone()),
                 None => {

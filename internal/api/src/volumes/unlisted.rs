@@ -24,7 +24,7 @@ pub(super) fn unlisted(view: &View) -> Vec<String> {
         let mounts = spec.services.get(&replica.service).into_iter().flat_map(|service| &service.container.mounts);
         found.extend(mounts.filter(|mount| mount.is_writable_state()).filter_map(|mount| match mount {
             Mount::Bind { source, .. } if jaco_types::is_data_path(source) => {
-                Some(format!("the path {} of {host}", spec.recorded_path(source)))
+                Some(format!("the path {} of {host}", spec.filled_for(replica, source)))
             }
             Mount::Volume { source, .. } if is_foreign(source) => {
                 Some(format!("the external volume {} of {host}", spec.engine_volume(source)))

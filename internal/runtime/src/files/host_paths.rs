@@ -107,7 +107,7 @@ impl Files {
             for (path, _) in
                 wanted.service.data_paths().filter(|_| seen.is_some_and(|seen| seen.started_at_ms.is_some()))
             {
-                let path = wanted.deployment.recorded_path(path);
+                let path = wanted.deployment.filled_for(wanted.desired, path);
                 let record = VolumeCopy::of_host_path(&path, self.node, wanted.desired.deployment.clone());
                 used.insert(record.volume.clone(), record);
             }

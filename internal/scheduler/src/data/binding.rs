@@ -9,7 +9,7 @@ use jaco_types::{
 };
 
 use super::data_mounts::{DataMount, Recorded, data_mounts, written_keys};
-use super::homes::{Home, Whose, homes, without_writers};
+use super::homes::{Home, Whose, homes, is_left_behind, without_writers};
 use super::missing::Missing;
 use super::unnamed;
 use crate::cluster::{Availability, Cluster};
@@ -250,15 +250,35 @@ impl Binding<'_> {
     fn add_older_copies(&mut self, mount: &DataMount<'_>) {
         let Some(volume @ Recorded::PerReplica(_)) = mount.recorded else { return };
         let Binding { view, spec, name, cluster, .. } = *self;
-        let all_older = Vec::from_iter(volume.copies(view, spec).into_iter().filter(|copy| copy.is_older));
+        let mut all = volume.copies(view, spec);
+        all.retain(|copy| copy.is_older || cluster.gives_up_volumes(copy.node) || is_left_behind(view, copy));
+        let allowed = Vec::from_iter(
+            cluster
+                .eligible()
+                .map(|node| node.id)
+                .filter(|node| self.is_in_manifest(*node) && self.meets_constraints(*node)),
+        );
         for number in 0..self.service.replicas {
-            let is_own = |copy: &&VolumeCopy| volume.is_copy(view, spec, (name, number), copy);
-            let older = Vec::from_iter(all_older.iter().copied().filter(is_own));
+            let own = Vec::from_iter(all.iter().filter(|copy| volume.is_copy(view, spec, (name, number), copy)));
+            // The copies that are nobody's become older in the pass that gives the valid copy up.
+            let is_given_up =
+                self.service.reschedule != Reschedule::Always && own.iter().any(|copy| !copy.writers.is_empty());
+            let older = Vec::from_iter(
+                own.into_iter().filter(|copy| copy.is_older || (is_given_up && is_left_behind(view, copy))),
+            );
             let Some(first) = older.first() else { continue };
+            // A pinned service has one replica on each host.
+            let has_other_replica = |node: &NodeId| {
+                let mut others = self.data.iter().filter(|(other, _)| **other != number);
+                matches!(self.service.placement, Placement::Hosts(_))
+                    && others.any(|(_, data)| data.node() == Some(*node))
+            };
+            let has_no_node =
+                allowed.iter().all(|node| has_other_replica(node) || older.iter().any(|copy| copy.node == *node));
             let data = self.data.entry(number).or_default();
             data.older.extend(older.iter().map(|copy| copy.node));
-            if data.node().is_none() && cluster.eligible().all(|node| data.older.contains(&node.id)) {
-                self.missing.entry(number).or_insert_with(|| Missing::OnlyOlder((*first).clone()));
+            if data.node().is_none() && has_no_node {
+                self.missing.entry(number).or_insert_with(|| Missing::OnlyOlder((**first).clone()));
             }
         }
     }

@@ -2,8 +2,8 @@
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Hostname, Mount, NodeId, Placeholder, ReplicaIndex, ServiceName, ServiceSpec, VolumeCopy,
-    VolumeName, Writer, is_data_path, store_key,
+    DeploymentSpec, Mount, NodeId, Placeholder, ServiceName, ServiceSpec, VolumeCopy, VolumeName, Writer, is_data_path,
+    store_key,
 };
 
 /// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
@@ -21,7 +21,7 @@ pub(crate) enum Recorded<'a> {
     Volume(&'a VolumeName),
     /// A volume with placeholders in its name, which stands for one of each replica or each node.
     PerReplica(&'a VolumeName),
-    /// A path of the host. Like an external volume it may be a share, so no copy of it becomes an older one.
+    /// A path of the host. Like an external volume it may be a share, so no copy of it becomes an older one. It may have placeholders.
     Path(&'a str),
 }
 
@@ -30,13 +30,17 @@ impl Recorded<'_> {
     pub(crate) fn name(self, view: &View, spec: &DeploymentSpec, replica: Numbered<'_>, node: NodeId) -> String {
         match self {
             Recorded::Volume(key) => spec.engine_volume(key),
-            Recorded::Path(path) => spec.name_of_path(path),
-            Recorded::PerReplica(key) => {
-                let (service, index) = (replica.0, ReplicaIndex::Index(replica.1));
-                let host = view.hostname_of(node).map_or("", Hostname::as_str);
-                let value = |placeholder: Placeholder| placeholder.value_in_name(&spec.name, service, &index, host);
-                Placeholder::fill(&spec.engine_volume(key), value)
-            }
+            Recorded::PerReplica(key) => view.filled_on(node, &spec.engine_volume(key), spec, replica),
+            Recorded::Path(path) => VolumeCopy::name_of_host_path(&view.filled_on(node, path, spec, replica)),
+        }
+    }
+
+    /// Whether its records may have other names for other replicas and nodes.
+    pub(crate) fn has_placeholders(self) -> bool {
+        match self {
+            Recorded::Volume(_) => false,
+            Recorded::PerReplica(_) => true,
+            Recorded::Path(path) => Placeholder::is_in(path),
         }
     }
 
@@ -58,7 +62,7 @@ impl Recorded<'_> {
     pub(crate) fn copies<'v>(self, view: &'v View, spec: &DeploymentSpec) -> Vec<&'v VolumeCopy> {
         match self {
             Recorded::Volume(key) => view.copies_of(&spec.engine_volume(key)).collect(),
-            Recorded::Path(path) => view.copies_of(&spec.name_of_path(path)).collect(),
+            Recorded::Path(path) => view.copies_of_path(path),
             Recorded::PerReplica(key) => {
                 let named = view.list::<VolumeCopy>().filter(|copy| copy.owner.is_none() && !copy.is_host_path());
                 named.filter(|copy| spec.is_volume_of(key, &copy.volume)).collect()
@@ -81,7 +85,8 @@ impl Recorded<'_> {
                 VolumeCopy { volume: name.clone(), source: name, ..VolumeCopy::of_spec(spec, key, node) }
             }
             Recorded::Path(path) => {
-                let used = VolumeCopy::of_host_path(&spec.recorded_path(path), node, spec.name.clone());
+                let used =
+                    VolumeCopy::of_host_path(&view.filled_on(node, path, spec, replica), node, spec.name.clone());
                 VolumeCopy { is_written: false, ..used }
             }
         }
@@ -145,19 +150,28 @@ pub(crate) fn written_keys<'a>(spec: &'a DeploymentSpec, service: &'a ServiceSpe
     data_mounts(spec, service).filter(|mount| mount.is_written).map(|mount| mount.key)
 }
 
-/// The name under which the writers of a copy would mount their volume on another node. It differs if it has the name of its node.
-pub(crate) fn name_on_node(view: &View, copy: &VolumeCopy, node: NodeId) -> String {
+/// The record that the writers of a copy would have on another node, if that is named differently: its name has that of its node.
+pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
     let of_writer = |writer: &Writer| {
         let (spec, replica) = (view.active_spec(&writer.deployment)?, (&writer.service, writer.number));
-        let mut volumes = spec.volumes.keys().map(Recorded::PerReplica);
-        let volume = volumes.find(|volume| volume.is_copy(view, spec, replica, copy))?;
-        Some(volume.name(view, spec, replica, node))
+        // The service may have been renamed since.
+        let mounts = spec.services.values().flat_map(|service| data_mounts(spec, service));
+        let data = mounts.filter_map(|mount| mount.recorded).find(|data| data.is_copy(view, spec, replica, copy))?;
+        Some(data.unused_copy(view, spec, replica, node))
     };
-    copy.writers.iter().find_map(of_writer).unwrap_or_else(|| copy.volume.clone())
+    copy.writers.iter().find_map(of_writer).filter(|other| other.volume != copy.volume)
 }
 
-/// The name of the volume that takes the place of this one on a node. It is the same, unless the volume is named after another node.
-pub fn volume_on_node(view: &View, volume: &str, node: NodeId) -> String {
-    let used = view.copies_of(volume).find(|copy| !copy.writers.is_empty());
-    used.map_or_else(|| volume.to_owned(), |copy| name_on_node(view, copy, node))
+/// What takes the place of a volume or a path on a node, if that has another name there.
+pub fn namesake_on(view: &View, volume: &str, node: NodeId) -> Option<VolumeCopy> {
+    view.copies_of(volume).find_map(|copy| renamed_on(view, copy, node))
+}
+
+/// Whether a volume has its name from placeholders.
+pub(crate) fn has_filled_name(view: &View, copy: &VolumeCopy) -> bool {
+    let Some(spec) = view.active_spec(&copy.deployment).filter(|_| view.unnamed_copy(&copy.volume).is_none()) else {
+        return false;
+    };
+    let keys = Vec::from_iter(spec.volumes.keys().filter(|key| spec.is_volume_of(key, &copy.volume)));
+    !keys.is_empty() && keys.iter().all(|key| spec.engine_volume(key) != copy.volume)
 }

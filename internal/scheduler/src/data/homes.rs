@@ -68,12 +68,16 @@ pub(crate) fn copies<'v>(view: &'v View, spec: &DeploymentSpec, mount: &DataMoun
 }
 
 /// Whether the records say whose data the copies are. From then on the entries of [`DataNodes`] mean nothing.
-pub(crate) fn is_recorded(spec: &DeploymentSpec, mount: &DataMount<'_>, copies: &[&VolumeCopy]) -> bool {
+pub(crate) fn is_recorded(view: &View, spec: &DeploymentSpec, mount: &DataMount<'_>, copies: &[&VolumeCopy]) -> bool {
     if mount.is_plain_volume() {
         return copies.iter().any(|copy| copy.is_older || !copy.writers.is_empty());
     }
-    // Other deployments may have the same path on other nodes, or volumes that match the same placeholders.
-    copies.iter().flat_map(|copy| &copy.writers).any(|writer| writer.deployment == spec.name)
+    // Other deployments may have the same path on other nodes, and other data may match the same placeholders.
+    let is_own = |copy: &VolumeCopy, writer: &Writer| {
+        let replica = (&writer.service, writer.number);
+        writer.deployment == spec.name && mount.recorded.is_some_and(|data| data.is_copy(view, spec, replica, copy))
+    };
+    copies.iter().any(|copy| copy.writers.iter().any(|writer| is_own(copy, writer)))
 }
 
 /// The homes of a service's replicas, by their number.
@@ -103,20 +107,20 @@ fn stored_homes(
     let mut found = Vec::new();
     for (copy, writer) in copies.iter().flat_map(|copy| copy.writers.iter().map(move |writer| (copy, writer))) {
         let whose = Whose::of(view, spec, service, &mount.key, writer);
-        let counts = match mount.recorded {
-            Some(data @ Recorded::PerReplica(_)) => data.is_copy(view, spec, (service, writer.number), copy),
-            // The path may come from another deployment with its service. A reader follows a present writer only, see below.
-            Some(Recorded::Path(_)) if whose == Whose::OtherDeployment => {
-                let is_drawn =
-                    still_writing(view, writer, copy).is_none_or(|other| mount.is_written && follows_paths(other));
-                is_drawn && spec.services.get(service).is_some_and(follows_paths)
-            }
-            Some(Recorded::Volume(_) | Recorded::Path(_)) | None => true,
+        let is_of_replica =
+            |data: Recorded<'_>| !data.has_placeholders() || data.is_copy(view, spec, (service, writer.number), copy);
+        // A path may come from another deployment with its service. A reader follows a present writer only, see below.
+        let is_drawn = || {
+            mount.is_written
+                && still_writing(view, writer, copy).is_none_or(follows_paths)
+                && spec.services.get(service).is_some_and(follows_paths)
         };
+        let is_foreign_path = mount.path().is_some() && whose == Whose::OtherDeployment;
+        let counts = mount.recorded.is_none_or(is_of_replica) && (!is_foreign_path || is_drawn());
         found.extend(counts.then_some((whose, copy.generation, writer.number, copy.node)));
     }
     if let Some(counter) =
-        view.get::<RevisionCounter>(spec.name.as_str()).filter(|_| !is_recorded(spec, mount, &copies))
+        view.get::<RevisionCounter>(spec.name.as_str()).filter(|_| !is_recorded(view, spec, mount, &copies))
     {
         for (whose, key) in [(Whose::OtherService, &mount.key), (Whose::Own, &own_key(&mount.key, service))] {
             found.extend(
@@ -146,7 +150,8 @@ fn stored_homes(
 fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Option<&'v ServiceSpec> {
     let spec = view.active_spec(&writer.deployment)?;
     let service = spec.services.get(&writer.service)?;
-    service.data_paths().any(|(own, writes)| writes && spec.recorded_path(own) == path.source).then_some(service)
+    let is_it = |own: &str| view.filled_on(path.node, own, spec, (&writer.service, writer.number)) == path.source;
+    service.data_paths().any(|(own, writes)| writes && is_it(own)).then_some(service)
 }
 
 /// The replicas of other deployments that write to a path, inside it or to one that contains it, each with its node.
@@ -155,9 +160,8 @@ fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Opti
 pub(crate) fn foreign_writers<'v>(
     view: &'v View,
     spec: &'v DeploymentSpec,
-    path: &str,
-) -> impl Iterator<Item = (&'v Writer, NodeId)> + use<'v> {
-    let path = spec.recorded_path(path);
+    path: &'v str,
+) -> impl Iterator<Item = (&'v Writer, NodeId)> {
     let is_kept = |node: NodeId| {
         let key = node.to_string();
         view.version::<Node>(&key).is_some() && view.version::<NodeOperation>(&key).is_none()
@@ -165,7 +169,7 @@ pub(crate) fn foreign_writers<'v>(
     let still_writes =
         |writer: &Writer, path: &VolumeCopy| still_writing(view, writer, path).is_some_and(follows_paths);
     view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
-        .filter(move |copy| copy.is_host_path() && paths_overlap(&copy.source, &path) && is_kept(copy.node))
+        .filter(move |copy| copy.is_host_path() && paths_overlap(&copy.source, path) && is_kept(copy.node))
         .flat_map(|copy| copy.writers.iter().map(move |writer| (writer, copy)))
         .filter(move |(writer, copy)| writer.deployment != spec.name && still_writes(writer, copy))
         .map(|(writer, copy)| (writer, copy.node))
@@ -239,7 +243,10 @@ pub(crate) fn mounts(view: &View, replica: &ReplicaDesired, volume: &str) -> boo
     if let Some(copy) = view.copy_on(volume, replica.node).filter(|copy| copy.owner.is_some()) {
         return !copy.writers.is_empty() && copy.is_taken_by(spec, replica);
     }
-    spec.services.get(&replica.service).is_some_and(|service| spec.mounts_data(service, volume))
+    let Some(service) = spec.services.get(&replica.service) else { return false };
+    let volumes = service.container.volumes().map(|key| spec.filled_for(replica, &spec.engine_volume(key)));
+    let paths = service.data_paths().map(|(path, _)| VolumeCopy::name_of_host_path(&spec.filled_for(replica, path)));
+    volumes.chain(paths).any(|own| own == volume)
 }
 
 /// Whether a copy has data that is nobody's, such as one that an earlier version has left. It must not pass for the data of replicas that
@@ -253,22 +260,25 @@ pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
         && !here.any(|replica| mounts(view, replica, &copy.volume))
 }
 
-/// The replicas that would write to a path, or to a volume with placeholders, on this node, and that have no such data elsewhere.
-/// `None` for any other data, which draws its replicas without that.
-pub(crate) fn writers_without_home(view: &View, copy: &VolumeCopy) -> Option<BTreeSet<Writer>> {
-    let (mut writers, mut needs_writers) = (BTreeSet::new(), copy.is_host_path());
-    let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
-    for (spec, name, service) in specs.flat_map(|spec| spec.services.iter().map(move |(name, own)| (spec, name, own))) {
-        let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas).max(1);
-        for mount in data_mounts(spec, service).filter(|mount| mount.is_written && !mount.is_plain_volume()) {
-            let Some(data) = mount.recorded else { continue };
-            let homes = homes(view, spec, name, &mount);
-            let numbers =
-                Vec::from_iter((0..replicas).filter(|number| data.is_copy(view, spec, (name, *number), copy)));
-            needs_writers |= !numbers.is_empty();
-            let first = numbers.into_iter().find(|number| !homes.contains_key(number));
-            writers.extend(first.map(|number| Writer { deployment: spec.name.clone(), service: name.clone(), number }));
+/// For each service that would write to a path, or to a volume with placeholders: its first replica that could take this copy, because
+/// it has none elsewhere.
+pub(crate) fn writers_without_home(view: &View, copy: &VolumeCopy) -> BTreeSet<Writer> {
+    let mut writers = BTreeSet::new();
+    for spec in view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)) {
+        for (name, service) in spec.services.iter().filter(|(_, service)| service.placement != Placement::Global) {
+            let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas).max(1);
+            for mount in data_mounts(spec, service).filter(|mount| mount.is_written && !mount.is_plain_volume()) {
+                let homes = homes(view, spec, name, &mount);
+                let is_its_data =
+                    |number: &u32| mount.recorded.is_some_and(|data| data.is_copy(view, spec, (name, *number), copy));
+                let first = (0..replicas).filter(|number| !homes.contains_key(number)).find(is_its_data);
+                writers.extend(first.map(|number| Writer {
+                    deployment: spec.name.clone(),
+                    service: name.clone(),
+                    number,
+                }));
+            }
         }
     }
-    needs_writers.then_some(writers)
+    writers
 }

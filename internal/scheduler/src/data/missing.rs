@@ -1,7 +1,9 @@
 //! Says why a replica waits for its data, and what ends the wait.
 
 use jaco_state::View;
-use jaco_types::{Node, NodeId, Tombstone, VolumeCopy};
+use jaco_types::{Node, NodeId, ReplicaDesired, Tombstone, VolumeCopy};
+
+use super::data_mounts::has_filled_name;
 
 /// Why no node can give a replica all of its volumes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,10 +33,22 @@ pub fn node_name(view: &View, node: NodeId) -> String {
     }
 }
 
+/// What a replica on a node that has left the cluster misses, with the ways out. A deployment's status says that of one replica only.
+pub fn lost_data(view: &View, replica: &ReplicaDesired) -> Option<String> {
+    let mut copies = view.on_node::<VolumeCopy>(replica.node);
+    copies.find(|copy| copy.is_written_by(replica)).map(|copy| Missing::Lost(copy.clone()).described(view))
+}
+
 impl Missing {
     pub(crate) fn described(&self, view: &View) -> String {
         let elsewhere = |copy: &VolumeCopy, obstacle: &str| {
             let (name, host) = (copy.name(), node_name(view, copy.node));
+            if has_filled_name(view, copy) {
+                return format!(
+                    "the volume {name} is on {host}, {obstacle}; save it with `jaco volume backup {name} FILE`, leave it with \
+                     `jaco volume start-empty {name}`, and restore the file into the new one"
+                );
+            }
             format!(
                 "the volume {name} is on {host}, {obstacle}; bring it along with `jaco volume move {name} NODE`, or leave it with \
                  `jaco volume start-empty {name}`"
@@ -57,7 +71,7 @@ impl Missing {
             }
             Missing::Apart(copy) => elsewhere(copy, "and the replica's other data is not"),
             Missing::OnlyOlder(copy) => format!(
-                "each node that takes replicas has an older copy of the volume {}; take one with `jaco volume use`, or \
+                "each node that could take the replica has an older copy of the volume {}; take one with `jaco volume use`, or \
                  delete one with `jaco volume remove`",
                 copy.name()
             ),

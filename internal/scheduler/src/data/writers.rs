@@ -15,7 +15,9 @@ use crate::service_plan::{Change, ServicePlan};
 /// Removes the entries of volumes and paths that have their records. A service that comes back must not revive what was remembered of it.
 pub(crate) fn without_recorded(view: &View, spec: &DeploymentSpec, mut nodes: DataNodes) -> DataNodes {
     for (name, service) in &spec.services {
-        for mount in data_mounts(spec, service).filter(|mount| is_recorded(spec, mount, &copies(view, spec, mount))) {
+        for mount in
+            data_mounts(spec, service).filter(|mount| is_recorded(view, spec, mount, &copies(view, spec, mount)))
+        {
             nodes.remove(&own_key(&mount.key, name));
             nodes.remove(&mount.key);
         }
@@ -42,7 +44,7 @@ pub(crate) fn record(
         let Some(data) = mount.recorded else { continue };
         let before = copies(view, spec, &mount);
         let mut edit = Edit { view, cluster, spec, data, key: &key, copies: BTreeMap::new(), others: Vec::new() };
-        if matches!(data, Recorded::PerReplica(_)) {
+        if data.has_placeholders() {
             edit.others.extend(before.iter().copied().cloned());
         } else {
             edit.copies.extend(before.iter().map(|copy| (copy.node, (*copy).clone())));
@@ -92,7 +94,7 @@ type Service<'a> = (&'a ServiceName, &'a ServiceSpec);
 impl Edit<'_> {
     /// Makes `copies` those of one replica's volume, if each replica has its own.
     fn select(&mut self, replica: Numbered<'_>) {
-        if matches!(self.data, Recorded::PerReplica(_)) {
+        if self.data.has_placeholders() {
             let Edit { view, spec, data, .. } = *self;
             self.others.extend(std::mem::take(&mut self.copies).into_values());
             let mut names = BTreeMap::new();
@@ -129,6 +131,10 @@ impl Edit<'_> {
         let is_heir = same_number.all(is_former);
         for other in Vec::from_iter(self.copies.keys().copied().filter(|other| *other != node)) {
             self.leave(service, number, other, is_heir);
+        }
+        // A copy that was nobody's has become older with the one that the replica has left.
+        if self.copies.get(&node).is_some_and(|copy| copy.is_older) {
+            return;
         }
         let generation = self.copies.values().map(|copy| copy.generation).max().unwrap_or(0) + 1;
         // Nobody can look at the volume of a node that is gone.

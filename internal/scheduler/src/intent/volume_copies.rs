@@ -8,7 +8,7 @@ use jaco_types::{
 };
 
 use crate::cluster::{Availability, Cluster};
-use crate::data::{is_left_behind, is_listed, mounts, name_on_node, node_name, writers_without_home};
+use crate::data::{has_filled_name, is_left_behind, is_listed, mounts, node_name, renamed_on, writers_without_home};
 use crate::facts::Facts;
 
 /// Gives up a valid copy. Its replicas go on with another copy, or with an empty volume.
@@ -70,13 +70,14 @@ pub fn check_keeps_volumes(view: &View, node: NodeId) -> Result<(), UserError> {
 
 /// The writers of a copy that takes the place of none. Errors: `conflict` if the choice would draw no replica.
 fn first_writers(view: &View, taken: &VolumeCopy) -> Result<BTreeSet<Writer>, UserError> {
-    match writers_without_home(view, taken) {
-        Some(writers) if writers.is_empty() => {
-            let text = format!("no replica lacks {}; apply its service first, with 0 replicas", taken.name());
-            Err(UserError::new(ErrorCode::Conflict, text))
-        }
-        writers => Ok(writers.unwrap_or_default()),
+    let writers = writers_without_home(view, taken);
+    // The only copy of a volume with a plain name draws its replicas without being theirs.
+    let needs_writers = taken.is_host_path() || has_filled_name(view, taken);
+    if needs_writers && writers.is_empty() {
+        let text = format!("no replica lacks {}; apply its service first, with 0 replicas", taken.name());
+        return Err(UserError::new(ErrorCode::Conflict, text));
     }
+    Ok(writers)
 }
 
 impl CopyChoice {
@@ -132,8 +133,8 @@ impl CopyChoice {
         let taken = self.take.as_ref().map(Stored::key);
         let new_node = self.take.as_ref().map(|taken| taken.node);
         let is_rival = move |copy: &&VolumeCopy| {
-            name_on_node(view, copy, new_node.unwrap_or(copy.node)) == volume
-                || unnamed.is_some_and(|own| own.is_rival_of(copy))
+            let renamed = new_node.and_then(|node| renamed_on(view, copy, node));
+            renamed.as_ref().unwrap_or(copy).volume == volume || unnamed.is_some_and(|own| own.is_rival_of(copy))
         };
         view.list::<VolumeCopy>().filter(is_rival).filter(move |copy| !copy.is_older && Some(copy.key()) != taken)
     }
@@ -160,8 +161,23 @@ impl CopyChoice {
         }
         if found.iter().any(is_missing) {
             found.retain(is_missing);
+        } else if self.instead_of.is_none()
+            && self.take.as_ref().is_some_and(|taken| !writers_without_home(view, taken).is_empty())
+        {
+            // A replica lacks the copy, so no other replica need give up one that is named after its own node.
+            found.retain(|copy| copy.volume == self.volume);
         }
+        let has_several =
+            |copy: &VolumeCopy| BTreeSet::from_iter(copy.writers.iter().map(|writer| writer.number)).len() > 1;
         match found[..] {
+            // One of them may have come with a forced drain, and be the only one that is meant to go back.
+            [only] if self.take.is_some() && self.instead_of.is_none() && !is_missing(&only) && has_several(only) => {
+                let host = node_name(view, only.node);
+                let text = format!(
+                    "several replicas share the copy on {host}, and all would leave it; pass `--instead-of {host}` if that is meant"
+                );
+                Err(UserError::new(ErrorCode::Usage, text))
+            }
             [only] => Ok(Some(only)),
             [] if self.take.is_some() && self.instead_of.is_none() => Ok(None),
             [] => Err(UserError::new(

@@ -6,7 +6,7 @@ use jaco_state::{Transaction, View};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, NodeMark, Placement,
     ReplicaDesired, ReplicaObserved, Reschedule, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy,
-    VolumeName, store_key,
+    VolumeName, is_data_path, is_socket_path, store_key,
 };
 
 use super::volume_copies::{put, replace_copy, waits_for_data};
@@ -62,10 +62,14 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
     let lacks =
         |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
     let is_chosen_there = |path: &str| {
-        let copy = view.copy_on(&spec.name_of_path(path), to.id);
-        copy.is_some_and(|copy| copy.writers.iter().any(|writer| writer.deployment == spec.name))
+        let copies = view.copies_of_path(path).into_iter().filter(|copy| copy.node == to.id);
+        copies.flat_map(|copy| &copy.writers).any(|writer| writer.deployment == spec.name)
     };
     let written_paths = || service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| path);
+    let writes_to_system = service.container.mounts.iter().any(|mount| {
+        let Mount::Bind { source, read_only: false, .. } = mount else { return false };
+        !is_data_path(source) && !is_socket_path(source)
+    });
     let mut volumes = service.container.volumes().filter_map(|key| spec.volumes.get(key));
     let reasons = [
         (
@@ -76,6 +80,7 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
             is_pinned || service.node_rules.unmet_by(to).is_some(),
             "its placement does not allow that node; apply one that allows both nodes first",
         ),
+        (writes_to_system, "it writes to a path of its node"),
         (spec.host_paths(service).any(lacks), "that node lacks a path that it mounts"),
         (
             volumes.any(|volume| volume.external || !volume.driver_opts.is_empty()),

@@ -146,6 +146,8 @@ proptest! {
         let mut history = History { world: World::current(&NODES), volume, disks, rows, drained, home: None };
         for (row, event) in events.into_iter().enumerate() {
             history.happen(event, row);
+            // No command would take such a copy, or give it up.
+            prop_assert!(history.world.view().list::<VolumeCopy>().all(|copy| !copy.is_older || copy.writers.is_empty()));
         }
     }
 }

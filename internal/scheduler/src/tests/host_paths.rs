@@ -220,14 +220,34 @@ fn a_socket_keeps_no_volume_from_moving() {
 }
 
 #[test]
-fn a_path_with_the_name_of_its_deployment_is_waited_for_by_that_deployment_alone() {
-    let (world, db) =
-        (World::current(&["a", "b"]), binding(1, "/srv/{{ .Replica.Deployment }}/{{ .Task.Slot }}", false));
-    deploy(&world, shop([("db", db.clone())]));
+fn a_path_with_placeholders_is_waited_for_and_given_up_by_its_replica_alone() {
+    let (world, own) = (World::current(&["a", "b"]), binding(1, "/srv/{{ .Service.Name }}", false));
+    world.set_node("b", NodeState::Down);
+    deploy(&world, shop([("db", own.clone()), ("cache", own)]));
+    world.set_node("b", NodeState::Ready);
     world.remove_node("a");
-    assert_waits(&world, "`jaco volume use /srv/shop/{{.Task.Slot}} --node NODE`");
-    deploy(&world, spec("blog", [("db", db)]));
-    assert_eq!(world.replica("blog-db-0").hostname.as_str(), "b");
+    assert_waits(&world, "`jaco volume use /srv/cache --node NODE`");
+    choose(&world, &intent::CopyChoice { volume: VolumeCopy::name_of_host_path("/srv/cache"), ..choice(None) })
+        .unwrap();
+    assert_waits(&world, "`jaco volume use /srv/db --node NODE`");
+    assert!(!placed(&world).contains(&"db b".to_owned()));
+}
+
+#[test]
+fn a_reader_does_not_wait_for_a_path_that_another_deployment_writes_no_more() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, spec("old", [("db", binding(1, "/srv/db", false))]));
+    deploy(&world, spec("old", [("db", service(1))]));
+    world.remove_node("a");
+    deploy(&world, shop([("web", binding(1, "/srv/db", true))]));
+    assert_eq!(placed(&world), ["web b"]);
+}
+
+#[test]
+fn a_device_keeps_a_volume_from_moving() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, shop([("db", with_volume(binding(1, "/dev/sdb", false)))]));
+    assert!(move_volume(&world, "a", "b").unwrap_err().message.contains("it writes to a path of its node"));
 }
 
 #[test]

@@ -23,12 +23,14 @@ struct History {
 
 impl History {
     fn record(&self, node: NodeId) -> VolumeCopy {
-        VolumeCopy::of_host_path(self.path, node, deployment("shop"))
+        let host = NODES.into_iter().find(|name| node_id(name) == node).unwrap();
+        let path = self.path.replace("{{.Task.Slot}}", "1").replace("{{.Replica.Node}}", host);
+        VolumeCopy::of_host_path(&path, node, deployment("shop"))
     }
 
     fn choose(&mut self, take: Option<&str>) {
         let (view, take) = (self.world.view(), take.map(|name| self.record(node_id(name))));
-        let volume = VolumeCopy::name_of_host_path(self.path);
+        let volume = take.clone().unwrap_or_else(|| self.record(self.home.unwrap_or(node_id("a")))).volume;
         let choice = intent::CopyChoice { volume, take, instead_of: None, absent_on: BTreeSet::new() };
         let Ok((transaction, given_up)) = choice.plan(&view, "local") else { return };
         self.world.commit(transaction).unwrap();
@@ -45,7 +47,7 @@ impl History {
             let may_start = self.home.is_none_or(|home| home == replica.node || self.drained.contains(&home));
             assert!(may_start, "{} starts on {}, and its rows are on {:?}", replica.id, replica.hostname, self.home);
             self.home = Some(replica.node);
-            let known = view.copy_on(&VolumeCopy::name_of_host_path(self.path), replica.node).cloned();
+            let known = view.copy_on(&self.record(replica.node).volume, replica.node).cloned();
             self.world.put(VolumeCopy { is_written: true, ..known.unwrap_or_else(|| self.record(replica.node)) });
             self.world.observe(replica.id.as_str(), ReplicaState::Running, None);
         }

@@ -109,3 +109,65 @@ fn the_status_asks_about_a_second_copy_of_a_replicas_volume() {
     let question = crate::question_about_copies(&world.view(), &each_its_own(1)).unwrap();
     assert!(question.starts_with("shop/db-1 is used on a, and b has data"), "{question}");
 }
+
+fn written(volume: &str, host: &str) -> VolumeCopy {
+    VolumeCopy {
+        is_written: true,
+        ..VolumeCopy::new(volume.to_owned(), node_id(host), deployment("shop"), volume.to_owned())
+    }
+}
+
+#[test]
+fn a_forced_drain_of_a_dead_node_avoids_a_copy_that_is_nobodys() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, of_its_node(service(1)));
+    world.put(written("db-b", "b"));
+    world.set_node("a", NodeState::Down);
+    operate(&world, "a", NodeOperationKind::Drain, true);
+    world.settle();
+    assert_eq!(placed(&world), ["db c"]);
+}
+
+#[test]
+fn a_replica_whose_hosts_have_only_older_copies_says_so_and_takes_its_own_back() {
+    let world = World::current(&["a", "b", "c"]);
+    world.put(written("db-b", "b").superseded());
+    world.apply(of_its_node(with_placement(service(2), hosts(&["a", "b"]))));
+    assert_waits(&world, "has an older copy of the volume shop/db-b");
+    choose(&world, &intent::CopyChoice { volume: "db-b".to_owned(), take: Some(written("db-b", "b")), ..choice(None) })
+        .unwrap();
+    assert_eq!(placed(&world), ["db a", "db b"]);
+    assert!(!world.view().is_older_copy("db-a", node_id("a")), "the other replica has lost its volume");
+}
+
+#[test]
+fn no_move_is_advised_for_a_volume_with_placeholders() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, of_its_node(service(1)));
+    world.apply(of_its_node(with_placement(service(1), hosts(&["b"]))));
+    assert_waits(&world, "save it with `jaco volume backup shop/db-a FILE`");
+}
+
+#[test]
+fn replicas_that_could_meet_on_the_volume_of_a_node_are_warned_of_and_not_all_taken_off_it() {
+    let (world, mut apart) = (World::current(&["a", "b"]), service(2));
+    apart.node_rules.max_replicas_per_node = Some(1);
+    let warnings = [of_its_node(service(2)), of_its_node(apart), each_its_own(2)];
+    assert_eq!(warnings.map(|spec| crate::shared_data_warnings(&world.view(), &spec).len()), [1, 0, 0]);
+    deploy(&world, of_its_node(service(2)));
+    operate(&world, "b", NodeOperationKind::Drain, true);
+    world.settle();
+    world.commit(intent::uncordon(&world.view(), &host("b"), "local").unwrap()).unwrap();
+    world.report_ready("b");
+    let back = intent::CopyChoice { volume: "db-b".to_owned(), take: Some(written("db-b", "b")), ..choice(None) };
+    assert_eq!(choose(&world, &back), Err(ErrorCode::Usage));
+}
+
+#[test]
+fn each_replica_of_a_lost_node_names_its_own_volume() {
+    let world = World::current(&["a"]);
+    deploy(&world, each_its_own(2));
+    world.remove_node("a");
+    let why = crate::lost_data(&world.view(), &world.replica("shop-db-1")).unwrap();
+    assert!(why.contains("`jaco volume start-empty shop/db-2`"), "{why}");
+}

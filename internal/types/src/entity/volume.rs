@@ -9,9 +9,7 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
-use crate::{
-    BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, ServiceSpec, VolumeName,
-};
+use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
 /// up. A volume has several valid copies when several replicas write to it, each on its own node.
@@ -141,6 +139,15 @@ impl VolumeCopy {
         VolumeCopy { writers: self.owner.iter().map(writer).collect(), ..self.clone() }
     }
 
+    /// Whether this replica is one of its writers.
+    pub fn is_written_by(&self, replica: &ReplicaDesired) -> bool {
+        self.writers.iter().any(|writer| {
+            writer.deployment == replica.deployment
+                && writer.service == replica.service
+                && replica.index.number() == Some(writer.number)
+        })
+    }
+
     /// Whether it stands for data at [`DataOwner::UNKNOWN_PATH`], which no container could mount.
     pub fn has_unknown_path(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| !owner.is_file && owner.path == DataOwner::UNKNOWN_PATH)
@@ -215,8 +222,8 @@ impl VolumeCopy {
         let name = self.name();
         if self.has_unknown_path() {
             return format!(
-                "it stands for anonymous volumes or changed files of which the backup knows no more; run `jaco volume start-empty {name}`, \
-                 and then restore what you have into the volumes that `jaco volume list` shows"
+                "the backup knows only that the replica had anonymous volumes or changed files. After `jaco volume start-empty {name}` \
+                 it takes those that `jaco volume list` shows for it, and starts the others empty"
             );
         }
         if self.is_host_path() {
@@ -232,17 +239,6 @@ impl VolumeCopy {
 }
 
 impl DeploymentSpec {
-    /// The [`VolumeCopy::volume`] of the records of a path that a service binds.
-    pub fn name_of_path(&self, path: &str) -> String {
-        VolumeCopy::name_of_host_path(&self.recorded_path(path))
-    }
-
-    /// Whether a service mounts the volume, or binds the path, whose records have this name.
-    pub fn mounts_data(&self, service: &ServiceSpec, name: &str) -> bool {
-        let binds_it = || service.data_paths().any(|(path, _)| self.name_of_path(path) == name);
-        self.mounts_volume(service, name) || (name.starts_with(VolumeCopy::HOST_PATH_PREFIX) && binds_it())
-    }
-
     /// What commands call a volume after the deployment's name.
     pub fn volume_source<'a>(&'a self, key: &'a VolumeName) -> &'a str {
         let volume = self.volumes.get(key);

@@ -10,8 +10,12 @@ const SYSTEM_PATHS: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/run"];
 /// Whether a path may hold a service's data: it is no socket, not the root, and no part of the running system.
 pub fn is_data_path(path: &str) -> bool {
     let is_system = SYSTEM_PATHS.iter().any(|system| Path::new(path).starts_with(system));
-    let is_socket = Path::new(path).extension().is_some_and(|ending| ending == "sock" || ending == "socket");
-    !is_system && !is_socket && !crate::is_time_zone_path(path) && Path::new(path).parent().is_some()
+    !is_system && !is_socket_path(path) && !crate::is_time_zone_path(path) && Path::new(path).parent().is_some()
+}
+
+/// Whether a path is named like a socket.
+pub fn is_socket_path(path: &str) -> bool {
+    Path::new(path).extension().is_some_and(|ending| ending == "sock" || ending == "socket")
 }
 
 /// Whether two paths are the same, or one lies inside the other.

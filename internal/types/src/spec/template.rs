@@ -103,6 +103,16 @@ impl Placeholder {
         }
     }
 
+    /// Whether a name has what a text has before its first placeholder and after its last.
+    pub fn may_become(text: &str, name: &str) -> bool {
+        match Self::find(text).map(|(range, _)| range).reduce(|first, last| first.start..last.end) {
+            Some(range) => {
+                name.strip_prefix(&text[..range.start]).is_some_and(|rest| rest.ends_with(&text[range.end..]))
+            }
+            None => text == name,
+        }
+    }
+
     /// Whether a text differs between the replicas of a service that are on one node.
     pub fn is_numbered(text: &str) -> bool {
         Self::find(text).any(|(_, found)| matches!(found, Placeholder::Index | Placeholder::Slot | Placeholder::Id))
@@ -141,7 +151,7 @@ impl DeploymentSpec {
         ReplicaDesired { id, service, index, ..run.clone() }
     }
 
-    /// Fills the placeholders of a service, and those in the names of volumes, with the values of a replica.
+    /// Fills the placeholders of a service, and those in the names of volumes and the paths to make, with the values of a replica.
     pub fn fill_templates(&mut self, service: &ServiceName, replica: &ReplicaDesired) {
         let replicas =
             self.services.get(&replica.service).map_or(0, |service| service.replicas.min(Templates::MAX_PEERS));
@@ -149,6 +159,8 @@ impl DeploymentSpec {
         for text in texts.chain(self.volumes.values_mut().filter_map(|volume| volume.literal_name.as_mut())) {
             *text = Placeholder::fill(text, |placeholder| placeholder.value(replica, replicas));
         }
+        let filled = |path: &String| Placeholder::fill(path, |placeholder| placeholder.value(replica, replicas));
+        self.paths_to_make = self.paths_to_make.iter().map(filled).collect();
     }
 
     /// The engine's name of a volume, filled in as far as the deployment alone decides it. So other deployments may use the same text.
@@ -160,25 +172,15 @@ impl DeploymentSpec {
         })
     }
 
-    /// What the records and the commands call a path of the host. With placeholders it stands for the paths of this deployment's
-    /// replicas on one node, and has no spaces, so that a shell takes it as one word.
-    pub fn recorded_path(&self, path: &str) -> String {
-        Placeholder::fill(path, |placeholder| match placeholder {
-            Placeholder::Deployment => self.name.to_string(),
-            Placeholder::Id => format!("{}-{{{{.Replica.Service}}}}-{{{{.Replica.Index}}}}", self.name),
-            other => format!("{{{{{}}}}}", other.name()),
-        })
-    }
-
     /// Whether the engine's volume with this name belongs to the key. With placeholders, one key stands for many volumes.
     pub fn is_volume_of(&self, key: &VolumeName, volume: &str) -> bool {
-        let name = self.volume_pattern(key);
-        match Placeholder::find(&name).map(|(range, _)| range).reduce(|first, last| first.start..last.end) {
-            Some(range) => {
-                volume.strip_prefix(&name[..range.start]).is_some_and(|rest| rest.ends_with(&name[range.end..]))
-            }
-            None => name == volume,
-        }
+        Placeholder::may_become(&self.volume_pattern(key), volume)
+    }
+
+    /// A path or the name of a volume, as a replica's container has it.
+    pub fn filled_for(&self, replica: &ReplicaDesired, text: &str) -> String {
+        let first = replica.is_run().then(|| self.first_replica(replica));
+        Placeholder::fill(text, |placeholder| placeholder.value(first.as_ref().unwrap_or(replica), 0))
     }
 }
 
