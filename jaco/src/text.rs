@@ -1,4 +1,4 @@
-//! Parses durations; formats times, sizes and lines; sorts names as people do.
+//! Parses durations; formats times and lines; sorts names as people do.
 
 use std::cmp::Ordering;
 use std::time::{Duration, SystemTime};
@@ -79,21 +79,6 @@ pub fn timestamp_seconds(ms: u64) -> String {
 /// A digest in lower-case hexadecimal.
 pub fn hex(digest: &[u8]) -> String {
     digest.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// A number of bytes in decimal units, as engines print image sizes.
-pub fn bytes(count: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
-    let mut value = count as f64;
-    let mut unit = UNITS[0];
-    for next in &UNITS[1..] {
-        if value < 1000.0 {
-            break;
-        }
-        value /= 1000.0;
-        unit = next;
-    }
-    if unit == "B" { format!("{count}B") } else { format!("{value:.1}{unit}") }
 }
 
 /// A text from another program as one printable line. Line ends and control characters become spaces, so that no
@@ -257,11 +242,6 @@ mod tests {
         assert_eq!(timestamp(1_700_000_000_123), "2023-11-14T22:13:20.123Z");
         assert_eq!(timestamp_seconds(1_700_000_000_123), "2023-11-14T22:13:20Z");
         assert_eq!(timestamp(u64::MAX), "9999-12-31T23:59:59.999Z");
-    }
-
-    #[test]
-    fn sizes_print() {
-        assert_eq!([bytes(0), bytes(999), bytes(1_500), bytes(45_000_000)], ["0B", "999B", "1.5kB", "45.0MB"]);
     }
 
     #[test]

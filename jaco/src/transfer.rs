@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use jaco_client::Client;
 use jaco_proto::v1::Volume;
 use jaco_proto::v1::exec_start::Action;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, UserError, size_text};
 use tokio::sync::mpsc;
 
 use crate::blocking::in_thread;
 use crate::failure::write_stderr;
 use crate::invocation::Invocation;
 use crate::terminal::stderr_screen;
-use crate::text::{bytes, one_line};
+use crate::text::one_line;
 use session::{Answer, Answers, Input};
 
 pub use session::VolumeCommand;
@@ -67,7 +67,7 @@ impl Meter {
 
     fn print(&mut self) {
         let Some(subject) = &self.subject else { return };
-        let amount = if self.bytes > 0 { format!(", {}", bytes(self.bytes)) } else { String::new() };
+        let amount = if self.bytes > 0 { format!(", {}", size_text(self.bytes)) } else { String::new() };
         let line = one_line(&format!("{subject}: {}{amount}", self.doing));
         let up = if self.shown_at.replace(Instant::now()).is_some() { "\x1b[1A\x1b[J" } else { "" };
         match stderr_screen().filter(|screen| screen.replaces) {

@@ -2,17 +2,16 @@
 
 use clap::Args;
 use jaco_client::Client;
+use jaco_project::{Blob, local_mounts};
 use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ProjectPath, SecretValues};
 use jaco_types::{ErrorCode, UserError};
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
-use crate::files::local::local_mounts;
 use crate::files::manifest::{Texts, compose_project, read};
+use crate::files::paths::{PathChoices, described, survey, to_wire};
 use crate::files::project::Selection;
-use crate::files::survey::{PathChoices, survey};
-use crate::files::tree::Blob;
 use crate::files::upload::upload;
 use crate::invocation::Invocation;
 use crate::transfer::Transfer;
@@ -155,19 +154,16 @@ async fn request(
     invocation: &Invocation<'_>,
 ) -> Result<(ApplyRequest, Vec<Blob>), Failure> {
     let choices = arguments.paths.clone();
-    let (found, texts) = in_thread(move || {
-        (texts.spec.as_ref().map(|spec| survey(&texts, spec, &choices, local_mounts)).unwrap_or_default(), texts)
-    })
-    .await?;
+    let (found, texts) = in_thread(move || (survey(&texts, choices, local_mounts), texts)).await?;
     if !found.errors.is_empty() {
         return Err(Failure::Errors(found.errors));
     }
     if !found.plan.is_empty() && invocation.speaks_text() {
-        invocation.note(&crate::view::volume::plan(&found.plan));
+        invocation.note(&crate::view::volume::plan(&Vec::from_iter(found.plan.iter().map(described))));
     }
     let sent = |(path, content): (String, _)| {
         let may_merge = found.merged.contains(&path);
-        (path, ProjectPath { found: Some(content), may_merge })
+        (path, ProjectPath { found: Some(to_wire(content)), may_merge })
     };
     let is_second = arguments.files.project_name.is_some();
     let compose_data = match (arguments.copy_compose_data, arguments.empty_compose_data) {

@@ -9,8 +9,8 @@ use serde::Serialize;
 use super::print_remarks;
 use crate::failure::Failure;
 use crate::files::manifest::{read, read_compose};
+use crate::files::paths::{PathChoices, survey};
 use crate::files::project::Selection;
-use crate::files::survey::{PathChoices, survey};
 use crate::invocation::Invocation;
 use crate::printer::{Format, Printable};
 use crate::view::remark::Remark;
@@ -77,10 +77,7 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
         read(&files, invocation.environment())
     };
     // Files such as certificates are often made after the check, so their problems are only warnings here.
-    let paths = reading
-        .texts
-        .as_ref()
-        .and_then(|texts| Some(survey(texts, texts.spec.as_ref()?, &PathChoices::default(), Vec::new)));
+    let paths = reading.texts.as_ref().map(|texts| survey(texts, PathChoices::default(), Vec::new));
     for problem in paths.unwrap_or_default().errors {
         if files.strict {
             reading.errors.push(problem);

@@ -1,11 +1,11 @@
 //! Turns the facts about a machine into checks, which say whether a node works there. Pure.
 
+use jaco_types::size_text;
 use std::time::Duration;
 
 use super::facts::{AppArmor, Cgroup, Clock, Config, Engine, Facts, Holder, Listener, LiveRestore, Port, Space, Sync};
 use super::report::{Check, Severity};
 use super::{installation, pool};
-use crate::text::bytes;
 
 /// The oldest engine API that the runtime supports: that of engine 20.10.
 const OLDEST_API: (u32, u32) = (1, 41);
@@ -205,8 +205,8 @@ fn space(space: &Result<Space, String>) -> Check {
         Ok(space) => {
             let details = format!(
                 "{} of {} available in {}",
-                bytes(space.available),
-                bytes(space.total),
+                size_text(space.available),
+                size_text(space.total),
                 space.directory.display()
             );
             let fix = "make room, for example: docker system prune";

@@ -4,10 +4,10 @@ use std::io::{Read, Seek, SeekFrom};
 use std::time::Duration;
 
 use jaco_client::Client;
+use jaco_project::Blob;
 use jaco_proto::v1::{ApplyRequest, BlobList, BlobPiece};
 use jaco_types::{ErrorCode, UserError};
 
-use super::tree::Blob;
 use crate::invocation::Invocation;
 use crate::transfer::Meter;
 

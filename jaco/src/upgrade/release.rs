@@ -109,7 +109,7 @@ async fn fetch(url: &str, largest: u64, deadline: Deadline) -> Result<Vec<u8>, U
         let (stdout, mut file) = (child.stdout.take().ok_or("curl has no output")?, Vec::new());
         stdout.take(largest + 1).read_to_end(&mut file).await.map_err(|error| error.to_string())?;
         if file.len() as u64 > largest {
-            return Err(format!("it is larger than {}", crate::text::bytes(largest)));
+            return Err(format!("it is larger than {}", jaco_types::size_text(largest)));
         }
         let ended = child.wait_with_output().await.map_err(|error| error.to_string())?;
         let reason = String::from_utf8_lossy(&ended.stderr).lines().next().unwrap_or_default().to_owned();

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, ReplicaState, UserError};
+use jaco_types::{ErrorCode, ReplicaState, UserError, size_text};
 use serde::Serialize;
 
 use super::{replica_state, upper};
 use crate::table::or_dash;
-use crate::text::{age, bytes, timestamp, timestamp_seconds};
+use crate::text::{age, timestamp, timestamp_seconds};
 
 /// A replica in `status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -97,7 +97,7 @@ impl Pull {
         if self.bytes_total == 0 {
             return layers;
         }
-        format!("{layers}, {} of {}", bytes(self.bytes_done), bytes(self.bytes_total))
+        format!("{layers}, {} of {}", size_text(self.bytes_done), size_text(self.bytes_total))
     }
 }
 

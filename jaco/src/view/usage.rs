@@ -1,12 +1,12 @@
 //! Formats the output of `top`.
 
 use jaco_proto::v1;
+use jaco_types::size_text;
 use serde::Serialize;
 
 use crate::printer::Printable;
 use crate::table::Table;
 use crate::terminal::Screen;
-use crate::text::bytes;
 
 /// The resources that a node or a replica uses.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -134,9 +134,9 @@ fn cells(used: &Used) -> [String; 4] {
     let memory = match used.memory_limit_bytes {
         // The kernel of this node does not count the memory of containers.
         0 => "-".to_owned(),
-        limit => format!("{} of {}", bytes(used.memory_bytes), bytes(limit)),
+        limit => format!("{} of {}", size_text(used.memory_bytes), size_text(limit)),
     };
-    let rate = |count| format!("{}/s", bytes(count));
+    let rate = |count| format!("{}/s", size_text(count));
     [format!("{:.2}", used.processors), memory, rate(used.received_per_second), rate(used.sent_per_second)]
 }
 

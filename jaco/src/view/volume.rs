@@ -1,10 +1,11 @@
 //! Formats volumes, and the plan for the paths of a project.
 
 use jaco_proto::v1::{ListVolumesResponse, Volume};
+use jaco_types::size_text;
 
 use super::facts::{Pruned, VolumeFacts, Volumes};
 use super::simple::{Listing, Sentence, listed};
-use crate::text::{bytes, one_line, timestamp_seconds};
+use crate::text::{one_line, timestamp_seconds};
 
 /// The name by which commands take a volume.
 pub fn name(volume: &Volume) -> String {
@@ -18,7 +19,7 @@ pub fn name(volume: &Volume) -> String {
 
 pub fn list(all: &ListVolumesResponse) -> Listing {
     let row = |volume: &Volume| {
-        let size = volume.bytes.filter(|_| volume.services.is_empty()).map(|size| format!(", {}", bytes(size)));
+        let size = volume.bytes.filter(|_| volume.services.is_empty()).map(|size| format!(", {}", size_text(size)));
         let copy = format!("{}{}", state(volume), size.unwrap_or_default());
         (facts(volume), [name(volume), volume.host.clone(), listed(&volume.services), copy])
     };
@@ -44,7 +45,7 @@ pub fn list(all: &ListVolumesResponse) -> Listing {
 /// What `volume prune` has removed, or would remove.
 pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
     let line = |volume: &&Volume| {
-        let size = volume.bytes.map_or_else(|| "size not known yet".to_owned(), bytes);
+        let size = volume.bytes.map_or_else(|| "size not known yet".to_owned(), size_text);
         format!("\n  {} on {}, {size}", name(volume), one_line(&volume.host))
     };
     let mut text = match (volumes.is_empty(), dry_run) {

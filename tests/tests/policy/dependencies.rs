@@ -18,6 +18,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("jaco-guard", &[]),
     ("jaco-state", &["jaco-types"]),
     ("jaco-manifest", &["jaco-types"]),
+    ("jaco-project", &["jaco-archive", "jaco-manifest", "jaco-types"]),
     ("jaco-proto", &["jaco-types"]),
     ("jaco-identity", &["jaco-types"]),
     ("jaco-scheduler", &["jaco-state", "jaco-types"]),
@@ -58,7 +59,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-volumes",
         ],
     ),
-    ("jaco", &["jaco-archive", "jaco-client", "jaco-manifest", "jaco-proto", "jaco-types"]),
+    ("jaco", &["jaco-archive", "jaco-client", "jaco-manifest", "jaco-project", "jaco-proto", "jaco-types"]),
     (
         "jacod",
         &[
@@ -97,7 +98,7 @@ const CONFINED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must build without an RPC library, a server or an engine's client.
-const PURE: &[&str] = &["jaco-types", "jaco-manifest", "jaco-scheduler"];
+const PURE: &[&str] = &["jaco-types", "jaco-manifest", "jaco-project", "jaco-scheduler"];
 const IMPURE_CRATES: &[&str] = &["tonic", "openraft", "bollard", "hyper"];
 
 #[test]

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{ErrorCode, UserError, size_text};
 use serde::{Deserialize, Serialize};
 
 use super::set;
@@ -15,7 +15,7 @@ use crate::command::restore;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::Printable;
-use crate::text::{bytes, one_line};
+use crate::text::one_line;
 
 /// Arguments of `backup verify`.
 #[derive(Debug, Args)]
@@ -69,7 +69,7 @@ impl Printable for Content {
             Vec::from_iter(self.counts.iter().map(|(kind, count)| format!("{kind} {count}"))).join(", ")
         ));
         for VolumeContent { volume, node, file, files, bytes: size } in &self.volumes {
-            lines.push(format!("Volume:       {volume} of {node}: {}, files {files}", bytes(*size)));
+            lines.push(format!("Volume:       {volume} of {node}: {}, files {files}", size_text(*size)));
             lines.push(format!("              {file}"));
         }
         lines.extend(self.volumes.is_empty().then(|| "Volumes:      none".to_owned()));

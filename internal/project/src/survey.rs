@@ -8,54 +8,30 @@ use std::fmt::Display;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use clap::{Args, ValueHint};
+use jaco_manifest::interpolate::Variables;
 use jaco_manifest::project_paths::{below, normal, used_paths};
-use jaco_proto::v1::project_path::Found;
-use jaco_types::{DeploymentSpec, ErrorCode, MAX_SECRET_BYTES, ProjectMount, SecretSource, UserError};
+use jaco_types::{
+    BlobId, DeploymentSpec, ErrorCode, MAX_SECRET_BYTES, ProjectMount, SecretSource, UserError, size_text,
+};
 
-use super::local::{LocalMounts, is_tracked};
-use super::manifest::Texts;
-use super::tree::{Blob, IgnoreFiles, Tree, pack_data};
-use crate::text::bytes;
+use crate::local::{LocalMounts, is_tracked};
+use crate::plan::{Becomes, Choices, Found, Planned, Survey};
+use crate::tree::{IgnoreFiles, Tree, pack_data};
 
 /// Files that only keep an empty directory in git.
 const PLACEHOLDERS: [&str; 5] = [".gitkeep", ".gitignore", ".keep", "README", "README.md"];
+const DEFAULT_LIMIT_MIB: u32 = 64;
 const NAMED_FILES: usize = 3;
 
-/// The arguments about the paths of the project.
-#[derive(Debug, Clone, Default, Args)]
-pub struct PathChoices {
-    /// Copy this directory of live data to the cluster, once.
-    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
-    copy_data: Vec<String>,
-    /// Leave this directory's data behind; deletes nothing.
-    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
-    empty_data: Vec<String>,
-    /// Update this written directory from the project, file by file.
-    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
-    merge_files: Vec<String>,
-    /// Leave this written directory in the cluster as it is.
-    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
-    keep_files: Vec<String>,
-    /// Also send files from outside of the project.
-    #[arg(long)]
-    allow_outside: bool,
-    /// Limit of all project files together [default: 64].
-    #[arg(long, value_name = "MIB")]
-    files_limit: Option<u32>,
-}
-
-/// What an apply sends besides the two texts.
-#[derive(Default)]
-pub struct Survey {
-    pub paths: BTreeMap<String, Found>,
-    /// The paths of `--merge-files`.
-    pub merged: BTreeSet<String>,
-    pub blobs: Vec<Blob>,
-    pub secrets: BTreeMap<String, Vec<u8>>,
-    /// Each path with what it becomes.
-    pub plan: Vec<(String, String)>,
-    pub errors: Vec<UserError>,
+/// A spec, and where its paths and variables come from.
+#[derive(Clone, Copy)]
+pub struct Project<'a> {
+    /// The spec.
+    pub spec: &'a DeploymentSpec,
+    /// The folder at which its paths begin.
+    pub directory: &'a Path,
+    /// The variables, from which secrets may take their values.
+    pub variables: &'a Variables,
 }
 
 fn invalid(path: &str, text: impl Display) -> UserError {
@@ -76,7 +52,7 @@ fn is_named_like_a_file(path: &str) -> bool {
 }
 
 struct Surveyor<'a> {
-    choices: &'a PathChoices,
+    choices: &'a Choices,
     /// The compose file's folder.
     base: PathBuf,
     /// The git working tree around it, or else the folder itself.
@@ -96,17 +72,13 @@ struct Surveyor<'a> {
 struct Shipment {
     path: String,
     tree: Tree,
-    found: fn(String) -> Found,
+    found: fn(BlobId) -> Found,
 }
 
-/// Blocks while it reads the files.
-pub fn survey(
-    texts: &Texts,
-    spec: &DeploymentSpec,
-    choices: &PathChoices,
-    local_mounts: fn() -> LocalMounts,
-) -> Survey {
-    let base = Path::new(".").join(&texts.directory);
+/// Reads all paths of a project. `local_mounts` is called only if a directory may be in use.
+pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> LocalMounts) -> Survey {
+    let Project { spec, directory, variables } = project;
+    let base = Path::new(".").join(directory);
     let base = base.canonicalize().unwrap_or(base);
     let git_root = base.ancestors().find(|folder| folder.join(".git").exists());
     let root = git_root.unwrap_or(&base).to_owned();
@@ -125,7 +97,7 @@ pub fn survey(
     let mut errors: Vec<UserError> = spec
         .secrets
         .iter()
-        .filter_map(|(key, secret)| surveyor.read_secret(key, &secret.source, texts).err())
+        .filter_map(|(key, secret)| surveyor.read_secret(key, &secret.source, variables).err())
         .collect();
     let paths = used_paths(spec);
     let volumes: Vec<&str> = paths.keys().copied().filter(|path| surveyor.is_volume(path, &paths)).collect();
@@ -184,17 +156,17 @@ impl Surveyor<'_> {
     }
 
     fn limit(&self) -> u64 {
-        u64::from(self.choices.files_limit.unwrap_or(64)) << 20
+        u64::from(self.choices.files_limit_mib.unwrap_or(DEFAULT_LIMIT_MIB)) << 20
     }
 
-    fn read_secret(&mut self, key: &str, source: &SecretSource, texts: &Texts) -> Result<(), UserError> {
+    fn read_secret(&mut self, key: &str, source: &SecretSource, variables: &Variables) -> Result<(), UserError> {
         let mut value = Vec::new();
         match source {
             SecretSource::Content | SecretSource::External(_) => return Ok(()),
             SecretSource::Environment(name) => {
                 let unset =
                     || invalid(key, format!("the variable {name} is not set; write it into .env, or pass `-e {name}`"));
-                value.extend(texts.variables.get(name).ok_or_else(unset)?.bytes());
+                value.extend(variables.get(name).ok_or_else(unset)?.bytes());
                 self.secret_files.extend(key.starts_with("secrets.").then(|| self.base.join(".env")));
             }
             SecretSource::File(path) => {
@@ -204,14 +176,14 @@ impl Surveyor<'_> {
                 std::fs::File::open(&absolute)
                     .and_then(|file| file.take(MAX_SECRET_BYTES as u64 + 1).read_to_end(&mut value))
                     .map_err(|error| invalid(path, error))?;
-                self.survey.plan.push((path.clone(), format!("sealed as {key}")));
+                self.survey.plan.push(Planned::without_files(path, Becomes::Sealed(key.to_owned())));
                 self.secret_files.extend(key.starts_with("secrets.").then_some(absolute));
             }
         }
         if self.survey.secrets.values().map(Vec::len).sum::<usize>() + value.len() > MAX_SECRET_BYTES {
             let text = format!(
                 "{key}: secrets and configs together may have {}; mount large files under `volumes` with `:ro`",
-                bytes(MAX_SECRET_BYTES as u64)
+                size_text(MAX_SECRET_BYTES as u64)
             );
             return Err(UserError::new(ErrorCode::RequestTooLarge, text));
         }
@@ -239,14 +211,9 @@ impl Surveyor<'_> {
         })
     }
 
-    fn ship(&mut self, path: &str, tree: Tree, found: fn(String) -> Found, becomes: &str) {
-        let size = match (tree.files().count(), bytes(tree.files().map(|(_, size)| size).fold(0, u64::saturating_add)))
-        {
-            (0, _) => String::new(),
-            (1, size) => format!(", {size}"),
-            (count, size) => format!(", {count} files, {size}"),
-        };
-        self.survey.plan.push((path.to_owned(), format!("{becomes}{size}")));
+    fn ship(&mut self, path: &str, tree: Tree, found: fn(BlobId) -> Found, becomes: Becomes) {
+        let bytes = tree.files().map(|(_, size)| size).fold(0, u64::saturating_add);
+        self.survey.plan.push(Planned { path: path.to_owned(), becomes, files: tree.files().count(), bytes });
         self.shipped.push(Shipment { path: path.to_owned(), tree, found });
     }
 
@@ -254,16 +221,16 @@ impl Surveyor<'_> {
         let absolute = self.locate_allowed(path)?;
         let tree = self.list(&absolute).map_err(|error| invalid(path, error))?;
         match (absolute.is_dir(), mounts.iter().all(|mount| mount.read_only)) {
-            (true, _) => self.ship(path, tree, Found::Directory, "project files"),
-            (false, true) => self.ship(path, tree, Found::File, "project file"),
-            (false, false) => self.ship(path, tree, Found::File, "project file, a copy for each replica"),
+            (true, _) => self.ship(path, tree, Found::Directory, Becomes::Files),
+            (false, true) => self.ship(path, tree, Found::File, Becomes::File),
+            (false, false) => self.ship(path, tree, Found::File, Becomes::FileOfEachReplica),
         }
         Ok(())
     }
 
     fn plan_volume(&mut self, path: &str) -> Result<(), UserError> {
         let is_in = |given: &[String]| given.iter().any(|given| self.refers_to(given, path));
-        let PathChoices { copy_data, empty_data, merge_files, keep_files, .. } = self.choices;
+        let Choices { copy_data, empty_data, merge_files, keep_files, .. } = self.choices;
         let flags = [
             ("--copy-data", copy_data),
             ("--empty-data", empty_data),
@@ -277,25 +244,23 @@ impl Surveyor<'_> {
         self.survey.merged.extend(merges.then(|| path.to_owned()));
         let (found, becomes) = match (copies, empties) {
             (true, _) => self.copy_data(path)?,
-            (false, true) => (Found::EmptiedData(true), "volume, without this machine's data".to_owned()),
+            (false, true) => (Found::EmptiedData, Becomes::EmptiedVolume),
             // A link without a target may lead to a disk that is not mounted.
             (false, false)
                 if self.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) =>
             {
-                (Found::Nothing(true), "volume".to_owned())
+                (Found::Nothing, Becomes::Volume)
             }
             (false, false) => match self.seed_unless_live(&self.locate_allowed(path)?) {
                 Ok(tree) => {
-                    let becomes = if tree.files().next().is_none() { "volume" } else { "seeded volume" };
+                    let becomes = if tree.files().next().is_none() { Becomes::Volume } else { Becomes::SeededVolume };
                     self.ship(path, tree, if keeps { Found::KeptSeed } else { Found::Seed }, becomes);
                     return Ok(());
                 }
-                Err(why) => {
-                    (Found::LiveData(format!("it looks like live data, as {why}")), format!("not sent, as {why}"))
-                }
+                Err(why) => (Found::LiveData(format!("it looks like live data, as {why}")), Becomes::NotSent(why)),
             },
         };
-        self.survey.plan.push((path.to_owned(), becomes));
+        self.survey.plan.push(Planned::without_files(path, becomes));
         self.survey.paths.insert(path.to_owned(), found);
         Ok(())
     }
@@ -334,14 +299,13 @@ impl Surveyor<'_> {
         Some(format!("the running container {name} mounts it (`docker compose stop` stops it)"))
     }
 
-    fn copy_data(&mut self, path: &str) -> Result<(Found, String), UserError> {
+    fn copy_data(&mut self, path: &str) -> Result<(Found, Becomes), UserError> {
         let absolute = self.locate_allowed(path)?;
         if let Some(why) = self.in_use(&absolute) {
             return Err(invalid(path, format!("it is not copied while {why}")));
         }
         let blob = pack_data(&absolute, &self.volumes, &self.secret_files).map_err(|error| invalid(path, error))?;
-        let planned =
-            (Found::CopiedData(blob.id.to_string()), format!("volume, copied once, {}", bytes(blob.id.bytes())));
+        let planned = (Found::CopiedData(blob.id.clone()), Becomes::CopiedVolume(blob.id.bytes()));
         self.survey.blobs.push(blob);
         Ok(planned)
     }
@@ -349,7 +313,7 @@ impl Surveyor<'_> {
     fn largest(&self, files: impl Iterator<Item = (PathBuf, u64)>) -> String {
         let by_size: BTreeSet<_> = files.map(|(file, size)| (size, file)).collect();
         let described = |(size, file): &(u64, PathBuf)| {
-            format!("{} {}", file.strip_prefix(&self.base).unwrap_or(file).display(), bytes(*size))
+            format!("{} {}", file.strip_prefix(&self.base).unwrap_or(file).display(), size_text(*size))
         };
         by_size.iter().rev().take(NAMED_FILES).map(described).collect::<Vec<_>>().join(", ")
     }
@@ -360,7 +324,7 @@ impl Surveyor<'_> {
             let largest = self.largest(self.shipped.iter().flat_map(|shipment| shipment.tree.files()));
             let text = format!(
                 "the project's files have {} and the limit is {} MiB; the largest are {largest}; exclude some in .jacoignore, or raise --files-limit",
-                bytes(total),
+                size_text(total),
                 self.limit() >> 20
             );
             return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", self.limit()));
@@ -368,7 +332,7 @@ impl Surveyor<'_> {
         for Shipment { path, tree, found } in &self.shipped {
             let blob =
                 tree.pack((!self.choices.allow_outside).then_some(&self.root)).map_err(|error| invalid(path, error))?;
-            self.survey.paths.insert(path.clone(), found(blob.id.to_string()));
+            self.survey.paths.insert(path.clone(), found(blob.id.clone()));
             self.survey.blobs.push(blob);
         }
         Ok(())

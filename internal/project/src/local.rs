@@ -21,7 +21,7 @@ pub fn local_mounts() -> LocalMounts {
 }
 
 /// Whether git tracks every file in a directory.
-pub(super) fn is_tracked(directory: &Path) -> bool {
+pub(crate) fn is_tracked(directory: &Path) -> bool {
     // The repository's configuration must not make git run a program.
     let untracked = std::process::Command::new("git")
         .args(["-c", "core.fsmonitor=", "ls-files", "--others"])

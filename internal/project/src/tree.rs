@@ -21,24 +21,26 @@ const MAX_ENTRIES: usize = 200_000;
 
 /// An archive that is ready to be sent.
 pub struct Blob {
+    /// Its digest and size.
     pub id: BlobId,
+    /// Its bytes.
     pub content: SpooledTempFile,
 }
 
 /// The rules in all files of one name, such as `.gitignore`, from the project's root down.
-pub(super) struct IgnoreFiles {
+pub(crate) struct IgnoreFiles {
     name: &'static str,
     root: PathBuf,
     by_directory: HashMap<PathBuf, Gitignore>,
 }
 
 impl IgnoreFiles {
-    pub(super) fn new(name: &'static str, root: &Path) -> Self {
+    pub(crate) fn new(name: &'static str, root: &Path) -> Self {
         IgnoreFiles { name, root: root.to_owned(), by_directory: HashMap::new() }
     }
 
     /// The nearest file with a rule for the path decides.
-    pub(super) fn matches(&mut self, path: &Path, is_directory: bool) -> bool {
+    pub(crate) fn matches(&mut self, path: &Path, is_directory: bool) -> bool {
         let verdict =
             path.ancestors().skip(1).take_while(|directory| directory.starts_with(&self.root)).find_map(|directory| {
                 let rules = self
@@ -65,7 +67,7 @@ fn lexical(path: &Path) -> PathBuf {
 }
 
 /// A file, or a directory with its entries.
-pub(super) struct Tree {
+pub(crate) struct Tree {
     root: PathBuf,
     /// The root comes first, with an empty path.
     entries: Vec<(PathBuf, Metadata)>,
@@ -73,7 +75,7 @@ pub(super) struct Tree {
 
 impl Tree {
     /// The content of `volumes` is left out: those directories are mounted over this one.
-    pub(super) fn list(
+    pub(crate) fn list(
         root: &Path,
         volumes: &BTreeSet<PathBuf>,
         mut is_excluded: impl FnMut(&Path, bool) -> bool,
@@ -107,7 +109,7 @@ impl Tree {
     }
 
     /// Everything but directories, with the absolute path and the size.
-    pub(super) fn files(&self) -> impl Iterator<Item = (PathBuf, u64)> {
+    pub(crate) fn files(&self) -> impl Iterator<Item = (PathBuf, u64)> {
         self.entries
             .iter()
             .filter(|(_, metadata)| !metadata.is_dir())
@@ -115,12 +117,12 @@ impl Tree {
     }
 
     /// A sparse file counts with its absolute length.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         self.files().fold(self.entries.len() as u64 * ENTRY_BYTES, |sum, (_, bytes)| sum.saturating_add(bytes))
     }
 
     /// Links are packed as links. With a `boundary`, one that leads out of it is refused.
-    pub(super) fn pack(&self, boundary: Option<&Path>) -> io::Result<Blob> {
+    pub(crate) fn pack(&self, boundary: Option<&Path>) -> io::Result<Blob> {
         blob(|packer| {
             self.entries.iter().try_for_each(|(path, metadata)| {
                 let absolute = self.absolute(path);
@@ -155,7 +157,7 @@ fn kind_of(path: &Path, metadata: &Metadata, boundary: Option<&Path>) -> io::Res
 }
 
 /// Packs live data with its times. Only the files of secrets are left out.
-pub(super) fn pack_data(root: &Path, volumes: &BTreeSet<PathBuf>, secrets: &BTreeSet<PathBuf>) -> io::Result<Blob> {
+pub(crate) fn pack_data(root: &Path, volumes: &BTreeSet<PathBuf>, secrets: &BTreeSet<PathBuf>) -> io::Result<Blob> {
     let mut first_names = HashMap::new();
     blob(|packer| {
         walk(root, |path, metadata| {

@@ -1,0 +1,114 @@
+//! Tests what the paths of small projects on the disk become.
+
+use jaco_manifest::model::Options;
+use jaco_manifest::{Disk, ProjectRequest, check};
+
+use super::*;
+
+/// Surveys a project that the script makes, and whose one service has these volumes.
+fn surveyed(script: &str, volumes: &str, choices: &Choices) -> Survey {
+    let folder = tempfile::tempdir().unwrap();
+    let script = format!(
+        "mkdir p; cd p; echo 'deployment: p' >jaco.yaml; echo 'services: {{a: {{image: x, volumes: [{volumes}]}}}}' \
+         >compose.yml; {script}"
+    );
+    assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(&folder).status().unwrap().success());
+    let jaco_path = Some(format!("{}/p/jaco.yaml", folder.path().display()));
+    let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
+    let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
+    survey(
+        Project { spec: &spec, directory: Path::new(&read.directory), variables: &read.variables },
+        choices,
+        Vec::new,
+    )
+}
+
+/// The first line of the plan.
+fn planned(script: &str, volumes: &str, choices: &Choices) -> Planned {
+    let Survey { mut plan, errors, .. } = surveyed(script, volumes, choices);
+    assert_eq!(errors, [], "{script}");
+    plan.remove(0)
+}
+
+const IGNORED: &str = "mkdir .git d; echo d >.gitignore; touch d/x";
+
+#[test]
+fn each_path_becomes_what_the_rule_says() {
+    let secret = "echo P=1 >.env; touch f; echo 'secrets: {p: {environment: P}}' >>compose.yml";
+    for (script, volumes, becomes, files) in [
+        ("touch f", "./f:/f:ro", Becomes::File, 1),
+        ("touch f", "./f:/f", Becomes::FileOfEachReplica, 1),
+        (IGNORED, "./d:/d:ro", Becomes::Files, 1),
+        ("mkdir d; touch d/x d/y d/z.log; echo '*.log' >.jacoignore", "./d:/d", Becomes::SeededVolume, 2),
+        ("", "./conf.d:/d", Becomes::Volume, 0),
+        // The two manifests and `f`, without `.env`.
+        (secret, ".:/d:ro], secrets: [p", Becomes::Files, 3),
+        ("mkdir ../.git; touch ../f", "../f:/f:ro", Becomes::File, 1),
+    ] {
+        let line = planned(script, volumes, &Choices::default());
+        assert_eq!((line.becomes, line.files), (becomes, files), "{script}");
+    }
+}
+
+#[test]
+fn what_looks_like_live_data_is_not_sent() {
+    for (script, expected) in [
+        (IGNORED, "git ignores it"),
+        ("mkdir .git d; printf '*\\n!.gitignore' >d/.gitignore; touch d/x", "git ignores it"),
+        ("mkdir .git d; echo '*.ibd' >.gitignore; echo >d/my.cnf; seq 9 >d/t.ibd", "ignores most of it (d/t.ibd"),
+        ("mkdir d; truncate -s 1T d/sparse", "(d/sparse "),
+    ] {
+        let becomes = planned(script, "./d:/d", &Choices::default()).becomes;
+        assert!(matches!(&becomes, Becomes::NotSent(why) if why.contains(expected)), "{script}: {becomes:?}");
+    }
+}
+
+#[test]
+fn a_choice_copies_live_data_leaves_it_or_sends_a_file_from_outside() {
+    let copy = Choices { copy_data: vec!["d/".to_owned()], ..Choices::default() };
+    assert!(matches!(planned(IGNORED, "./d:/d", &copy).becomes, Becomes::CopiedVolume(1..)));
+    let empty = Choices { empty_data: vec!["./d".to_owned()], ..Choices::default() };
+    assert_eq!(planned(IGNORED, "./d:/d", &empty).becomes, Becomes::EmptiedVolume);
+    let outside = Choices { allow_outside: true, ..Choices::default() };
+    assert_eq!(planned("touch ../f", "../f:/f:ro", &outside).becomes, Becomes::File);
+}
+
+#[test]
+fn what_cannot_be_sent_is_refused_by_name() {
+    for (script, volumes, expected) in [
+        ("", "./nginx.conf:/c", "does not exist"),
+        ("", "./site:/etc/Caddyfile", "does not exist"),
+        ("ln -s /gone d", "./d:/d", "does not exist"),
+        ("touch ../f", "./a/../../f:/f", "--allow-outside"),
+        ("ln -s /etc/passwd f", "./f:/f", "--allow-outside"),
+        ("mkdir d; ln -s ../../gone d/l", "./d:/d:ro", "the link leaves the project"),
+        ("mkfifo f", "./f:/f", "a pipe"),
+        ("mkdir d; touch d/$(printf '\\377')", "./d:/d:ro", "not UTF-8"),
+        ("mkdir d; truncate -s 40M d/a f; truncate -s 41M d/b", "./d:/d:ro, ./f:/f", "the largest are d/b 43"),
+    ] {
+        let errors = surveyed(script, volumes, &Choices::default()).errors;
+        assert!(
+            errors.len() == 1 && errors[0].message.contains(expected) && errors[0].code.exit_code() == 3,
+            "{script}: {errors:?}"
+        );
+    }
+}
+
+#[test]
+fn the_digest_follows_content_and_mode_but_not_time() {
+    let digest = |change: &str| {
+        surveyed(&format!("mkdir d; echo 1 >d/f; {change}"), "./d:/d:ro", &Choices::default()).blobs.remove(0).id
+    };
+    assert_eq!(
+        ["touch -d 2001-01-01 d/f", "chmod +x d/f", "echo 2 >d/f"].map(|change| digest(change) == digest("")),
+        [true, false, false]
+    );
+}
+
+#[test]
+fn a_file_that_changes_while_it_is_read_is_refused() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let tree = Tree::list(file.path(), &BTreeSet::new(), |_, _| false).unwrap();
+    std::fs::write(&file, "more").unwrap();
+    assert!(tree.pack(None).is_err_and(|error| error.to_string().contains("changed while")));
+}

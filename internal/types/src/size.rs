@@ -1,0 +1,26 @@
+//! Writes sizes for people.
+
+/// A number of bytes in decimal units, as engines print image sizes.
+pub fn size_text(count: u64) -> String {
+    const UNITS: [&str; 5] = ["B", "kB", "MB", "GB", "TB"];
+    let mut value = count as f64;
+    let mut unit = UNITS[0];
+    for next in &UNITS[1..] {
+        if value < 1000.0 {
+            break;
+        }
+        value /= 1000.0;
+        unit = next;
+    }
+    if unit == "B" { format!("{count}B") } else { format!("{value:.1}{unit}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_decimal_units() {
+        assert_eq!([0, 999, 1_500, 45_000_000].map(size_text), ["0B", "999B", "1.5kB", "45.0MB"]);
+    }
+}

@@ -1,0 +1,91 @@
+//! Has the paths of a project surveyed by the flags of the command line, and turns what is found into messages and text.
+
+use std::path::Path;
+
+use clap::{Args, ValueHint};
+use jaco_project::{Becomes, Choices, Found, LocalMounts, Planned, Project, Survey};
+use jaco_proto::v1::project_path;
+use jaco_types::size_text;
+
+use super::manifest::Texts;
+
+/// The arguments about the paths of the project.
+#[derive(Debug, Clone, Default, Args)]
+pub struct PathChoices {
+    /// Copy this directory of live data to the cluster, once.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    copy_data: Vec<String>,
+    /// Leave this directory's data behind; deletes nothing.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    empty_data: Vec<String>,
+    /// Update this written directory from the project, file by file.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    merge_files: Vec<String>,
+    /// Leave this written directory in the cluster as it is.
+    #[arg(long, value_name = "PATH", value_hint = ValueHint::DirPath)]
+    keep_files: Vec<String>,
+    /// Also send files from outside of the project.
+    #[arg(long)]
+    allow_outside: bool,
+    /// Limit of all project files together [default: 64].
+    #[arg(long, value_name = "MIB")]
+    files_limit: Option<u32>,
+}
+
+/// Blocks while it reads the files. A compose file that is checked alone has no spec, and so no paths.
+pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMounts) -> Survey {
+    let Some(spec) = &texts.spec else { return Survey::default() };
+    let PathChoices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit } = flags;
+    let choices =
+        Choices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit_mib: files_limit };
+    let project = Project { spec, directory: Path::new(&texts.directory), variables: &texts.variables };
+    jaco_project::survey(project, &choices, local_mounts)
+}
+
+pub fn to_wire(found: Found) -> project_path::Found {
+    match found {
+        Found::File(blob) => project_path::Found::File(blob.to_string()),
+        Found::Directory(blob) => project_path::Found::Directory(blob.to_string()),
+        Found::Seed(blob) => project_path::Found::Seed(blob.to_string()),
+        Found::KeptSeed(blob) => project_path::Found::KeptSeed(blob.to_string()),
+        Found::Nothing => project_path::Found::Nothing(true),
+        Found::LiveData(why) => project_path::Found::LiveData(why),
+        Found::CopiedData(blob) => project_path::Found::CopiedData(blob.to_string()),
+        Found::EmptiedData => project_path::Found::EmptiedData(true),
+    }
+}
+
+/// A path, and what it becomes.
+pub fn described(planned: &Planned) -> (String, String) {
+    let becomes = match &planned.becomes {
+        Becomes::Sealed(key) => format!("sealed as {key}"),
+        Becomes::Files => "project files".to_owned(),
+        Becomes::File => "project file".to_owned(),
+        Becomes::FileOfEachReplica => "project file, a copy for each replica".to_owned(),
+        Becomes::Volume => "volume".to_owned(),
+        Becomes::SeededVolume => "seeded volume".to_owned(),
+        Becomes::CopiedVolume(bytes) => format!("volume, copied once, {}", size_text(*bytes)),
+        Becomes::EmptiedVolume => "volume, without this machine's data".to_owned(),
+        Becomes::NotSent(why) => format!("not sent, as {why}"),
+    };
+    let text = match planned.files {
+        0 => becomes,
+        1 => format!("{becomes}, {}", size_text(planned.bytes)),
+        files => format!("{becomes}, {files} files, {}", size_text(planned.bytes)),
+    };
+    (planned.path.clone(), text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_plan_counts_files_only_if_there_are_several() {
+        let line = |(becomes, files)| described(&Planned { path: "./d".to_owned(), becomes, files, bytes: 1_500 }).1;
+        assert_eq!(
+            [(Becomes::Volume, 0), (Becomes::File, 1), (Becomes::SeededVolume, 2)].map(line),
+            ["volume", "project file, 1.5kB", "seeded volume, 2 files, 1.5kB"]
+        );
+    }
+}
