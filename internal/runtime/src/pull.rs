@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use jaco_types::PullPolicy;
+use jaco_types::{PullPolicy, RegistryCredential};
 use tokio::time::Instant;
 
 use crate::engine::{Engine, EngineError, Login, ProgressSink, PullProgress};
@@ -34,13 +34,23 @@ pub(crate) enum PullError {
         image: String,
     },
     /// The registry or the engine refused.
-    #[error("image {image:?} cannot be pulled: {source}")]
+    #[error("image {image:?} cannot be pulled: {source}{}", advice(.image, .source))]
     Failed {
         /// Reference.
         image: String,
         /// Cause.
         source: EngineError,
     },
+}
+
+/// What to do about a refused login. A node's own `docker login` is not used, which the engine's message does not tell.
+fn advice(image: &str, error: &EngineError) -> String {
+    match RegistryCredential::registry_of(image) {
+        Some(registry) if error.is_login_refused() => {
+            format!("; if the image is private, store a login with `jaco registry login {registry}`")
+        }
+        Some(_) | None => String::new(),
+    }
 }
 
 impl PullError {
@@ -223,4 +233,22 @@ async fn pull_by_policy(
 fn with_tag(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
     if last.contains(':') || last.contains('@') { image.to_owned() } else { format!("{image}:latest") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refused_login_names_the_command_that_stores_one() {
+        let text = |image: &str, message: &str| {
+            let source = EngineError::Refused { status: 500, message: message.to_owned() };
+            PullError::Failed { image: image.to_owned(), source }.to_string()
+        };
+        assert!(
+            text("r.test:5000/team/web:1", "no basic auth credentials").ends_with("`jaco registry login r.test:5000`")
+        );
+        assert!(text("team/web", "pull access denied for team/web").ends_with("`jaco registry login docker.io`"));
+        assert!(!text("r.test/web:2", "manifest unknown").contains("login"));
+    }
 }

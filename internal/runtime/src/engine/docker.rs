@@ -4,6 +4,7 @@ mod convert;
 mod data;
 mod exec;
 mod exec_process;
+mod login;
 mod past;
 mod processes;
 
@@ -88,7 +89,8 @@ impl DockerEngine {
     async fn negotiate(&self) -> Result<(Docker, EngineVersion), EngineError> {
         // The client's own timeout must be longer than all of ours, which differ by call.
         let docker = Docker::connect_with_unix(&self.socket, 24 * 3600, API_DEFAULT_VERSION)
-            .map_err(|error| convert::error(&self.socket, "connect", &error))?;
+            .map_err(|error| convert::error(&self.socket, "connect", &error))?
+            .with_request_modifier(login::with_url_alphabet);
         let docker = self.bounded("version", SHORT, docker.negotiate_version()).await?;
         let version = self.bounded("version", SHORT, docker.version()).await?;
         let client_version = docker.client_version();

@@ -4,16 +4,11 @@ use jaco_types::{ErrorCode, UserError};
 
 /// Parts of the messages of engines and registries about an image that cannot be pulled later either. Their status codes do not tell this
 /// from a registry that is away.
-const NO_IMAGE: [&str; 8] = [
-    "no basic auth credentials",
-    "manifest unknown",
-    "not found",
-    "does not exist",
-    "access denied",
-    "access forbidden",
-    "unauthorized",
-    "invalid reference format",
-];
+const NO_IMAGE: [&str; 4] = ["manifest unknown", "not found", "does not exist", "invalid reference format"];
+
+/// The same for a registry that wants a login, or another one. Docker Hub says so of a name that does not exist, too.
+const NO_LOGIN: [&str; 5] =
+    ["no basic auth credentials", "access denied", "access forbidden", "unauthorized", "authorization failed"];
 
 /// Parts of the engine's messages about a container that it will refuse again.
 const NO_CONTAINER: [&str; 6] = [
@@ -93,7 +88,12 @@ impl EngineError {
 
     /// Whether a pull has failed because of the image's name or the login, so that it will fail again.
     pub fn is_image_unavailable(&self) -> bool {
-        self.is_refusal_with(&NO_IMAGE)
+        self.is_refusal_with(&NO_IMAGE) || self.is_login_refused()
+    }
+
+    /// Whether a pull has failed because the registry wants a login, or another one.
+    pub fn is_login_refused(&self) -> bool {
+        self.is_refusal_with(&NO_LOGIN)
     }
 
     /// Whether a creation or a start has failed because of the container's settings, so that it will fail again.

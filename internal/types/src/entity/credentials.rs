@@ -74,18 +74,28 @@ impl RegistryCredential {
         (!host.is_empty() && key.len() <= 255 && is_plain).then_some(key)
     }
 
-    /// The login with the longest path above the image. The only login of a host also covers its other paths.
-    pub fn for_image<'a>(all: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
+    /// The repository of an image, written like a key.
+    fn repository_of(image: &str) -> Option<String> {
         let name = image.split('@').next()?;
         let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
         // This must be the engine's own rule. Otherwise a password could go to another host.
         let is_host =
             |first: &str| first == "localhost" || first.contains(|c: char| ".:".contains(c) || c.is_uppercase());
-        let repository = Self::key_of(&match name.split_once('/') {
+        Self::key_of(&match name.split_once('/') {
             Some((first, _)) if is_host(first) => name.to_owned(),
             Some(_) => format!("{DOCKER_HUB}/{name}"),
             None => format!("{DOCKER_HUB}/library/{name}"),
-        })?;
+        })
+    }
+
+    /// The key of the registry that an image is pulled from.
+    pub fn registry_of(image: &str) -> Option<String> {
+        Some(host_of(&Self::repository_of(image)?).to_owned())
+    }
+
+    /// The login with the longest path above the image. The only login of a host also covers its other paths.
+    pub fn for_image<'a>(all: impl Iterator<Item = &'a Self>, image: &str) -> Option<&'a Self> {
+        let repository = Self::repository_of(image)?;
         let of_host: Vec<&Self> = all.filter(|login| host_of(&login.registry) == host_of(&repository)).collect();
         let covers =
             |login: &&Self| of_host.len() == 1 || format!("{repository}/").starts_with(&format!("{}/", login.registry));

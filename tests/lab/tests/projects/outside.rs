@@ -4,8 +4,10 @@ use jaco_e2e::skip;
 
 use super::fixture::Fixture;
 
-/// The user `ci` with the password `classified`.
-const HTPASSWD: &str = "ci:$2b$04$/an1xqp9NlfPe49yGxzLPeNfx.P7Z9dRPzAiJQk5vZcLABk6qCDZO";
+/// Its base64 differs between the two alphabets.
+const PASSWORD: &str = "what?~>ä~?x";
+/// The user `ci` with that password.
+const HTPASSWD: &str = "ci:$2b$04$r6FWMNQ/K4MMbUAgAUA.2ONvHmu5tmpSvMaaCW3Va8YEKI4rSdj2S";
 /// `JACO_REAL_PROJECT` may name a mirror of it.
 const REPOSITORY: &str = "https://github.com/vegasbrianc/prometheus";
 
@@ -39,11 +41,12 @@ pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> a
         "private",
         &format!(
             "
-        soon docker --config . login -u ci -p classified {registry}
+        soon docker --config . login -u ci -p '{PASSWORD}' {registry}
         docker tag jaco.test/web:1 {image}; docker --config . push {image}; docker rmi {image}
         jaco apply; soon says 'no basic auth credentials' jaco status private -o json
+        says 'jaco registry login {registry}' jaco status private -o json
         echo wrong | jaco registry login {registry} -u ci --password-stdin
-        echo classified | says 'for {registry}/team (user ci)' jaco registry login https://{registry}/team/ \
+        echo '{PASSWORD}' | says 'for {registry}/team (user ci)' jaco registry login https://{registry}/team/ \
             -u ci --password-stdin
         soon says 'running running running' replicas web state
         says Removed jaco registry logout {registry}; jaco registry logout unknown.test

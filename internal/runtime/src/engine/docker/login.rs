@@ -1,0 +1,59 @@
+//! Puts the login of a pull into the form that the engine reads.
+
+use bollard::BollardRequest;
+
+const HEADER: &str = "X-Registry-Auth";
+
+/// bollard writes the login in base64's standard alphabet, and the engine reads that for URLs. When a `+` or a `/` comes of a password,
+/// the engine drops the login without a word, and pulls as nobody.
+pub(super) fn with_url_alphabet(mut request: BollardRequest) -> BollardRequest {
+    if let Some(value) = request.headers_mut().get_mut(HEADER) {
+        let translated = value.as_bytes().iter().map(|byte| match byte {
+            b'+' => b'-',
+            b'/' => b'_',
+            other => *other,
+        });
+        if let Ok(translated) = Vec::from_iter(translated).try_into() {
+            *value = translated;
+            value.set_sensitive(true);
+        }
+    }
+    request
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+    use tokio::net::UnixListener;
+
+    use crate::engine::{DockerEngine, Engine, Login};
+
+    /// Answers every call as the one for the version, until one has a login. Returns that.
+    async fn first_login(listener: UnixListener) -> String {
+        const VERSION: &str = r#"{"Version":"26.1.5","ApiVersion":"1.45"}"#;
+        loop {
+            let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
+            while let Some(line) = lines.next_line().await.unwrap().filter(|line| !line.is_empty()) {
+                if let Some(login) = line.strip_prefix("x-registry-auth: ") {
+                    return login.to_owned();
+                }
+            }
+            let answer =
+                format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{VERSION}", VERSION.len());
+            lines.get_mut().write_all(answer.as_bytes()).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_login_is_sent_in_the_alphabet_for_urls() {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine.sock");
+        let (listener, engine) = (UnixListener::bind(&socket).unwrap(), DockerEngine::new(socket.to_str().unwrap()));
+        // Three of each in a row meet every position of a group of base64.
+        let login = Login { username: "ci".to_owned(), password: "???~~~>>>".to_owned().into() };
+        let (sent, _) = tokio::join!(first_login(listener), engine.pull("a:1", None, Some(login), Arc::new(|_| {})));
+        assert!(!sent.contains(['+', '/']) && sent.contains('-') && sent.contains('_'), "{sent}");
+    }
+}
