@@ -265,11 +265,12 @@ fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Ite
 }
 
 async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
     let client = invocation.connect().await?;
     // Afterwards no service uses the node's volumes, so the list would not tell which of them were given up.
     let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await;
     let before = if force || !no_wait { list().await.unwrap_or_default() } else { Default::default() };
+    // A node that hangs delays the list, which must not use up the time of the drain.
+    let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
     let used = used_copies(&before, &hostname);

@@ -32,7 +32,7 @@ pub trait EngineData {
     fn import_empty_image<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// All volumes with this label value.
     fn volumes<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<Volume>>;
-    /// The values that volumes, and containers with a volume, have for this label.
+    /// The values that volumes, and containers with a volume, have for this label. The containers of a cluster are left out: they have the labels of their images.
     fn label_values<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>>;
     /// Removes a volume that no container mounts. No error when it does not exist.
     fn remove_volume<'a>(&'a self, name: &'a str) -> Call<'a, ()>;

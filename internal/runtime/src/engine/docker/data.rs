@@ -75,9 +75,12 @@ impl EngineData for DockerEngine {
             let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
             let containers =
                 self.bounded("list containers", SHORT, self.client().await?.list_containers(Some(options))).await?;
-            let has_volume = |found: &ContainerSummary| found.mounts.iter().flatten().any(|mount| mount.name.is_some());
-            let of_containers =
-                containers.into_iter().filter(has_volume).filter_map(|found| found.labels?.remove(label));
+            let counts = |found: &ContainerSummary| {
+                let is_of_cluster =
+                    found.labels.as_ref().is_some_and(|labels| labels.contains_key(jaco_types::label::CLUSTER_ID));
+                !is_of_cluster && found.mounts.iter().flatten().any(|mount| mount.name.is_some())
+            };
+            let of_containers = containers.into_iter().filter(counts).filter_map(|found| found.labels?.remove(label));
             let options = ListVolumesOptionsBuilder::new().filters(&filters).build();
             let found = self.bounded("list volumes", SHORT, self.client().await?.list_volumes(Some(options))).await?;
             let of_volumes = found.volumes.into_iter().flatten().filter_map(|mut volume| volume.labels.remove(label));
