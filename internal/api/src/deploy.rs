@@ -204,7 +204,7 @@ fn spare_used_paths(view: &View, spec: &mut jaco_types::DeploymentSpec) {
     let was_to_make =
         |path: &String| view.active_spec(&counter.deployment).is_some_and(|active| active.paths_to_make.contains(path));
     let has_had_writer = |path: &String| {
-        let mut copies = view.copies_of_path(path).into_iter();
+        let mut copies = view.copies_of(&jaco_types::VolumeCopy::name_of_host_path(path));
         counter.data_nodes.contains_key(&jaco_types::store_key(path))
             || copies.any(|copy| !copy.is_written && !copy.writers.is_empty())
     };

@@ -151,7 +151,7 @@ fn drawn_by_others(view: &View, spec: &DeploymentSpec) -> Vec<String> {
         let is_new = |path: &str| before.is_none_or(|before| before.data_paths().all(|(known, _)| known != path));
         let mut new_paths = service.data_paths().filter(|(path, _)| is_new(path));
         let (path, (writer, node)) =
-            new_paths.find_map(|(path, _)| Some((path, foreign_writers(view, spec, path).next()?)))?;
+            new_paths.find_map(|(path, _)| Some((path, foreign_writers(view, spec, (name, path)).next()?)))?;
         Some(format!(
             "replicas of {name} go to {}, because it binds {path}, and {}/{} writes there. If each node has its own, or all see \
              the same share, say so with `reschedule: always`",

@@ -136,9 +136,9 @@ fn stored_homes(
         let chosen = copies.iter().filter(|copy| copy.is_written && !copy.is_older && copy.generation > 0);
         found.extend(chosen.map(|copy| (Whose::Former, copy.generation, 0, copy.node)));
     }
-    let service = spec.services.get(service);
+    let (name, service) = (service, spec.services.get(service));
     if let Some(path) = mount.path().filter(|_| service.is_some_and(follows_paths)) {
-        let foreign = foreign_writers(view, spec, path);
+        let foreign = foreign_writers(view, spec, (name, path));
         found.extend(foreign.map(|(writer, node)| (Whose::OtherDeployment, 0, writer.number, node)));
     }
     let is_listed = |node| service.is_none_or(|service| is_listed(view, service, node));
@@ -160,7 +160,7 @@ fn still_writing<'v>(view: &'v View, writer: &Writer, path: &VolumeCopy) -> Opti
 pub(crate) fn foreign_writers<'v>(
     view: &'v View,
     spec: &'v DeploymentSpec,
-    path: &'v str,
+    (service, path): (&'v ServiceName, &'v str),
 ) -> impl Iterator<Item = (&'v Writer, NodeId)> {
     let is_kept = |node: NodeId| {
         let key = node.to_string();
@@ -168,10 +168,15 @@ pub(crate) fn foreign_writers<'v>(
     };
     let still_writes =
         |writer: &Writer, path: &VolumeCopy| still_writing(view, writer, path).is_some_and(follows_paths);
+    let overlaps = move |writer: &Writer, copy: &VolumeCopy| {
+        paths_overlap(&copy.source, &view.filled_on(copy.node, path, spec, (service, writer.number)))
+    };
     view.list_prefix::<VolumeCopy>(VolumeCopy::HOST_PATH_PREFIX)
-        .filter(move |copy| copy.is_host_path() && paths_overlap(&copy.source, path) && is_kept(copy.node))
+        .filter(move |copy| copy.is_host_path() && is_kept(copy.node))
         .flat_map(|copy| copy.writers.iter().map(move |writer| (writer, copy)))
-        .filter(move |(writer, copy)| writer.deployment != spec.name && still_writes(writer, copy))
+        .filter(move |(writer, copy)| {
+            writer.deployment != spec.name && overlaps(writer, copy) && still_writes(writer, copy)
+        })
         .map(|(writer, copy)| (writer, copy.node))
 }
 

@@ -6,7 +6,7 @@ use jaco_state::{Transaction, View};
 use jaco_types::{
     Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Mount, Node, NodeId, NodeMark, Placement,
     ReplicaDesired, ReplicaObserved, Reschedule, RevisionCounter, ServiceName, ServiceSpec, UserError, VolumeCopy,
-    VolumeName, is_data_path, is_socket_path, store_key,
+    VolumeName, Writer, is_data_path, is_socket_path, store_key,
 };
 
 use super::volume_copies::{put, replace_copy, waits_for_data};
@@ -53,7 +53,12 @@ fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<S
 }
 
 /// Why a service cannot follow its volumes to this node.
-fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node) -> Option<String> {
+fn obstacle(
+    view: &View,
+    spec: &DeploymentSpec,
+    (name, service): (&ServiceName, &ServiceSpec),
+    to: &Node,
+) -> Option<String> {
     let is_pinned = match service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement) {
         Placement::Spread | Placement::Pack => false,
         Placement::Hosts(hosts) => !hosts.contains(&to.hostname),
@@ -62,8 +67,11 @@ fn obstacle(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, to: &Node
     let lacks =
         |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
     let is_chosen_there = |path: &str| {
-        let copies = view.copies_of_path(path).into_iter().filter(|copy| copy.node == to.id);
-        copies.flat_map(|copy| &copy.writers).any(|writer| writer.deployment == spec.name)
+        let is_own = |copy: &VolumeCopy, writer: &Writer| {
+            writer.deployment == spec.name && view.filled_on(to.id, path, spec, (name, writer.number)) == copy.source
+        };
+        let mut copies = view.copies_of_path(path).into_iter().filter(|copy| copy.node == to.id);
+        copies.any(|copy| copy.writers.iter().any(|writer| is_own(copy, writer)))
     };
     let written_paths = || service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| path);
     let writes_to_system = service.container.mounts.iter().any(|mount| {
@@ -138,7 +146,7 @@ impl VolumeMove {
         let services = tied_services(view, spec, volume);
         let (mut volumes, mut data_keys) = (BTreeSet::new(), BTreeSet::new());
         for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
-            if let Some(reason) = obstacle(view, spec, service, to) {
+            if let Some(reason) = obstacle(view, spec, (name, service), to) {
                 return Err(conflict(format!("service {name} cannot move to {}: {reason}", to.hostname)));
             }
             for key in service.container.volumes().filter(|key| !is_elsewhere(&spec.engine_volume(key))) {

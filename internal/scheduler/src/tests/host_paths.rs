@@ -259,3 +259,19 @@ fn a_choice_of_a_path_that_replaces_none_draws_the_replica_or_is_refused() {
     deploy(&world, shop([("db", binding(1, "/srv/db", false))]));
     assert_eq!(placed(&world), ["db c"]);
 }
+
+#[test]
+fn a_reader_follows_a_path_with_placeholders_to_another_deployment() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, shop([("db", binding(1, "/srv/db-{{.Task.Slot}}", false))]));
+    deploy(&world, spec("backup", [("dump", binding(1, "/srv/db-{{.Task.Slot}}", true))]));
+    assert_eq!(world.replica("backup-dump-0").hostname.as_str(), "a");
+}
+
+#[test]
+fn another_services_path_on_the_new_node_lets_no_volume_move() {
+    let world = World::current(&["a", "b"]);
+    let web = with_placement(binding(1, "/srv/uploads", false), hosts(&["b"]));
+    deploy(&world, shop([("db", with_volume(binding(1, "/srv/{{.Replica.Service}}", false))), ("web", web)]));
+    assert!(move_volume(&world, "a", "b").unwrap_err().message.contains("jaco volume use PATH"));
+}

@@ -151,7 +151,7 @@ impl DeploymentSpec {
         ReplicaDesired { id, service, index, ..run.clone() }
     }
 
-    /// Fills the placeholders of a service, and those in the names of volumes and the paths to make, with the values of a replica.
+    /// Fills the placeholders of a service, and those in the names of volumes, with the values of a replica.
     pub fn fill_templates(&mut self, service: &ServiceName, replica: &ReplicaDesired) {
         let replicas =
             self.services.get(&replica.service).map_or(0, |service| service.replicas.min(Templates::MAX_PEERS));
@@ -159,8 +159,6 @@ impl DeploymentSpec {
         for text in texts.chain(self.volumes.values_mut().filter_map(|volume| volume.literal_name.as_mut())) {
             *text = Placeholder::fill(text, |placeholder| placeholder.value(replica, replicas));
         }
-        let filled = |path: &String| Placeholder::fill(path, |placeholder| placeholder.value(replica, replicas));
-        self.paths_to_make = self.paths_to_make.iter().map(filled).collect();
     }
 
     /// The engine's name of a volume, filled in as far as the deployment alone decides it. So other deployments may use the same text.
