@@ -66,7 +66,9 @@ pub struct State {
     pub unreadable: Vec<String>,
     /// Ids of containers whose process has ended, while the engine still describes them as running.
     pub ended_unnoticed: Vec<String>,
-    /// How long a start takes.
+    /// How long a start waits before the container runs.
+    pub start_waits: Duration,
+    /// How long a start takes to answer when the container runs.
     pub start_takes: Duration,
     /// Whether the engine is away.
     pub down: bool,
@@ -337,27 +339,33 @@ impl Engine for FakeEngine {
     }
 
     fn start<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
-        let started = self.answer(|state, now| {
-            let health = state.health_at_start;
-            let address = state.next;
-            let found = state.find(container)?;
-            found.state = ProcessState::Running;
-            found.started_at_ms = Some(now.max(found.started_at_ms.unwrap_or_default() + 1));
-            found.finished_at_ms = None;
-            if found.health.is_some() {
-                found.health = health.or(Some(Health::Starting));
-            }
-            let host = Ipv4Addr::from(0x0a00_0000 + u32::try_from(address).unwrap_or_default());
-            found.networks.values_mut().for_each(|slot| *slot = slot.or(Some(IpAddr::V4(host))));
-            let name = found.name.clone();
-            state.calls.push(format!("start {name}"));
-            Ok(())
-        });
-        if started.is_ok() {
-            self.send_event(container, "start");
-        }
-        let takes = self.state().start_takes;
         async move {
+            let (waits, takes) = {
+                let state = self.state();
+                (state.start_waits, state.start_takes)
+            };
+            if !waits.is_zero() {
+                tokio::time::sleep(waits).await;
+            }
+            let started = self.answer(|state, now| {
+                let health = state.health_at_start;
+                let address = state.next;
+                let found = state.find(container)?;
+                found.state = ProcessState::Running;
+                found.started_at_ms = Some(now.max(found.started_at_ms.unwrap_or_default() + 1));
+                found.finished_at_ms = None;
+                if found.health.is_some() {
+                    found.health = health.or(Some(Health::Starting));
+                }
+                let host = Ipv4Addr::from(0x0a00_0000 + u32::try_from(address).unwrap_or_default());
+                found.networks.values_mut().for_each(|slot| *slot = slot.or(Some(IpAddr::V4(host))));
+                let name = found.name.clone();
+                state.calls.push(format!("start {name}"));
+                Ok(())
+            });
+            if started.is_ok() {
+                self.send_event(container, "start");
+            }
             if !takes.is_zero() {
                 tokio::time::sleep(takes).await;
             }

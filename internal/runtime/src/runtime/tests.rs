@@ -183,6 +183,30 @@ async fn an_absent_engine_is_reported_and_the_node_recovers_without_help() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_was_away_is_not_ready_while_it_starts_a_replica_that_has_moved() {
+    let fixture = Fixture::new();
+    fixture.want("image", 1);
+    fixture.running().await;
+    let status = || fixture.bench.store.view().get::<NodeStatus>(&NODE.to_string()).cloned().unwrap();
+    fixture.engine.state().start_waits = Duration::from_secs(20);
+    fixture.engine.go_down(true);
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    fixture.engine.come_back();
+    tokio::time::sleep(Duration::from_secs(10)).await;
+
+    // The start is under way when the node learns what has happened without it.
+    fixture.bench.drop_replica("shop-web-0");
+    let mut back = jaco_state::Transaction::new("test");
+    back.put(NodeStatus { state: NodeState::Joining, ..status() });
+    fixture.bench.store.commit(back).unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(status().state, NodeState::Joining);
+
+    tokio::time::sleep(SOON).await;
+    assert_eq!((status().state, fixture.engine.state().containers.len()), (NodeState::Ready, 0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_degraded_replica_leaves_routing_and_comes_back() {
     let fixture = Fixture::new();
     let mut service = testing::service("image");

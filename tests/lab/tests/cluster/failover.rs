@@ -46,9 +46,11 @@ pub(crate) fn replicas_of_a_killed_host_run_elsewhere(rig: &mut Rig) -> anyhow::
     let own = containers(cluster.host(victim), "web")?;
     let placed = crate::support::workload::placement(cluster.host(witness), "web")?;
     let wanted = placed.get(cluster.host(victim).name()).cloned().unwrap_or_default();
-    let superseded: Vec<&String> = own.iter().filter(|name| !wanted.contains(name)).collect();
-    let moving_in = superseded.iter().all(|name| is_on_its_way(&cluster, witness, victim, name).unwrap_or(false));
-    ensure!(moving_in, "ready, and still runs {superseded:?}");
+    for name in own.iter().filter(|name| !wanted.contains(name)) {
+        // The replica may be moving to that host now.
+        let replica = cluster.host(witness).jaco_json(&["get", "replica", name])?;
+        ensure!(replica["host"] == cluster.host(victim).name(), "ready, and still runs {name}: {replica}");
+    }
     spread(cluster.host(witness), "web", 6, &[1, 2, 3], LONG)?;
     announce(&format!("host booted: ready after {ready:.2?}, level after {:.2?}", begin.elapsed()));
     engines_agree(cluster.host(witness), &cluster.hosts(&[1, 2, 3]), "web", LONG)?;
@@ -65,12 +67,6 @@ fn served(rig: &Rig, cluster: &Cluster<'_>, number: usize) -> anyhow::Result<()>
     let good = statuses.iter().filter(|status| **status == 200).count();
     ensure!(good == REQUESTS, "{} answered {good} of {REQUESTS} requests well: {statuses:?}", host.name());
     Ok(())
-}
-
-/// Whether a container is there because its replica moves to that host now.
-fn is_on_its_way(cluster: &Cluster<'_>, observer: usize, host: usize, replica: &str) -> anyhow::Result<bool> {
-    let detail = cluster.host(observer).jaco_json(&["get", "replica", replica])?;
-    Ok(detail["host"] == cluster.host(host).name())
 }
 
 /// Kills a host. Returns the times until it was unreachable, down, and replaced.

@@ -47,9 +47,12 @@ impl Reconciler {
     }
 
     /// Whether a container of ours is up that is not wanted here. A node that was away stops such containers before it is ready.
+    ///
+    /// A step that is under way counts too: after a boot the node starts its containers before it has learnt which of them have moved.
     fn runs_unwanted(&self, records: &Records<'_>) -> bool {
         let found = by_replica(&records.wanted, &self.containers);
-        found.iter().any(|(id, found)| !records.is_desired(id) && found.iter().any(|container| container.is_up()))
+        let up = found.iter().filter(|(_, found)| found.iter().any(|container| container.is_up()));
+        up.map(|(id, _)| id).chain(&self.busy).any(|id| !records.is_desired(id))
     }
 
     /// Reports the replicas, and releases the slots of exclusive replicas that are gone. `present` are the replicas with a container here.
