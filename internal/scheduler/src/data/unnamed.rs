@@ -16,9 +16,10 @@ pub(crate) fn copies_for<'v>(view: &'v View, spec: &DeploymentSpec, name: &Servi
     let owned: Vec<(&DataOwner, &VolumeCopy)> =
         Vec::from_iter(attached.filter_map(|copy| Some((copy.owner.as_ref()?, copy))));
     let has_own = |former: &DataOwner| {
-        owned.iter().any(|(own, _)| **own == DataOwner { service: name.clone(), ..former.clone() })
+        let own = DataOwner { service: name.clone(), ..former.clone() };
+        owned.iter().any(|(owner, copy)| **owner == own && copy.is_written)
     };
-    // A replica with a file of its own does not inherit that of a former service.
+    // A replica that has written to a file of its own does not inherit that of a former service.
     let taken = owned.iter().filter(|(owner, _)| owner.service == *name || !has_own(owner));
     taken.filter_map(|(owner, copy)| Some((owner.index.number()?, *copy))).collect()
 }

@@ -64,6 +64,16 @@ fn a_renamed_service_goes_to_its_file_once_its_forerunner_has_stopped() {
 }
 
 #[test]
+fn a_service_that_gets_its_old_name_back_prefers_a_written_file_to_its_own_empty_one() {
+    let (world, file) = running(with_file(service(1)), "./app.db");
+    world.put(VolumeCopy { is_written: false, ..file });
+    deploy(&world, shop([("app", with_placement(with_file(service(1)), hosts(&["b"])))]));
+    world.put(reported(2, "b", "app", "./app.db"));
+    deploy(&world, shop([("db", with_file(service(1)))]));
+    assert_eq!(placed(&world), ["db b"]);
+}
+
+#[test]
 fn a_replica_waits_for_a_lost_anonymous_volume_unless_that_was_empty() {
     let (world, copy) = running(service(1), "/data");
     world.remove_node("c");

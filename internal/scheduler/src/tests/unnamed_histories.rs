@@ -43,7 +43,8 @@ impl History {
         }
         let database =
             self.databases.entry(if self.is_file { String::new() } else { replica.service.to_string() }).or_default();
-        if attached.is_none() && database.home.as_ref().is_some_and(|(_, node)| self.drained.contains(node)) {
+        let starts_empty = attached.is_none_or(|copy| !copy.is_written);
+        if starts_empty && database.home.as_ref().is_some_and(|(_, node)| self.drained.contains(node)) {
             database.rows.clear();
         }
         let disk = self.disks.entry(place.clone()).or_default();
