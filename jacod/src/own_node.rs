@@ -21,6 +21,7 @@ pub(crate) fn own_record(config: &Config, id: NodeId, now_ms: u64) -> Node {
         labels: BTreeMap::new(),
         public_names: config.public_names.clone(),
         allowed_binds: config.allowed_binds.clone(),
+        architecture: String::new(),
         cordoned: false,
         resources: Default::default(),
     }

@@ -55,6 +55,7 @@ pub(crate) fn join_request(request: v1::JoinRequest) -> Result<JoinRequest, User
         labels: Default::default(),
         public_names,
         allowed_binds: Default::default(),
+        architecture: String::new(),
         cordoned: false,
         resources: Default::default(),
     };

@@ -4,7 +4,7 @@
 //! [`jaco_types::ClusterMeta::has_https`]. Level 5 has brought project files and secrets: see [`jaco_types::ClusterMeta::PROJECTS_LEVEL`].
 //! Level 6 has brought rollouts, jobs and the turns of upgrades: see [`jaco_types::ClusterMeta::ROLLOUTS_LEVEL`].
 //! Level 7 has brought the calls and records of volumes, and a way back that leaves out one-shot services: see
-//! [`jaco_types::ClusterMeta::ONE_SHOTS_LEVEL`].
+//! [`jaco_types::ClusterMeta::ONE_SHOTS_LEVEL`]. It also pins images: see [`jaco_types::ClusterMeta::PINS_LEVEL`].
 
 /// First feature level with public names in the records of nodes. A node of a lower level would lose them when it
 /// writes such a record.

@@ -168,6 +168,7 @@ impl ServiceWithOverrides {
             restarts: 0,
             stopped: None,
             sealed_hash: None,
+            architectures: Default::default(),
             container: self.draft.container,
         }
     }

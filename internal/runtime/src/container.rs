@@ -160,7 +160,7 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
         cmd: spec.command.clone(),
         entrypoint: spec.entrypoint.as_ref().map(|program| cleared_entrypoint(program)),
         healthcheck: spec.healthcheck.as_ref().map(|check| health(check, input.api, &mut left_out)),
-        image: Some(spec.image.clone()),
+        image: Some(spec.engine_image()),
         working_dir: spec.working_dir.clone(),
         labels: Some(labels(input)),
         stop_signal: spec.stop_signal.clone(),

@@ -29,6 +29,7 @@ use bollard::models::{ContainerCreateBody, EndpointSettings, VolumeCreateRequest
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
+use jaco_types::ImageInfo;
 
 pub use counters::Counters;
 pub use data::{EngineData, Login};
@@ -66,6 +67,8 @@ pub struct EngineVersion {
 pub struct Image {
     /// Content id.
     pub id: String,
+    /// When it was built, milliseconds since the Unix epoch, if it says so.
+    pub created_at_ms: Option<u64>,
     /// The program that its containers start, with arguments, unless they name another one.
     pub entrypoint: Vec<String>,
     /// Paths at which it declares volumes.
@@ -318,6 +321,11 @@ pub trait Engine: EngineData + Send + Sync + 'static {
         login: Option<Login>,
         progress: ProgressSink,
     ) -> BoxFuture<'a, Result<(), EngineError>>;
+    /// Asks the registry what a reference with a tag is now. Nothing is pulled.
+    fn look_up<'a>(&'a self, reference: &'a str, login: Option<Login>)
+    -> BoxFuture<'a, Result<ImageInfo, EngineError>>;
+    /// Gives a local image a tag, and takes that from any other image. `tag` is a repository with or without a tag.
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
     /// The local image with this reference.
     fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>>;
     /// Makes a container and returns its id.

@@ -1,6 +1,7 @@
 //! Pulls images, one pull at a time per image for all replicas that wait for it.
 //!
-//! When a pull fails, a local copy is used if the pull policy allows it.
+//! A pinned image is pulled by its digest, and only if this node lacks it. When the pull of a tag fails, a local copy is used if the pull
+//! policy allows it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -8,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use jaco_types::{PullPolicy, RegistryCredential};
+use jaco_types::{ImageInfo, PullPolicy, RegistryCredential};
 use tokio::time::Instant;
 
 use crate::engine::{Engine, EngineError, Login, ProgressSink, PullProgress};
@@ -89,16 +90,26 @@ impl SharedPull {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct PullRequest {
     pub(crate) image: String,
+    /// The tag that `image` is the pin of.
+    pub(crate) pinned_tag: Option<String>,
     pub(crate) platform: Option<String>,
     pub(crate) policy: PullKind,
 }
 
 impl PullRequest {
     pub(crate) fn of(service: &jaco_types::ServiceSpec) -> Self {
+        let container = &service.container;
+        let policy = match (&container.digest, &container.platform) {
+            (None, _) => service.pull_policy.into(),
+            (Some(_), None) => PullKind::Missing,
+            // The digest is that of an index, and the local copy may be its image for another platform.
+            (Some(_), Some(_)) => PullKind::PreferRemote,
+        };
         PullRequest {
-            image: service.container.image.clone(),
-            platform: service.container.platform.clone(),
-            policy: service.pull_policy.into(),
+            image: container.engine_image(),
+            pinned_tag: container.digest.as_ref().map(|_| container.image.clone()),
+            platform: container.platform.clone(),
+            policy,
         }
     }
 }
@@ -225,8 +236,31 @@ async fn pull_by_policy(
             tracing::warn!(image = %request.image, %error, "the image was not pulled; the local copy is used");
             Ok(())
         }
-        result => result.map_err(failed),
+        Err(error) => Err(failed(error)),
+        Ok(()) => {
+            if let Some(tag) = &request.pinned_tag
+                && let Err(error) = move_tag(&*engine, &request.image, tag).await
+            {
+                tracing::warn!(image = %request.image, %error, "the image is here, but has not got its tag");
+            }
+            Ok(())
+        }
     }
+}
+
+/// Gives an image that was pulled by digest its tag, as a pull of the tag would have. Without it `docker image prune` removes the image,
+/// and a revision without a pin finds no local copy. The tag never goes back to an older image: other containers of the host may use it.
+async fn move_tag(engine: &dyn Engine, pinned: &str, tag: &str) -> Result<(), EngineError> {
+    let created = async |reference| engine.image(reference).await.map(|found| found?.created_at_ms);
+    if created(tag).await? > created(pinned).await? {
+        return Ok(());
+    }
+    engine.tag(pinned, tag).await
+}
+
+/// Asks the registry of a tag what that is now. The error is a text for users.
+pub(crate) async fn look_up(engine: &dyn Engine, tag: &str, login: Option<Login>) -> Result<ImageInfo, String> {
+    engine.look_up(&with_tag(tag), login).await.map_err(|error| format!("{error}{}", advice(tag, &error)))
 }
 
 /// Adds `:latest` where a reference has neither tag nor digest: the engine would pull every tag of the repository.

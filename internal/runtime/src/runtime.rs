@@ -241,6 +241,11 @@ impl Runtime {
         pulled.await.map_err(|error| UserError::new(ErrorCode::ImagePullFailed, error.to_string()))
     }
 
+    /// Asks the registry of a tag what that is now, with the cluster's login. The error is a text for users.
+    pub async fn look_up_image(&self, tag: &str) -> Result<jaco_types::ImageInfo, String> {
+        crate::pull::look_up(self.engine(), tag, self.shared.runner.specs.login(tag)).await
+    }
+
     /// Brings changed secrets to running containers, deletes the files of containers that are gone, and reports written volumes.
     pub async fn tend_files(&self) -> Result<(), UserError> {
         let shared = &self.shared;

@@ -50,6 +50,7 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         restarts: 0,
         stopped: None,
         sealed_hash: None,
+        architectures: Default::default(),
         update_config: Default::default(),
         rollback_config: Default::default(),
         generic_resources: Default::default(),

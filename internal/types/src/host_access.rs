@@ -98,6 +98,7 @@ impl HostAccess {
             deploy_labels: _,
             on_secret_change: _,
             pull_policy: _,
+            architectures: _,
             depends_on,
             ports,
             // Concerns only ports that the daemon has opened itself.
@@ -121,6 +122,7 @@ impl HostAccess {
         let ContainerSpec {
             // The process in the container and its own environment.
             image: _,
+            digest: _,
             container_name: _,
             command: _,
             entrypoint: _,

@@ -83,6 +83,7 @@ fn record(node: &TestNode) -> Node {
         public_names: Vec::new(),
         allowed_binds: BTreeSet::new(),
         resources: BTreeMap::new(),
+        architecture: String::new(),
         cordoned: false,
     }
 }

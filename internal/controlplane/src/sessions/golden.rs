@@ -53,6 +53,7 @@ fn requests() -> Vec<v1::SessionRequest> {
         allowed_binds: Vec::new(),
         generic_resources: Default::default(),
         pressure_interval_ms: 0,
+        architecture: String::new(),
     };
     let heartbeat = v1::Heartbeat {
         sequence: 300,

@@ -409,6 +409,7 @@ impl SessionClient {
             memory_bytes: identity.memory_bytes,
             generic_resources: identity.generic_resources,
             pressure_interval_ms: super::millis(identity.pressure_interval),
+            architecture: jaco_types::own_architecture().to_owned(),
             public_names: identity.public_names.into_iter().map(String::from).collect(),
             allowed_binds: identity.allowed_binds.into_iter().collect(),
         }

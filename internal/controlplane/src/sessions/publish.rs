@@ -35,6 +35,7 @@ pub(crate) fn publish(view: &View, term: u64, node: &Node, report: &NodeReport) 
         public_names: public_names(view, node, hello),
         allowed_binds: allowed_binds(view, node, hello),
         resources: resources(view, hello),
+        architecture: architecture(view, hello),
         ..node.clone()
     };
     if now != *node {
@@ -75,6 +76,12 @@ fn allowed_binds(view: &View, node: &Node, hello: &v1::SessionHello) -> BTreeSet
         return node.allowed_binds.clone();
     }
     hello.allowed_binds.iter().take(MAX_ALLOWED_BINDS).cloned().collect()
+}
+
+/// The node's architecture, by the same rule.
+fn architecture(view: &View, hello: &v1::SessionHello) -> String {
+    let is_stored = view.cluster().is_some_and(|cluster| cluster.pins_images());
+    if is_stored { hello.architecture.clone() } else { String::new() }
 }
 
 /// The resources that replicas can reserve on the node. They are stored, so that a new leader and `jaco explain` know them.

@@ -22,11 +22,13 @@ use bollard::query_parameters::{
     InspectNetworkOptions, KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListNetworksOptions,
     ListNetworksOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
     RenameContainerOptionsBuilder, StartContainerOptions, StatsOptionsBuilder, StopContainerOptionsBuilder,
+    TagImageOptionsBuilder,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, stream};
+use jaco_types::{ImageInfo, repository_and_tag};
 
 use super::{
     ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, Image,
@@ -133,12 +135,7 @@ impl DockerEngine {
         if let Some(platform) = platform {
             options = options.platform(platform);
         }
-        let credentials = login.map(|login| bollard::auth::DockerCredentials {
-            username: Some(login.username),
-            password: Some(login.password.reveal().to_owned()),
-            ..Default::default()
-        });
-        let mut messages = docker.create_image(Some(options.build()), None, credentials);
+        let mut messages = docker.create_image(Some(options.build()), None, login.map(login::credentials));
         let mut layers = Layers::default();
         // An error arrives as one item of the stream, and more may follow it: the first one is the reason.
         let mut failure = None;
@@ -182,12 +179,35 @@ impl Engine for DockerEngine {
         async move { self.pull_image(reference, platform, login, &progress).await }.boxed()
     }
 
+    fn look_up<'a>(
+        &'a self,
+        reference: &'a str,
+        login: Option<Login>,
+    ) -> BoxFuture<'a, Result<ImageInfo, EngineError>> {
+        async move {
+            let docker = self.client().await?;
+            let call = docker.inspect_registry_image(reference, login.map(login::credentials));
+            convert::image_info(self.bounded("look up image", SHORT, call).await?)
+        }
+        .boxed()
+    }
+
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        async move {
+            let (docker, (repository, tag)) = (self.client().await?, repository_and_tag(tag));
+            let options = TagImageOptionsBuilder::new().repo(repository).tag(tag).build();
+            self.bounded("tag image", SHORT, docker.tag_image(image, Some(options))).await
+        }
+        .boxed()
+    }
+
     fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
         async move {
             let docker = self.client().await?;
             let found = self.bounded("inspect image", SHORT, docker.inspect_image(reference)).await;
             present(found.map(|image| Image {
                 id: image.id.unwrap_or_default(),
+                created_at_ms: convert::time_ms(image.created.as_deref()),
                 entrypoint: image.config.as_ref().and_then(|config| config.entrypoint.clone()).unwrap_or_default(),
                 volumes: image.config.and_then(|config| config.volumes).unwrap_or_default(),
             }))

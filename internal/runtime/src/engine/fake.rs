@@ -52,6 +52,10 @@ pub struct State {
     pub volumes: BTreeMap<String, Volume>,
     /// Local images.
     pub images: Vec<String>,
+    /// The images that were given a tag, by that tag.
+    pub tags: BTreeMap<String, String>,
+    /// When images were built.
+    pub images_created_ms: BTreeMap<String, u64>,
     /// Paths at which images declare volumes.
     pub image_volumes: BTreeMap<String, Vec<String>>,
     /// How pulls behave, by image; a pull of any other image is refused.
@@ -314,11 +318,27 @@ impl Engine for FakeEngine {
         .boxed()
     }
 
+    fn look_up<'a>(
+        &'a self,
+        reference: &'a str,
+        _login: Option<super::Login>,
+    ) -> BoxFuture<'a, Result<jaco_types::ImageInfo, EngineError>> {
+        ready(Err(missing("image", reference)))
+    }
+
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        ready(self.answer(|state, _| {
+            state.tags.insert(tag.to_owned(), image.to_owned());
+            Ok(())
+        }))
+    }
+
     fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
         ready(self.answer(|state, _| {
-            let found = state.images.iter().find(|image| *image == reference);
+            let found = state.tags.get(reference).or(state.images.iter().find(|image| *image == reference));
             Ok(found.map(|image| Image {
                 id: image.clone(),
+                created_at_ms: state.images_created_ms.get(image).copied(),
                 entrypoint: Vec::new(),
                 volumes: state.image_volumes.get(image).cloned().unwrap_or_default(),
             }))

@@ -7,6 +7,7 @@ mod docker;
 mod exclusive;
 mod holds;
 mod host_access;
+mod pins;
 mod put_back;
 mod replaced;
 mod trials;

@@ -52,6 +52,9 @@ impl ClusterMeta {
     pub const VOLUME_COPIES_LEVEL: u32 = 7;
     /// First feature level at which nodes mark their disks, and ask each other whether they were put back or copied.
     pub const MARKS_LEVEL: u32 = 7;
+    /// First feature level at which revisions pin their images, and nodes report their architecture. A node of a lower level would pull
+    /// the tag.
+    pub const PINS_LEVEL: u32 = 7;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
@@ -84,6 +87,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::MARKS_LEVEL`].
     pub fn has_marks(&self) -> bool {
         self.feature_level >= Self::MARKS_LEVEL
+    }
+
+    /// Whether every node supports [`Self::PINS_LEVEL`].
+    pub fn pins_images(&self) -> bool {
+        self.feature_level >= Self::PINS_LEVEL
     }
 
     /// Whether every node serves HTTPS.
@@ -139,6 +147,9 @@ pub struct Node {
     /// The resources that replicas can reserve on it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub resources: Amounts,
+    /// The OCI name of its processor's architecture; empty until it has reported one. Since feature level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub architecture: String,
     /// It keeps its replicas and gets no new ones.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cordoned: bool,

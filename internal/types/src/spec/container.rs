@@ -20,6 +20,9 @@ pub const MAX_EXPOSED_PORTS: usize = 256;
 pub struct ContainerSpec {
     /// Image reference as written.
     pub image: String,
+    /// The pin: the digest that the tag had when it was last looked up. Since feature level 7.
+    #[serde(skip_serializing_if = "is_default")]
+    pub digest: Option<String>,
     /// `container_name`: the container's name in place of the replica id.
     #[serde(skip_serializing_if = "is_default")]
     pub container_name: Option<String>,

@@ -145,6 +145,9 @@ pub struct ServiceSpec {
     /// When the image is pulled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pull_policy: PullPolicy,
+    /// The architectures that the pinned image has; empty if they are not known.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub architectures: std::collections::BTreeSet<String>,
     /// Services that must be up before a replica of this one starts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub depends_on: BTreeMap<ServiceName, Dependency>,

@@ -87,6 +87,21 @@ pub(super) fn time_ms(text: Option<&str>) -> Option<u64> {
     u64::try_from(since.as_millis()).ok().filter(|&ms| ms > 0)
 }
 
+/// The answer comes from a registry, and is stored and shown, so only what has the usual form is taken.
+pub(super) fn image_info(answer: bollard::models::DistributionInspect) -> Result<jaco_types::ImageInfo, EngineError> {
+    const MAX_ARCHITECTURES: usize = 32;
+    let is_word = |text: &str| (1..=128).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let is_digest = |digest: &String| digest.split_once(':').is_some_and(|(kind, hex)| is_word(kind) && is_word(hex));
+    let digest = answer.descriptor.digest.filter(is_digest).ok_or_else(|| EngineError::Invalid {
+        operation: "look up image".to_owned(),
+        reason: "no digest in it".to_owned(),
+    })?;
+    // The attestations in an index have the system `unknown`.
+    let for_linux = answer.platforms.into_iter().filter(|platform| platform.os.as_deref() == Some("linux"));
+    let architectures = for_linux.filter_map(|platform| platform.architecture).filter(|name| is_word(name));
+    Ok(jaco_types::ImageInfo { digest, architectures: architectures.take(MAX_ARCHITECTURES).collect() })
+}
+
 pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, EngineError> {
     let state = answer.state.unwrap_or_default();
     let config = answer.config.unwrap_or_default();

@@ -1,8 +1,16 @@
 //! Puts the login of a pull into the form that the engine reads.
 
 use bollard::BollardRequest;
+use bollard::auth::DockerCredentials;
+
+use crate::engine::Login;
 
 const HEADER: &str = "X-Registry-Auth";
+
+pub(super) fn credentials(login: Login) -> DockerCredentials {
+    let password = Some(login.password.reveal().to_owned());
+    DockerCredentials { username: Some(login.username), password, ..Default::default() }
+}
 
 /// bollard writes the login in base64's standard alphabet, and the engine reads that for URLs. When a `+` or a `/` comes of a password,
 /// the engine drops the login without a word, and pulls as nobody.

@@ -41,6 +41,7 @@ fn everything(lab: &Lab) -> ContainerSpec {
     };
     ContainerSpec {
         image: lab.image.clone(),
+        digest: None,
         container_name: Some(format!("{}-named", lab.deployment)),
         command: Some(texts(&["1000"])),
         entrypoint: Some(texts(&["sleep"])),

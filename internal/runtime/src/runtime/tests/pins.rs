@@ -1,0 +1,53 @@
+//! Tests that a pinned image is pulled and run by its digest.
+
+use super::*;
+
+fn want_pinned(fixture: &Fixture, digest: &str, revision: u64) {
+    let mut service = testing::service("app:latest");
+    service.pull_policy = jaco_types::PullPolicy::Always;
+    service.container.digest = Some(digest.to_owned());
+    let desired = jaco_types::ReplicaDesired { generation: revision, ..testing::desired("shop", "web", &service) };
+    fixture.bench.want(testing::deployment("shop", [("web", service)]), revision, vec![desired]);
+}
+
+async fn run_pinned(fixture: &Fixture, digest: &str, revision: u64) {
+    want_pinned(fixture, digest, revision);
+    fixture.until(|observed| observed.generation == revision).await;
+    fixture.running().await;
+    let images = Vec::from_iter(fixture.engine.state().containers.values().map(|container| container.image.clone()));
+    assert_eq!(images, [format!("app@{digest}")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_way_back_to_a_pinned_image_needs_no_registry() {
+    let fixture = Fixture::new();
+    for (revision, digest) in [(1, "sha256:1"), (2, "sha256:2")] {
+        fixture.engine.state().pulls.insert(format!("app@{digest}"), PullBehaviour::Succeeds);
+        run_pinned(&fixture, digest, revision).await;
+    }
+    fixture.engine.state().pulls.clear();
+    tokio::time::sleep(SOON).await;
+    run_pinned(&fixture, "sha256:1", 3).await;
+    assert_eq!(fixture.engine.state().pulled, ["app@sha256:1", "app@sha256:2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_local_copy_of_the_tag_does_not_pass_for_the_pinned_image() {
+    let fixture = Fixture::new();
+    fixture.engine.state().images.push("app:latest".to_owned());
+    want_pinned(&fixture, "sha256:1", 1);
+    fixture.until(|observed| observed.code == Some(ErrorCode::ImagePullFailed)).await;
+    assert!(fixture.engine.state().containers.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_tag_on_the_node_follows_newer_images_only() {
+    let fixture = Fixture::new();
+    for (revision, built, tagged) in [(1, 2, "app@sha256:2"), (2, 1, "app@sha256:2"), (3, 3, "app@sha256:3")] {
+        let image = format!("app@sha256:{built}");
+        fixture.engine.state().images_created_ms.insert(image.clone(), built);
+        fixture.engine.state().pulls.insert(image, PullBehaviour::Succeeds);
+        run_pinned(&fixture, &format!("sha256:{built}"), revision).await;
+        assert_eq!(fixture.engine.state().tags["app:latest"], tagged);
+    }
+}
