@@ -1,4 +1,4 @@
-//! Finds the nodes that a service may not run on, because of its constraints, a path that they lack, or an older copy of its volume.
+//! Finds the nodes that a service may not run on, because of its constraints, its image, a path that they lack, or an older copy of its volume.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use crate::data::is_left_behind;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exclusion<'a> {
     Constraint(&'a Constraint),
+    /// The image has no variant for its processor.
+    Architecture,
     MissingPath(&'a str),
     /// It has an older copy of the volume with this source.
     OlderCopy(&'a str),
@@ -42,7 +44,10 @@ pub(crate) fn excluded<'a>(
         let older = copies.iter().filter(|copy| copy.is_older || (is_given_up && is_left_behind(view, copy)));
         excluded.extend(older.map(|copy| (copy.node, Exclusion::OlderCopy(spec.volume_source(key)))));
     }
+    let unfit = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
+    let unfit = Excluded::from_iter(unfit.map(|node| (node.id, Exclusion::Architecture)));
     if paths.is_empty() && service.node_rules.constraints.is_empty() {
+        excluded.extend(unfit);
         return excluded;
     }
     // A node of an older version has no record.
@@ -61,6 +66,7 @@ pub(crate) fn excluded<'a>(
             .or(is_undecided.then_some(Exclusion::Undecided))
     };
     excluded.extend(view.list::<Node>().filter_map(|node| Some((node.id, exclusion(node)?))));
+    excluded.extend(unfit);
     excluded
 }
 
@@ -84,6 +90,7 @@ impl Exclusion<'_> {
     pub(crate) fn described(self) -> String {
         match self {
             Exclusion::Constraint(constraint) => format!("`{constraint}` is not true of"),
+            Exclusion::Architecture => "its image is not made for the processor of".to_owned(),
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
             Exclusion::OlderCopy(volume) => format!("an older copy of the volume {volume} is in the way on"),
             Exclusion::DataWaits => "data waits for `jaco node accept-data` on".to_owned(),

@@ -20,6 +20,7 @@ mod init;
 mod membership;
 mod networks;
 mod pending;
+mod pins;
 mod projects;
 mod put_back;
 mod rollback;
@@ -39,6 +40,7 @@ pub use membership::{
     Admission, Joining, MAX_JOIN_TOKEN_LIFE, admit, cordon, find_node, issue_join_token, join, operate, uncordon,
 };
 pub use networks::{create_network, remove_network};
+pub use pins::{Lookups, Pinning};
 pub use projects::{check_projects_level, find_secret, label_node};
 pub use put_back::accept_data;
 pub use rollback::{RolledBack, rollback};

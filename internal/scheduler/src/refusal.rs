@@ -83,6 +83,10 @@ impl PlacementRequest<'_> {
                     (None, _) => "change the constraint".to_owned(),
                 },
             ),
+            Some(Exclusion::Architecture) => refused(
+                "the image is not made for its processor".to_owned(),
+                "build the image for this architecture too",
+            ),
             Some(Exclusion::MissingPath(path)) => refused(format!("{path} does not exist there"), "create it"),
             Some(Exclusion::OlderCopy(volume)) => refused(
                 format!("it has an older copy of the volume {volume}"),

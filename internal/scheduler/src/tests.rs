@@ -17,6 +17,7 @@ mod moves;
 mod nodes;
 mod one_shots;
 mod path_histories;
+mod pins;
 mod placeholders;
 mod placement;
 mod projects;

@@ -1,0 +1,171 @@
+//! Tests when a tag is looked up again, what becomes of a pin when that fails, and that replicas go where their image runs.
+
+use intent::{Lookups, Pinning};
+use jaco_types::{ImageInfo, PullPolicy};
+
+use super::copies::{placed, shop};
+use super::*;
+
+fn image(digest: &str, architectures: &[&str]) -> Result<ImageInfo, String> {
+    Ok(ImageInfo {
+        digest: digest.to_owned(),
+        architectures: architectures.iter().map(|name| name.to_string()).collect(),
+    })
+}
+
+fn away() -> Result<ImageInfo, String> {
+    Err("no such host".to_owned())
+}
+
+/// Applies a spec while every tag has this answer. Returns the digests of its services, and the warnings.
+fn apply(
+    world: &World,
+    pinning: Pinning,
+    mut spec: DeploymentSpec,
+    answer: &Result<ImageInfo, String>,
+) -> Result<(String, Vec<UserError>), UserError> {
+    let view = world.view();
+    let lookups = Lookups::from_iter(pinning.tags(&view, &spec).into_iter().map(|tag| (tag, answer.clone())));
+    let warnings = pinning.pin(&view, &mut spec, &lookups)?;
+    let digests =
+        Vec::from_iter(spec.services.values().map(|service| service.container.digest.as_deref().unwrap_or("-")));
+    let digests = digests.join(" ");
+    world.apply(spec);
+    world.settle();
+    Ok((digests, warnings))
+}
+
+fn web(pull_policy: PullPolicy) -> ServiceSpec {
+    ServiceSpec { pull_policy, ..with_image(service(1), "app") }
+}
+
+fn edited(mut service: ServiceSpec) -> ServiceSpec {
+    service.container.user = Some("web".to_owned());
+    service
+}
+
+fn pinned_to_old(service: ServiceSpec) -> World {
+    let world = World::current(&["a"]);
+    apply(&world, Pinning::Pull, shop([("web", service)]), &image("old", &[])).unwrap();
+    world
+}
+
+#[test]
+fn a_tag_is_looked_up_again_only_for_new_containers_or_when_asked() {
+    use PullPolicy::{Always, Missing, Never, PreferRemote};
+    // After: an unchanged apply, more replicas, another setting, a restart, the restart of another service, --pull.
+    for (policy, expected) in [
+        (PreferRemote, "old old new new old new"),
+        (Always, "new new new new old new"),
+        (Missing, "old old old old old new"),
+        (Never, "- - - - - -"),
+    ] {
+        let changes = [
+            (Pinning::Apply, web(policy)),
+            (Pinning::Apply, ServiceSpec { replicas: 3, ..web(policy) }),
+            (Pinning::Apply, edited(web(policy))),
+            (Pinning::Restart, ServiceSpec { restarts: 1, ..web(policy) }),
+            (Pinning::Restart, web(policy)),
+            (Pinning::Pull, web(policy)),
+        ];
+        let digests = changes.map(|(pinning, service)| {
+            apply(&pinned_to_old(web(policy)), pinning, shop([("web", service)]), &image("new", &[])).unwrap().0
+        });
+        assert_eq!(digests.join(" "), expected, "{policy:?}");
+    }
+}
+
+#[test]
+fn an_apply_after_a_restart_keeps_the_pin() {
+    let service = web(PullPolicy::PreferRemote);
+    let world = pinned_to_old(ServiceSpec { restarts: 2, ..service.clone() });
+    assert_eq!(apply(&world, Pinning::Apply, shop([("web", service)]), &image("new", &[])).unwrap().0, "old");
+}
+
+#[test]
+fn nothing_is_pinned_below_the_feature_level_and_nothing_restarts_for_a_pin_above_it() {
+    let spec = || shop([("web", web(PullPolicy::PreferRemote))]);
+    assert_eq!(apply(&World::new(&["a"]), Pinning::Apply, spec(), &image("new", &[])).unwrap().0, "-");
+    let upgraded = World::current(&["a"]);
+    upgraded.apply(spec());
+    assert_eq!(apply(&upgraded, Pinning::Apply, spec(), &image("new", &[])).unwrap().0, "-");
+}
+
+#[test]
+fn without_an_answer_a_service_stays_on_its_image_and_says_so() {
+    let service = web(PullPolicy::PreferRemote);
+    for name in ["web", "renamed"] {
+        let world = pinned_to_old(service.clone());
+        let (digests, warnings) =
+            apply(&world, Pinning::Apply, shop([(name, edited(service.clone()))]), &away()).unwrap();
+        assert_eq!(digests, "old");
+        assert!(warnings[0].message.ends_with("stays on old: no such host"), "{warnings:?}");
+    }
+    let world = pinned_to_old(service.clone());
+    let refused = apply(&world, Pinning::Pull, shop([("web", service.clone())]), &away()).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::ImagePullFailed);
+    let other_tag = apply(&world, Pinning::Apply, shop([("web", with_image(service, "app:2"))]), &away());
+    assert_eq!(other_tag.unwrap(), ("-".to_owned(), Vec::new()));
+}
+
+#[test]
+fn with_always_new_containers_never_get_the_old_image_for_want_of_an_answer() {
+    let service = web(PullPolicy::Always);
+    let world = pinned_to_old(service.clone());
+    assert_eq!(apply(&world, Pinning::Apply, shop([("web", service.clone())]), &away()).unwrap().0, "old");
+    assert_eq!(apply(&world, Pinning::Apply, shop([("web", edited(service))]), &away()).unwrap().0, "-");
+}
+
+#[test]
+fn a_job_follows_the_tag_of_its_service_and_another_service_does_not() {
+    let service = web(PullPolicy::PreferRemote);
+    let job = ServiceSpec { replicas: 0, job: Some(Default::default()), ..service.clone() };
+    let spec = |web: ServiceSpec| shop([("report", job.clone()), ("web", web), ("worker", service.clone())]);
+    let world = World::current(&["a"]);
+    apply(&world, Pinning::Apply, spec(service.clone()), &image("old", &[])).unwrap();
+    assert_eq!(
+        apply(&world, Pinning::Apply, spec(edited(service.clone())), &image("new", &[])).unwrap().0,
+        "new new old"
+    );
+}
+
+fn mixed_cluster() -> World {
+    let world = World::current(&["a", "b"]);
+    for (name, architecture) in [("a", "amd64"), ("b", "arm64")] {
+        world.put(Node { architecture: architecture.to_owned(), ..node(name) });
+    }
+    world
+}
+
+#[test]
+fn replicas_go_only_to_nodes_that_run_their_image() {
+    for (service, expected) in [
+        (ServiceSpec { replicas: 2, ..web(PullPolicy::PreferRemote) }, vec!["web b", "web b"]),
+        (with_placement(web(PullPolicy::PreferRemote), Placement::Global), vec!["web b"]),
+    ] {
+        let world = mixed_cluster();
+        apply(&world, Pinning::Apply, shop([("web", service)]), &image("old", &["arm64", "s390x"])).unwrap();
+        assert_eq!(placed(&world), expected);
+    }
+}
+
+#[test]
+fn an_image_that_fits_no_node_is_refused_unless_its_platform_is_chosen() {
+    let (world, mut service) = (mixed_cluster(), web(PullPolicy::PreferRemote));
+    let refused = |service: &ServiceSpec, architecture| {
+        apply(&world, Pinning::Apply, shop([("web", service.clone())]), &image("old", &[architecture])).err()
+    };
+    assert!(refused(&service, "s390x").unwrap().message.contains("is made for s390x, and its nodes are amd64, arm64"));
+    assert!(refused(&with_placement(service.clone(), hosts(&["a"])), "arm64").is_some());
+    service.container.platform = Some("linux/s390x".to_owned());
+    assert_eq!(refused(&service, "s390x"), None);
+}
+
+#[test]
+fn an_image_that_does_not_run_where_the_data_is_does_not_take_the_service_down() {
+    let (world, db) = (mixed_cluster(), with_volume(web(PullPolicy::PreferRemote)));
+    apply(&world, Pinning::Apply, shop([("db", db.clone())]), &image("old", &["arm64"])).unwrap();
+    let refused = apply(&world, Pinning::Pull, shop([("db", db)]), &image("new", &["amd64"])).unwrap_err();
+    assert!(refused.message.contains("its data is on b"), "{refused}");
+    assert_eq!(placed(&world), ["db b"]);
+}
