@@ -11,7 +11,7 @@ use jaco_controlplane::HostSampler;
 use jaco_proto::v1;
 use jaco_runtime::{ReplicaProgress, Runtime, Usage};
 use jaco_state::BoxFuture;
-use jaco_types::{ReplicaId, UserError};
+use jaco_types::{ImageInfo, ReplicaId, UserError};
 use tokio::sync::mpsc;
 
 #[derive(Clone)]
@@ -33,6 +33,10 @@ impl Containers for OwnContainers {
             }),
         };
         self.runtime.progress().all().iter().map(report).collect()
+    }
+
+    fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>> {
+        Box::pin(self.runtime.look_up_image(tag))
     }
 
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {

@@ -11,7 +11,7 @@ use futures_util::stream::BoxStream;
 use jaco_consensus::Sighting;
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
-use jaco_types::{Node, NodeId, StoreUsage, UserError};
+use jaco_types::{ImageInfo, Node, NodeId, StoreUsage, UserError};
 use tokio::sync::mpsc;
 
 use crate::answer_stream::AnswerStream;
@@ -134,6 +134,9 @@ pub trait Containers: Send + Sync + 'static {
     /// The processor time and memory that the containers and the machine use now. Takes a second, unless there was a measurement shortly
     /// before.
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse>;
+
+    /// Asks the registry of a tag what that is now. The error says why it gives no answer.
+    fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>>;
 
     /// Sends the log of a container of this cluster into `lines`, until it ends or the receiver is dropped.
     fn logs(

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use futures_util::Stream;
-use jaco_controlplane::{Applied, ApplyCommand, ServiceChange, ServicesCommand};
+use jaco_controlplane::{Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand};
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
 use jaco_state::{RequestId, View};
@@ -62,15 +62,19 @@ impl Deploy for Api {
         let caller = operator(&request)?;
         let request = request.into_inner();
         let view = self.current_view().await?;
+        let change = service_change(&request).map_err(|error| to_status(&error))?;
+        let (lookups, remarks) =
+            self.look_up_restarted(&view, &request.deployment, &change).await.map_err(|error| to_status(&error))?;
         let command = ServicesCommand {
-            change: service_change(&request).map_err(|error| to_status(&error))?,
+            change,
+            lookups,
             deployment: request.deployment,
             max_replicas: self.parts().limits.deployment_replicas,
             by: caller.requester(),
             request_id: request_id(request.request_id)?,
         };
         let changed = self.parts().deployments.change_services(&command).await.map_err(|error| to_status(&error))?;
-        Ok(Response::new(applied(&view, &changed, Vec::new())))
+        Ok(Response::new(applied(&view, &changed, remarks)))
     }
 
     async fn delete(&self, request: Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
@@ -163,6 +167,10 @@ impl Deploy for Api {
 impl Api {
     async fn apply_manifest(&self, caller: &Identity, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
         let view = self.current_view().await?;
+        if request.pull && !view.cluster().is_some_and(jaco_types::ClusterMeta::pins_images) {
+            let text = "a node does not know --pull: upgrade every node first, or use `jaco restart`";
+            return Err(to_status(&UserError::new(ErrorCode::VersionIncompatible, text)));
+        }
         let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
         let of_paths =
             self.complete_spec(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
@@ -177,6 +185,10 @@ impl Api {
         let of_compose =
             self.guard_compose_data(&view, &resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         remarks.extend(of_compose.remarks);
+        let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
+        let (_, of_pins) =
+            self.pin_images(&view, &mut resolved.spec, pinning).await.map_err(|error| to_status(&error))?;
+        remarks.extend(of_pins);
         remarks.extend(render::pool_remark(&view));
         remarks.extend(render::certificate_remarks(&view, &resolved.spec));
         remarks.extend(render::host_port_remarks(&resolved.spec));

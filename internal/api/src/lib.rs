@@ -30,6 +30,7 @@ mod node_progress;
 mod other_deployments;
 mod peer_port;
 mod peer_service;
+mod pins;
 mod questions;
 mod read;
 mod redact;

@@ -55,6 +55,8 @@ pub struct ServicesCommand {
     pub change: ServiceChange,
     /// Maximum number of replicas that the deployment may have.
     pub max_replicas: u64,
+    /// For a restart: what the registries say of the tags of its services.
+    pub lookups: intent::Lookups,
     /// The identity that makes the change.
     pub by: Requester,
     /// The client's request id.
@@ -208,6 +210,7 @@ impl Deployments {
                 deployment: name.clone(),
                 change: ServiceChange::NewSecrets,
                 max_replicas: u64::MAX,
+                lookups: intent::Lookups::new(),
                 by: by.clone(),
                 request_id: None,
             };
@@ -241,6 +244,7 @@ impl Deployments {
         if command.change == ServiceChange::NewSecrets {
             update_versions(view, &mut spec);
         }
+        intent::Pinning::Restart.pin(view, &mut spec, &command.lookups)?;
         Ok(ApplyRequest {
             spec: Arc::new(spec),
             jaco_yaml: active.jaco_yaml,

@@ -157,6 +157,10 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
         if let Some(limits) = &service.autoscale {
             fields.insert("replicas".to_owned(), visible(format!("{} to {}", limits.min, limits.max)));
         }
+        if let Some(digest) = &service.container.digest {
+            fields
+                .insert("digest".to_owned(), FieldValue { text: digest.clone(), shown: Some(format!("{digest:.19}")) });
+        }
         // `restarts` counts `jaco restart`, which no file has; the list of restarted services shows its effect.
         fields.retain(|field, _| {
             !["hidden_environment", "restarts", "templates"].contains(&field.as_str())
@@ -194,6 +198,8 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
 /// Separates a service's settings from the digests of its files, so that an edited file is one short line.
 fn without_contents(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpec, Fields) {
     let (mut settings, mut files) = (service.clone(), Fields::new());
+    // They come with the image's digest.
+    settings.architectures.clear();
     let digest = |blob: &jaco_types::BlobId| FieldValue {
         text: blob.to_string(),
         shown: Some(format!("{:.12}", blob.as_str())),

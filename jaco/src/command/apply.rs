@@ -39,6 +39,9 @@ pub struct Arguments {
     /// With --dry-run: exit with 10 on a difference.
     #[arg(long, requires = "dry_run")]
     exit_code: bool,
+    /// Take the images that the tags have now.
+    #[arg(long)]
+    pull: bool,
     #[command(flatten)]
     paths: PathChoices,
     /// At the first apply: copy the volumes of docker compose.
@@ -63,7 +66,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
     let (request, blobs) = request(texts, arguments, invocation).await?;
     let client = invocation.connect().await?;
-    if (arguments.copy_compose_data || request.is_second) && !arguments.dry_run {
+    if (arguments.copy_compose_data || request.is_second || request.pull) && !arguments.dry_run {
         refuse_older_daemon(&client, &request, invocation).await?;
     }
     if !arguments.dry_run {
@@ -96,14 +99,15 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     .await
 }
 
-/// A daemon before 0.0.3 would start empty beside compose's data, and let a second deployment write to the data of the first.
+/// A daemon before 0.0.3 would start empty beside compose's data, let a second deployment write to the data of the first, and
+/// report success without a newer image.
 async fn refuse_older_daemon(
     client: &Client,
     request: &ApplyRequest,
     invocation: &Invocation<'_>,
 ) -> Result<(), UserError> {
     if client
-        .apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(NORMAL))
+        .apply(ApplyRequest { dry_run: true, pull: false, ..request.clone() }, invocation.deadline(NORMAL))
         .await?
         .knows_compose_data
     {
@@ -111,7 +115,7 @@ async fn refuse_older_daemon(
     }
     Err(UserError::new(
         ErrorCode::VersionIncompatible,
-        "the daemon knows neither --copy-compose-data nor -p: upgrade it first",
+        "the daemon knows none of --copy-compose-data, --pull and -p: upgrade it first",
     ))
 }
 
@@ -175,6 +179,7 @@ async fn request(
         // With `-p` the name is the project's too, as it is for compose.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
         is_second,
+        pull: arguments.pull,
         compose_data: compose_data.into(),
         jaco_yaml: texts.jaco_yaml,
         compose_yaml: texts.compose_yaml,

@@ -6,10 +6,11 @@ use clap::Args;
 use jaco_proto::v1::{ApplyResponse, ChangeServicesRequest, ServiceChange};
 use jaco_types::{ErrorCode, UserError};
 
-use super::{NORMAL, ServiceReference, WAIT, parse_deployment_or_service, wait_and_show};
+use super::{NORMAL, ServiceReference, WAIT, parse_deployment_or_service, print_remarks, wait_and_show};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::view::change::Outcome;
+use crate::view::remark::remarks;
 use crate::view::services::{ServicesChanged, Verb};
 use crate::wait::Target;
 
@@ -82,6 +83,7 @@ async fn carry_out(
     let client = invocation.connect().await?;
     let wait_deadline = invocation.deadline(WAIT);
     let answer = client.change_services(request, invocation.deadline(NORMAL)).await?;
+    print_remarks(invocation, &remarks(answer.remarks.clone())?);
     let target = Target {
         deployment: answer.deployment.clone(),
         revision: answer.applied_revision,

@@ -172,6 +172,9 @@ impl Printable for List {
 pub struct Service {
     pub name: String,
     pub image: String,
+    /// The digest that the tag is pinned to.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub digest: String,
     pub replicas: u32,
     pub placement: String,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -210,6 +213,7 @@ impl TryFrom<v1::GetDeploymentResponse> for Detail {
         let service = |service: v1::Service| Service {
             name: service.name,
             image: service.image,
+            digest: service.digest,
             replicas: service.replicas,
             placement: service.placement,
             hosts: service.hosts,
@@ -252,6 +256,11 @@ impl Detail {
             text += &format!("ACME email:  {email}\n");
         }
         text += &format!("\n{heading}\n{table}");
+        let pinned = self.services.iter().filter(|service| !service.digest.is_empty());
+        let pins = String::from_iter(pinned.map(|service| format!("{}  {:.19}\n", service.name, service.digest)));
+        if !pins.is_empty() {
+            text += &format!("\nPinned images:\n{pins}");
+        }
         for (heading, manifest) in [("jaco.yaml", &self.jaco_yaml), ("compose.yaml", &self.compose_yaml)] {
             text += &format!("\n{heading}:\n{}\n", manifest.trim_end());
         }

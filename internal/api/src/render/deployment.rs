@@ -61,6 +61,7 @@ fn service(name: &str, spec: &ServiceSpec) -> v1::Service {
         hosts,
         networks,
         image: spec.container.image.clone(),
+        digest: spec.container.digest.clone().unwrap_or_default(),
     }
 }
 

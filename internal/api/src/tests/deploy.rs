@@ -223,3 +223,45 @@ async fn a_first_apply_asks_for_the_data_of_compose_only_if_a_service_could_use_
     assert_eq!(questions(), 2);
     server.end().await;
 }
+
+#[tokio::test]
+async fn a_moved_tag_comes_with_pull_and_restart_and_a_rollback_brings_the_old_image_back() {
+    let server = Server::cluster().await;
+    let compose = "services: {web: {image: app}}";
+    let pull =
+        v1::ApplyRequest { jaco_yaml: JACO.into(), compose_yaml: compose.into(), pull: true, ..Default::default() };
+    assert_eq!(code(server.deploy().apply(pull.clone()).await), ErrorCode::VersionIncompatible);
+    let meta = ClusterMeta { feature_level: ClusterMeta::PINS_LEVEL, ..server.store.view().cluster().unwrap().clone() };
+    server.write(|transaction| {
+        transaction.put(meta);
+    });
+    let push =
+        |digit: &str| server.fake.tags.lock().unwrap().insert("app".into(), format!("sha256:{}", digit.repeat(64)));
+    let digests = |diff: Option<v1::Diff>| {
+        let updates = diff.unwrap().updates.into_iter().filter(|update| update.field == "digest");
+        String::from_iter(updates.map(|update| format!("{} {}", update.old.unwrap(), update.new.unwrap())))
+    };
+    let change = async |change: v1::ServiceChange| {
+        let (deployment, replicas) = ("shop".to_owned(), [("web".to_owned(), 3)].into());
+        let request = v1::ChangeServicesRequest { deployment, change: change.into(), replicas, ..Default::default() };
+        server.deploy().change_services(request).await.unwrap().into_inner()
+    };
+
+    push("1");
+    server.apply(JACO, compose).await.unwrap();
+    push("2");
+    assert!(!server.apply(JACO, compose).await.unwrap().changed);
+    assert_eq!(digests(change(v1::ServiceChange::Scale).await.diff), "");
+    let pulled = server.deploy().apply(pull).await.unwrap().into_inner();
+    assert_eq!(digests(pulled.diff), "sha256:111111111111 sha256:222222222222");
+    push("3");
+    assert_eq!(digests(change(v1::ServiceChange::Restart).await.diff), "sha256:222222222222 sha256:333333333333");
+    let back = v1::RollbackRequest { deployment: "shop".into(), to: Some(4), ..Default::default() };
+    let back = server.deploy().rollback(back).await.unwrap().into_inner();
+    assert_eq!(digests(back.diff), "sha256:333333333333 sha256:222222222222");
+
+    server.fake.tags.lock().unwrap().clear();
+    let restarted = change(v1::ServiceChange::Restart).await;
+    assert!(restarted.remarks[0].message.contains("stays on sha256:222222222222"), "{:?}", restarted.remarks);
+    server.end().await;
+}

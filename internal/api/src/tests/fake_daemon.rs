@@ -20,6 +20,8 @@ pub(super) struct FakeDaemon {
     /// The address of the node that this machine is a copy of.
     pub(super) original: Mutex<Option<String>>,
     pub(super) sightings: Mutex<Vec<(NodeId, jaco_consensus::Sighting)>>,
+    /// The digests of tags in their registries.
+    pub(super) tags: Mutex<std::collections::BTreeMap<String, String>>,
     /// The requests to other nodes with their names; in tests of commands, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }
@@ -206,6 +208,11 @@ fn measured(number: u64) -> v1::MeasureUsageResponse {
 }
 
 impl Containers for FakeDaemon {
+    fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<jaco_types::ImageInfo, String>> {
+        let digest = self.tags.lock().unwrap().get(tag).cloned().ok_or("no such host".to_owned());
+        Box::pin(async { Ok(jaco_types::ImageInfo { digest: digest?, architectures: Default::default() }) })
+    }
+
     fn reports(&self) -> Vec<v1::ReplicaReport> {
         report(0)
     }

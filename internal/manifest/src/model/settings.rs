@@ -165,7 +165,7 @@ fn platform(report: &mut Report<'_>, field: &Field<'_>) -> Option<String> {
     report.note(
         "platform",
         field,
-        "the image is pulled and run for this platform; nodes are not chosen by their platform yet",
+        "the image is pulled and run for this platform on any node, so a node with another processor needs an emulator",
     );
     Some(
         parts

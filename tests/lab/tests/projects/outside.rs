@@ -11,36 +11,92 @@ const HTPASSWD: &str = "ci:$2b$04$r6FWMNQ/K4MMbUAgAUA.2ONvHmu5tmpSvMaaCW3Va8YEKI
 /// `JACO_REAL_PROJECT` may name a mirror of it.
 const REPOSITORY: &str = "https://github.com/vegasbrianc/prometheus";
 
-pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let (address, folder) = (fixture.lab.host(1).address(), fixture.folder("private").display().to_string());
-    let (registry, image) = (format!("{address}:5000"), format!("{address}:5000/team/web:1"));
+/// Starts a registry on host 1 that needs the login, and that all engines trust. Its files are in the project's folder.
+fn start_registry(fixture: &Fixture, project: &str, port: u16) -> anyhow::Result<impl Sized + use<>> {
+    let (address, folder) = (fixture.lab.host(1).address(), fixture.folder(project).display().to_string());
     fixture.script(
         1,
-        "private",
+        project,
         &format!(
             "
         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:{address} \
             -keyout key -out ca.crt
-        echo '{HTPASSWD}' >users
-        echo 'services: {{web: {{image: \"{image}\", deploy: {{mode: global}}}}}}' >compose.yml"
+        echo '{HTPASSWD}' >users"
         ),
     )?;
     let config = serde_json::json!({
         "version": "0.1",
         "storage": {"inmemory": {}},
         "auth": {"htpasswd": {"realm": "test", "path": format!("{folder}/users")}},
-        "http": {"addr": ":5000", "tls": {"certificate": format!("{folder}/ca.crt"), "key": format!("{folder}/key")}},
+        "http": {
+            "addr": format!(":{port}"),
+            "tls": {"certificate": format!("{folder}/ca.crt"), "key": format!("{folder}/key")},
+        },
     });
     std::fs::write(format!("{folder}/registry.yml"), config.to_string())?;
-    let _server = fixture.lab.host(1).spawn(&["docker-registry", "serve", &format!("{folder}/registry.yml")])?;
+    let server = fixture.lab.host(1).spawn(&["docker-registry", "serve", &format!("{folder}/registry.yml")])?;
     (1..=3).try_for_each(|host| {
-        fixture.script(host, "private", &format!("install -D ca.crt /etc/docker/certs.d/{registry}/ca.crt"))
+        fixture.script(host, project, &format!("install -D ca.crt /etc/docker/certs.d/{address}:{port}/ca.crt"))
     })?;
+    Ok(server)
+}
+
+/// The oldest engine looks up the first image, and the newest the second.
+pub(crate) fn a_revision_keeps_its_image_when_the_tag_moves(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let registry = format!("{}:5001", fixture.lab.host(1).address());
+    let functions = format!(
+        r#"
+        image={registry}/team/moving
+        push() {{
+            local made; made=$(docker create jaco.test/web:1)
+            docker commit -c "ENV RELEASE=$1" $made $image; docker rm $made
+            docker --config . push $image; docker rmi $image
+        }}
+        all_run() {{
+            for n in 0 1 2; do says "release $1" jaco exec moving-web-$n sh -c 'echo release $RELEASE'; done
+        }}
+        "#
+    );
+    let server = start_registry(fixture, "moving", 5001)?;
+    let script = |host, text: &str| fixture.script(host, "moving", &format!("{functions}{text}"));
+    script(
+        1,
+        &format!(
+            r#"
+        soon docker --config . login -u ci -p '{PASSWORD}' {registry}
+        echo '{PASSWORD}' | jaco registry login {registry} -u ci --password-stdin
+        quick='stop_signal: SIGKILL, deploy: {{update_config: {{monitor: 1s, parallelism: 0}}}}'
+        echo "services: {{web: {{image: '$image', $quick}}}}" >compose.yml
+        push one; apply; push two
+        says 'No changes' jaco apply --dry-run
+        jaco scale moving/web=3 --wait; all_run one
+        sed -i 's/deploy: {{/&replicas: 3, /' compose.yml"#
+        ),
+    )?;
+    script(2, "says 'digest: sha256:* -> sha256:' jaco apply --pull --dry-run; apply --pull; all_run two")?;
+    drop(server);
+    script(
+        1,
+        &format!(
+            "
+        jaco rollback moving --wait; all_run one
+        says 'stays on sha256:' jaco restart moving --wait; all_run one
+        refuses 'nothing was applied' jaco apply --pull
+        jaco delete moving; jaco registry logout {registry}"
+        ),
+    )
+}
+
+pub(crate) fn every_node_pulls_with_the_stored_login(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let address = fixture.lab.host(1).address();
+    let (registry, image) = (format!("{address}:5000"), format!("{address}:5000/team/web:1"));
+    let _server = start_registry(fixture, "private", 5000)?;
     fixture.script(
         1,
         "private",
         &format!(
             "
+        echo 'services: {{web: {{image: \"{image}\", deploy: {{mode: global}}}}}}' >compose.yml
         soon docker --config . login -u ci -p '{PASSWORD}' {registry}
         docker tag jaco.test/web:1 {image}; docker --config . push {image}; docker rmi {image}
         jaco apply; soon says 'no basic auth credentials' jaco status private -o json

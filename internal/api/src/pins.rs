@@ -1,0 +1,56 @@
+//! Asks the registries for the tags of a new revision, through the engine of this node.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use jaco_controlplane::{Lookups, Pinning, ServiceChange};
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{Deployment, DeploymentSpec, UserError};
+use tokio::time::{Instant, timeout_at};
+
+use crate::Api;
+
+/// The time for all lookups of one call. It lets a registry answer after a dead name server or two, and is within the client's 30 s.
+const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);
+const LOOKUPS_AT_ONCE: usize = 16;
+
+impl Api {
+    /// Pins the images of a spec, and returns the answers of the registries and the warnings.
+    pub(crate) async fn pin_images(
+        &self,
+        view: &View,
+        spec: &mut DeploymentSpec,
+        pinning: Pinning,
+    ) -> Result<(Lookups, Vec<v1::Remark>), UserError> {
+        let deadline = Instant::now() + LOOKUPS_LIMIT;
+        let look_up = |tag: String| async move {
+            let answer = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
+            let too_slow = |_| Err(format!("its registry has not answered within {} s", LOOKUPS_LIMIT.as_secs()));
+            (tag, answer.unwrap_or_else(too_slow))
+        };
+        let lookups = stream::iter(pinning.tags(view, spec)).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE);
+        let lookups: Lookups = lookups.collect().await;
+        let warnings = pinning.pin(view, spec, &lookups)?.into_iter();
+        Ok((lookups, warnings.map(|text| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, text)).collect()))
+    }
+
+    /// The same for the services that a change restarts. The change itself reports what is wrong with it.
+    pub(crate) async fn look_up_restarted(
+        &self,
+        view: &View,
+        deployment: &str,
+        change: &ServiceChange,
+    ) -> Result<(Lookups, Vec<v1::Remark>), UserError> {
+        let restarted = || {
+            let deployment = view.get::<Deployment>(deployment)?;
+            change.apply_to(view.active_spec(&deployment.name)?, &deployment.outcomes.skipped, u64::MAX).ok()
+        };
+        if matches!(change, ServiceChange::Restart(_))
+            && let Some(mut spec) = restarted()
+        {
+            return self.pin_images(view, &mut spec, Pinning::Restart).await;
+        }
+        Ok(Default::default())
+    }
+}
