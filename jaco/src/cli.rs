@@ -78,7 +78,7 @@ pub enum Command {
     Rollback(rollback::Arguments),
     /// Change the number of replicas.
     Scale(services::ScaleArguments),
-    /// Replace containers by new ones, one after another.
+    /// Replace containers in turn, with the newest image.
     Restart(services::Arguments),
     /// Stop a deployment or service until start or apply.
     Stop(services::Arguments),

@@ -99,12 +99,7 @@ pub(crate) struct PullRequest {
 impl PullRequest {
     pub(crate) fn of(service: &jaco_types::ServiceSpec) -> Self {
         let container = &service.container;
-        let policy = match (&container.digest, &container.platform) {
-            (None, _) => service.pull_policy.into(),
-            (Some(_), None) => PullKind::Missing,
-            // The digest is that of an index, and the local copy may be its image for another platform.
-            (Some(_), Some(_)) => PullKind::PreferRemote,
-        };
+        let policy = if container.digest.is_some() { PullKind::Missing } else { service.pull_policy.into() };
         PullRequest {
             image: container.engine_image(),
             pinned_tag: container.digest.as_ref().map(|_| container.image.clone()),

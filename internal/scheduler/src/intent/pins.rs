@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentName, DeploymentSpec, ErrorCode, ImageInfo, Node, Placement, PullPolicy, ReplicaDesired, Reschedule,
-    ServiceName, ServiceSpec, UserError,
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, ImageInfo, Node, Placement, PullPolicy, ReplicaDesired,
+    Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
 use crate::data::written_by;
@@ -31,43 +31,45 @@ pub enum Pinning {
 impl Pinning {
     /// The tags to look up for this spec.
     pub fn tags(self, view: &View, spec: &DeploymentSpec) -> BTreeSet<String> {
-        let active = view.active_spec(&spec.name);
-        let looking = spec.services.iter().filter(|(name, service)| {
-            self.looks_up(view, service, active.and_then(|active| active.services.get(*name)))
-        });
+        let looking = spec.services.iter().filter(|(name, service)| self.looks_up(view, spec, name, service));
         looking.map(|(_, service)| service.container.image.clone()).collect()
     }
 
-    /// Writes the pins into the spec, and returns a warning for each pin that stays because its tag could not be looked up.
+    /// Writes the pins into the spec, and returns a warning for each service whose tag could not be looked up.
     ///
     /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that fits no node.
     pub fn pin(self, view: &View, spec: &mut DeploymentSpec, lookups: &Lookups) -> Result<Vec<UserError>, UserError> {
-        let active = view.active_spec(&spec.name);
-        let mut warnings = Vec::new();
+        let (asked, mut warnings) = (spec.clone(), Vec::new());
         for (name, service) in &mut spec.services {
-            let before = active.and_then(|active| active.services.get(name));
-            let looks_up = self.looks_up(view, service, before);
-            // A job belongs to the services with its tag: a migration must be that of the release that follows it.
-            let follows = service.job.is_some() && service.pull_policy != PullPolicy::Never;
-            match lookups.get(&service.container.image) {
-                Some(Ok(found)) if looks_up || follows => {
+            let before = active_service(view, &asked, name);
+            match lookups.get(&service.container.image).filter(|_| self.looks_up(view, &asked, name, service)) {
+                Some(Ok(found)) => {
                     set_pin(service, Some(found.clone()));
-                    check_fits(view, (&spec.name, name), service)?;
+                    check_fits(view, (&asked.name, name), service)?;
                 }
-                Some(Err(why)) if looks_up => {
-                    let others = active.into_iter().flat_map(|active| active.services.values());
-                    let known = before.into_iter().chain(others).find_map(|other| pin_for(service, other));
-                    warnings.extend(self.fall_back(name, service, before, known, why)?);
+                Some(Err(why)) => {
+                    set_pin(service, fallback(view.active_spec(&asked.name), service, before));
+                    warnings.push(self.failed_lookup(name, service, why)?);
                 }
-                Some(_) | None => set_pin(service, before.and_then(|before| pin_for(service, before))),
+                None => set_pin(service, before.and_then(|before| pin_for(service, before))),
             }
         }
+        follow_services(view, &asked, spec);
         Ok(warnings)
     }
 
-    fn looks_up(self, view: &View, service: &ServiceSpec, before: Option<&ServiceSpec>) -> bool {
-        if !view.cluster().is_some_and(|cluster| cluster.pins_images()) || !service.container.names_a_tag() {
+    fn looks_up(self, view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
+        if !can_be_pinned(view, service) || services_of_job(spec, service).next().is_some() {
             return false;
+        }
+        let before = active_service(view, spec, name);
+        if self == Pinning::Restart {
+            // A first pin would pass for a new release, and run the migrations. On the way back a new image would get none.
+            let is_returning =
+                view.get::<Deployment>(spec.name.as_str()).is_some_and(|deployment| deployment.outcomes.is_returning);
+            if is_returning || before.is_none_or(|before| before.container.digest.is_none()) {
+                return false;
+            }
         }
         match (service.pull_policy, self) {
             (PullPolicy::Never, _) => false,
@@ -78,32 +80,72 @@ impl Pinning {
         }
     }
 
-    /// Pins a service whose tag could not be looked up. `known` is a pin of that tag in the active revision.
-    fn fall_back(
-        self,
-        name: &ServiceName,
-        service: &mut ServiceSpec,
-        before: Option<&ServiceSpec>,
-        known: Option<ImageInfo>,
-        why: &str,
-    ) -> Result<Option<UserError>, UserError> {
-        let is_replaced = is_replaced(service, before);
-        // An old image must not pass for a pulled one: the nodes pull the tag, and the rollout fails if they cannot.
-        let must_pull = is_replaced && service.pull_policy == PullPolicy::Always;
-        // A pin would be the only reason for new containers.
-        let stays_unpinned = !is_replaced && before.is_some_and(|before| before.container.digest.is_none());
-        let kept = known.filter(|_| !must_pull && !stays_unpinned);
-        set_pin(service, kept.clone());
-        let Some(kept) = kept else { return Ok(None) };
+    /// The warning for a service whose tag could not be looked up; with `--pull` the refusal.
+    fn failed_lookup(self, name: &ServiceName, service: &ServiceSpec, why: &str) -> Result<UserError, UserError> {
         let image = &service.container.image;
-        let error = |outcome: String| {
+        let error = |outcome: &str| {
             let text = format!("image {image:?} cannot be looked up, so {outcome}: {why}");
             UserError::new(ErrorCode::ImagePullFailed, text).with("service", name).with("image", image)
         };
-        if self == Pinning::Pull {
-            return Err(error("nothing was applied".to_owned()));
+        match (self, &service.container.digest) {
+            (Pinning::Pull, _) => Err(error("nothing was applied")),
+            (_, Some(digest)) => Ok(error(&format!("service {name:?} stays on {digest:.19}"))),
+            (_, None) => Ok(error(&format!("service {name:?} runs what each node has or gets under that name"))),
         }
-        Ok(Some(error(format!("service {name:?} stays on {:.19}", kept.digest))))
+    }
+}
+
+fn active_service<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> Option<&'v ServiceSpec> {
+    view.active_spec(&spec.name)?.services.get(name)
+}
+
+/// An engine with the classic image store keeps one platform under the digest of an index, so an image for an emulator gets no pin.
+fn can_be_pinned(view: &View, service: &ServiceSpec) -> bool {
+    let is_native = |platform: &String| {
+        view.list::<Node>().all(|node| platform.split('/').nth(1) == Some(node.architecture.as_str()))
+    };
+    view.cluster().is_some_and(|cluster| cluster.pins_images())
+        && service.container.names_a_tag()
+        && service.container.platform.as_ref().is_none_or(is_native)
+}
+
+/// The pin of a service whose tag could not be looked up: one that the active revision has for that tag.
+fn fallback(active: Option<&DeploymentSpec>, service: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<ImageInfo> {
+    if !is_replaced(service, before) {
+        return pin_for(service, before?);
+    }
+    // An old image must not pass for a pulled one: the nodes pull the tag, and the rollout fails if they cannot.
+    if service.pull_policy == PullPolicy::Always {
+        return None;
+    }
+    before.into_iter().chain(active?.services.values()).find_map(|other| pin_for(service, other))
+}
+
+/// The services whose image a job runs: the one that it is a copy of, or else those with its tag. Empty for a service.
+fn services_of_job<'s>(
+    spec: &'s DeploymentSpec,
+    job: &'s ServiceSpec,
+) -> impl Iterator<Item = (&'s ServiceName, &'s ServiceSpec)> {
+    spec.services.iter().filter(|(name, service)| {
+        let belongs_to_it = job.job.as_ref().is_some_and(|job| job.copy_of.as_ref().is_none_or(|of| of == *name));
+        belongs_to_it && service.job.is_none() && service.container.image == job.container.image
+    })
+}
+
+/// Gives jobs the pins of their services. A migration must be that of the release that follows it, and never of a newer one.
+fn follow_services(view: &View, asked: &DeploymentSpec, spec: &mut DeploymentSpec) {
+    for (name, job) in &asked.services {
+        let has_new_pin = |(name, service): &(&ServiceName, &ServiceSpec)| {
+            active_service(view, asked, name).is_none_or(|before| before.container.digest != service.container.digest)
+        };
+        let is_changed = is_replaced(job, active_service(view, asked, name));
+        let followed = services_of_job(spec, job).find(has_new_pin);
+        let followed = followed.or_else(|| services_of_job(spec, job).next().filter(|_| is_changed));
+        if let Some(pin) = followed.map(|(_, service)| pin_for(job, service))
+            && let Some(job) = spec.services.get_mut(name)
+        {
+            set_pin(job, pin);
+        }
     }
 }
 
@@ -118,7 +160,14 @@ fn is_replaced(service: &ServiceSpec, before: Option<&ServiceSpec>) -> bool {
 
 /// The pin of `other`, if `service` can use it.
 fn pin_for(service: &ServiceSpec, other: &ServiceSpec) -> Option<ImageInfo> {
-    if service.container.image != other.container.image || service.pull_policy == PullPolicy::Never {
+    let (own, others) = (&service.container, &other.container);
+    // A change to `missing` or `never` asks for the image that the nodes have.
+    let wants_local = match service.pull_policy {
+        PullPolicy::Never => true,
+        PullPolicy::Missing => other.pull_policy != PullPolicy::Missing,
+        PullPolicy::Always | PullPolicy::PreferRemote => false,
+    };
+    if wants_local || own.image != others.image || own.platform != others.platform {
         return None;
     }
     Some(ImageInfo { digest: other.container.digest.clone()?, architectures: other.architectures.clone() })
@@ -130,7 +179,7 @@ fn set_pin(service: &mut ServiceSpec, pin: Option<ImageInfo>) {
     service.architectures = architectures.unwrap_or_default();
 }
 
-/// Refuses an image that none of the service's nodes can run, or not those with its data.
+/// Refuses an image that none of the service's nodes can run, or not those that its replicas cannot leave.
 fn check_fits(
     view: &View,
     (deployment, name): (&DeploymentName, &ServiceName),
@@ -145,23 +194,28 @@ fn check_fits(
         );
         Err(UserError::new(ErrorCode::ValidationFailed, text).with("service", name).with("image", image))
     };
-    let is_allowed = |node: &&Node| match &service.placement {
+    let is_listed = |node: &Node| match &service.placement {
         Placement::Hosts(hosts) => hosts.contains(&node.hostname),
         Placement::Spread | Placement::Pack | Placement::Global => true,
     };
+    let is_allowed = |node: &&Node| is_listed(node) && service.node_rules.unmet_by(node).is_none();
     let of_nodes = BTreeSet::from_iter(view.list::<Node>().filter(is_allowed).map(|node| node.architecture.as_str()));
     if !of_nodes.is_empty() && !of_nodes.iter().any(|architecture| service.runs_on(architecture)) {
         return refusal(format!("its nodes are {}", Vec::from_iter(of_nodes).join(", ")));
     }
-    // Such a replica could neither stay nor go.
-    let has_its_data = |node: &Node| {
-        view.on_node::<ReplicaDesired>(node.id).any(|replica| {
-            replica.deployment == *deployment && replica.service == *name && !written_by(view, replica).is_empty()
-        })
-    };
-    let mut unfit = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
-    match unfit.find(|node| service.reschedule != Reschedule::Always && has_its_data(node)) {
-        Some(node) => refusal(format!("its data is on {}, which is {}", node.hostname, node.architecture)),
-        None => Ok(()),
+    let unfit = view.list::<Node>().filter(is_allowed).filter(|node| !service.runs_on(&node.architecture));
+    for Node { id, hostname, architecture, .. } in unfit {
+        let mut here = view.on_node::<ReplicaDesired>(*id);
+        let Some(replica) = here.find(|replica| replica.deployment == *deployment && replica.service == *name) else {
+            continue;
+        };
+        // Such replicas would end without a successor, and before any trial.
+        if service.placement == Placement::Global {
+            return refusal(format!("it also runs on {hostname}, which is {architecture}"));
+        }
+        if service.reschedule != Reschedule::Always && !written_by(view, replica).is_empty() {
+            return refusal(format!("its data is on {hostname}, which is {architecture}"));
+        }
     }
+    Ok(())
 }

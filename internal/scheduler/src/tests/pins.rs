@@ -89,6 +89,8 @@ fn nothing_is_pinned_below_the_feature_level_and_nothing_restarts_for_a_pin_abov
     let upgraded = World::current(&["a"]);
     upgraded.apply(spec());
     assert_eq!(apply(&upgraded, Pinning::Apply, spec(), &image("new", &[])).unwrap().0, "-");
+    let restarted = shop([("web", ServiceSpec { restarts: 1, ..web(PullPolicy::PreferRemote) })]);
+    assert_eq!(apply(&upgraded, Pinning::Restart, restarted, &image("new", &[])).unwrap().0, "-");
 }
 
 #[test]
@@ -105,7 +107,11 @@ fn without_an_answer_a_service_stays_on_its_image_and_says_so() {
     let refused = apply(&world, Pinning::Pull, shop([("web", service.clone())]), &away()).unwrap_err();
     assert_eq!(refused.code, ErrorCode::ImagePullFailed);
     let other_tag = apply(&world, Pinning::Apply, shop([("web", with_image(service, "app:2"))]), &away());
-    assert_eq!(other_tag.unwrap(), ("-".to_owned(), Vec::new()));
+    let (digests, warnings) = other_tag.unwrap();
+    assert!(digests == "-" && warnings[0].message.contains("what each node has"), "{digests} {warnings:?}");
+    let unpinned =
+        apply(&world, Pinning::Pull, shop([("web", with_image(web(PullPolicy::Missing), "app:2"))]), &away());
+    assert_eq!(unpinned.unwrap_err().code, ErrorCode::ImagePullFailed);
 }
 
 #[test]
@@ -127,6 +133,59 @@ fn a_job_follows_the_tag_of_its_service_and_another_service_does_not() {
         apply(&world, Pinning::Apply, spec(edited(service.clone())), &image("new", &[])).unwrap().0,
         "new new old"
     );
+}
+
+#[test]
+fn a_migration_never_runs_a_newer_image_than_its_service() {
+    let service = web(PullPolicy::PreferRemote);
+    let of_web = jaco_types::JobSpec { copy_of: Some(service_name("web")), ..Default::default() };
+    let job = ServiceSpec { replicas: 0, job: Some(of_web), ..service.clone() };
+    let spec =
+        |job: ServiceSpec, worker: ServiceSpec| shop([("migrate", job), ("web", service.clone()), ("worker", worker)]);
+    for (changed, expected) in [
+        (spec(edited(job.clone()), service.clone()), "old old old"),
+        (spec(job.clone(), edited(service.clone())), "old old new"),
+    ] {
+        let world = World::current(&["a"]);
+        apply(&world, Pinning::Apply, spec(job.clone(), service.clone()), &image("old", &[])).unwrap();
+        assert_eq!(apply(&world, Pinning::Apply, changed, &image("new", &[])).unwrap().0, expected);
+    }
+}
+
+#[test]
+fn a_change_to_missing_gives_the_nodes_their_own_image_back() {
+    let world = pinned_to_old(web(PullPolicy::PreferRemote));
+    assert_eq!(apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Missing))]), &away()).unwrap().0, "-");
+}
+
+#[test]
+fn a_restart_on_the_way_back_takes_no_new_image() {
+    let service = web(PullPolicy::PreferRemote);
+    let world = pinned_to_old(service.clone());
+    apply(&world, Pinning::Pull, shop([("web", service.clone())]), &image("new", &[])).unwrap();
+    let back = intent::rollback(&world.view(), &deployment("shop"), Some(1), &Requester::local(), 5).unwrap();
+    world.commit(back.transaction).unwrap();
+    let restarted = shop([("web", ServiceSpec { restarts: 1, ..service })]);
+    assert_eq!(apply(&world, Pinning::Restart, restarted, &image("new", &[])).unwrap().0, "old");
+}
+
+#[test]
+fn an_image_for_an_emulator_gets_no_pin() {
+    for (platform, expected) in [("linux/amd64", "new"), ("linux/arm64", "-")] {
+        let (world, mut service) = (pinned_to_old(web(PullPolicy::PreferRemote)), web(PullPolicy::PreferRemote));
+        world.put(Node { architecture: "amd64".to_owned(), ..node("a") });
+        service.container.platform = Some(platform.to_owned());
+        assert_eq!(apply(&world, Pinning::Apply, shop([("web", service)]), &image("new", &[])).unwrap().0, expected);
+    }
+}
+
+#[test]
+fn a_global_service_does_not_lose_a_node_to_a_new_image() {
+    let world = mixed_cluster();
+    let spec = || shop([("agent", with_placement(web(PullPolicy::PreferRemote), Placement::Global))]);
+    apply(&world, Pinning::Apply, spec(), &image("old", &["amd64", "arm64"])).unwrap();
+    let refused = apply(&world, Pinning::Pull, spec(), &image("new", &["amd64"])).unwrap_err();
+    assert!(refused.message.contains("it also runs on b"), "{refused}");
 }
 
 fn mixed_cluster() -> World {
