@@ -118,6 +118,10 @@ impl StepRunner {
     async fn creation_failed(&self, job: &Job, name: &str, error: EngineError, touched: &mut Vec<String>) -> StepError {
         let message = error.to_string();
         match &error {
+            // Another pull would bring the same image.
+            EngineError::NotFound { .. } if message.contains("the specified platform") => {
+                return permanent_problem(format!("{message}; change or remove `platform`"));
+            }
             EngineError::NotFound { .. } if message.to_ascii_lowercase().contains("image") => {
                 return StepError::ImageGone;
             }

@@ -54,6 +54,8 @@ pub struct State {
     pub images: Vec<String>,
     /// The images that were given a tag, by that tag.
     pub tags: BTreeMap<String, String>,
+    /// A platform that no image has.
+    pub lacking_platform: Option<String>,
     /// When images were built.
     pub images_created_ms: BTreeMap<String, u64>,
     /// Paths at which images declare volumes.
@@ -348,9 +350,13 @@ impl Engine for FakeEngine {
     fn create_container<'a>(
         &'a self,
         name: &'a str,
-        _platform: Option<&'a str>,
+        platform: Option<&'a str>,
         body: ContainerCreateBody,
     ) -> BoxFuture<'a, Result<String, EngineError>> {
+        if self.state().lacking_platform.as_deref().is_some_and(|lacking| platform == Some(lacking)) {
+            let message = "image was found but does not match the specified platform".to_owned();
+            return ready(Err(EngineError::NotFound { message }));
+        }
         let created = self.answer(|state, now| state.create(name, body, now));
         if let Ok(id) = &created {
             self.send_event(id, "create");

@@ -51,3 +51,14 @@ async fn the_tag_on_the_node_follows_newer_images_only() {
         assert_eq!(fixture.engine.state().tags["app:latest"], tagged);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_platform_that_the_image_lacks_is_named() {
+    let (fixture, mut service) = (Fixture::new(), testing::service("image"));
+    service.container.platform = Some("linux/arm64".to_owned());
+    fixture.engine.state().lacking_platform = service.container.platform.clone();
+    let desired = testing::desired("shop", "web", &service);
+    fixture.bench.want(testing::deployment("shop", [("web", service)]), 1, vec![desired]);
+    fixture.until(|observed| observed.message.as_ref().is_some_and(|text| text.contains("`platform`"))).await;
+    assert!(fixture.bench.observed("shop-web-0").unwrap().has_permanent_problem());
+}
