@@ -57,6 +57,7 @@ fn obstacle(
     view: &View,
     spec: &DeploymentSpec,
     (name, service): (&ServiceName, &ServiceSpec),
+    from: NodeId,
     to: &Node,
 ) -> Option<String> {
     let is_pinned = match service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement) {
@@ -66,12 +67,18 @@ fn obstacle(
     };
     let lacks =
         |path: &String| view.get::<HostPaths>(&to.id.to_string()).is_some_and(|known| known.has(path) != Some(true));
+    // Each replica may have a path of its own, so that of one that is there already says nothing about those that come.
+    let on_old_node = view.on_node::<VolumeCopy>(from).flat_map(|copy| &copy.writers);
+    let own = on_old_node.filter(|writer| writer.deployment == spec.name && writer.service == *name);
+    let leaving = BTreeSet::from_iter(own.map(|writer| writer.number));
     let is_chosen_there = |path: &str| {
+        let path_of = |number: u32| view.filled_on(to.id, path, spec, (name, number));
         let is_own = |copy: &VolumeCopy, writer: &Writer| {
-            writer.deployment == spec.name && view.filled_on(to.id, path, spec, (name, writer.number)) == copy.source
+            writer.deployment == spec.name && path_of(writer.number) == copy.source
         };
-        let mut copies = view.copies_of_path(path).into_iter().filter(|copy| copy.node == to.id);
-        copies.any(|copy| copy.writers.iter().any(|writer| is_own(copy, writer)))
+        let mut chosen = Vec::from_iter(view.copies_of_path(path));
+        chosen.retain(|copy| copy.node == to.id && copy.writers.iter().any(|writer| is_own(copy, writer)));
+        !chosen.is_empty() && leaving.iter().all(|number| chosen.iter().any(|copy| copy.source == path_of(*number)))
     };
     let written_paths = || service.data_paths().filter(|(_, writes)| *writes).map(|(path, _)| path);
     let writes_to_system = service.container.mounts.iter().any(|mount| {
@@ -146,7 +153,7 @@ impl VolumeMove {
         let services = tied_services(view, spec, volume);
         let (mut volumes, mut data_keys) = (BTreeSet::new(), BTreeSet::new());
         for (name, service) in spec.services.iter().filter(|(name, _)| services.contains(*name)) {
-            if let Some(reason) = obstacle(view, spec, (name, service), to) {
+            if let Some(reason) = obstacle(view, spec, (name, service), from, to) {
                 return Err(conflict(format!("service {name} cannot move to {}: {reason}", to.hostname)));
             }
             for key in service.container.volumes().filter(|key| !is_elsewhere(&spec.engine_volume(key))) {

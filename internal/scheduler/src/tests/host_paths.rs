@@ -275,3 +275,14 @@ fn another_services_path_on_the_new_node_lets_no_volume_move() {
     deploy(&world, shop([("db", with_volume(binding(1, "/srv/{{.Replica.Service}}", false))), ("web", web)]));
     assert!(move_volume(&world, "a", "b").unwrap_err().message.contains("jaco volume use PATH"));
 }
+
+#[test]
+fn another_replicas_path_on_the_new_node_lets_no_volume_move() {
+    let world = World::current(&["a", "b"]);
+    deploy(&world, shop([("db", binding(2, "/srv/db-{{.Task.Slot}}", false))]));
+    assert_eq!(placed(&world), ["db a", "db b"]);
+    let volume = super::unnamed::reported(1, "a", "db", "/data");
+    world.put(volume.clone());
+    let refused = intent::VolumeMove::plan(&world.view(), &volume.volume, volume.node, &node("b")).unwrap_err();
+    assert!(refused.message.contains("jaco volume use PATH"), "{refused}");
+}
