@@ -111,6 +111,7 @@ impl<'a> DeploymentPlanner<'a> {
         if pass.view.records_volumes() {
             of_data = data::record(pass.view, cluster, spec, &services, &mut data_nodes);
             of_data.extend(data::unnamed::leave_behind(pass.view, cluster, spec, &services));
+            of_data.extend(data::unnamed::forget_unused_files(pass.view, spec));
         }
         if let Some(counter) = counter.filter(|counter| counter.data_nodes != data_nodes) {
             of_data.push(Change::put(RevisionCounter { data_nodes, ..counter.clone() }));

@@ -88,7 +88,7 @@ impl Files {
             self.unnamed_of(&view, spec, replica).into_iter().filter_map(|copy| Some((copy, copy.owner.as_ref()?)));
         let valid = owned
             .filter(|(_, owner)| owner.is_file && owner.path == mount.source)
-            .max_by_key(|(copy, owner)| (copy.is_written, is_own(owner)));
+            .max_by_key(|(_, owner)| is_own(owner));
         let Some((valid, owner)) = valid else { return Ok(()) };
         let Some(found) = self.find_file(&view, &valid.volume).await?.filter(|found| *found != own) else {
             return Ok(());

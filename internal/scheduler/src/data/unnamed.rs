@@ -16,10 +16,9 @@ pub(crate) fn copies_for<'v>(view: &'v View, spec: &DeploymentSpec, name: &Servi
     let owned: Vec<(&DataOwner, &VolumeCopy)> =
         Vec::from_iter(attached.filter_map(|copy| Some((copy.owner.as_ref()?, copy))));
     let has_own = |former: &DataOwner| {
-        let own = DataOwner { service: name.clone(), ..former.clone() };
-        owned.iter().any(|(owner, copy)| **owner == own && copy.is_written)
+        owned.iter().any(|(own, _)| **own == DataOwner { service: name.clone(), ..former.clone() })
     };
-    // A replica that has written to a file of its own does not inherit that of a former service.
+    // A replica with a file of its own does not inherit that of a former service.
     let taken = owned.iter().filter(|(owner, _)| owner.service == *name || !has_own(owner));
     taken.filter_map(|(owner, copy)| Some((owner.index.number()?, *copy))).collect()
 }
@@ -28,6 +27,16 @@ pub(crate) fn copies_for<'v>(view: &'v View, spec: &DeploymentSpec, name: &Servi
 pub(crate) fn write_same_file(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let mut written = one.container.project_mounts().filter(|mount| !mount.read_only);
     written.any(|own| other.container.project_mounts().any(|mount| !mount.read_only && mount.source == own.source))
+}
+
+/// Deletes the records that `volume start-empty` has left for the next file of a service that mounts it no more. If the service came back,
+/// it would take such a record for its own file, and not inherit what was written under another name meanwhile.
+pub(crate) fn forget_unused_files(view: &View, spec: &DeploymentSpec) -> Vec<Change> {
+    let is_unused = |copy: &&VolumeCopy| {
+        let is_empty = copy.deployment == spec.name && !copy.is_written && !copy.writers.is_empty();
+        is_empty && copy.owner.as_ref().is_some_and(|owner| owner.is_file && !copy.is_for(spec, &owner.service))
+    };
+    view.list::<VolumeCopy>().filter(is_unused).map(Change::delete).collect()
 }
 
 /// Makes older the copies whose replicas have gone to another node without them.

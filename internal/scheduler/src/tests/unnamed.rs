@@ -64,13 +64,24 @@ fn a_renamed_service_goes_to_its_file_once_its_forerunner_has_stopped() {
 }
 
 #[test]
-fn a_service_that_gets_its_old_name_back_prefers_a_written_file_to_its_own_empty_one() {
+fn a_service_that_gets_its_old_name_back_inherits_what_was_written_after_it_started_empty() {
     let (world, file) = running(with_file(service(1)), "./app.db");
     world.put(VolumeCopy { is_written: false, ..file });
     deploy(&world, shop([("app", with_placement(with_file(service(1)), hosts(&["b"])))]));
+    assert_eq!(world.view().count::<VolumeCopy>(), 0);
     world.put(reported(2, "b", "app", "./app.db"));
     deploy(&world, shop([("db", with_file(service(1)))]));
     assert_eq!(placed(&world), ["db b"]);
+}
+
+#[test]
+fn a_service_that_starts_empty_does_not_inherit_the_file_of_a_removed_one() {
+    let (world, file) = running(with_file(service(1)), "./app.db");
+    world.put(reported(2, "b", "worker", "./app.db"));
+    choose(&world, &CopyChoice { absent_on: [node_id("c")].into(), ..choice(&file, None) }).unwrap();
+    deploy(&world, shop([("db", with_file(service(0)))]));
+    deploy(&world, shop([("db", with_file(service(1)))]));
+    assert_ne!(placed(&world), ["db b"]);
 }
 
 #[test]
