@@ -20,10 +20,10 @@ pub(crate) fn apply(host: &Host, project: &Project) -> anyhow::Result<Value> {
     host.jaco_json(&["apply", &project.jaco(), "--wait", "--timeout", "60s"])
 }
 
-/// A deployment without replicas, which is just a write to the store.
+/// A deployment without replicas, which is just a write to the store: no registry is asked for its image.
 pub(crate) fn idle_project(name: &str) -> anyhow::Result<Project> {
     let jaco = format!("deployment: {name}\nservices:\n  - name: none\n    replicas: 0\n");
-    Project::new(&jaco, "services:\n  none:\n    image: jaco.test/web:1\n")
+    Project::new(&jaco, "services:\n  none:\n    image: jaco.test/web:1\n    pull_policy: never\n")
 }
 
 /// Running replicas of a deployment by the host that runs them, as `host` reports them.
