@@ -4,6 +4,13 @@ use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, lchown};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use rustix::fs::FlockOperation;
+
+/// A child has the descriptors of its parent, and so the lock, until it has started its program. That takes milliseconds, also when the
+/// parent is killed meanwhile. The lock of a process that has ended is waited for this long.
+const CHILD_STARTS_WITHIN: Duration = Duration::from_secs(3);
 
 /// The lock on a data directory: only the process that holds it uses the directory. It ends with the process, even after a crash.
 #[derive(Debug)]
@@ -34,7 +41,8 @@ pub enum LockError {
 }
 
 impl DataDirLock {
-    /// Creates the directory (mode 0750) when it is missing, and locks it by `flock` on the file `lock` in it. Never waits.
+    /// Creates the directory (mode 0750) when it is missing, and locks it by `flock` on the file `lock` in it. Never waits for
+    /// a process that runs.
     pub fn acquire(data_dir: &Path) -> Result<DataDirLock, LockError> {
         let path = data_dir.join("lock");
         let failed = |source: io::Error| LockError::Io { path: path.clone(), source };
@@ -49,16 +57,23 @@ impl DataDirLock {
             .map_err(failed)?;
         // Otherwise a command run by root could leave a lock file that the daemon cannot open, even when it did not get the lock.
         give(&path, owner(data_dir).map_err(failed)?).map_err(failed)?;
-        match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {}
-            Err(rustix::io::Errno::WOULDBLOCK) => {
-                let pid = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u32>().ok());
+        let begin = Instant::now();
+        while let Err(error) = rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            if error != rustix::io::Errno::WOULDBLOCK {
+                return Err(failed(error.into()));
+            }
+            let pid = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u32>().ok());
+            if !pid.is_some_and(has_ended) || begin.elapsed() > CHILD_STARTS_WITHIN {
                 let holder = pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
                 return Err(LockError::InUse { path: data_dir.to_owned(), holder });
             }
-            Err(error) => return Err(failed(error.into())),
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "`flock` cannot wait for a limited time, and nothing else runs yet"
+            )]
+            std::thread::sleep(Duration::from_millis(5));
         }
-        // Only for the message above: a disk without room for a few digits must not keep the daemon from starting.
+        // Only for the next process: a disk without room for a few digits must not keep the daemon from starting.
         let _ = file.set_len(0).and_then(|()| file.write_all(std::process::id().to_string().as_bytes()));
         Ok(DataDirLock { path: data_dir.to_owned(), file })
     }
@@ -69,9 +84,15 @@ impl DataDirLock {
     }
 }
 
+/// Whether a process is gone, or is a zombie.
+fn has_ended(pid: u32) -> bool {
+    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    stat.rsplit_once(") ").is_none_or(|(_, fields)| fields.starts_with(['Z', 'X']))
+}
+
 impl Drop for DataDirLock {
     fn drop(&mut self) {
-        let _ = rustix::fs::flock(&self.file, rustix::fs::FlockOperation::Unlock);
+        let _ = rustix::fs::flock(&self.file, FlockOperation::Unlock);
     }
 }
 
@@ -167,4 +188,23 @@ pub(crate) fn format_advice(found: u32, read: u32) -> &'static str {
 /// Whether an error means that the disk or a quota is full.
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::process::{Command, Stdio};
+
+    use super::*;
+
+    #[test]
+    fn the_lock_that_a_killed_process_has_left_to_its_child_is_waited_for() {
+        let folder = tempfile::tempdir().unwrap();
+        let script = "exec 9>lock; flock 9; echo $$ >&9; sleep 0.5 & echo; kill -9 $$";
+        let mut command = Command::new("sh");
+        let mut parent = command.args(["-c", script]).current_dir(&folder).stdout(Stdio::piped()).spawn().unwrap();
+        parent.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+        parent.wait().unwrap();
+        DataDirLock::acquire(folder.path()).unwrap();
+    }
 }
