@@ -43,11 +43,10 @@ pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft
     draft.container.mounts = mounts;
 }
 
-/// Whether a missing path may be made as a directory. One in the place of a socket or a file would break the program that makes those.
+/// Whether a missing path may be made as a directory. One in the place of a socket would break the program that makes it.
 /// No node is asked for a path with placeholders, so nobody knows whether another has its data.
 fn may_be_made(path: &str) -> bool {
-    let is_named_like_a_file = std::path::Path::new(path).extension().is_some_and(|ending| ending != "d");
-    jaco_types::is_data_path(path) && !is_named_like_a_file && !jaco_types::Placeholder::is_in(path)
+    jaco_types::is_data_path(path) && !jaco_types::Placeholder::is_in(path)
 }
 
 /// `[source:]target[:options]`.

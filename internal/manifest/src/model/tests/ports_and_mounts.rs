@@ -2,7 +2,7 @@
 
 use jaco_types::{Mount, Protocol};
 
-use super::{check, web};
+use super::{check, compose, web, with_web};
 
 /// Host port, container port and protocol of each port that `web` publishes.
 fn published(keys: &str) -> Vec<(u16, u16, Protocol)> {
@@ -105,6 +105,21 @@ fn the_time_zone_of_the_node_is_never_written_to() {
             matches!(service.container.mounts[..], [Mount::Bind { read_only: true, .. }]) && !service.is_stateful()
         );
     }
+}
+
+#[test]
+fn a_path_of_the_short_form_may_be_made_whatever_its_name_unless_it_is_a_socket_or_of_the_system() {
+    let may_be_made = |mount: &str| {
+        let (spec, _) = compose(&with_web(&format!("volumes: [{mount}]")));
+        !spec.expect(mount).paths_to_make.is_empty()
+    };
+    for path in ["/srv/db", "/srv/example.com", "/srv/conf.d", "/srv/pg-15.4", "/srv/app.conf"] {
+        assert!(may_be_made(&format!("'{path}:/data'")), "{path}");
+    }
+    for path in ["/srv/app.sock", "/srv/app.socket", "/run/app", "/etc/localtime"] {
+        assert!(!may_be_made(&format!("'{path}:/data'")), "{path}");
+    }
+    assert!(!may_be_made("{type: bind, source: /srv/db, target: /data}"));
 }
 
 #[test]
