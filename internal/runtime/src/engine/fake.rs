@@ -86,12 +86,17 @@ pub struct State {
     pub execs_hang: bool,
     /// Returns what containers have used.
     pub counters: Option<CountersOf>,
+    /// Plays the helper containers. Without it none can be started.
+    pub helper: Option<HelperOn>,
     past: EnginePast,
     next: u64,
 }
 
 /// Returns what the container with this id has used; `None` when it does not run.
 pub type CountersOf = Box<dyn Fn(&str) -> Option<Counters> + Send>;
+
+/// Returns the input and output of a helper container that mounts this volume.
+pub type HelperOn = Box<dyn Fn(&mut Volume) -> StartedExec + Send>;
 
 /// The engine.
 pub struct FakeEngine {

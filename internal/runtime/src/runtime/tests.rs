@@ -5,6 +5,8 @@ mod cut_off;
 mod data;
 mod docker;
 mod exclusive;
+mod helpers;
+mod histories;
 mod holds;
 mod host_access;
 mod pins;

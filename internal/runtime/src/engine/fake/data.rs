@@ -1,4 +1,4 @@
-//! Refuses the calls that carry data: the fake engine has no files. The tests of projects use real engines.
+//! Refuses the calls that carry data: the fake engine has no files. A test may play the helper containers on volumes.
 
 use std::collections::BTreeSet;
 
@@ -14,8 +14,16 @@ fn refused<'a, T>() -> Call<'a, T> {
 }
 
 impl EngineData for FakeEngine {
-    fn attach(&self, _: &str, _: bool) -> Call<'_, StartedExec> {
-        refused()
+    fn attach(&self, container: &str, _: bool) -> Call<'_, StartedExec> {
+        let state = &mut *self.state();
+        let mounts = |name: &String| {
+            let found = state.containers.get(container);
+            found.is_some_and(|found| found.sources.iter().chain(found.anonymous.values()).any(|own| own == name))
+        };
+        let volume = state.volumes.values_mut().find(|volume| mounts(&volume.name));
+        let Some((helper, volume)) = state.helper.as_ref().zip(volume) else { return refused() };
+        let attached = helper(volume);
+        Box::pin(async { Ok(attached) })
     }
     fn resize_container(&self, _: &str, _: TerminalSize) -> Call<'_, ()> {
         refused()
@@ -23,8 +31,13 @@ impl EngineData for FakeEngine {
     fn wait(&self, _: &str) -> Call<'_, i64> {
         refused()
     }
-    fn import_empty_image(&self, _: &str) -> Call<'_, ()> {
-        refused()
+    fn import_empty_image(&self, name: &str) -> Call<'_, ()> {
+        let mut state = self.state();
+        if state.helper.is_none() {
+            return refused();
+        }
+        state.images.push(name.to_owned());
+        Box::pin(async { Ok(()) })
     }
     fn volumes(&self, label: &str, value: &str) -> Call<'_, Vec<Volume>> {
         let has_label = |volume: &&Volume| volume.labels.get(label).is_some_and(|found| found == value);

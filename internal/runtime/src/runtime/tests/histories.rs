@@ -1,0 +1,273 @@
+//! Tests random histories of a node's volumes: nothing deletes or overwrites written data unasked, and empty anonymous volumes go.
+//!
+//! The runtime and the helper are the real ones. A row is a file in the directory of a volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_state::Transaction;
+use jaco_types::{ClusterMeta, Mount, ReplicaDesired, UserError, VolumeCopy, VolumeName, is_random_name, label};
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+use tokio::time::{Instant, sleep};
+
+use super::helpers;
+use super::*;
+
+/// Each image declares a volume at the path of its name.
+const IMAGES: [&str; 2] = ["data", "moved"];
+
+type Rows = BTreeSet<String>;
+
+#[derive(Debug, Clone, Copy)]
+enum Event {
+    /// An apply or a rollback. Another name of the service is a rename.
+    Apply {
+        service: &'static str,
+        image: &'static str,
+        has_named_volume: bool,
+    },
+    /// As scaling to 0, `stop` and `delete` do.
+    EndReplicas,
+    /// Each running container writes a row to each of its volumes.
+    Write,
+    Crash,
+    RestartDaemon,
+    /// The daemon's loops for files and idle volumes make a pass.
+    Tend,
+    Hour,
+    Backup(Index),
+    /// Of the last backup.
+    Restore {
+        volume: Index,
+        discards: bool,
+        is_cut_off: bool,
+    },
+    Remove(Index),
+    Prune,
+}
+
+/// Each event with the milliseconds until the next one, which may find the node in the middle of its work.
+fn events() -> impl Strategy<Value = Vec<(Event, u64)>> {
+    let apply = (select(&["db", "postgres"][..]), select(&IMAGES[..]), any::<bool>());
+    let restore = (any::<Index>(), prop::bool::weighted(0.2), prop::bool::weighted(0.2));
+    let event = prop_oneof![
+        6 => apply.prop_map(|(service, image, has_named_volume)| Event::Apply { service, image, has_named_volume }),
+        2 => Just(Event::EndReplicas),
+        5 => Just(Event::Write),
+        1 => Just(Event::Crash),
+        1 => Just(Event::RestartDaemon),
+        5 => Just(Event::Tend),
+        1 => Just(Event::Hour),
+        2 => any::<Index>().prop_map(Event::Backup),
+        3 => restore.prop_map(|(volume, discards, is_cut_off)| Event::Restore { volume, discards, is_cut_off }),
+        1 => any::<Index>().prop_map(Event::Remove),
+        1 => Just(Event::Prune),
+    ];
+    prop::collection::vec((event, select(&[1, 300, 5_000, 15_000][..])), 20..50)
+}
+
+struct History {
+    fixture: Fixture,
+    folder: tempfile::TempDir,
+    begun: Instant,
+    /// The rows that each volume must have. Only a command that names the volume takes any out.
+    written: BTreeMap<String, Rows>,
+    backup: Option<(Bytes, Rows)>,
+    /// The volumes of restores that were cut off. The node may still complete those, so it keeps them even if they are empty.
+    cut_off: BTreeSet<String>,
+}
+
+impl History {
+    fn new() -> Self {
+        let (folder, begun) = (tempfile::tempdir().unwrap(), Instant::now());
+        let fixture = Fixture::with(|options| options.files.layout.files = folder.path().join("files"));
+        let cluster = fixture.bench.store.view().cluster().unwrap().clone();
+        let cluster = ClusterMeta { feature_level: ClusterMeta::VOLUME_COPIES_LEVEL, ..cluster };
+        fixture.bench.store.commit(Transaction::new("test").put(cluster).clone()).unwrap();
+        let mut state = fixture.engine.state();
+        state.helper = Some(helpers::below(folder.path().to_owned()));
+        for image in IMAGES {
+            state.images.push(image.to_owned());
+            state.image_volumes.insert(image.to_owned(), vec![format!("/{image}")]);
+        }
+        drop(state);
+        History { fixture, folder, begun, written: BTreeMap::new(), backup: None, cut_off: BTreeSet::new() }
+    }
+
+    /// The rows of each volume of the engine.
+    fn disk(&self) -> BTreeMap<String, Rows> {
+        let rows = |directory: &str| {
+            let files = std::fs::read_dir(directory).into_iter().flatten();
+            files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+        };
+        let state = self.fixture.engine.state();
+        state.volumes.values().map(|volume| (volume.name.clone(), rows(&volume.mountpoint))).collect()
+    }
+
+    /// The volumes that `volume list` shows, without or only with replaced content.
+    async fn listed(&self, is_replaced: bool) -> Vec<String> {
+        let volumes = self.fixture.runtime.volumes().await.unwrap().into_iter().map(|listed| listed.volume);
+        volumes.filter(|volume| volume.replaced_at_ms().is_some() == is_replaced).map(|volume| volume.name).collect()
+    }
+
+    async fn pick(&self, index: Index) -> Option<String> {
+        let listed = self.listed(false).await;
+        (!listed.is_empty()).then(|| index.get(&listed).clone())
+    }
+
+    fn end_replicas(&self, except: &str) {
+        let view = self.fixture.bench.store.view();
+        for replica in view.list::<ReplicaDesired>().filter(|replica| replica.service.as_str() != except) {
+            self.fixture.bench.drop_replica(replica.id.as_str());
+        }
+    }
+
+    fn apply(&self, name: &str, image: &str, has_named_volume: bool, revision: u64) {
+        let (mut service, source) = (testing::service(image), VolumeName::new("log").unwrap());
+        let mount = Mount::Volume { source, target: "/log".to_owned(), read_only: false, nocopy: false, subpath: None };
+        service.container.mounts.extend(has_named_volume.then_some(mount));
+        let desired =
+            ReplicaDesired { generation: revision, attempt: revision, ..testing::desired("shop", name, &service) };
+        self.end_replicas(name);
+        self.fixture.bench.want(testing::deployment("shop", [(name, service)]), revision, vec![desired]);
+    }
+
+    fn write(&mut self, row: &str) {
+        let state = &mut *self.fixture.engine.state();
+        for container in state.containers.values().filter(|container| container.is_up()) {
+            for name in container.anonymous.values().chain(&container.sources) {
+                let Some(volume) = state.volumes.get_mut(name) else { continue };
+                std::fs::write(helpers::directory(self.folder.path(), volume).join(row), row).unwrap();
+                self.written.entry(name.clone()).or_default().insert(row.to_owned());
+            }
+        }
+    }
+
+    async fn restart_daemon(&mut self) {
+        let fixture = &mut self.fixture;
+        fixture.tasks.shutdown().await;
+        let fresh = Options::for_test(fixture.engine.clone(), fixture.bench.store.clone(), NODE);
+        let mut options = Options { clock: Arc::new(TokioClock(self.begun)), ..fresh };
+        options.files.layout.files = self.folder.path().join("files");
+        fixture.runtime = Arc::new(Runtime::new(options));
+        fixture.run();
+    }
+
+    async fn tend(&self) {
+        self.fixture.runtime.tend_files().await.unwrap();
+        self.fixture.runtime.tend_idle_volumes().await.unwrap();
+    }
+
+    async fn back_up(&mut self, name: &str) {
+        let mut volume = self.fixture.runtime.open_volume(name).await.unwrap();
+        let pieces: Vec<_> = volume.pack().await.unwrap().try_collect().await.unwrap();
+        self.backup = Some((pieces.concat().into(), self.disk()[name].clone()));
+    }
+
+    async fn restore(&mut self, name: String, discards: bool, is_cut_off: bool) {
+        let Some((archive, rows)) = self.backup.clone() else { return };
+        let (runtime, earlier) = (&self.fixture.runtime, self.listed(true).await);
+        let mut volume = runtime.open_volume(&name).await.unwrap();
+        let _hold = runtime.hold(std::slice::from_ref(&name), |_| {}).await.unwrap();
+        if !discards {
+            volume.keep_aside().await.unwrap();
+        }
+        let cut = is_cut_off.then(|| Err(UserError::new(ErrorCode::Unreachable, "the client is gone")));
+        let restored = volume.restore(stream::iter([Ok(archive)].into_iter().chain(cut)).boxed()).await;
+        assert_eq!(restored.is_err(), is_cut_off, "{restored:?}");
+        if is_cut_off {
+            self.cut_off.insert(name);
+            return;
+        }
+        let replaced = self.written.insert(name, rows).unwrap_or_default();
+        if !discards && !replaced.is_empty() {
+            let aside = self.listed(true).await.into_iter().find(|aside| !earlier.contains(aside));
+            self.written.insert(aside.expect("the replaced content is listed"), replaced);
+        }
+    }
+
+    /// The real engine deletes no volume that a container has.
+    async fn remove(&mut self, name: &str) {
+        let is_mounted = self
+            .fixture
+            .engine
+            .state()
+            .containers
+            .values()
+            .any(|container| container.anonymous.values().chain(&container.sources).any(|mounted| mounted == name));
+        if !is_mounted && self.fixture.runtime.remove_volume(name).await.is_ok() {
+            let mut forget = Transaction::new("test");
+            forget.delete::<VolumeCopy>(VolumeCopy::key_of(name, NODE));
+            self.fixture.bench.store.commit(forget).unwrap();
+            self.written.remove(name);
+        }
+    }
+
+    async fn happen(&mut self, event: Event, step: u64) {
+        match event {
+            Event::Apply { service, image, has_named_volume } => self.apply(service, image, has_named_volume, step),
+            Event::EndReplicas => self.end_replicas(""),
+            Event::Write => self.write(&step.to_string()),
+            Event::Crash => ["shop-db-0", "shop-postgres-0"].into_iter().for_each(|id| self.fixture.engine.exit(id, 1)),
+            Event::RestartDaemon => self.restart_daemon().await,
+            Event::Tend => self.tend().await,
+            Event::Hour => tokio::time::advance(Duration::from_hours(1)).await,
+            Event::Backup(volume) => {
+                let Some(name) = self.pick(volume).await else { return };
+                self.back_up(&name).await;
+            }
+            Event::Restore { volume, discards, is_cut_off } => {
+                let Some(name) = self.pick(volume).await else { return };
+                self.restore(name, discards, is_cut_off).await;
+            }
+            Event::Remove(volume) => {
+                let Some(name) = self.pick(volume).await else { return };
+                self.remove(&name).await;
+            }
+            Event::Prune => {
+                let anonymous = self.listed(false).await.into_iter().filter(|name| is_random_name(name));
+                for name in anonymous.chain(self.listed(true).await) {
+                    self.remove(&name).await;
+                }
+            }
+        }
+    }
+
+    fn assert_nothing_is_lost(&self, step: u64) {
+        let disk = self.disk();
+        for (name, rows) in self.written.iter().filter(|(_, rows)| !rows.is_empty()) {
+            assert_eq!(disk.get(name), Some(rows), "{name} after step {step}");
+        }
+    }
+
+    async fn run(mut self, events: Vec<(Event, u64)>) {
+        let end = [(Event::EndReplicas, 60_000), (Event::Tend, 1), (Event::Tend, 1)];
+        for (step, (event, pause_ms)) in (1..).zip(events.into_iter().chain(end)) {
+            self.happen(event, step).await;
+            // The real engine removes a helper when it ends.
+            self.fixture.engine.state().containers.retain(|_, container| container.label(label::HELPER).is_empty());
+            sleep(Duration::from_millis(pause_ms)).await;
+            self.assert_nothing_is_lost(step);
+        }
+        let listed = [self.listed(false).await, self.listed(true).await].concat();
+        for (name, rows) in self.disk() {
+            if rows.is_empty() {
+                assert!(!is_random_name(&name) || self.cut_off.contains(&name), "the empty volume {name} has stayed");
+            } else {
+                assert!(listed.contains(&name) || !self.written.contains_key(&name), "{name} is in no list");
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 32, max_shrink_iters: 200, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn written_data_stays_until_a_command_names_it(events in events()) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+        runtime.block_on(async { History::new().run(events).await });
+    }
+}
