@@ -264,16 +264,35 @@ fn left_copies<'a>(used: &[&'a Volume], after: &ListVolumesResponse) -> impl Ite
     })
 }
 
+fn not_listed(hostname: &str, reason: &str) -> String {
+    format!(
+        "the volumes of {hostname} could not be listed: {reason}. Services may go on without their data there; \
+         `jaco volume list` shows the copies that they have left"
+    )
+}
+
 async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     // Afterwards no service uses the node's volumes, so the list would not tell which of them were given up.
     let list = async || client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await;
-    let before = if force || !no_wait { list().await.unwrap_or_default() } else { Default::default() };
+    let before = if force || !no_wait { list().await } else { Ok(Default::default()) };
     // A node that hangs delays the list, which must not use up the time of the drain.
     let deadline = invocation.deadline(if no_wait { SHORT } else { WAIT });
     let request = NodeDrainRequest { hostname: hostname.to_owned(), force, request_id: None };
     let hostname = client.node_drain(request, deadline).await?.hostname;
+    // The drain has begun, so a list that fails is no error of the command.
+    let or_warn = |listed: Result<ListVolumesResponse, UserError>| {
+        listed.unwrap_or_else(|error| {
+            invocation.warn(&not_listed(&hostname, &error.message));
+            ListVolumesResponse::default()
+        })
+    };
+    let before = or_warn(before);
     let used = used_copies(&before, &hostname);
+    // The volumes of a silent node are listed as missing only once it counts as down.
+    if let Some(reason) = before.unanswered.get(&hostname).filter(|_| used.is_empty()) {
+        invocation.warn(&not_listed(&hostname, reason));
+    }
     let warn_of = |copy: &Volume| {
         let (name, services) = (crate::view::volume::name(copy), copy.services.join(", "));
         invocation.warn(&format!(
@@ -289,15 +308,12 @@ async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocati
         false => Some(until_done(&client, &hostname, Goal::Drained, deadline).await?),
     };
     // Without --force only the services with `reschedule: always` leave their data.
-    if !force
-        && !used.is_empty()
-        && let Ok(after) = list().await
-    {
-        left_copies(&used, &after).for_each(warn_of);
+    if !force && !used.is_empty() {
+        left_copies(&used, &or_warn(list().await)).for_each(warn_of);
     }
     let mut view = Drained::new(hostname.clone(), progress);
     if force {
-        let volumes = client.volume_list(ListRequest {}, invocation.deadline(SHORT)).await?.volumes;
+        let volumes = or_warn(list().await).volumes;
         view.kept_volumes =
             volumes.iter().filter(|volume| volume.host == hostname).map(crate::view::volume::name).collect();
     }

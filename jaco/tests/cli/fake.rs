@@ -11,6 +11,7 @@ use jaco_proto::v1::cluster_server::{Cluster, ClusterServer};
 use jaco_proto::v1::deploy_server::{Deploy, DeployServer};
 use jaco_proto::v1::node_server::{Node, NodeServer};
 use jaco_proto::v1::tokens_server::{Tokens, TokensServer};
+use jaco_proto::v1::volumes_server::VolumesServer;
 use jaco_proto::v1::watch_server::{Watch, WatchServer};
 use jaco_proto::v1::*;
 use jaco_types::{ErrorCode, UserError};
@@ -21,6 +22,7 @@ use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tonic::{Request, Response, Status};
 
+use crate::fake_volumes::FakeVolumes;
 use crate::tls;
 
 pub type Stream<T> = Pin<Box<dyn tokio_stream::Stream<Item = Result<T, Status>> + Send>>;
@@ -79,6 +81,8 @@ pub struct Script {
     pub is_cut_off: Mutex<bool>,
     /// Whether this is a daemon of the release before, which cannot watch the status.
     pub is_older: Mutex<bool>,
+    /// The answers about volumes.
+    pub volumes: Arc<FakeVolumes>,
     events: Mutex<Option<broadcast::Sender<()>>>,
     watchers: Mutex<usize>,
 }
@@ -170,6 +174,7 @@ impl Fake {
             diagnoses: Mutex::default(),
             is_cut_off: Mutex::default(),
             is_older: Mutex::default(),
+            volumes: Arc::default(),
             events: Mutex::new(Some(broadcast::channel(16).0)),
             watchers: Mutex::default(),
         });
@@ -223,6 +228,7 @@ fn router(service: &Service) -> Router {
         .add_service(DeployServer::new(service.clone()))
         .add_service(NodeServer::new(service.clone()))
         .add_service(TokensServer::new(service.clone()))
+        .add_service(VolumesServer::from_arc(service.0.volumes.clone()))
         .add_service(WatchServer::new(service.clone()))
 }
 

@@ -5,9 +5,11 @@
 
 mod backup;
 mod debug;
+mod drains;
 mod errors;
 mod exec;
 mod fake;
+mod fake_volumes;
 mod local;
 mod logins;
 mod nodes;

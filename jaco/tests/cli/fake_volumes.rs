@@ -1,0 +1,85 @@
+//! Answers the fake daemon's calls about volumes.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+
+use jaco_proto::v1::volumes_server::Volumes;
+use jaco_proto::v1::*;
+use tonic::{Request, Response, Status, Streaming};
+
+type Events = tokio_stream::Iter<std::vec::IntoIter<Result<VolumeEvent, Status>>>;
+
+/// The answers, and the requests that arrived.
+#[derive(Default)]
+pub struct FakeVolumes {
+    /// The lists, one after the other; the last one stays.
+    pub lists: Mutex<VecDeque<Result<ListVolumesResponse, Status>>>,
+    /// The error that refuses a move.
+    pub move_refusal: Mutex<Option<Status>>,
+    /// The error that ends a move which has begun.
+    pub move_failure: Mutex<Option<Status>>,
+    /// The volumes that were removed, by their names in the engine.
+    pub removed: Mutex<Vec<String>>,
+}
+
+/// A volume of `shop` on `n2`.
+pub fn volume(source: &str, services: &[&str]) -> Volume {
+    Volume {
+        engine_name: format!("jaco_shop_{source}"),
+        deployment: "shop".into(),
+        source: source.into(),
+        host: "n2".into(),
+        services: services.iter().map(|name| (*name).to_owned()).collect(),
+        ..Volume::default()
+    }
+}
+
+fn ending(failure: Option<Status>) -> Response<Events> {
+    let done = volume_event::Event::Done(volume_event::Done {}).into();
+    Response::new(tokio_stream::iter(vec![failure.map_or(Ok(done), Err)]))
+}
+
+fn not_here<T>() -> Result<Response<T>, Status> {
+    Err(Status::unimplemented("not part of the fake"))
+}
+
+#[tonic::async_trait]
+impl Volumes for FakeVolumes {
+    type BackupStream = Events;
+    type RestoreStream = Events;
+    type CopyFromComposeStream = Events;
+    type MoveStream = Events;
+    type RemoveStream = Events;
+
+    async fn list(&self, _: Request<ListRequest>) -> Result<Response<ListVolumesResponse>, Status> {
+        let mut lists = self.lists.lock().unwrap();
+        let answer = if lists.len() > 1 { lists.pop_front() } else { lists.front().cloned() };
+        answer.transpose().map(|listed| Response::new(listed.unwrap_or_default()))
+    }
+
+    async fn r#move(&self, _: Request<MoveVolumeRequest>) -> Result<Response<Events>, Status> {
+        let refusal = self.move_refusal.lock().unwrap().clone();
+        refusal.map_or_else(|| Ok(ending(self.move_failure.lock().unwrap().clone())), Err)
+    }
+
+    async fn remove(&self, request: Request<VolumeOnNode>) -> Result<Response<Events>, Status> {
+        self.removed.lock().unwrap().push(request.into_inner().engine_name);
+        Ok(ending(None))
+    }
+
+    async fn backup(&self, _: Request<VolumeOnNode>) -> Result<Response<Events>, Status> {
+        not_here()
+    }
+
+    async fn restore(&self, _: Request<Streaming<RestoreVolumeRequest>>) -> Result<Response<Events>, Status> {
+        not_here()
+    }
+
+    async fn copy_from_compose(&self, _: Request<ComposeVolume>) -> Result<Response<Events>, Status> {
+        not_here()
+    }
+
+    async fn choose(&self, _: Request<ChooseCopyRequest>) -> Result<Response<ChooseCopyResponse>, Status> {
+        not_here()
+    }
+}
