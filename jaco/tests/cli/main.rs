@@ -21,4 +21,5 @@ mod streams;
 mod terminal;
 mod tls;
 mod typing;
+mod volumes;
 mod writes;

@@ -34,6 +34,18 @@ fn apply_sends_the_texts_and_says_the_revision() {
 }
 
 #[test]
+fn apply_with_another_name_sends_the_same_files_as_a_second_deployment() {
+    let fake = Fake::start();
+    fake.script.apply.lock().unwrap().deployment = "staging".into();
+    let end = apply(&fake, &["-p", "staging"]);
+    assert_eq!((end.code, end.stdout.as_str()), (0, "Applied revision: 5\n"), "{end:?}");
+    let sent = fake.script.applied.lock().unwrap().clone().unwrap();
+    assert!(sent.is_second && !sent.dry_run && sent.compose_project.is_empty(), "{sent:?}");
+    assert_eq!(sent.jaco_yaml.replace('"', ""), "deployment: staging\n");
+    assert_eq!(sent.compose_yaml, "services:\n  web:\n    image: web:1\n");
+}
+
+#[test]
 fn an_election_is_waited_out_with_the_same_request_id() {
     let fake = Fake::start();
     let election = || UserError::new(ErrorCode::NoLeader, "an election is running");

@@ -106,3 +106,19 @@ fn a_silent_node_stops_a_copy_and_an_apply_beside_data_that_it_has_reported() {
     cluster.write(|transaction| _ = transaction.put(report)).unwrap();
     assert_eq!(choices.map(outcome), ["refuses", "refuses", "goes on"]);
 }
+
+#[test]
+fn a_volume_that_compose_has_made_under_its_fixed_name_is_refused_with_every_choice() {
+    let (cluster, mut spec) = (cluster_store(&["a"]), notes());
+    let fixed = jaco_types::VolumeSpec { literal_name: Some("pg".into()), ..Default::default() };
+    spec.volumes.insert(VolumeName::new("pgdata").unwrap(), fixed);
+    let mut found = ComposeVolume { name: "pg".into(), ..named("pgdata") };
+    found.copy.as_mut().unwrap().engine_name = counterpart(&spec, &found).unwrap();
+    for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {
+        let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
+        let text = objection(&cluster.store.view(), &spec, &request, std::slice::from_ref(&found)).unwrap();
+        for part in ["has made pg on a under the `name:`", "remove that line", "declare the volume external"] {
+            assert!(text.contains(part), "{choice:?}: {text}");
+        }
+    }
+}

@@ -265,3 +265,44 @@ async fn a_moved_tag_comes_with_pull_and_restart_and_a_rollback_brings_the_old_i
     assert!(restarted.remarks[0].message.contains("stays on sha256:222222222222"), "{:?}", restarted.remarks);
     server.end().await;
 }
+
+/// A database on the volume `key`, which has these keys.
+fn database(key: &str, keys: &str) -> String {
+    format!("services: {{db: {{image: 'db:1', volumes: ['{key}:/data']}}}}\nvolumes: {{{key}: {{{keys}}}}}\n")
+}
+
+#[tokio::test]
+async fn a_renamed_volume_is_told_what_it_leaves_and_the_advice_takes_that_along() {
+    let server = Server::cluster().await;
+    server.apply("deployment: shop\n", &database("data", "")).await.unwrap();
+    let warning = async |keys: &str| {
+        let (jaco_yaml, compose_yaml) = ("deployment: shop\n".to_owned(), database("pgdata", keys));
+        let request = v1::ApplyRequest { jaco_yaml, compose_yaml, dry_run: true, ..Default::default() };
+        let remarks = server.deploy().apply(request).await.unwrap().into_inner().remarks;
+        remarks.into_iter().map(|remark| remark.message).find(|text| text.contains("no service will see"))
+    };
+    let text = warning("").await.unwrap();
+    assert!(text.contains("written to data any more") && text.ends_with("`name: jaco_shop_data`"), "{text}");
+    assert_eq!(warning("name: jaco_shop_data").await, None);
+    server.end().await;
+}
+
+#[tokio::test]
+async fn a_second_deployment_from_the_same_files_gets_volumes_of_its_own() {
+    let server = Server::cluster().await;
+    server.apply("deployment: shop\n", &database("data", "")).await.unwrap();
+    let second = async |keys: &str| {
+        let (jaco_yaml, compose_yaml) = ("deployment: staging\n".to_owned(), database("data", keys));
+        server.deploy().apply(v1::ApplyRequest { jaco_yaml, compose_yaml, is_second: true, ..Default::default() }).await
+    };
+    let refusal = from_status(&second("name: jaco_shop_data").await.unwrap_err());
+    assert!(refusal.message.contains("jaco_shop_data"), "{refusal}");
+    let answer = second("").await.unwrap().into_inner();
+    assert_eq!((answer.deployment.as_str(), answer.applied_revision), ("staging", 1));
+    let view = server.store.view();
+    let volume = |deployment: &Deployment| {
+        view.active_spec(&deployment.name).unwrap().engine_volume(&jaco_types::VolumeName::new("data").unwrap())
+    };
+    assert_eq!(Vec::from_iter(view.list::<Deployment>().map(volume)), ["jaco_shop_data", "jaco_staging_data"]);
+    server.end().await;
+}

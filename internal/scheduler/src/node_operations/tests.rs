@@ -166,6 +166,19 @@ fn a_refused_removal_names_the_replicas_that_cannot_move_and_changes_nothing() {
 }
 
 #[test]
+fn a_refused_removal_advises_a_move_only_from_a_node_that_is_alive() {
+    let world = World::new(&["a", "b"]);
+    world.apply(spec("web", [("db", with_volume(service(2)))]));
+    world.settle();
+    for (state, can_move) in [(NodeState::Ready, true), (NodeState::Unreachable, false), (NodeState::Down, false)] {
+        world.set_node("b", state);
+        let text = request(&world, "b", NodeOperationKind::Remove, false).unwrap_err().message;
+        assert_eq!(text.contains("`jaco volume move`"), can_move, "{state:?}: {text}");
+        assert!(text.contains("after `jaco node remove --force` it waits"), "{state:?}: {text}");
+    }
+}
+
+#[test]
 fn with_force_a_removal_ends_although_replicas_wait_for_their_data_or_have_no_target() {
     let world = World::new(&["a", "b"]);
     let pinned = with_placement(service(2), hosts(&["a", "b"]));
