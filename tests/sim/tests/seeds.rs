@@ -82,12 +82,13 @@ fn likely_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
         Sabotage::StaleReads => 2,
         Sabotage::KeptMarks => 3,
-        Sabotage::BlindTrials => 6,
         Sabotage::EarlySync => 8,
-        Sabotage::MinorityCommits => 13,
-        Sabotage::UncastVotes => 16,
-        Sabotage::NoGuard | Sabotage::NoLease => 35,
-        Sabotage::NoTerms
+        Sabotage::BlindTrials => 19,
+        Sabotage::UncastVotes => 63,
+        Sabotage::NoLease => 67,
+        Sabotage::NoGuard => 73,
+        Sabotage::MinorityCommits
+        | Sabotage::NoTerms
         | Sabotage::NewRequestIds
         | Sabotage::LostChanges
         | Sabotage::EarlyResults
