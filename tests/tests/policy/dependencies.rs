@@ -21,6 +21,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("jaco-project", &["jaco-archive", "jaco-manifest", "jaco-types"]),
     ("jaco-proto", &["jaco-types"]),
     ("jaco-identity", &["jaco-types"]),
+    ("jaco-origin", &["jaco-identity", "jaco-types"]),
     ("jaco-scheduler", &["jaco-state", "jaco-types"]),
     ("jaco-client", &["jaco-identity", "jaco-proto", "jaco-types"]),
     ("jaco-consensus", &["jaco-state", "jaco-identity", "jaco-client", "jaco-types"]),
@@ -92,7 +93,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("bollard", &["jaco-runtime"]),
     ("gotatun", &["jaco-discovery"]),
     ("instant-acme", &["jaco-certificates"]),
-    ("hyper", &["jaco-certificates", "jaco-ingress", "jacod", "jaco-lab"]),
+    ("hyper", &["jaco-certificates", "jaco-ingress", "jaco-origin", "jacod", "jaco-lab"]),
     ("mimalloc", &["jacod", "jaco-bench"]),
     ("saphyr-parser", &["jaco-manifest"]),
 ];

@@ -1,0 +1,66 @@
+//! Reads `WWW-Authenticate` (RFC 9110, 11.6.1), with which a registry says how to log in.
+
+use http::HeaderMap;
+use http::header::WWW_AUTHENTICATE;
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Challenge {
+    Basic,
+    Bearer(TokenServer),
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct TokenServer {
+    /// Its URL.
+    pub(crate) realm: String,
+    pub(crate) service: String,
+    /// Scopes, with spaces between them.
+    pub(crate) scope: String,
+}
+
+impl Challenge {
+    /// The best of the challenges. Bearer is preferred, as it also works without a login.
+    pub(crate) fn of(headers: &HeaderMap) -> Option<Challenge> {
+        let fields = headers.get_all(WWW_AUTHENTICATE).iter().map(|field| String::from_utf8_lossy(field.as_bytes()));
+        let (mut scheme, mut has_basic, mut server) = (String::new(), false, TokenServer::default());
+        for element in fields.flat_map(|field| elements(&field)) {
+            // An element is `scheme`, `scheme name=value` or `name=value`.
+            let (words, value) =
+                element.split_once('=').map_or((&*element, None), |(words, value)| (words, Some(value)));
+            let words = words.to_ascii_lowercase();
+            let mut words = words.split_whitespace();
+            let name = value.and_then(|_| words.next_back());
+            if let Some(word) = words.next() {
+                if !server.realm.is_empty() {
+                    break;
+                }
+                scheme = word.to_owned();
+                has_basic |= scheme == "basic";
+            }
+            let value = value.unwrap_or_default().trim().to_owned();
+            match (scheme.as_str(), name) {
+                ("bearer", Some("realm")) => server.realm = value,
+                ("bearer", Some("service")) => server.service = value,
+                ("bearer", Some("scope")) => server.scope = value,
+                _ => {}
+            }
+        }
+        if server.realm.is_empty() { has_basic.then_some(Challenge::Basic) } else { Some(Challenge::Bearer(server)) }
+    }
+}
+
+/// Splits at the commas outside of quotes, and takes the quotes away.
+fn elements(field: &str) -> Vec<String> {
+    let (mut all, mut element, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut characters = field.chars();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' => is_quoted = !is_quoted,
+            '\\' if is_quoted => element.extend(characters.next()),
+            ',' if !is_quoted => all.push(std::mem::take(&mut element)),
+            other => element.push(other),
+        }
+    }
+    all.push(element);
+    all
+}

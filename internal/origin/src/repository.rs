@@ -1,0 +1,108 @@
+//! Reads the names of images by the engine's rules. A name that passes is safe in a URL and in a path.
+
+use std::fmt;
+use std::net::Ipv6Addr;
+
+use url::Url;
+
+const DOCKER_HUB: &str = "docker.io";
+const DOCKER_HUB_API: &str = "registry-1.docker.io";
+const MAX_NAME_BYTES: usize = 255;
+const MAX_TAG_BYTES: usize = 128;
+
+/// The name of an image in full, without tag and digest. It is shown as `host/path`, which [`Repository::of`] reads back.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Repository {
+    registry: String,
+    path: String,
+}
+
+impl Repository {
+    /// The repository of an image as a compose file names it. `None` for an invalid name, and for the id of an image.
+    pub fn of(image: &str) -> Option<Repository> {
+        if is_hex(image.strip_prefix("sha256:").unwrap_or(image), 64) {
+            return None;
+        }
+        let name = match image.split_once('@') {
+            Some((name, digest)) => is_digest(digest).then_some(name)?,
+            None => image,
+        };
+        let name = match name.rsplit_once(':') {
+            Some((name, tag)) if !tag.contains('/') => is_tag(tag).then_some(name)?,
+            _ => name,
+        };
+        // This must be the rule by which `RegistryCredential` chooses the login. Otherwise a password could go to another host.
+        let names_host =
+            |first: &str| first == "localhost" || first.contains(|c: char| ".:".contains(c) || c.is_uppercase());
+        let (registry, path) = match name.split_once('/') {
+            Some(("index.docker.io", path)) => (DOCKER_HUB, path),
+            Some((first, path)) if names_host(first) => (first, path),
+            _ => (DOCKER_HUB, name),
+        };
+        let prefix = if registry == DOCKER_HUB && !path.contains('/') { "library/" } else { "" };
+        let path = format!("{prefix}{path}");
+        let is_valid =
+            registry.len() + path.len() < MAX_NAME_BYTES && is_registry(registry) && path.split('/').all(is_component);
+        is_valid.then(|| Repository { registry: registry.to_owned(), path })
+    }
+
+    /// `host[:port]`; `docker.io` for Docker Hub.
+    pub fn registry(&self) -> &str {
+        &self.registry
+    }
+
+    pub(crate) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// The URL of a resource such as `manifests/latest`.
+    pub(crate) fn url(&self, scheme: &str, resource: &str) -> Result<Url, url::ParseError> {
+        let host = if self.registry == DOCKER_HUB { DOCKER_HUB_API } else { &self.registry };
+        Url::parse(&format!("{scheme}://{host}/v2/{}/{resource}", self.path))
+    }
+}
+
+impl fmt::Display for Repository {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.registry, self.path)
+    }
+}
+
+fn is_registry(text: &str) -> bool {
+    let (host, port) = text.rsplit_once(':').filter(|_| !text.ends_with(']')).unwrap_or((text, "443"));
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(address) => address.parse::<Ipv6Addr>().is_ok(),
+        None => host.split('.').all(is_label),
+    };
+    is_host && port.bytes().all(|byte| byte.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|port| port > 0)
+}
+
+/// Lower-case letters and digits, with `.`, `_`, `__` or dashes between them.
+fn is_component(text: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_separator = |between: &str| matches!(between, "." | "_" | "__") || between.bytes().all(|byte| byte == b'-');
+    text.starts_with(is_plain) && text.ends_with(is_plain) && text.split(is_plain).all(is_separator)
+}
+
+fn is_hex(text: &str, digits: usize) -> bool {
+    text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}
+
+pub(crate) fn is_tag(text: &str) -> bool {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    text.len() <= MAX_TAG_BYTES && text.starts_with(is_word) && text.chars().all(|c| is_word(c) || ".-".contains(c))
+}
+
+pub(crate) fn is_digest(text: &str) -> bool {
+    match text.split_once(':') {
+        Some(("sha256", hex)) => is_hex(hex, 64),
+        Some(("sha384", hex)) => is_hex(hex, 96),
+        Some(("sha512", hex)) => is_hex(hex, 128),
+        _ => false,
+    }
+}
