@@ -9,12 +9,20 @@
 //! There is no support for proxies, mirrors or client certificates. A registry that needs them is [`OriginError::Unreachable`].
 
 mod challenge;
+mod client;
+mod download;
 mod error;
 mod expiring;
+mod failure;
 mod origin;
+mod redirect;
 mod repository;
+mod requests;
+mod token;
 mod transport;
 
+pub use client::OriginClient;
+pub use download::Download;
 pub use error::OriginError;
 pub use origin::{Login, Origin};
 pub use repository::Repository;

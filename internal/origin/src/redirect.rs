@@ -1,0 +1,67 @@
+//! Follows redirects. `Authorization` stays with the scheme, host and port that it was meant for.
+
+use http::header::{AUTHORIZATION, LOCATION};
+use http::{HeaderMap, StatusCode};
+use url::{Position, Url};
+
+use crate::failure::{Failure, status_text};
+use crate::origin::Origin;
+use crate::transport::{Answer, Transport};
+
+const MAX_REDIRECTS: usize = 10;
+
+/// The answer of the server at `start`, whatever its status, or the successful answer of a server that it redirects to.
+pub(crate) async fn follow(
+    transport: &Transport,
+    origin: &Origin,
+    start: &Url,
+    mut headers: HeaderMap,
+) -> Result<Answer, Failure> {
+    let (mut url, mut has_left) = (start.clone(), false);
+    for redirects in 0..=MAX_REDIRECTS {
+        let sent = transport.get(origin.repository.registry(), &url, headers.clone()).await;
+        let mut answer = sent.map_err(|error| match Failure::of_send(origin, error) {
+            // The first server did answer, so its scheme is the right one.
+            Failure::NoConnection(reason) if redirects > 0 => Failure::unreachable(origin, reason),
+            failure => failure,
+        })?;
+        if !matches!(answer.status.as_u16(), 301 | 302 | 303 | 307 | 308) {
+            if has_left && !answer.status.is_success() {
+                return Err(failure_elsewhere(origin, &url, &answer));
+            }
+            answer.is_redirected = redirects > 0;
+            return Ok(answer);
+        }
+        let location = answer.headers.get(LOCATION).and_then(|location| location.to_str().ok());
+        url = resolve(origin, &url, location.unwrap_or_default(), "a redirect")?;
+        if url.origin() != start.origin() {
+            has_left = true;
+            headers.remove(AUTHORIZATION);
+        }
+    }
+    Err(Failure::other(origin, format!("there are more than {MAX_REDIRECTS} redirects")))
+}
+
+/// The URL that a server names, if this origin may use it. `subject` says in an error where it was named.
+pub(crate) fn resolve(origin: &Origin, base: &Url, reference: &str, subject: &str) -> Result<Url, Failure> {
+    match base.join(reference).ok().filter(|_| !reference.is_empty()) {
+        Some(url) if url.scheme() == "https" || (url.scheme() == "http" && origin.is_insecure) => Ok(url),
+        Some(url) if url.scheme() == "http" => {
+            let reason =
+                format!("{subject} leads to plain HTTP, and the engine does not list the registry as insecure");
+            Err(Failure::other(origin, reason))
+        }
+        _ => Err(Failure::other(origin, format!("{subject} has no valid URL"))),
+    }
+}
+
+/// Leaves the body out: object stores repeat the signature of the URL in it.
+fn failure_elsewhere(origin: &Origin, url: &Url, answer: &Answer) -> Failure {
+    let host = &url[Position::BeforeHost..Position::AfterPort];
+    let reason = format!("it redirects to {host}, which answers {}", status_text(answer.status));
+    if answer.status == StatusCode::UNAUTHORIZED {
+        // An answer to its challenge would give the login to a token server of its choice.
+        return Failure::unreachable(origin, reason);
+    }
+    Failure::of_status(origin, answer.status, &answer.headers, reason)
+}

@@ -1,0 +1,217 @@
+//! Gets a resource from a registry: chooses the scheme, logs in, tries again, and keeps the pauses that the registry asks for.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, RANGE};
+use http::{HeaderMap, StatusCode};
+use tokio::time::sleep;
+
+use crate::challenge::Challenge;
+use crate::error::OriginError;
+use crate::expiring::Expiring;
+use crate::failure::Failure;
+use crate::origin::{Login, Origin};
+use crate::redirect::follow;
+use crate::token::{Grant, GrantSlot, LONGEST_LIFE};
+use crate::transport::{Answer, Transport};
+
+const ATTEMPTS: u32 = 3;
+/// The time that one request spends, at most, in pauses that the registry asks for.
+const PATIENCE: Duration = Duration::from_secs(30);
+/// The pause after the last of several 429 that name none.
+const DEFAULT_PAUSE: Duration = Duration::from_secs(60);
+const UNREACHABLE_LIFE: Duration = Duration::from_secs(30);
+/// How long HTTPS is not tried again at an insecure registry. A filtered port 443 would cost each request 5 s.
+const PLAIN_LIFE: Duration = Duration::from_mins(5);
+const MAX_ENTRIES: usize = 256;
+
+/// A manifest or blob of a repository.
+pub(crate) struct Resource {
+    /// Below the repository, such as `manifests/latest`.
+    pub(crate) path: String,
+    /// For users, such as `tag latest`.
+    pub(crate) name: String,
+}
+
+pub(crate) struct Requests {
+    transport: Transport,
+    grants: Expiring<Origin, Arc<GrantSlot>>,
+    /// By registry and `is_insecure`.
+    unreachable: Expiring<(String, bool), OriginError>,
+    /// The registry's answers, by registry and login: limits are counted for each account, and a login is the way out of the anonymous one.
+    pauses: Expiring<(String, Option<Login>), String>,
+    /// Insecure registries that have answered by plain HTTP.
+    plain: Expiring<String, ()>,
+}
+
+impl Requests {
+    pub(crate) fn new(certs_d: PathBuf) -> Self {
+        Requests {
+            transport: Transport::new(certs_d),
+            grants: Expiring::new(MAX_ENTRIES),
+            unreachable: Expiring::new(MAX_ENTRIES),
+            pauses: Expiring::new(MAX_ENTRIES),
+            plain: Expiring::new(MAX_ENTRIES),
+        }
+    }
+
+    /// Fails if the registry was unreachable a short while ago.
+    pub(crate) fn check_reachable(&self, origin: &Origin) -> Result<(), OriginError> {
+        self.unreachable.get(&(origin.registry(), origin.is_insecure)).map_or(Ok(()), |(error, _)| Err(error))
+    }
+
+    /// Repeats `attempt` while that may help.
+    pub(crate) async fn retry<T, F>(&self, origin: &Origin, attempt: impl Fn() -> F) -> Result<T, OriginError>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let (mut attempts, mut patience) = (0, PATIENCE);
+        let error = loop {
+            self.keep_pause(origin, &mut patience).await?;
+            attempts += 1;
+            let (is_last, backoff) = (attempts >= ATTEMPTS, Duration::from_secs(attempts.into()));
+            match Box::pin(attempt()).await {
+                Ok(value) => {
+                    self.unreachable.remove(&(origin.registry(), origin.is_insecure));
+                    return Ok(value);
+                }
+                Err(Failure::Busy { reason, pause }) => {
+                    let pause = pause.unwrap_or(if is_last { DEFAULT_PAUSE } else { backoff });
+                    self.pauses.keep((origin.registry(), origin.login.clone()), reason.clone(), pause);
+                    if is_last {
+                        break rate_limited(origin, reason, pause);
+                    }
+                }
+                Err(Failure::Passing(_)) if !is_last => sleep(backoff).await,
+                Err(Failure::Passing(error) | Failure::Final(error)) => break error,
+                Err(Failure::NoConnection(reason)) => {
+                    break OriginError::Unreachable { registry: origin.registry(), reason };
+                }
+            }
+        };
+        if error.is_unreachable() {
+            self.unreachable.keep((origin.registry(), origin.is_insecure), error.clone(), UNREACHABLE_LIFE);
+        }
+        Err(error)
+    }
+
+    /// Waits for the end of the registry's pause, which other requests may put off meanwhile.
+    async fn keep_pause(&self, origin: &Origin, patience: &mut Duration) -> Result<(), OriginError> {
+        while let Some((reason, rest)) = self.pauses.get(&(origin.registry(), origin.login.clone())) {
+            *patience = patience.checked_sub(rest).ok_or_else(|| rate_limited(origin, reason, rest))?;
+            sleep(rest).await;
+        }
+        Ok(())
+    }
+
+    /// One attempt to get a successful answer.
+    pub(crate) async fn get(
+        &self,
+        origin: &Origin,
+        resource: &Resource,
+        headers: &HeaderMap,
+    ) -> Result<Answer, Failure> {
+        let registry = origin.registry();
+        if origin.is_insecure && self.plain.get(&registry).is_some() {
+            let outcome = self.get_by("http", origin, resource, headers).await;
+            if !matches!(outcome, Err(Failure::NoConnection(_))) {
+                return outcome;
+            }
+            self.plain.remove(&registry);
+        }
+        let reason = match self.get_by("https", origin, resource, headers).await {
+            Err(Failure::NoConnection(reason)) if origin.is_insecure => reason,
+            outcome => return outcome,
+        };
+        let mut outcome = self.get_by("http", origin, resource, headers).await;
+        match &mut outcome {
+            Ok(_) => self.plain.keep(registry, (), PLAIN_LIFE),
+            // The failure of HTTPS says more, for example that the certificate is not trusted.
+            Err(Failure::NoConnection(plain)) => *plain = reason,
+            // A port that speaks only HTTPS may also hang up or stay silent, just like a plain one that is in trouble.
+            Err(
+                Failure::Passing(OriginError::Unreachable { reason: plain, .. })
+                | Failure::Final(OriginError::Unreachable { reason: plain, .. }),
+            ) => *plain = format!("by HTTPS, {reason}; by plain HTTP, {plain}"),
+            Err(_) => {}
+        }
+        outcome
+    }
+
+    async fn get_by(
+        &self,
+        scheme: &str,
+        origin: &Origin,
+        resource: &Resource,
+        headers: &HeaderMap,
+    ) -> Result<Answer, Failure> {
+        let url = origin.repository.url(scheme, &resource.path);
+        let url = url.map_err(|error| Failure::other(origin, error.to_string()))?;
+        let send = |authorization: Option<_>| {
+            let mut headers = headers.clone();
+            headers.extend(authorization.map(|value| (AUTHORIZATION, value)));
+            Box::pin(follow(&self.transport, origin, &url, headers))
+        };
+        let slot = self.grants.keep(origin.clone(), Arc::default(), LONGEST_LIFE);
+        let (mut authorization, seen) = slot.current().await;
+        let mut answer = send(authorization.clone()).await?;
+        if answer.status == StatusCode::UNAUTHORIZED {
+            match (Challenge::of(&answer.headers), origin.login.as_ref().and_then(Grant::basic)) {
+                (Some(Challenge::Bearer(server)), _) => {
+                    let renewal = Box::pin(Grant::bearer(&self.transport, origin, &url, &server));
+                    authorization = Some(slot.renew(seen, renewal).await?);
+                    answer = send(authorization.clone()).await?;
+                }
+                // The same password would be refused again.
+                (Some(Challenge::Basic), Some(basic)) if authorization.as_ref() == Some(&basic.value) => {
+                    let refusal = Failure::of_answer(origin, answer, None).await;
+                    slot.refuse(refusal.clone()).await;
+                    return Err(refusal);
+                }
+                (Some(Challenge::Basic), Some(basic)) => {
+                    // One request tries the password, and the others wait for the verdict.
+                    let mut tried = None;
+                    let trial = async {
+                        match send(Some(basic.value.clone())).await {
+                            Ok(answer) if answer.status == StatusCode::UNAUTHORIZED => {
+                                Err(Failure::of_answer(origin, answer, None).await)
+                            }
+                            outcome => {
+                                tried = Some(outcome);
+                                Ok(basic)
+                            }
+                        }
+                    };
+                    authorization = Some(slot.renew(seen, Box::pin(trial)).await?);
+                    answer = match tried {
+                        Some(outcome) => outcome?,
+                        None => send(authorization.clone()).await?,
+                    };
+                }
+                (Some(Challenge::Basic), None) | (None, _) => {}
+            }
+        }
+        match answer.status {
+            StatusCode::PARTIAL_CONTENT if !headers.contains_key(RANGE) => {
+                Err(Failure::other(origin, "it sends only a part"))
+            }
+            StatusCode::OK | StatusCode::PARTIAL_CONTENT => Ok(answer),
+            StatusCode::NOT_FOUND => Err(Failure::Final(OriginError::NotFound {
+                repository: origin.repository.to_string(),
+                reference: resource.name.clone(),
+            })),
+            // So answers a port that speaks only HTTPS. The engine accepts any certificate of an insecure registry, so it may get in.
+            StatusCode::BAD_REQUEST if scheme == "http" => {
+                Err(Failure::NoConnection("it refuses plain HTTP".to_owned()))
+            }
+            _ => Err(Failure::of_answer(origin, answer, authorization.as_ref()).await),
+        }
+    }
+}
+
+fn rate_limited(origin: &Origin, reason: String, rest: Duration) -> OriginError {
+    let retry_after = Duration::from_secs(rest.as_secs() + u64::from(rest.subsec_nanos() > 0));
+    OriginError::RateLimited { registry: origin.registry(), reason, retry_after }
+}

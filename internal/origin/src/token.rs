@@ -1,0 +1,135 @@
+//! Answers the challenge of a registry, with the login or with a token, and keeps that answer for further requests.
+//!
+//! The protocol is at <https://distribution.github.io/distribution/spec/auth/token/>.
+
+use std::time::Duration;
+
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue};
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+use url::Url;
+
+use crate::challenge::TokenServer;
+use crate::error::OriginError;
+use crate::failure::Failure;
+use crate::origin::{Login, Origin};
+use crate::redirect::{follow, resolve};
+use crate::transport::Transport;
+
+const MAX_ANSWER_BYTES: usize = 128 * 1024;
+/// The protocol's default, and also its minimum.
+const SHORTEST_LIFE: Duration = Duration::from_secs(60);
+pub(crate) const LONGEST_LIFE: Duration = Duration::from_hours(1);
+/// A token must not end on its way to the registry.
+const MARGIN: Duration = Duration::from_secs(10);
+/// How long a refused login is not sent again. The downloads of one pull do not all begin in the same moment.
+const REFUSAL_LIFE: Duration = Duration::from_secs(5);
+
+/// A value for `Authorization`.
+#[derive(Clone)]
+pub(crate) struct Grant {
+    pub(crate) value: HeaderValue,
+    end: Instant,
+}
+
+impl Grant {
+    fn new(value: &str, life: Duration) -> Option<Grant> {
+        let mut value = HeaderValue::from_str(value).ok()?;
+        value.set_sensitive(true);
+        Some(Grant { value, end: Instant::now() + life.clamp(SHORTEST_LIFE, LONGEST_LIFE) - MARGIN })
+    }
+
+    pub(crate) fn basic(login: &Login) -> Option<Grant> {
+        Grant::new(&format!("Basic {}", login.encoded()), LONGEST_LIFE)
+    }
+
+    /// Asks the token server that the registry at `base` has named.
+    pub(crate) async fn bearer(
+        transport: &Transport,
+        origin: &Origin,
+        base: &Url,
+        server: &TokenServer,
+    ) -> Result<Grant, Failure> {
+        let mut url = resolve(origin, base, &server.realm, "the address of its token server")?;
+        let pull = format!("repository:{}:pull", origin.repository.path());
+        url.query_pairs_mut()
+            .extend_pairs(Some(("service", &server.service)).filter(|_| !server.service.is_empty()))
+            .append_pair("scope", &pull)
+            .extend_pairs(server.scope.split_whitespace().filter(|scope| *scope != pull).map(|scope| ("scope", scope)));
+        let basic = origin.login.as_ref().and_then(Grant::basic);
+        let headers = HeaderMap::from_iter(basic.map(|basic| (AUTHORIZATION, basic.value)));
+        let mut answer = follow(transport, origin, &url, headers).await.map_err(|failure| match failure {
+            // The registry did answer, so its scheme is the right one.
+            Failure::NoConnection(reason) => Failure::unreachable(origin, format!("its token server {reason}")),
+            failure => failure,
+        })?;
+        if !answer.status.is_success() {
+            return Err(Failure::of_answer(origin, answer, None).await);
+        }
+        let body = answer.read(MAX_ANSWER_BYTES).await.map_err(|error| Failure::of_body(origin, &error))?;
+        let json: Value = serde_json::from_slice(&body).unwrap_or_default();
+        let token = ["token", "access_token"].iter().find_map(|key| json[key].as_str().filter(|text| !text.is_empty()));
+        // `issued_at` is not used: the clocks may differ, and a token that has ended is replaced after the registry's 401.
+        let life = Duration::from_secs(json["expires_in"].as_u64().unwrap_or_default());
+        token
+            .and_then(|token| Grant::new(&format!("Bearer {token}"), life))
+            .ok_or_else(|| Failure::other(origin, "its token server answers without a valid token"))
+    }
+}
+
+/// The grant for one repository and login.
+#[derive(Default)]
+pub(crate) struct GrantSlot(Mutex<Renewals>);
+
+#[derive(Default)]
+struct Renewals {
+    count: u64,
+    last: Option<Result<Grant, Failure>>,
+    /// Set if `last` is a refusal of the login.
+    refused_until: Option<Instant>,
+}
+
+impl Renewals {
+    fn record(&mut self, outcome: Result<Grant, Failure>) {
+        let is_refusal = matches!(outcome, Err(Failure::Final(OriginError::LoginRefused { .. })));
+        let refused_until = is_refusal.then(|| Instant::now() + REFUSAL_LIFE);
+        *self = Renewals { count: self.count + 1, last: Some(outcome), refused_until };
+    }
+}
+
+impl GrantSlot {
+    /// The value for `Authorization`, if one is valid, and the number of renewals so far.
+    pub(crate) async fn current(&self) -> (Option<HeaderValue>, u64) {
+        let renewals = self.0.lock().await;
+        let valid = renewals.last.iter().flatten().find(|grant| grant.end > Instant::now());
+        (valid.map(|grant| grant.value.clone()), renewals.count)
+    }
+
+    /// Replaces a password that the registry takes no longer by its refusal.
+    pub(crate) async fn refuse(&self, refusal: Failure) {
+        self.0.lock().await.record(Err(refusal));
+    }
+
+    /// Runs `renewal`, unless another request has done so since the caller saw the count `seen`. Failures are shared too, and a
+    /// refusal is kept for a while: a wrong password that is sent once for each layer can lock the account.
+    pub(crate) async fn renew(
+        &self,
+        seen: u64,
+        renewal: impl Future<Output = Result<Grant, Failure>>,
+    ) -> Result<HeaderValue, Failure> {
+        let mut renewals = self.0.lock().await;
+        let is_refused = renewals.refused_until.is_some_and(|end| end > Instant::now());
+        let outcome = match renewals.last.clone().filter(|_| is_refused || renewals.count != seen) {
+            Some(Ok(grant)) if grant.end > Instant::now() => Ok(grant),
+            Some(Err(failure)) => Err(failure),
+            Some(Ok(_)) | None => {
+                let outcome = renewal.await;
+                renewals.record(outcome.clone());
+                outcome
+            }
+        };
+        outcome.map(|grant| grant.value)
+    }
+}
