@@ -18,6 +18,8 @@ mod origin;
 mod redirect;
 mod repository;
 mod requests;
+#[cfg(test)]
+mod tests;
 mod token;
 mod transport;
 
