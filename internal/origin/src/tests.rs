@@ -1,7 +1,9 @@
 //! Tests the client through its public interface, against servers on loopback.
 
+mod downloads;
 mod logins;
 mod mock;
 mod names;
+mod pauses;
 mod redirects;
 mod schemes;

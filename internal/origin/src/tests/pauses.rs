@@ -1,0 +1,111 @@
+//! Registries that ask for a pause, fail for a while, or cannot be reached.
+
+use std::time::Duration;
+
+use tokio::net::TcpSocket;
+
+use super::mock::{Fixture, Reply, Server, assert_says, origin_at, skip_seconds, with_login};
+use crate::OriginError;
+
+/// Answers its first request with `first`.
+async fn recovering(first: impl Fn() -> Reply + Send + Sync + 'static) -> Server {
+    Server::plain(move |request| if request.number == 0 { first() } else { Reply::new(200, "content") }).await
+}
+
+#[track_caller]
+fn pause_of(outcome: Result<String, OriginError>) -> u64 {
+    match outcome {
+        Err(OriginError::RateLimited { retry_after, .. }) => retry_after.as_secs(),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_short_pause_is_waited_for() {
+    let fixture = Fixture::new();
+    for (status, retry_after) in [(429, "4"), (503, "4"), (429, "Sun, 06 Nov 1994 08:49:04 GMT")] {
+        let date = "Sun, 06 Nov 1994 08:49:00 GMT";
+        let busy = move || Reply::new(status, "").header("retry-after", retry_after).header("date", date);
+        let registry = recovering(busy).await;
+        assert_eq!(fixture.blob(&registry.origin()).await.unwrap(), "content");
+        let requests = registry.requests();
+        let waited = requests[1].time - requests[0].time;
+        assert!((Duration::from_secs(4)..Duration::from_secs(8)).contains(&waited), "{waited:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_long_pause_fails_at_once_and_no_request_is_sent_in_it() {
+    let fixture = Fixture::new();
+    let registry = recovering(|| Reply::error(429, "pull limit").header("retry-after", "600")).await;
+    let outcome = fixture.manifest(&registry.origin()).await;
+    assert_says(outcome.as_ref().unwrap_err(), "429 Too Many Requests, pull limit; try again in 10m");
+    assert_eq!(pause_of(outcome), 600);
+    let connections = registry.connections();
+    skip_seconds(500).await;
+    assert_eq!(pause_of(fixture.blob(&registry.origin()).await), 100);
+    assert_eq!(registry.connections(), connections);
+
+    // An account has a limit of its own.
+    fixture.blob(&with_login(registry.origin(), "secret")).await.unwrap();
+    skip_seconds(100).await;
+    fixture.blob(&registry.origin()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_pause_is_believed_up_to_six_hours() {
+    let fixture = Fixture::new();
+    for seconds in ["18446744073709551615", "99999999999999999999999"] {
+        let registry = recovering(move || Reply::new(429, "").header("retry-after", seconds)).await;
+        assert_eq!(pause_of(fixture.blob(&registry.origin()).await), 6 * 3600);
+    }
+}
+
+#[tokio::test]
+async fn three_refusals_that_name_no_pause_give_one_of_a_minute() {
+    let (fixture, registry) = (Fixture::new(), Server::plain(|_| Reply::new(429, "")).await);
+    for _ in 0..2 {
+        assert_eq!(pause_of(fixture.blob(&registry.origin()).await), 60);
+        assert_eq!(registry.requests().len(), 3);
+    }
+}
+
+#[tokio::test]
+async fn a_passing_failure_is_tried_again() {
+    let fixture = Fixture::new();
+    let failures: [fn() -> Reply; 4] =
+        [|| Reply::new(500, ""), || Reply::new(502, ""), || Reply::raw(""), || Reply::new(200, "cut").without_last(1)];
+    for failure in failures {
+        let registry = recovering(failure).await;
+        assert_eq!(fixture.manifest(&registry.origin()).await.unwrap(), "content");
+    }
+}
+
+#[tokio::test]
+async fn an_unreachable_registry_is_left_alone_for_half_a_minute() {
+    let fixture = Fixture::new();
+    // It holds the port, and refuses connections until it listens.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let origin = origin_at(&socket.local_addr().unwrap().to_string());
+    let error = fixture.manifest(&origin).await.unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+    assert_says(&error, "refused");
+
+    let registry = Server::on(socket.listen(8).unwrap(), |_| Reply::new(200, "content"));
+    skip_seconds(25).await;
+    assert_eq!(fixture.manifest(&origin).await.unwrap_err(), error);
+    assert_eq!(fixture.blob(&origin).await.unwrap_err(), error);
+    assert!(registry.connections().is_empty());
+    skip_seconds(5).await;
+    assert_eq!(fixture.blob(&origin).await.unwrap(), "content");
+}
+
+#[tokio::test]
+async fn a_silent_registry_is_unreachable() {
+    let (fixture, registry) = (Fixture::new(), Server::plain(|_| Reply::raw("").stalling()).await);
+    let error = fixture.manifest(&registry.origin()).await.unwrap_err();
+    assert!(error.is_unreachable(), "{error}");
+    assert_says(&error, "no answer for 60 s");
+    assert_eq!(registry.requests().len(), 1);
+}
