@@ -169,6 +169,7 @@ impl ServiceWithOverrides {
             stopped: None,
             sealed_hash: None,
             architectures: Default::default(),
+            image_source: Default::default(),
             container: self.draft.container,
         }
     }

@@ -51,6 +51,7 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         stopped: None,
         sealed_hash: None,
         architectures: Default::default(),
+        image_source: Default::default(),
         update_config: Default::default(),
         rollback_config: Default::default(),
         generic_resources: Default::default(),

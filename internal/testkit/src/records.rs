@@ -118,6 +118,7 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         stopped: None,
         sealed_hash: None,
         architectures: Default::default(),
+        image_source: Default::default(),
         update_config: Default::default(),
         rollback_config: Default::default(),
         generic_resources: Default::default(),

@@ -99,6 +99,7 @@ impl HostAccess {
             on_secret_change: _,
             pull_policy: _,
             architectures: _,
+            image_source: _,
             depends_on,
             ports,
             // Concerns only ports that the daemon has opened itself.

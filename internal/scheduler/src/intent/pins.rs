@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentSpec, ErrorCode, ImageInfo, Node, Placement, PullPolicy, ReplicaDesired,
-    Reschedule, ServiceName, ServiceSpec, UserError,
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, ImageInfo, ImageSource, Node, Placement, PullPolicy,
+    ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
 use crate::data::written_by;
@@ -42,6 +42,10 @@ impl Pinning {
         let (asked, mut warnings) = (spec.clone(), Vec::new());
         for (name, service) in &mut spec.services {
             let before = active_service(view, &asked, name);
+            if service.image_source == ImageSource::Cluster {
+                check_fits(view, (&asked.name, name), service)?;
+                continue;
+            }
             match lookups.get(&service.container.image).filter(|_| self.looks_up(view, &asked, name, service)) {
                 Some(Ok(found)) => {
                     set_pin(service, Some(found.clone()));
@@ -106,6 +110,7 @@ fn can_be_pinned(view: &View, service: &ServiceSpec) -> bool {
     };
     view.cluster().is_some_and(|cluster| cluster.pins_images())
         && service.container.names_a_tag()
+        && service.image_source == ImageSource::Registry
         && service.container.platform.as_ref().is_none_or(is_native)
 }
 
@@ -134,7 +139,7 @@ fn services_of_job<'s>(
 
 /// Gives jobs the pins of their services. A migration must be that of the release that follows it, and never of a newer one.
 fn follow_services(view: &View, asked: &DeploymentSpec, spec: &mut DeploymentSpec) {
-    for (name, job) in &asked.services {
+    for (name, job) in asked.services.iter().filter(|(_, job)| job.image_source == ImageSource::Registry) {
         let has_new_pin = |(name, service): &(&ServiceName, &ServiceSpec)| {
             active_service(view, asked, name).is_none_or(|before| before.container.digest != service.container.digest)
         };
@@ -167,7 +172,9 @@ fn pin_for(service: &ServiceSpec, other: &ServiceSpec) -> Option<ImageInfo> {
         PullPolicy::Missing => other.pull_policy != PullPolicy::Missing,
         PullPolicy::Always | PullPolicy::PreferRemote => false,
     };
-    if wants_local || own.image != others.image || own.platform != others.platform {
+    let is_same =
+        own.image == others.image && own.platform == others.platform && service.image_source == other.image_source;
+    if wants_local || !is_same {
         return None;
     }
     Some(ImageInfo { digest: other.container.digest.clone()?, architectures: other.architectures.clone() })

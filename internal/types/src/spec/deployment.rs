@@ -145,6 +145,9 @@ pub struct ServiceSpec {
     /// When the image is pulled.
     #[serde(default, skip_serializing_if = "is_default")]
     pub pull_policy: PullPolicy,
+    /// Where the pinned image comes from. Since feature level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub image_source: super::ImageSource,
     /// The architectures that the pinned image has; empty if they are not known.
     #[serde(default, skip_serializing_if = "is_default")]
     pub architectures: std::collections::BTreeSet<String>,

@@ -4,6 +4,20 @@ use std::collections::BTreeSet;
 
 use super::{ContainerSpec, ServiceSpec};
 
+/// The registry in the names that pinned images have on an engine. No such host exists: `.internal` is reserved.
+pub const OWN_IMAGES: &str = "jaco.internal";
+
+/// Where the image of a service comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageSource {
+    /// From the registry that its name has.
+    #[default]
+    Registry,
+    /// It exists only in the image stores of the nodes.
+    Cluster,
+}
+
 /// What a registry says of a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageInfo {
@@ -31,6 +45,15 @@ pub fn own_architecture() -> &'static str {
     }
 }
 
+/// The older architecture that processors of this one run too, or else the same.
+pub fn also_runs(architecture: &str) -> &str {
+    match architecture {
+        "amd64" => "386",
+        "arm64" => "arm",
+        other => other,
+    }
+}
+
 impl ContainerSpec {
     /// Whether `image` is a name with or without a tag, which a registry can be asked for. The text becomes a part of a URL.
     pub fn names_a_tag(&self) -> bool {
@@ -41,29 +64,46 @@ impl ContainerSpec {
         self.image.split('/').all(is_plain) && !self.image.starts_with("sha256:")
     }
 
-    /// The reference that the engine gets: by digest if the image is pinned.
+    /// The digest that names the image on every node: that of its tag, or one that is written in `image`. An image for a `platform` has
+    /// none of the second kind, because the digest of an index does not tell its platforms apart.
+    pub fn pin(&self) -> Option<&str> {
+        let is_sha256 = |digest: &&str| {
+            digest
+                .strip_prefix("sha256:")
+                .is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|c| c.is_ascii_hexdigit()))
+        };
+        let written = self.image.split_once('@').map(|(_, digest)| digest).filter(is_sha256);
+        self.digest.as_deref().or(written.filter(|_| self.platform.is_none()))
+    }
+
+    fn repository(&self) -> &str {
+        repository_and_tag(self.image.split_once('@').map_or(&self.image, |(name, _)| name)).0
+    }
+
+    /// The reference by which the engine pulls the image from its registry.
+    pub fn registry_image(&self) -> String {
+        self.pin().map_or_else(|| self.image.clone(), |digest| format!("{}@{digest}", self.repository()))
+    }
+
+    /// The name of the image on the engine. A pinned image has a name of JACO's, whichever way it has come.
     pub fn engine_image(&self) -> String {
-        match &self.digest {
-            Some(digest) => format!("{}@{digest}", repository_and_tag(&self.image).0),
-            None => self.image.clone(),
-        }
+        let Some(digest) = self.pin() else { return self.image.clone() };
+        // The name is for people who read `docker ps`. Not every text is allowed there.
+        let last = self.repository().rsplit('/').next().unwrap_or_default().to_ascii_lowercase();
+        let words = last.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
+        format!("{OWN_IMAGES}/{}:{}", Vec::from_iter(words).join("-"), digest.replace(':', "-"))
     }
 }
 
 impl ServiceSpec {
     /// Whether a node of this architecture can run the image. An architecture that is not known is empty, and excludes nothing.
     pub fn runs_on(&self, architecture: &str) -> bool {
-        let also_runs = match architecture {
-            "amd64" => "386",
-            "arm64" => "arm",
-            other => other,
-        };
         // With `platform` the user has chosen, and may have set up an emulator.
         self.container.platform.is_some()
             || architecture.is_empty()
             || self.architectures.is_empty()
             || self.architectures.contains(architecture)
-            || self.architectures.contains(also_runs)
+            || self.architectures.contains(also_runs(architecture))
     }
 }
 
@@ -81,8 +121,19 @@ mod tests {
             [("nginx", "nginx"), ("nginx:1", "nginx"), ("r:5000/a", "r:5000/a"), ("r:5000/a/b:1.2", "r:5000/a/b")]
         {
             assert!(container(image).names_a_tag());
-            assert_eq!(container(image).engine_image(), format!("{pinned}@sha256:ab"));
+            assert_eq!(container(image).registry_image(), format!("{pinned}@sha256:ab"));
         }
+    }
+
+    #[test]
+    fn a_pinned_image_has_a_name_of_ours_on_the_engine() {
+        assert_eq!(container("r:5000/a/My_app.:1").engine_image(), "jaco.internal/my-app:sha256-ab");
+        let hex = "0".repeat(64);
+        let written = ContainerSpec { image: format!("r/app:1@sha256:{hex}"), ..Default::default() };
+        assert_eq!(written.engine_image(), format!("jaco.internal/app:sha256-{hex}"));
+        assert_eq!(written.registry_image(), format!("r/app@sha256:{hex}"));
+        let emulated = ContainerSpec { platform: Some("linux/arm64".to_owned()), ..written };
+        assert_eq!(emulated.engine_image(), emulated.image);
     }
 
     #[test]
