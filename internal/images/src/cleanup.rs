@@ -1,0 +1,131 @@
+//! Deletes the blobs that this node need not keep.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, SystemTime};
+
+use jaco_state::View;
+use jaco_types::{DeploymentRevision, UserError};
+
+use crate::copies::Tree;
+use crate::digest::Digest;
+use crate::disk::Disk;
+use crate::error::ImageError;
+use crate::images::Images;
+use crate::needs::{Image, architectures, is_keeper, needed_images};
+
+/// A blob stays this long after its last use: a deployment that was deleted often comes back, and a keeper may still be copying.
+const UNUSED_FOR: Duration = Duration::from_secs(3600);
+/// The same on a disk that is short of room.
+const UNUSED_FOR_IF_SHORT: Duration = Duration::from_secs(600);
+/// A disk is short of room below this share, from which Kubernetes removes images too.
+const SHORT_BELOW_PERCENT: u64 = 15;
+
+/// Why a cleanup runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cleanup {
+    /// It is time: what was unused for a while goes.
+    Routine,
+    /// `jaco image prune`: all that is not needed goes.
+    Prune,
+    /// The same with `--dry-run`: nothing goes.
+    Preview,
+}
+
+/// What a cleanup has deleted, or would.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Freed {
+    /// Layers, configurations and manifests.
+    pub blobs: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// One pass over the disk.
+struct Sweep {
+    kept: BTreeSet<Digest>,
+    /// Images whose keepers are other nodes. This node may have had the only copy for a moment, so a prune does not hurry them.
+    passing: BTreeSet<Digest>,
+    architectures: BTreeSet<String>,
+    now: SystemTime,
+    unused_for: Duration,
+    cleanup: Cleanup,
+}
+
+impl Images {
+    /// Whether the disk of the data directory is so full that cleanups should not wait.
+    pub fn is_short_of_room(&self) -> bool {
+        self.disk.space().is_ok_and(|(free, size)| free < size / 100 * SHORT_BELOW_PERCENT)
+    }
+
+    /// The images that an apply is about to name.
+    pub fn promised(&self, view: &View) -> BTreeSet<Digest> {
+        let named_since = |digest: Digest, index: u64| {
+            view.list::<DeploymentRevision>().any(|revision| {
+                let key = DeploymentRevision::key_of(&revision.deployment, revision.revision);
+                let mut images = revision.spec.services.values().filter_map(Image::of);
+                view.version::<DeploymentRevision>(&key) > Some(index) && images.any(|image| image.digest == digest)
+            })
+        };
+        let (mut memory, now) = (self.memory(), self.clock.monotonic());
+        memory.promises.retain(|digest, promise| now < promise.until && !named_since(*digest, promise.index));
+        memory.promises.keys().copied().collect()
+    }
+
+    /// Deletes the blobs that no kept revision needs on this node. It needs a leader.
+    pub async fn clean_up(&self, cleanup: Cleanup) -> Result<Freed, UserError> {
+        if self.on_disk(|disk| Ok(disk.list()?.is_empty())).await? {
+            return Ok(Freed::default());
+        }
+        let Ok(_alone) = self.arriving.try_write() else {
+            let text = "an image is arriving on this node; try again when the apply has ended";
+            return Err(UserError::new(jaco_types::ErrorCode::Conflict, text));
+        };
+        // The promises come first: one that ends meanwhile has its revision in the later view.
+        let mut kept = self.promised(&self.store.view());
+        let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
+        let (voters, mut passing) = (self.cluster.voters(), BTreeSet::new());
+        for (digest, needed) in needed_images(&view) {
+            // A node that has lost its vote may have the last copy of an image without an origin.
+            if needed.image.repository.is_none() || is_keeper(&view, self.node, &voters, &needed.image) {
+                kept.insert(digest);
+            } else {
+                passing.insert(digest);
+            }
+        }
+        let unused_for = if self.is_short_of_room() { UNUSED_FOR_IF_SHORT } else { UNUSED_FOR };
+        let sweep = Sweep { kept, passing, architectures: architectures(&view), now: self.now(), unused_for, cleanup };
+        let freed = self.on_disk(move |disk| sweep.run(disk)).await;
+        // The next pass of the copies looks at the disk again, and so finds what was damaged or deleted by hand.
+        self.memory().whole.clear();
+        Ok(freed?)
+    }
+}
+
+impl Sweep {
+    fn run(&self, disk: &Disk) -> Result<Freed, ImageError> {
+        let blobs_of = |images: &BTreeSet<Digest>| {
+            BTreeSet::from_iter(images.iter().flat_map(|image| Tree::read(disk, *image, &self.architectures).blobs))
+        };
+        let (kept, passing) = (blobs_of(&self.kept), blobs_of(&self.passing));
+        let (mut freed, mut deleted) = (Freed::default(), BTreeSet::new());
+        for blob in disk.list()? {
+            if kept.contains(&blob.digest) {
+                // Its time without use begins when its last revision goes.
+                disk.use_blob(blob.digest, self.now);
+                continue;
+            }
+            let is_old = self.now.duration_since(blob.used_at).is_ok_and(|unused| unused >= self.unused_for);
+            let is_pruned = self.cleanup != Cleanup::Routine && !passing.contains(&blob.digest);
+            if !is_old && !is_pruned {
+                continue;
+            }
+            if self.cleanup != Cleanup::Preview {
+                disk.remove(blob.digest)?;
+                deleted.insert(blob.digest);
+            }
+            freed = Freed { blobs: freed.blobs + 1, bytes: freed.bytes + blob.size };
+        }
+        disk.forget_stand_ins(&deleted)?;
+        Ok(freed)
+    }
+}

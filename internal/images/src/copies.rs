@@ -1,0 +1,182 @@
+//! Brings whole images to the nodes that keep them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use jaco_types::{ErrorCode, Node, UserError};
+
+use crate::digest::Digest;
+use crate::disk::Disk;
+use crate::error::ImageError;
+use crate::fetch::Wanted;
+use crate::images::{Images, Pause, Promise};
+use crate::manifest::Manifest;
+use crate::needs::{Image, Needed, architectures, is_keeper, needed_images};
+
+/// As many as an engine downloads at once.
+const BLOBS_AT_ONCE: usize = 3;
+/// An image that no revision names yet is kept this long for its apply, which may have other images to build.
+const PROMISED: Duration = Duration::from_secs(3600);
+/// The pause after a copy has failed doubles between these two: an origin counts the requests.
+const SHORTEST_PAUSE: Duration = Duration::from_secs(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+
+/// The blobs of an image, as far as the manifests on this disk name them.
+#[derive(Default)]
+pub(crate) struct Tree {
+    pub(crate) blobs: BTreeSet<Digest>,
+    /// Whether they are all here, for the image itself or for a stand-in.
+    pub(crate) is_whole: bool,
+}
+
+impl Tree {
+    /// Reads from the disk, and blocks.
+    pub(crate) fn read(disk: &Disk, image: Digest, architectures: &BTreeSet<String>) -> Tree {
+        let mut tree = Tree::default();
+        let stand_ins = architectures.iter().filter_map(|architecture| disk.stand_in(image, architecture));
+        for top in stand_ins.chain([image]) {
+            let mut blobs = BTreeSet::new();
+            let has_manifests = add_blobs(disk, top, architectures, &mut blobs);
+            tree.is_whole |= has_manifests && blobs.iter().all(|blob| disk.size(*blob).is_some());
+            tree.blobs.extend(blobs);
+        }
+        tree
+    }
+}
+
+/// Returns whether all manifests were there.
+fn add_blobs(disk: &Disk, top: Digest, architectures: &BTreeSet<String>, blobs: &mut BTreeSet<Digest>) -> bool {
+    let (mut unread, mut has_all) = (vec![top], true);
+    while let Some(digest) = unread.pop() {
+        if !blobs.insert(digest) {
+            continue;
+        }
+        match disk.read_small(digest).and_then(|bytes| Manifest::parse(&bytes).ok()) {
+            Some(manifest) => {
+                blobs.extend(manifest.blobs().map(|blob| blob.digest));
+                unread.extend(manifest.children_for(architectures).iter().map(|child| child.digest));
+            }
+            None => has_all = false,
+        }
+    }
+    has_all
+}
+
+impl Images {
+    /// Those of the needed images of which this node has a whole copy.
+    pub async fn whole_images(&self) -> Result<Vec<Digest>, ImageError> {
+        let view = self.store.view();
+        let (images, architectures) = (needed_images(&view).into_keys(), architectures(&view));
+        self.on_disk(move |disk| Ok(images.filter(|image| Tree::read(disk, *image, &architectures).is_whole).collect()))
+            .await
+    }
+
+    /// Returns once a majority of the voters has an image that exists only in the cluster.
+    pub async fn replicate(self: &Arc<Self>, image: Digest) -> Result<(), UserError> {
+        let (view, voters) = (self.store.view(), self.cluster.voters());
+        let keep = async |node: &Node| {
+            let kept = if node.id == self.node {
+                self.keep_for_apply(image).await.map_err(UserError::from)
+            } else {
+                self.cluster.keep(node, image).await
+            };
+            kept.map_err(|error| format!("; {}: {}", node.hostname, error.message))
+        };
+        let nodes = view.list::<Node>().filter(|node| voters.contains(&node.id));
+        let mut asked = FuturesUnordered::from_iter(nodes.map(|node| keep(node).boxed()));
+        let (mut copies, needed) = (0, voters.len() / 2 + 1);
+        let mut refusal = format!("image {image:.19} must be on {needed} of the voters, so nothing was applied");
+        while copies < needed {
+            match asked.next().await {
+                Some(Ok(())) => copies += 1,
+                Some(Err(why)) => refusal += &why,
+                None => return Err(UserError::new(ErrorCode::ImagePullFailed, refusal).with("digest", image)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Gets a whole image from the other nodes, and keeps it for the revision that is about to name it.
+    pub async fn keep_for_apply(self: &Arc<Self>, digest: Digest) -> Result<(), ImageError> {
+        let _arriving = self.arriving.read().await;
+        self.fetch_tree(&Image { digest, repository: None }).await?;
+        self.promise(digest);
+        Ok(())
+    }
+
+    pub(crate) fn promise(&self, image: Digest) {
+        let promise = Promise { index: self.store.view().index(), until: self.clock.monotonic() + PROMISED };
+        self.memory().promises.insert(image, promise);
+    }
+
+    /// Gets the images that this node must keep and lacks. That is an error only for an image that exists nowhere else and that an active
+    /// revision needs: the engines may well reach an origin that this daemon does not.
+    pub async fn make_copies(self: &Arc<Self>) -> Result<(), UserError> {
+        let (view, voters) = (self.store.view(), self.cluster.voters());
+        let (needed, architectures) = (needed_images(&view), architectures(&view));
+        self.memory().pauses.retain(|image, _| needed.contains_key(image));
+        let mut kept = Vec::from_iter(needed.into_values());
+        kept.retain(|needed| is_keeper(&view, self.node, &voters, &needed.image));
+        kept.sort_by_key(|needed| (!needed.is_active, needed.image.repository.is_some()));
+        let mut result = Ok(());
+        for needed in kept {
+            let digest = needed.image.digest;
+            let is_known_whole = self.memory().whole.get(&digest) == Some(&architectures);
+            let pause = self.memory().pauses.get(&digest).copied();
+            if is_known_whole || pause.is_some_and(|pause| self.clock.monotonic() < pause.until) {
+                continue;
+            }
+            let Err(error) = self.make_copy(&needed).await else {
+                self.memory().pauses.remove(&digest);
+                self.memory().whole.insert(digest, architectures.clone());
+                continue;
+            };
+            let length = pause.map_or(SHORTEST_PAUSE, |pause| LONGEST_PAUSE.min(pause.length * 2));
+            self.memory().pauses.insert(digest, Pause { length, until: self.clock.monotonic() + length });
+            tracing::debug!(%digest, %error, "this node has no copy of an image yet");
+            if needed.is_active && needed.image.repository.is_none() {
+                result = Err(UserError::from(error).with("digest", digest));
+            }
+        }
+        result
+    }
+
+    /// Gets a whole copy of an image, or of its stand-ins.
+    pub async fn make_copy(self: &Arc<Self>, needed: &Needed) -> Result<(), ImageError> {
+        // An origin is not asked for the images of old revisions: they were fetched in their time.
+        let repository = needed.image.repository.clone().filter(|_| needed.is_active);
+        let Err(error) = self.fetch_tree(&Image { digest: needed.image.digest, repository }).await else {
+            return Ok(());
+        };
+        let mut result = Err(error);
+        for architecture in architectures(&self.store.view()) {
+            if let Ok(digest) = self.stand_in(needed.image.digest, &architecture).await {
+                result = self.fetch_tree(&Image { digest, repository: None }).await;
+            }
+        }
+        result
+    }
+
+    /// Gets all blobs of an image that the nodes' architectures use.
+    async fn fetch_tree(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
+        let architectures = architectures(&self.store.view());
+        let (mut unread, mut seen) = (vec![image.digest], BTreeSet::new());
+        while let Some(digest) = unread.pop() {
+            if !seen.insert(digest) {
+                continue;
+            }
+            let (manifest, _) = self.manifest(digest, image.repository.as_ref()).await?;
+            unread.extend(manifest.children_for(&architectures).iter().map(|child| child.digest));
+            let fetches = Vec::from_iter(manifest.blobs().map(|blob| {
+                let wanted =
+                    Wanted { digest: blob.digest, size: Some(blob.size), repository: image.repository.clone() };
+                async move { self.fetch(&wanted).await }.boxed()
+            }));
+            stream::iter(fetches).buffer_unordered(BLOBS_AT_ONCE).boxed().try_collect::<()>().await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,88 @@
+//! Answers the requests of a pull.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures_util::{TryStreamExt, future};
+use http::{HeaderMap, Response, StatusCode, header};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+
+use super::session::{Answer, DIGEST_HEADER, Refusal, Session, empty, full, parse_digest};
+use crate::digest::Digest;
+use crate::fetch::Wanted;
+
+pub(super) async fn manifest(session: &Session, reference: &str) -> Answer {
+    let unknown = || Refusal::new(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown");
+    let digest = if reference.contains(':') {
+        parse_digest(reference)?
+    } else {
+        session.state().tags.get(reference).copied().ok_or_else(unknown)?
+    };
+    // Before a push the engine asks whether the manifest is here. A layer of a stored one may be gone, so only the push's own count.
+    let is_offered = session.offered.as_ref().is_some_and(|image| image.digest == digest);
+    if !is_offered && !session.state().sizes.contains_key(&digest) {
+        return Err(unknown());
+    }
+    let repository = session.offered.as_ref().and_then(|image| image.repository.as_ref());
+    let (manifest, bytes) = session.images.manifest(digest, repository).await.map_err(|error| session.failed(error))?;
+    session.state().sizes.extend(manifest.blobs().chain(manifest.children()).map(|blob| (blob.digest, blob.size)));
+    let response = Response::builder()
+        .header(header::CONTENT_TYPE, manifest.media_type())
+        .header(header::CONTENT_LENGTH, bytes.len())
+        .header(DIGEST_HEADER, digest.to_string());
+    Ok(response.body(full(bytes))?)
+}
+
+/// A pull reaches the blobs of its image. A push may ask for any, so that it sends only those that this node lacks.
+fn size_of(session: &Session, digest: Digest) -> Result<u64, Refusal> {
+    let size = match session.offered {
+        Some(_) => session.state().sizes.get(&digest).copied(),
+        None => session.images.disk.use_blob(digest, session.images.now()).map(|(_, size)| size),
+    };
+    size.ok_or_else(|| Refusal::new(StatusCode::NOT_FOUND, "BLOB_UNKNOWN", "blob unknown"))
+}
+
+pub(super) fn blob_size(session: &Session, digest: &str) -> Answer {
+    let digest = parse_digest(digest)?;
+    let size = size_of(session, digest)?;
+    empty(Response::builder().header(header::CONTENT_LENGTH, size).header(DIGEST_HEADER, digest.to_string()))
+}
+
+pub(super) async fn blob(session: &Arc<Session>, digest: &str, headers: &HeaderMap) -> Answer {
+    let digest = parse_digest(digest)?;
+    let size = size_of(session, digest)?;
+    let mut response = Response::builder()
+        .header(header::CONTENT_TYPE, "application/octet-stream")
+        .header(header::ACCEPT_RANGES, "bytes")
+        .header(DIGEST_HEADER, digest.to_string());
+    let mut range = 0..size;
+    if let Some(asked) = headers.get(header::RANGE) {
+        let outside = || Refusal::new(StatusCode::RANGE_NOT_SATISFIABLE, "SIZE_INVALID", "the blob has no such range");
+        range = asked.to_str().ok().and_then(|asked| parse_range(asked, size)).ok_or_else(outside)?;
+        let sent = format!("bytes {}-{}/{size}", range.start, range.end - 1);
+        response = response.status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, sent);
+    }
+    let repository = session.offered.as_ref().and_then(|image| image.repository.clone());
+    let pieces = session.images.read(&Wanted { digest, size: Some(size), repository }, range.start).await;
+    let pieces = pieces.map_err(|error| session.failed(error))?;
+    let (length, session) = (range.end - range.start, Arc::clone(session));
+    let mut left = length;
+    let frames =
+        pieces.inspect_err(move |error| drop(session.failed(error.clone()))).try_filter_map(move |mut piece| {
+            piece.truncate(usize::try_from(left).unwrap_or(usize::MAX));
+            left -= piece.len() as u64;
+            future::ok((!piece.is_empty()).then(|| Frame::data(piece)))
+        });
+    Ok(response.header(header::CONTENT_LENGTH, length).body(StreamBody::new(frames).boxed_unsync())?)
+}
+
+/// One range of bytes that is not empty: `bytes=2-5`, `bytes=2-`, or the last ones with `bytes=-5`.
+fn parse_range(header: &str, size: u64) -> Option<Range<u64>> {
+    let range = match header.strip_prefix("bytes=")?.split_once('-')? {
+        ("", last) => size.saturating_sub(last.parse().ok()?)..size,
+        (first, "") => first.parse().ok()?..size,
+        (first, last) => first.parse().ok()?..size.min(last.parse::<u64>().ok()?.saturating_add(1)),
+    };
+    (!range.is_empty()).then_some(range)
+}

@@ -1,0 +1,122 @@
+//! Answers the requests of a push.
+
+use futures_util::{StreamExt, TryStreamExt};
+use http::{Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+
+use super::session::{Answer, DIGEST_HEADER, Refusal, Session, empty, parse_digest, random_word};
+use crate::cluster::Pieces;
+use crate::digest::Digest;
+use crate::disk::{Writer, blocking};
+use crate::error::ImageError;
+use crate::manifest::{MAX_MANIFEST_BYTES, Manifest};
+use crate::transfer::{collect, write_all};
+
+/// An image has at most 127 layers.
+const MOST_UPLOADS: usize = 256;
+
+fn pieces(request: Request<Incoming>) -> Pieces {
+    request.into_body().into_data_stream().map_err(|error| ImageError::BrokenOff(error.to_string())).boxed()
+}
+
+/// The digest in a parameter of the query. Its colon is the only character that a client encodes.
+fn digest_in(uri: &Uri, name: &str) -> Option<Result<Digest, Refusal>> {
+    let value = uri.query()?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+    Some(parse_digest(&value.replace("%3A", ":").replace("%3a", ":")))
+}
+
+/// The path up to the name of the repository.
+fn repository_path(uri: &Uri, before: &str) -> String {
+    uri.path().rsplit_once(before).unwrap_or_default().0.to_owned()
+}
+
+fn created(location: &str, digest: Digest) -> Answer {
+    let response = Response::builder().status(StatusCode::CREATED).header(DIGEST_HEADER, digest.to_string());
+    empty(response.header(header::LOCATION, format!("{location}/{digest}")))
+}
+
+pub(super) async fn manifest(session: &Session, reference: &str, request: Request<Incoming>) -> Answer {
+    let location = repository_path(request.uri(), "/manifests/") + "/manifests";
+    let bytes = collect(pieces(request), MAX_MANIFEST_BYTES).await.map_err(|error| session.failed(error))?;
+    let is_tag = !reference.contains(':');
+    if !is_tag && parse_digest(reference)? != Digest::of(&bytes) {
+        return Err(session.failed(ImageError::Mismatch(format!("{reference:.19}"))));
+    }
+    let manifest = Manifest::parse(&bytes).map_err(|error| session.failed(error))?;
+    let disk = &session.images.disk;
+    if let Some(blob) =
+        manifest.blobs().chain(manifest.children()).find(|blob| disk.size(blob.digest) != Some(blob.size))
+    {
+        let text = format!("{} with {} bytes was not pushed", blob.digest, blob.size);
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "MANIFEST_BLOB_UNKNOWN", text));
+    }
+    let size = bytes.len() as u64;
+    let digest = session.images.store_manifest(bytes).await.map_err(|error| session.failed(error))?;
+    session.state().sizes.insert(digest, size);
+    if is_tag {
+        session.state().tags.insert(reference.to_owned(), digest);
+    }
+    created(&location, digest)
+}
+
+/// Begins an upload. With a digest the request has the whole blob, and a mount of a blob that is here needs none.
+pub(super) async fn begin(session: &Session, request: Request<Incoming>) -> Answer {
+    let (images, blobs) = (&session.images, repository_path(request.uri(), "/blobs/") + "/blobs");
+    if let Some(Ok(digest)) = digest_in(request.uri(), "mount")
+        && images.disk.use_blob(digest, images.now()).is_some()
+    {
+        return created(&blobs, digest);
+    }
+    if session.state().uploads.len() >= MOST_UPLOADS {
+        return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, "TOOMANYREQUESTS", "too many uploads are open"));
+    }
+    let writer = images.on_disk(|disk| disk.writer(0)).await.map_err(|error| session.failed(error))?;
+    if let Some(digest) = digest_in(request.uri(), "digest") {
+        return finish(session, writer, digest?, request).await;
+    }
+    let id = random_word().map_err(|error| session.failed(error))?;
+    keep_open(session, &blobs, (&id, writer), StatusCode::ACCEPTED)
+}
+
+/// Answers a later request of an upload. One that fails in the middle ends the upload.
+pub(super) async fn go_on(session: &Session, id: &str, request: Request<Incoming>) -> Answer {
+    let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
+    let unknown = || Refusal::new(StatusCode::NOT_FOUND, "BLOB_UPLOAD_UNKNOWN", "no such upload is open");
+    let writer = session.state().uploads.remove(id).ok_or_else(unknown)?;
+    let start = |range: &http::HeaderValue| range.to_str().ok()?.split_once('-')?.0.parse::<u64>().ok();
+    if request.headers().get(header::CONTENT_RANGE).is_some_and(|range| start(range) != Some(writer.written())) {
+        return keep_open(session, &blobs, (id, writer), StatusCode::RANGE_NOT_SATISFIABLE);
+    }
+    match (request.method().clone(), digest_in(request.uri(), "digest")) {
+        (Method::PUT, Some(digest)) => finish(session, writer, digest?, request).await,
+        (Method::PATCH, _) => {
+            let writer = append(session, writer, request).await?;
+            keep_open(session, &blobs, (id, writer), StatusCode::ACCEPTED)
+        }
+        (Method::GET, _) => keep_open(session, &blobs, (id, writer), StatusCode::NO_CONTENT),
+        (Method::DELETE, _) => empty(Response::builder().status(StatusCode::NO_CONTENT)),
+        _ => Err(Refusal::new(StatusCode::BAD_REQUEST, "BLOB_UPLOAD_INVALID", "an upload ends with PUT and a digest")),
+    }
+}
+
+fn keep_open(session: &Session, blobs: &str, (id, writer): (&str, Writer), status: StatusCode) -> Answer {
+    let response = Response::builder()
+        .status(status)
+        .header(header::LOCATION, format!("{blobs}/uploads/{id}"))
+        .header(header::RANGE, format!("0-{}", writer.written().saturating_sub(1)));
+    session.state().uploads.insert(id.to_owned(), writer);
+    empty(response)
+}
+
+/// Only the room on the disk limits a layer.
+async fn append(session: &Session, writer: Writer, request: Request<Incoming>) -> Result<Writer, Refusal> {
+    write_all(writer, pieces(request), u64::MAX, |_| ()).await.map_err(|error| session.failed(error))
+}
+
+async fn finish(session: &Session, writer: Writer, digest: Digest, request: Request<Incoming>) -> Answer {
+    let blobs = repository_path(request.uri(), "/blobs/") + "/blobs";
+    let (writer, now) = (append(session, writer, request).await?, session.images.now());
+    blocking(move || writer.finish(digest, now)).await.map_err(|error| session.failed(error))?;
+    created(&blobs, digest)
+}

@@ -1,0 +1,167 @@
+//! Writes a blob while any number of readers follow, and reads stored blobs. Only the disk buffers: memory does not grow with a layer.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::{FutureExt, StreamExt, stream};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
+
+use crate::cluster::Pieces;
+use crate::digest::Digest;
+use crate::disk::{Disk, Writer, blocking};
+use crate::error::ImageError;
+
+const PIECE_BYTES: u64 = 256 << 10;
+/// A source that sends nothing for this long is given up. It is above the waits of the origin's client, which another node may be in.
+const SILENCE: Duration = Duration::from_secs(300);
+
+/// How far a blob has come.
+#[derive(Clone)]
+pub(crate) enum Progress {
+    /// No source sends it at the moment.
+    Looking,
+    /// Each source has a file of its own, as the bytes of the one before may have been wrong.
+    Writing {
+        file: Arc<File>,
+        written: u64,
+    },
+    Stored {
+        file: Arc<File>,
+        size: u64,
+    },
+    Failed(ImageError),
+}
+
+/// A blob that is on its way to this node.
+#[derive(Clone)]
+pub(crate) struct Transfer(pub(crate) watch::Receiver<Progress>);
+
+impl Transfer {
+    async fn until(&mut self, has_come: impl FnMut(&Progress) -> bool) -> Progress {
+        let stopped = || Progress::Failed(ImageError::BrokenOff("the daemon stops".to_owned()));
+        self.0.wait_for(has_come).await.map_or_else(|_| stopped(), |progress| progress.clone())
+    }
+
+    pub(crate) fn has_source(&self) -> bool {
+        matches!(*self.0.borrow(), Progress::Writing { .. } | Progress::Stored { .. })
+    }
+
+    /// Waits until the blob is on the disk.
+    pub(crate) async fn end(mut self) -> Result<(), ImageError> {
+        match self.until(|progress| matches!(progress, Progress::Stored { .. } | Progress::Failed(_))).await {
+            Progress::Failed(error) => Err(error),
+            Progress::Looking | Progress::Writing { .. } | Progress::Stored { .. } => Ok(()),
+        }
+    }
+
+    /// Waits for a source, and returns its bytes from `offset` on, as they come. They end with an error if that source fails.
+    pub(crate) async fn follow(mut self, offset: u64) -> Result<Pieces, ImageError> {
+        let followed = match self.until(|progress| !matches!(progress, Progress::Looking)).await {
+            Progress::Writing { file, .. } | Progress::Stored { file, .. } => file,
+            Progress::Failed(error) => return Err(error),
+            Progress::Looking => return Err(ImageError::Missing),
+        };
+        let pieces = stream::try_unfold((self, offset), move |(mut transfer, offset)| {
+            let followed = Arc::clone(&followed);
+            async move {
+                let end = transfer.readable_after(&followed, offset).await?;
+                if end <= offset {
+                    return Ok(None);
+                }
+                let piece = blocking(move || read_piece(&followed, offset, end)).await?;
+                let next = offset + piece.len() as u64;
+                Ok(Some((piece, (transfer, next))))
+            }
+        });
+        Ok(pieces.boxed())
+    }
+
+    /// Waits until the file has more than `offset` bytes or is stored, and returns its length.
+    async fn readable_after(&mut self, followed: &Arc<File>, offset: u64) -> Result<u64, ImageError> {
+        let has_nothing_new = |progress: &Progress| matches!(progress, Progress::Writing { file, written } if Arc::ptr_eq(file, followed) && *written <= offset);
+        match self.until(|progress| !has_nothing_new(progress)).await {
+            Progress::Writing { file, written: end } | Progress::Stored { file, size: end }
+                if Arc::ptr_eq(&file, followed) =>
+            {
+                Ok(end)
+            }
+            Progress::Failed(error) => Err(error),
+            Progress::Looking | Progress::Writing { .. } | Progress::Stored { .. } => {
+                Err(ImageError::BrokenOff("its source has failed".to_owned()))
+            }
+        }
+    }
+}
+
+fn read_piece(file: &File, offset: u64, end: u64) -> Result<Bytes, ImageError> {
+    let mut piece = vec![0; (end - offset).min(PIECE_BYTES) as usize];
+    file.read_exact_at(&mut piece, offset)?;
+    Ok(piece.into())
+}
+
+/// The bytes of a stored blob from `offset` on. A whole blob that turns out to be damaged is deleted, and its last piece held back.
+pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, u64), offset: u64) -> Pieces {
+    let (file, hasher) = (Arc::new(file), (offset == 0).then(Sha256::new));
+    let pieces = stream::try_unfold((offset, hasher), move |(offset, mut hasher)| {
+        let (disk, file) = (Arc::clone(&disk), Arc::clone(&file));
+        blocking(move || {
+            // An empty file is hashed too: a power cut may leave one.
+            if offset >= size && hasher.is_none() {
+                return Ok(None);
+            }
+            let piece = read_piece(&file, offset, size)?;
+            let next = offset + piece.len() as u64;
+            if let Some(hasher) = &mut hasher {
+                hasher.update(&piece);
+            }
+            if hasher.take_if(|_| next == size).is_some_and(|hasher| Digest::from(hasher) != digest) {
+                disk.remove_damaged(digest);
+                return Err(ImageError::Mismatch(format!("{digest:.19}")));
+            }
+            Ok(Some((piece, (next, hasher))))
+        })
+    });
+    pieces.boxed()
+}
+
+/// Appends the pieces to a blob, up to `most` bytes in all. `on_written` gets the blob's length after each write.
+pub(crate) async fn write_all(
+    mut writer: Writer,
+    pieces: Pieces,
+    most: u64,
+    on_written: impl Fn(u64),
+) -> Result<Writer, ImageError> {
+    let mut pieces = pieces.fuse();
+    let silent = |_| ImageError::BrokenOff(format!("nothing came for {} s", SILENCE.as_secs()));
+    while let Some(first) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(silent)? {
+        // A network gives small pieces, and each write costs a change of threads.
+        let mut batch = BytesMut::from(first?);
+        while (batch.len() as u64) < PIECE_BYTES
+            && let Some(Some(next)) = pieces.next().now_or_never()
+        {
+            batch.extend_from_slice(&next?);
+        }
+        if writer.written() + batch.len() as u64 > most {
+            return Err(ImageError::Mismatch(format!("a blob of {most} bytes")));
+        }
+        writer = blocking(move || writer.write(&batch).map(|()| writer)).await?;
+        on_written(writer.written());
+    }
+    Ok(writer)
+}
+
+/// All pieces of a blob of at most `most` bytes.
+pub(crate) async fn collect(mut pieces: Pieces, most: u64) -> Result<Bytes, ImageError> {
+    let mut bytes = BytesMut::new();
+    while let Some(piece) = pieces.next().await {
+        bytes.extend_from_slice(&piece?);
+        if bytes.len() as u64 > most {
+            return Err(ImageError::Invalid(format!("its manifest has more than {most} bytes")));
+        }
+    }
+    Ok(bytes.freeze())
+}
