@@ -1,0 +1,141 @@
+//! Tests where blobs come from, which nodes keep them, and when they go.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::registry::{pull, push};
+use super::*;
+use crate::{Cleanup, Form, ImageError};
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_nodes_pull_at_once_and_each_blob_leaves_the_origin_once() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let image = origin.add(&sample);
+    for pulled in join_all(fixture.nodes.iter().map(|node| pull(node, &image, Form::Original))).await {
+        assert_eq!(pulled.unwrap(), sample.blobs);
+    }
+    let sent = origin.content.lock().unwrap().sent.clone();
+    assert_eq!((sent.len(), BTreeSet::from_iter(&sent).len()), (5, 5), "{sent:?}");
+}
+
+#[tokio::test]
+async fn two_nodes_keep_an_image_and_a_lost_copy_is_made_up_without_the_origin() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let image = origin.add(&sample);
+    fixture.deploy("shop", &image);
+    fixture.copies(image.digest).await;
+    drop(origin);
+    fixture.store.clock.advance(HOUR);
+    for node in &fixture.nodes {
+        node.clean_up(Cleanup::Routine).await.unwrap();
+    }
+    let keepers = fixture.copies(image.digest).await;
+    assert_eq!(keepers.len(), 2);
+    for lost in keepers {
+        fixture.lose(lost);
+        assert_eq!(fixture.copies(image.digest).await.len(), 2);
+    }
+    assert_eq!(pull(fixture.living()[0], &image, Form::Original).await.unwrap(), sample.blobs);
+}
+
+#[tokio::test]
+async fn an_origin_that_sends_other_or_more_bytes_leaves_nothing_on_any_disk() {
+    for wrong in ["two", "one and more"] {
+        let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+        let (image, layer) = (origin.add(&sample), Digest::of(b"one"));
+        origin.content.lock().unwrap().blobs.insert(layer, wrong.into());
+        let failure = fixture.nodes[0].make_copy(&crate::Needed { image, is_active: true }).await.unwrap_err();
+        assert_eq!(UserError::from(failure).code, ErrorCode::DigestMismatch);
+        assert!(fixture.nodes.iter().all(|node| !fixture.path(node.node, layer).exists()));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_lies_or_has_a_damaged_disk_is_passed_over() {
+    let (fixture, sample) = (Fixture::new(), Sample::new("one"));
+    let image = push(&fixture.nodes[0], &sample).await;
+    for node in &fixture.nodes[1..3] {
+        node.keep_for_apply(image.digest).await.unwrap();
+    }
+    let damaged = fixture.path(NodeId(1), Digest::of(&sample.blobs[1]));
+    std::fs::write(&damaged, vec![1; 700_000]).unwrap();
+    fixture.links.lying.lock().unwrap().insert(NodeId(2));
+    fixture.links.down.lock().unwrap().insert(NodeId(3));
+    assert!(matches!(fixture.nodes[3].keep_for_apply(image.digest).await, Err(ImageError::Mismatch(_))));
+    assert!(!damaged.exists());
+    fixture.links.down.lock().unwrap().clear();
+    for node in [0, 3] {
+        fixture.nodes[node].keep_for_apply(image.digest).await.unwrap();
+        assert_eq!(pull(&fixture.nodes[node], &image, Form::Original).await.unwrap(), sample.blobs);
+    }
+}
+
+#[tokio::test]
+async fn an_image_without_an_origin_needs_a_majority_of_the_voters_and_then_reaches_all_of_them() {
+    let fixture = Fixture::new();
+    let image = push(&fixture.nodes[3], &Sample::new("one")).await;
+    fixture.links.down.lock().unwrap().extend([NodeId(2), NodeId(3)]);
+    let refusal = fixture.nodes[3].replicate(image.digest).await.unwrap_err().message;
+    assert!(refusal.contains("on 2 of the voters") && refusal.contains("n3: it is down"), "{refusal}");
+    fixture.links.down.lock().unwrap().remove(&NodeId(2));
+    fixture.nodes[3].replicate(image.digest).await.unwrap();
+    fixture.deploy("shop", &image);
+    fixture.links.down.lock().unwrap().clear();
+    fixture.lose(NodeId(4));
+    assert_eq!(fixture.copies(image.digest).await, [1, 2, 3].map(NodeId));
+}
+
+#[tokio::test]
+async fn a_prune_keeps_shared_layers_and_the_image_of_an_apply_under_way() {
+    let (fixture, [old, new]) = (Fixture::new(), ["old", "new"].map(Sample::new));
+    let node = &fixture.nodes[0];
+    fixture.deploy("old", &push(node, &old).await);
+    let coming = push(node, &new).await;
+    assert_eq!(node.clean_up(Cleanup::Prune).await.unwrap().blobs, 0);
+    fixture.delete("old");
+    assert_eq!(node.clean_up(Cleanup::Routine).await.unwrap().blobs, 0);
+    let previewed = node.clean_up(Cleanup::Preview).await.unwrap();
+    assert_eq!((previewed.blobs, node.clean_up(Cleanup::Prune).await.unwrap()), (3, previewed));
+    assert_eq!(pull(node, &coming, Form::Original).await.unwrap(), new.blobs);
+    // The apply has died.
+    fixture.store.clock.advance(HOUR);
+    node.clean_up(Cleanup::Routine).await.unwrap();
+    fixture.store.clock.advance(HOUR);
+    node.clean_up(Cleanup::Routine).await.unwrap();
+    assert_eq!(node.stored_bytes().await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_an_image_arrives() {
+    let fixture = Fixture::new();
+    push(&fixture.nodes[0], &Sample::new("one")).await;
+    let _open = fixture.nodes[0].accept().await.unwrap();
+    assert_eq!(fixture.nodes[0].clean_up(Cleanup::Prune).await.unwrap_err().code, ErrorCode::Conflict);
+}
+
+#[tokio::test]
+async fn what_one_engine_has_pulled_by_itself_serves_all_nodes() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let image = origin.add(&sample);
+    drop(origin);
+    fixture.deploy("shop", &image);
+    assert!(pull(&fixture.nodes[1], &image, Form::StandIn).await.is_err());
+    let registry = fixture.nodes[0].accept().await.unwrap();
+    super::registry::push_to(&registry, &sample).await;
+    registry.into_stand_in(image.digest).await.unwrap();
+    assert!(fixture.copies(image.digest).await.len() >= 2);
+    fixture.lose(NodeId(1));
+    for node in fixture.living() {
+        assert_eq!(pull(node, &image, Form::StandIn).await.unwrap(), sample.blobs);
+    }
+}
+
+#[tokio::test]
+async fn no_blob_takes_the_reserve_of_the_disk() {
+    let (fixture, origin) = (Fixture::with_reserve(|size| size), MockOrigin::start().await);
+    let failure = pull(&fixture.nodes[0], &origin.add(&Sample::new("one")), Form::Original).await.unwrap_err();
+    assert_eq!(UserError::from(failure).code, ErrorCode::DiskFull);
+}
