@@ -15,6 +15,7 @@ mod error;
 mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
+mod images;
 mod network;
 #[cfg(test)]
 mod tests;
@@ -22,20 +23,19 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::models::{ContainerCreateBody, EndpointSettings, VolumeCreateRequest};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use jaco_types::ImageInfo;
 
 pub use counters::Counters;
 pub use data::{EngineData, Login};
 pub use docker::DockerEngine;
 pub use error::EngineError;
 pub use exec::{ExecCommand, ExecInput, StartedExec, TerminalSize};
+pub use images::{EngineImages, Image, ProgressSink, PullProgress, Registries};
 pub use network::{Network, NewNetwork};
 
 /// A version of the engine API, compared by number.
@@ -60,19 +60,6 @@ pub struct EngineVersion {
     pub engine: String,
     /// The API version in use: the newest that both sides support.
     pub api: ApiVersion,
-}
-
-/// A local image.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Image {
-    /// Content id.
-    pub id: String,
-    /// When it was built, milliseconds since the Unix epoch, if it says so.
-    pub created_at_ms: Option<u64>,
-    /// The program that its containers start, with arguments, unless they name another one.
-    pub entrypoint: Vec<String>,
-    /// Paths at which it declares volumes.
-    pub volumes: Vec<String>,
 }
 
 /// The state of a container's process.
@@ -221,22 +208,6 @@ pub struct Volume {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The progress of a pull. Shown to users, never committed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct PullProgress {
-    /// Bytes downloaded of the layers seen so far.
-    pub bytes_done: u64,
-    /// Bytes of the layers seen so far.
-    pub bytes_total: u64,
-    /// Layers that are complete.
-    pub layers_done: u32,
-    /// Layers seen so far.
-    pub layers_total: u32,
-}
-
-/// Takes each new progress of a pull; must not block.
-pub type ProgressSink = Arc<dyn Fn(PullProgress) + Send + Sync>;
-
 /// Something happened to one of our containers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ContainerEvent {
@@ -308,26 +279,11 @@ pub struct LogOptions {
 }
 
 /// The calls that the runtime makes to a container engine. Dropping a future abandons the call; the engine may still carry it out.
-pub trait Engine: EngineData + Send + Sync + 'static {
+pub trait Engine: EngineData + EngineImages + Send + Sync + 'static {
     /// Connects again, and negotiates the API version.
     fn version(&self) -> BoxFuture<'_, Result<EngineVersion, EngineError>>;
     /// Checks that the engine answers.
     fn ping(&self) -> BoxFuture<'_, Result<(), EngineError>>;
-    /// Pulls an image, and ends when the image is on this node. `reference` must have a tag or digest.
-    fn pull<'a>(
-        &'a self,
-        reference: &'a str,
-        platform: Option<&'a str>,
-        login: Option<Login>,
-        progress: ProgressSink,
-    ) -> BoxFuture<'a, Result<(), EngineError>>;
-    /// Asks the registry what a reference with a tag is now. Nothing is pulled.
-    fn look_up<'a>(&'a self, reference: &'a str, login: Option<Login>)
-    -> BoxFuture<'a, Result<ImageInfo, EngineError>>;
-    /// Gives a local image a tag, and takes that from any other image. `tag` is a repository with or without a tag.
-    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
-    /// The local image with this reference.
-    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>>;
     /// Makes a container and returns its id.
     fn create_container<'a>(
         &'a self,

@@ -21,6 +21,7 @@ pub mod container;
 pub mod engine;
 mod files;
 mod hooks;
+mod images;
 mod labels;
 mod last_output;
 mod lease;
@@ -46,6 +47,7 @@ pub use engine::{
 };
 pub use files::helper::Pieces;
 pub use files::{FileOptions, Layout};
+pub use images::ImageOptions;
 pub use lease::{Exclusive, ExclusivePermits, Guard, GuardOrders, Lease, LeaseHandle};
 pub use logs::LogLine;
 pub use network::{Addressing, NetworkError, NetworkProblem, NetworkStatus, Networks, RESOLV_CONF_SUFFIX};

@@ -13,6 +13,7 @@ use jaco_types::{ImageInfo, PullPolicy, RegistryCredential};
 use tokio::time::Instant;
 
 use crate::engine::{Engine, EngineError, Login, ProgressSink, PullProgress};
+use crate::images::{NodeImages, Pinned, PinnedError};
 
 /// Longest wait for the first progress of a pull when there is a local copy. An engine without internet waits for its resolvers much
 /// longer than a user would.
@@ -42,6 +43,14 @@ pub(crate) enum PullError {
         /// Cause.
         source: EngineError,
     },
+    /// The image store did not get it.
+    #[error("image {image:?} cannot be pulled: {reason}")]
+    NotStored {
+        /// Reference.
+        image: String,
+        /// Cause.
+        reason: String,
+    },
 }
 
 /// What to do about a refused login. A node's own `docker login` is not used, which the engine's message does not tell.
@@ -59,6 +68,7 @@ impl PullError {
     pub(crate) fn is_permanent(&self) -> bool {
         match self {
             PullError::Absent { .. } => true,
+            PullError::NotStored { .. } => false,
             PullError::Failed { source, .. } => source.is_image_unavailable(),
         }
     }
@@ -90,8 +100,7 @@ impl SharedPull {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct PullRequest {
     pub(crate) image: String,
-    /// The tag that `image` is the pin of.
-    pub(crate) pinned_tag: Option<String>,
+    pub(crate) pinned: Option<Pinned>,
     pub(crate) platform: Option<String>,
     pub(crate) policy: PullKind,
 }
@@ -99,12 +108,11 @@ pub(crate) struct PullRequest {
 impl PullRequest {
     pub(crate) fn of(service: &jaco_types::ServiceSpec) -> Self {
         let container = &service.container;
-        let policy = if container.digest.is_some() { PullKind::Missing } else { service.pull_policy.into() };
         PullRequest {
-            image: container.engine_image(),
-            pinned_tag: container.digest.as_ref().map(|_| container.image.clone()),
+            image: container.registry_image(),
+            pinned: Pinned::of(service),
             platform: container.platform.clone(),
-            policy,
+            policy: service.pull_policy.into(),
         }
     }
 }
@@ -131,13 +139,13 @@ impl From<PullPolicy> for PullKind {
 
 /// All pulls that are under way or have just ended.
 pub(crate) struct Pulls {
-    engine: Arc<dyn Engine>,
+    images: Arc<NodeImages>,
     pulls: Mutex<HashMap<PullRequest, SharedPull>>,
 }
 
 impl Pulls {
-    pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
-        Pulls { engine, pulls: Mutex::new(HashMap::new()) }
+    pub(crate) fn new(images: Arc<NodeImages>) -> Self {
+        Pulls { images, pulls: Mutex::new(HashMap::new()) }
     }
 
     /// Makes sure that the image is on this node; joins a pull that is under way or has just ended. Calls `on_begin` when it begins a
@@ -180,10 +188,13 @@ impl Pulls {
                 progressed.notify_one();
             })
         };
-        let (engine, ended) = (Arc::clone(&self.engine), Arc::new(OnceLock::new()));
+        let (images, ended) = (Arc::clone(&self.images), Arc::new(OnceLock::new()));
         let end = Arc::clone(&ended);
         let result = async move {
-            let outcome = pull_by_policy(engine, request, login, sink, progressed).await;
+            let outcome = match &request.pinned {
+                Some(pinned) => pull_pinned(&images, &request, pinned, login, sink).await,
+                None => pull_by_policy(&images, request, login, sink, progressed).await,
+            };
             end.get_or_init(Instant::now);
             outcome
         };
@@ -191,8 +202,32 @@ impl Pulls {
     }
 }
 
+async fn pull_pinned(
+    images: &NodeImages,
+    request: &PullRequest,
+    pinned: &Pinned,
+    login: Option<Login>,
+    sink: ProgressSink,
+) -> Outcome {
+    let image = || request.image.clone();
+    if images.has(pinned).await.map_err(|source| PullError::Failed { image: image(), source })? {
+        return Ok(());
+    }
+    if !pinned.may_be_pulled {
+        return Err(PullError::Absent { image: image() });
+    }
+    let too_slow =
+        |_| Err(EngineError::Timeout { operation: format!("pull {}", image()), seconds: LONGEST.as_secs() }.into());
+    let brought =
+        tokio::time::timeout(LONGEST, Box::pin(images.bring(pinned, request.platform.as_deref(), login, sink)));
+    brought.await.unwrap_or_else(too_slow).map_err(|error| match error {
+        PinnedError::Engine(source) => PullError::Failed { image: image(), source },
+        PinnedError::Store(reason) => PullError::NotStored { image: image(), reason },
+    })
+}
+
 async fn pull_by_policy(
-    engine: Arc<dyn Engine>,
+    images: &NodeImages,
     request: PullRequest,
     login: Option<Login>,
     sink: ProgressSink,
@@ -203,7 +238,7 @@ async fn pull_by_policy(
     let local = match request.policy {
         PullKind::Always => false,
         PullKind::PreferRemote | PullKind::Missing | PullKind::Never => {
-            engine.image(&request.image).await.map_err(failed)?.is_some()
+            images.engine.image(&request.image).await.map_err(failed)?.is_some()
         }
     };
     match (request.policy, local) {
@@ -212,7 +247,7 @@ async fn pull_by_policy(
         (PullKind::Always | PullKind::PreferRemote, _) | (PullKind::Missing, false) => {}
     }
     let reference = with_tag(&request.image);
-    let pull = tokio::time::timeout(LONGEST, engine.pull(&reference, request.platform.as_deref(), login, sink));
+    let pull = tokio::time::timeout(LONGEST, images.pull(&reference, None, request.platform.as_deref(), login, sink));
     let too_slow = |bound: Duration| EngineError::Timeout {
         operation: format!("pull {}", request.image),
         seconds: bound.as_secs(),
@@ -231,26 +266,8 @@ async fn pull_by_policy(
             tracing::warn!(image = %request.image, %error, "the image was not pulled; the local copy is used");
             Ok(())
         }
-        Err(error) => Err(failed(error)),
-        Ok(()) => {
-            if let Some(tag) = &request.pinned_tag
-                && let Err(error) = move_tag(&*engine, &request.image, tag).await
-            {
-                tracing::warn!(image = %request.image, %error, "the image is here, but has not got its tag");
-            }
-            Ok(())
-        }
+        result => result.map_err(failed),
     }
-}
-
-/// Gives an image that was pulled by digest its tag, as a pull of the tag would have. Without it `docker image prune` removes the image,
-/// and a revision without a pin finds no local copy. The tag never goes back to an older image: other containers of the host may use it.
-async fn move_tag(engine: &dyn Engine, pinned: &str, tag: &str) -> Result<(), EngineError> {
-    let created = async |reference| engine.image(reference).await.map(|found| found?.created_at_ms);
-    if created(tag).await? > created(pinned).await? {
-        return Ok(());
-    }
-    engine.tag(pinned, tag).await
 }
 
 /// Asks the registry of a tag what that is now. The error is a text for users.

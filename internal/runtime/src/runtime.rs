@@ -30,6 +30,7 @@ use crate::act::StepRunner;
 use crate::engine::{Engine, EngineError, LogOptions};
 use crate::files::holding::Holding;
 use crate::files::{FileOptions, Files};
+use crate::images::{ImageOptions, NodeImages};
 use crate::lease::{Exclusive, StartRight};
 use crate::logs::{self, LogLine};
 use crate::network::Networks;
@@ -82,6 +83,8 @@ pub struct Options {
     pub machine: Machine,
     /// Project files and secrets.
     pub files: FileOptions,
+    /// The image store.
+    pub images: ImageOptions,
 }
 
 impl Options {
@@ -106,6 +109,7 @@ impl Options {
             allowed_binds: BTreeSet::new(),
             machine: || None,
             files: FileOptions::default(),
+            images: ImageOptions::default(),
         }
     }
 }
@@ -128,6 +132,7 @@ pub(crate) struct Shared {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) runner: StepRunner,
     pub(crate) pulls: Pulls,
+    images: Arc<NodeImages>,
     pub(crate) safety_tick: Duration,
     default_monitor: Duration,
     pub(crate) report_interval: Duration,
@@ -187,14 +192,17 @@ impl Runtime {
             sequence: AtomicU64::new(1),
             allowed_binds: options.allowed_binds,
         };
-        let pulls = Pulls::new(options.engine);
+        let images =
+            NodeImages::new(options.images, options.engine, Arc::clone(&options.store), Arc::clone(&options.clock));
+        let images = Arc::new(images);
         Runtime {
             shared: Arc::new(Shared {
                 store: options.store,
                 node: options.node,
                 clock: options.clock,
                 runner,
-                pulls,
+                pulls: Pulls::new(Arc::clone(&images)),
+                images,
                 safety_tick: options.safety_tick,
                 default_monitor: options.default_monitor,
                 report_interval: options.report_interval,
@@ -244,6 +252,25 @@ impl Runtime {
     /// Asks the registry of a tag what that is now, with the cluster's login. The error is a text for users.
     pub async fn look_up_image(&self, tag: &str) -> Result<jaco_types::ImageInfo, String> {
         crate::pull::look_up(self.engine(), tag, self.shared.runner.specs.login(tag)).await
+    }
+
+    /// Puts an image of the engine into the image store, and takes it over: the cleanup removes it when no revision needs it. The error is
+    /// a text for users.
+    pub async fn store_image(&self, reference: &str) -> Result<jaco_types::ImageInfo, String> {
+        self.shared.images.store_image(reference).await.map_err(|error| error.to_string())
+    }
+
+    /// Hands the image store the pinned images that the engine pulls by itself. It never ends.
+    pub async fn store_pulled_images(&self) {
+        loop {
+            self.shared.images.store_pulled().await;
+            self.shared.images.pulled.notified().await;
+        }
+    }
+
+    /// Removes the images that JACO has brought to the engine and that no kept revision needs, and returns their names.
+    pub async fn clean_up_images(&self, cleanup: jaco_images::Cleanup) -> Result<Vec<String>, UserError> {
+        self.shared.images.clean_up(cleanup).await
     }
 
     /// Brings changed secrets to running containers, deletes the files of containers that are gone, and reports written volumes.

@@ -4,6 +4,7 @@ mod convert;
 mod data;
 mod exec;
 mod exec_process;
+mod images;
 mod login;
 mod past;
 mod processes;
@@ -18,33 +19,28 @@ use bollard::models::{
     VolumeCreateRequest,
 };
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, CreateImageOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions,
-    InspectNetworkOptions, KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListNetworksOptions,
-    ListNetworksOptionsBuilder, LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions,
-    RenameContainerOptionsBuilder, StartContainerOptions, StatsOptionsBuilder, StopContainerOptionsBuilder,
-    TagImageOptionsBuilder,
+    CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions, InspectNetworkOptions,
+    KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListNetworksOptions, ListNetworksOptionsBuilder,
+    LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions, RenameContainerOptionsBuilder,
+    StartContainerOptions, StatsOptionsBuilder, StopContainerOptionsBuilder,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, stream};
-use jaco_types::{ImageInfo, repository_and_tag};
 
 use super::{
-    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, Image,
-    LogOptions, Login, Network, NewNetwork, OutputChunk, ProgressSink, StartedExec, TerminalSize, Volume,
+    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, LogOptions,
+    Network, NewNetwork, OutputChunk, StartedExec, TerminalSize, Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
-use convert::Layers;
 use processes::Processes;
 
 /// Time limit of calls that only read or record something.
 const SHORT: Duration = Duration::from_secs(20);
 /// Time limit of calls that make or remove something: these are slow on a busy disk.
 const LONG: Duration = Duration::from_secs(120);
-/// A pull is given up when no message arrives for this long.
-const PULL_SILENCE: Duration = Duration::from_secs(120);
 /// Minor API version of engine 29.
 const FIRST_API_WITH_NFTABLES: usize = 52;
 /// The events that the reconciler needs. The `exec_*` events are left out: they would wake it at every health check.
@@ -122,38 +118,6 @@ impl DockerEngine {
         let answer = present(self.bounded("inspect", SHORT, call).await)?;
         Ok(answer.inspect(|answer| self.processes.learn(answer)))
     }
-
-    async fn pull_image(
-        &self,
-        reference: &str,
-        platform: Option<&str>,
-        login: Option<Login>,
-        progress: &ProgressSink,
-    ) -> Result<(), EngineError> {
-        let docker = self.client().await?;
-        let mut options = CreateImageOptionsBuilder::new().from_image(reference);
-        if let Some(platform) = platform {
-            options = options.platform(platform);
-        }
-        let mut messages = docker.create_image(Some(options.build()), None, login.map(login::credentials));
-        let mut layers = Layers::default();
-        // An error arrives as one item of the stream, and more may follow it: the first one is the reason.
-        let mut failure = None;
-        loop {
-            let next = tokio::time::timeout(PULL_SILENCE, messages.next()).await.map_err(|_| EngineError::Timeout {
-                operation: format!("pull {reference}"),
-                seconds: PULL_SILENCE.as_secs(),
-            })?;
-            match next {
-                None => break,
-                Some(Ok(message)) => progress(layers.note(&message)),
-                Some(Err(error)) => {
-                    failure.get_or_insert(convert::error(&self.socket, &format!("pull {reference}"), &error));
-                }
-            }
-        }
-        failure.map_or(Ok(()), Err)
-    }
 }
 
 impl Engine for DockerEngine {
@@ -165,52 +129,6 @@ impl Engine for DockerEngine {
         async move {
             let docker = self.client().await?;
             self.bounded("ping", SHORT, docker.ping()).await.map(|_| ())
-        }
-        .boxed()
-    }
-
-    fn pull<'a>(
-        &'a self,
-        reference: &'a str,
-        platform: Option<&'a str>,
-        login: Option<Login>,
-        progress: ProgressSink,
-    ) -> BoxFuture<'a, Result<(), EngineError>> {
-        async move { self.pull_image(reference, platform, login, &progress).await }.boxed()
-    }
-
-    fn look_up<'a>(
-        &'a self,
-        reference: &'a str,
-        login: Option<Login>,
-    ) -> BoxFuture<'a, Result<ImageInfo, EngineError>> {
-        async move {
-            let docker = self.client().await?;
-            let call = docker.inspect_registry_image(reference, login.map(login::credentials));
-            convert::image_info(self.bounded("look up image", SHORT, call).await?)
-        }
-        .boxed()
-    }
-
-    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
-        async move {
-            let (docker, (repository, tag)) = (self.client().await?, repository_and_tag(tag));
-            let options = TagImageOptionsBuilder::new().repo(repository).tag(tag).build();
-            self.bounded("tag image", SHORT, docker.tag_image(image, Some(options))).await
-        }
-        .boxed()
-    }
-
-    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
-        async move {
-            let docker = self.client().await?;
-            let found = self.bounded("inspect image", SHORT, docker.inspect_image(reference)).await;
-            present(found.map(|image| Image {
-                id: image.id.unwrap_or_default(),
-                created_at_ms: convert::time_ms(image.created.as_deref()),
-                entrypoint: image.config.as_ref().and_then(|config| config.entrypoint.clone()).unwrap_or_default(),
-                volumes: image.config.and_then(|config| config.volumes).unwrap_or_default(),
-            }))
         }
         .boxed()
     }

@@ -3,6 +3,7 @@
 //! It follows the rules of a real engine that the reconciler depends on, and fails on demand.
 
 mod data;
+mod images;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -19,9 +20,9 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::broadcast;
 
 use super::{
-    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, Health, Image,
-    LogOptions, Network, NewNetwork, OutputChunk, OutputStream, ProcessState, ProgressSink, PullProgress, SentSignal,
-    StartedExec, TerminalSize, Volume,
+    ApiVersion, Container, ContainerEvent, Engine, EngineError, EnginePast, EngineVersion, ExecCommand, Health,
+    LogOptions, Network, NewNetwork, OutputChunk, OutputStream, ProcessState, SentSignal, StartedExec, TerminalSize,
+    Volume,
 };
 use crate::anonymous_volumes;
 use crate::engine::Counters;
@@ -50,7 +51,7 @@ pub struct State {
     pub refused_ranges: Vec<String>,
     /// Volumes by name.
     pub volumes: BTreeMap<String, Volume>,
-    /// Local images.
+    /// The names that local images have come with. Such a name is also the id of its image.
     pub images: Vec<String>,
     /// The images that were given a tag, by that tag.
     pub tags: BTreeMap<String, String>,
@@ -208,7 +209,7 @@ impl State {
 
     fn create(&mut self, name: &str, body: ContainerCreateBody, now: u64) -> Result<String, EngineError> {
         let image = body.image.clone().unwrap_or_default();
-        if !self.images.contains(&image) {
+        if self.image_id(&image).is_none() {
             return Err(missing("image", &image));
         }
         if self.containers.values().any(|container| container.name == name) {
@@ -296,60 +297,6 @@ impl Engine for FakeEngine {
 
     fn ping(&self) -> BoxFuture<'_, Result<(), EngineError>> {
         ready(self.answer(|_, _| Ok(())))
-    }
-
-    fn pull<'a>(
-        &'a self,
-        reference: &'a str,
-        _platform: Option<&'a str>,
-        _login: Option<super::Login>,
-        progress: ProgressSink,
-    ) -> BoxFuture<'a, Result<(), EngineError>> {
-        let plain = reference.strip_suffix(":latest").unwrap_or(reference).to_owned();
-        let behaviour = self.answer(|state, _| {
-            state.pulled.push(plain.clone());
-            Ok(state.pulls.get(&plain).cloned())
-        });
-        async move {
-            match behaviour? {
-                Some(PullBehaviour::Succeeds) => {
-                    progress(PullProgress { bytes_done: 1, bytes_total: 1, layers_done: 1, layers_total: 1 });
-                    self.state().images.push(plain);
-                    Ok(())
-                }
-                Some(PullBehaviour::Fails(message)) => Err(EngineError::Refused { status: 500, message }),
-                Some(PullBehaviour::Hangs) => std::future::pending().await,
-                None => Err(missing("image", &plain)),
-            }
-        }
-        .boxed()
-    }
-
-    fn look_up<'a>(
-        &'a self,
-        reference: &'a str,
-        _login: Option<super::Login>,
-    ) -> BoxFuture<'a, Result<jaco_types::ImageInfo, EngineError>> {
-        ready(Err(missing("image", reference)))
-    }
-
-    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
-        ready(self.answer(|state, _| {
-            state.tags.insert(tag.to_owned(), image.to_owned());
-            Ok(())
-        }))
-    }
-
-    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
-        ready(self.answer(|state, _| {
-            let found = state.tags.get(reference).or(state.images.iter().find(|image| *image == reference));
-            Ok(found.map(|image| Image {
-                id: image.clone(),
-                created_at_ms: state.images_created_ms.get(image).copied(),
-                entrypoint: Vec::new(),
-                volumes: state.image_volumes.get(image).cloned().unwrap_or_default(),
-            }))
-        }))
     }
 
     fn create_container<'a>(

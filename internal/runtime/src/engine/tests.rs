@@ -1,6 +1,7 @@
 //! Tests the fake and the real engine alike for the behaviour that the reconciler relies on.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use bollard::models::{ContainerCreateBody, HostConfig, Mount, MountType};
 use futures_util::StreamExt;

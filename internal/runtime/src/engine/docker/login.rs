@@ -36,7 +36,7 @@ mod tests {
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     use tokio::net::UnixListener;
 
-    use crate::engine::{DockerEngine, Engine, Login};
+    use crate::engine::{DockerEngine, EngineImages, Login};
 
     /// Answers every call as the one for the version, until one has a login. Returns that.
     async fn first_login(listener: UnixListener) -> String {

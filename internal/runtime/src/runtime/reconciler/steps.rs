@@ -125,8 +125,10 @@ impl Reconciler {
                 memory.image = ImageState::Unknown;
                 memory.step_postponed(now);
             }
-            Err(error @ (PullError::Failed { .. } | PullError::Absent { .. })) => {
-                let (PullError::Failed { image, .. } | PullError::Absent { image }) = &error;
+            Err(error) => {
+                let (PullError::Failed { image, .. }
+                | PullError::Absent { image }
+                | PullError::NotStored { image, .. }) = &error;
                 let details = BTreeMap::from([("image".to_owned(), image.clone())]);
                 let problem = Problem {
                     state: ReplicaState::Pending,

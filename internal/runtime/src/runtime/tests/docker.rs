@@ -14,6 +14,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 
 use super::*;
+use crate::engine::EngineImages;
 use crate::engine::{DockerEngine, OutputStream};
 use crate::testing::lab::Lab;
 

@@ -1,4 +1,7 @@
-//! Tests that a pinned image is pulled and run by its digest.
+//! Tests that a pinned image is pulled and run by its digest, and which images are removed.
+
+use jaco_images::Cleanup;
+use jaco_types::DeploymentRevision;
 
 use super::*;
 
@@ -15,7 +18,8 @@ async fn run_pinned(fixture: &Fixture, digest: &str, revision: u64) {
     fixture.until(|observed| observed.generation == revision).await;
     fixture.running().await;
     let images = Vec::from_iter(fixture.engine.state().containers.values().map(|container| container.image.clone()));
-    assert_eq!(images, [format!("app@{digest}")]);
+    assert_eq!(images, [format!("jaco.internal/app:{}", digest.replace(':', "-"))]);
+    assert_eq!(fixture.engine.state().image_id(&images[0]), Some(format!("app@{digest}")));
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,4 +65,49 @@ async fn a_platform_that_the_image_lacks_is_named() {
     fixture.bench.want(testing::deployment("shop", [("web", service)]), 1, vec![desired]);
     fixture.until(|observed| observed.message.as_ref().is_some_and(|text| text.contains("`platform`"))).await;
     assert!(fixture.bench.observed("shop-web-0").unwrap().has_permanent_problem());
+}
+
+fn forget_revision(fixture: &Fixture, revision: u64) {
+    let mut transaction = jaco_state::Transaction::new(jaco_types::Actor::System);
+    transaction.delete::<DeploymentRevision>(DeploymentRevision::key_of(&"shop".parse().unwrap(), revision));
+    fixture.bench.store.commit(transaction).unwrap();
+}
+
+fn names(fixture: &Fixture) -> Vec<String> {
+    let state = fixture.engine.state();
+    Vec::from_iter(BTreeSet::from_iter(state.images.iter().chain(state.tags.keys()).cloned()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_image_goes_with_its_last_revision_unless_somebody_else_has_brought_it() {
+    let fixture = Fixture::new();
+    fixture.engine.state().images.push("app@sha256:2".to_owned());
+    for revision in 1..=3 {
+        fixture.engine.state().pulls.insert(format!("app@sha256:{revision}"), PullBehaviour::Succeeds);
+        run_pinned(&fixture, &format!("sha256:{revision}"), revision).await;
+    }
+    assert_eq!(fixture.runtime.clean_up_images(Cleanup::Prune).await.unwrap(), [""; 0]);
+    let before = names(&fixture);
+    (1..=3).for_each(|revision| forget_revision(&fixture, revision));
+    let previewed = fixture.runtime.clean_up_images(Cleanup::Preview).await.unwrap();
+    assert_eq!(names(&fixture), before);
+    assert_eq!(fixture.runtime.clean_up_images(Cleanup::Routine).await.unwrap(), previewed);
+    // The third still has its container.
+    assert_eq!(names(&fixture), ["app:latest", "app@sha256:2", "app@sha256:3", "image", "jaco.internal/app:sha256-3"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_image_without_a_pin_stays_for_an_hour_and_for_good_once_its_name_is_anothers() {
+    let fixture = Fixture::new();
+    for (revision, image) in [(1, "ours"), (2, "retagged"), (3, "image")] {
+        fixture.engine.state().pulls.insert(image.to_owned(), PullBehaviour::Succeeds);
+        fixture.want(image, revision);
+        fixture.until(|observed| observed.generation == revision).await;
+        fixture.running().await;
+    }
+    fixture.engine.state().tags.insert("retagged:latest".to_owned(), "built by hand".to_owned());
+    (1..=2).for_each(|revision| forget_revision(&fixture, revision));
+    assert_eq!(fixture.runtime.clean_up_images(Cleanup::Routine).await.unwrap(), [""; 0]);
+    tokio::time::advance(Duration::from_secs(3600)).await;
+    assert_eq!(fixture.runtime.clean_up_images(Cleanup::Routine).await.unwrap(), ["ours:latest"]);
 }

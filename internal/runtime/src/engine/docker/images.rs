@@ -1,0 +1,145 @@
+//! Pulls, pushes, names and removes the images of a Docker engine.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bollard::query_parameters::{
+    CreateImageOptionsBuilder, ListContainersOptionsBuilder, PushImageOptionsBuilder, RemoveImageOptionsBuilder,
+    TagImageOptionsBuilder,
+};
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use jaco_types::{ImageInfo, repository_and_tag};
+
+use super::convert::Layers;
+use super::{DockerEngine, LONG, SHORT, convert, gone_is_fine, login, present};
+use crate::engine::data::Call;
+use crate::engine::{EngineError, EngineImages, Image, Login, ProgressSink, Registries};
+
+/// A pull is given up when no message arrives for this long.
+const PULL_SILENCE: Duration = Duration::from_secs(120);
+/// Time limit of a push. The engine compresses each new layer on one processor.
+const PUSH_LIMIT: Duration = Duration::from_secs(30 * 60);
+
+impl DockerEngine {
+    async fn pull_image(
+        &self,
+        reference: &str,
+        platform: Option<&str>,
+        login: Option<Login>,
+        progress: &ProgressSink,
+    ) -> Result<(), EngineError> {
+        let docker = self.client().await?;
+        let mut options = CreateImageOptionsBuilder::new().from_image(reference);
+        if let Some(platform) = platform {
+            options = options.platform(platform);
+        }
+        let mut messages = docker.create_image(Some(options.build()), None, login.map(login::credentials));
+        let mut layers = Layers::default();
+        // An error arrives as one item of the stream, and more may follow it: the first one is the reason.
+        let mut failure = None;
+        loop {
+            let next = tokio::time::timeout(PULL_SILENCE, messages.next()).await.map_err(|_| EngineError::Timeout {
+                operation: format!("pull {reference}"),
+                seconds: PULL_SILENCE.as_secs(),
+            })?;
+            match next {
+                None => break,
+                Some(Ok(message)) => progress(layers.note(&message)),
+                Some(Err(error)) => {
+                    failure.get_or_insert(convert::error(&self.socket, &format!("pull {reference}"), &error));
+                }
+            }
+        }
+        failure.map_or(Ok(()), Err)
+    }
+}
+
+impl EngineImages for DockerEngine {
+    fn pull<'a>(
+        &'a self,
+        reference: &'a str,
+        platform: Option<&'a str>,
+        login: Option<Login>,
+        progress: ProgressSink,
+    ) -> BoxFuture<'a, Result<(), EngineError>> {
+        async move { self.pull_image(reference, platform, login, &progress).await }.boxed()
+    }
+
+    fn look_up<'a>(
+        &'a self,
+        reference: &'a str,
+        login: Option<Login>,
+    ) -> BoxFuture<'a, Result<ImageInfo, EngineError>> {
+        async move {
+            let docker = self.client().await?;
+            let call = docker.inspect_registry_image(reference, login.map(login::credentials));
+            convert::image_info(self.bounded("look up image", SHORT, call).await?)
+        }
+        .boxed()
+    }
+
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        async move {
+            let (docker, (repository, tag)) = (self.client().await?, repository_and_tag(tag));
+            let options = TagImageOptionsBuilder::new().repo(repository).tag(tag).build();
+            self.bounded("tag image", SHORT, docker.tag_image(image, Some(options))).await
+        }
+        .boxed()
+    }
+
+    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
+        async move {
+            let docker = self.client().await?;
+            let found = self.bounded("inspect image", SHORT, docker.inspect_image(reference)).await;
+            present(found.map(|image| Image {
+                id: image.id.unwrap_or_default(),
+                tags: image.repo_tags.unwrap_or_default(),
+                created_at_ms: convert::time_ms(image.created.as_deref()),
+                entrypoint: image.config.as_ref().and_then(|config| config.entrypoint.clone()).unwrap_or_default(),
+                volumes: image.config.and_then(|config| config.volumes).unwrap_or_default(),
+            }))
+        }
+        .boxed()
+    }
+
+    fn push<'a>(&'a self, reference: &'a str, login: Login) -> Call<'a, ()> {
+        Box::pin(async move {
+            let (docker, (repository, tag)) = (self.client().await?, repository_and_tag(reference));
+            let options = PushImageOptionsBuilder::new().tag(tag).build();
+            let messages = docker.push_image(repository, Some(options), Some(login::credentials(login)));
+            self.bounded("push image", PUSH_LIMIT, messages.map_ok(drop).boxed().try_collect()).await
+        })
+    }
+
+    fn remove_image<'a>(&'a self, reference: &'a str) -> Call<'a, ()> {
+        Box::pin(async move {
+            // An image's parents without a name may be another user's build cache.
+            let (docker, options) = (self.client().await?, RemoveImageOptionsBuilder::new().noprune(true).build());
+            let call = docker.remove_image(reference, Some(options), None);
+            gone_is_fine(self.bounded("remove image", LONG, call).await.map(drop))
+        })
+    }
+
+    fn images_in_use(&self) -> Call<'_, BTreeSet<String>> {
+        Box::pin(async move {
+            let (docker, options) = (self.client().await?, ListContainersOptionsBuilder::new().all(true).build());
+            let found = self.bounded("list containers", SHORT, docker.list_containers(Some(options))).await?;
+            Ok(found.into_iter().filter_map(|container| container.image_id).collect())
+        })
+    }
+
+    fn registries(&self) -> Call<'_, Registries> {
+        Box::pin(async move {
+            let info = self.bounded("info", SHORT, self.client().await?.info()).await?;
+            let config = info.registry_config.unwrap_or_default();
+            let insecure = config.index_configs.into_iter().flatten().filter(|(_, index)| index.secure == Some(false));
+            let ranges = config.insecure_registry_cidrs.into_iter().flatten();
+            Ok(Registries {
+                insecure_hosts: insecure.map(|(host, _)| host).collect(),
+                insecure_ranges: ranges.filter_map(|range| range.parse().ok()).collect(),
+                has_mirror: config.mirrors.is_some_and(|mirrors| !mirrors.is_empty()),
+            })
+        })
+    }
+}

@@ -1,0 +1,97 @@
+//! Keeps the images of the fake engine: names, and the ids that they stand for.
+
+use std::collections::BTreeSet;
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+
+use super::{FakeEngine, PullBehaviour, State, missing, ready};
+use crate::engine::data::Call;
+use crate::engine::{EngineError, EngineImages, Image, Login, ProgressSink, PullProgress, Registries};
+
+impl State {
+    /// The id of the image with this name.
+    pub fn image_id(&self, reference: &str) -> Option<String> {
+        let has_come_as = |name: &&String| *name == reference || reference.strip_suffix(":latest") == Some(name);
+        self.tags.get(reference).or(self.images.iter().find(has_come_as)).cloned()
+    }
+}
+
+impl EngineImages for FakeEngine {
+    fn pull<'a>(
+        &'a self,
+        reference: &'a str,
+        _platform: Option<&'a str>,
+        _login: Option<Login>,
+        progress: ProgressSink,
+    ) -> BoxFuture<'a, Result<(), EngineError>> {
+        let plain = reference.strip_suffix(":latest").unwrap_or(reference).to_owned();
+        let behaviour = self.answer(|state, _| {
+            state.pulled.push(plain.clone());
+            Ok(state.pulls.get(&plain).cloned())
+        });
+        async move {
+            match behaviour? {
+                Some(PullBehaviour::Succeeds) => {
+                    progress(PullProgress { bytes_done: 1, bytes_total: 1, layers_done: 1, layers_total: 1 });
+                    self.state().images.push(plain);
+                    Ok(())
+                }
+                Some(PullBehaviour::Fails(message)) => Err(EngineError::Refused { status: 500, message }),
+                Some(PullBehaviour::Hangs) => std::future::pending().await,
+                None => Err(missing("image", &plain)),
+            }
+        }
+        .boxed()
+    }
+
+    fn look_up<'a>(
+        &'a self,
+        reference: &'a str,
+        _login: Option<Login>,
+    ) -> BoxFuture<'a, Result<jaco_types::ImageInfo, EngineError>> {
+        ready(Err(missing("image", reference)))
+    }
+
+    fn tag<'a>(&'a self, image: &'a str, tag: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        ready(self.answer(|state, _| {
+            let id = state.image_id(image).ok_or_else(|| missing("image", image))?;
+            state.tags.insert(tag.to_owned(), id);
+            Ok(())
+        }))
+    }
+
+    fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
+        ready(self.answer(|state, _| {
+            Ok(state.image_id(reference).as_ref().map(|image| Image {
+                id: image.clone(),
+                tags: state.tags.iter().filter(|(_, id)| *id == image).map(|(tag, _)| tag.clone()).collect(),
+                created_at_ms: state.images_created_ms.get(image).copied(),
+                entrypoint: Vec::new(),
+                volumes: state.image_volumes.get(image).cloned().unwrap_or_default(),
+            }))
+        }))
+    }
+
+    fn push<'a>(&'a self, _: &'a str, _: Login) -> Call<'a, ()> {
+        ready(Err(EngineError::Refused { status: 501, message: "the fake engine has no files".to_owned() }))
+    }
+
+    fn remove_image<'a>(&'a self, reference: &'a str) -> Call<'a, ()> {
+        ready(self.answer(|state, _| {
+            state.tags.remove(reference);
+            state.images.retain(|name| name != reference && reference.strip_suffix(":latest") != Some(name));
+            Ok(())
+        }))
+    }
+
+    fn images_in_use(&self) -> Call<'_, BTreeSet<String>> {
+        ready(self.answer(|state, _| {
+            Ok(state.containers.values().filter_map(|container| state.image_id(&container.image)).collect())
+        }))
+    }
+
+    fn registries(&self) -> Call<'_, Registries> {
+        ready(self.answer(|_, _| Ok(Registries::default())))
+    }
+}

@@ -1,0 +1,141 @@
+//! Removes the images that JACO has brought to the engine and that no kept revision needs.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use jaco_images::Cleanup;
+use jaco_state::View;
+use jaco_types::{DeploymentRevision, UserError};
+
+use super::NodeImages;
+use super::ledger::{Entries, Entry};
+use crate::engine::EngineError;
+
+/// An image without a pin stays this long after its last revision, because only its registry could bring it back. A pinned one goes at
+/// once: the image stores keep it for as long.
+const UNPINNED_STAYS: Duration = Duration::from_secs(3600);
+/// The same on a disk that is short of room.
+const UNPINNED_STAYS_IF_SHORT: Duration = Duration::from_secs(600);
+/// The time until the engine is asked again about an image that a container uses.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// What the kept revisions name.
+struct Needs {
+    pins: BTreeSet<String>,
+    /// The references of services without a pin.
+    references: BTreeSet<String>,
+}
+
+impl Needs {
+    fn of(view: &View, mut pins: BTreeSet<String>) -> Self {
+        let mut references = BTreeSet::new();
+        for service in view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.services.values()) {
+            match service.container.pin() {
+                Some(pin) => pins.insert(pin.to_owned()),
+                None => references.insert(service.container.image.clone()),
+            };
+        }
+        Needs { pins, references }
+    }
+
+    fn include(&self, name: &str, entry: &Entry) -> bool {
+        let is_named =
+            [Some(name), name.strip_suffix(":latest")].into_iter().flatten().any(|name| self.references.contains(name));
+        is_named || entry.pin.as_ref().is_some_and(|pin| self.pins.contains(pin))
+    }
+}
+
+impl NodeImages {
+    /// Removes names from the engine, and returns them. An image goes with its last name.
+    pub(crate) async fn clean_up(&self, cleanup: Cleanup) -> Result<Vec<String>, UserError> {
+        let view = self.store.view();
+        let promised = self.images.iter().flat_map(|images| images.promised(&view));
+        let promised = BTreeSet::from_iter(promised.map(|digest| digest.to_string()));
+        // Mostly there is nothing to do, and neither the leader nor the engine is asked.
+        if self.due(&Needs::of(&view, promised.clone()), cleanup).await.is_empty() {
+            return Ok(Vec::new());
+        }
+        let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
+        let needs = Needs::of(&view, promised);
+        let mut used = self.engine.images_in_use().await?;
+        for reference in &needs.references {
+            match self.engine.image(reference).await {
+                Ok(found) => used.extend(found.map(|image| image.id)),
+                // The text is no reference, so no image has it.
+                Err(EngineError::Refused { status: 400, .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let mut removed = Vec::new();
+        for (name, entry) in self.due(&needs, cleanup).await {
+            // An id stands for an image that has lost its name. Any name that it has now is another entry's, or somebody else's.
+            let is_ours = |image: &crate::engine::Image| {
+                entry.id.as_ref().is_none_or(|id| *id == image.id) && (image.id != name || image.tags.is_empty())
+            };
+            let image = self.engine.image(&name).await?.filter(is_ours);
+            let is_used = image.as_ref().is_some_and(|image| used.contains(&image.id));
+            if cleanup == Cleanup::Preview {
+                removed.extend(image.filter(|_| !is_used).map(|_| name));
+            } else if image.is_none() {
+                self.ledger.remove(&name).await;
+            } else if !is_used && self.engine.remove_image(&name).await.is_ok() {
+                self.ledger.remove(&name).await;
+                removed.push(name);
+            } else {
+                self.put_off(&name).await;
+            }
+        }
+        Ok(removed)
+    }
+
+    /// The entries whose time has come.
+    async fn due(&self, needs: &Needs, cleanup: Cleanup) -> Entries {
+        let is_short = self.images.as_ref().is_some_and(|images| images.is_short_of_room());
+        let (now, mut due) = (self.clock.monotonic(), Entries::new());
+        let note = |entries: &mut Entries| {
+            for (name, entry) in entries {
+                if needs.include(name, entry) {
+                    entry.unneeded_since = None;
+                    continue;
+                }
+                let is_pushed_now = entry.pin.is_none() && entry.id.is_none();
+                let stays = match cleanup {
+                    Cleanup::Routine if entry.pin.is_some() => Duration::ZERO,
+                    Cleanup::Routine if is_short && !is_pushed_now => UNPINNED_STAYS_IF_SHORT,
+                    Cleanup::Prune | Cleanup::Preview if !is_pushed_now => Duration::ZERO,
+                    Cleanup::Routine | Cleanup::Prune | Cleanup::Preview => UNPINNED_STAYS,
+                };
+                let is_put_off = cleanup == Cleanup::Routine && now < entry.next_try;
+                if now >= *entry.unneeded_since.get_or_insert(now) + stays && !is_put_off {
+                    due.insert(name.clone(), entry.clone());
+                }
+            }
+        };
+        self.ledger.change(note).await;
+        due
+    }
+
+    async fn put_off(&self, name: &str) {
+        let next_try = self.clock.monotonic() + RETRY;
+        self.ledger.change(|entries| entries.get_mut(name).map(|entry| entry.next_try = next_try)).await;
+    }
+
+    /// Hands the image store the pinned images that have come to the engine in another way, unless it has got them meanwhile.
+    pub(crate) async fn store_pulled(&self) {
+        let Some(images) = &self.images else { return };
+        let waiting = self.ledger.change(|entries| {
+            let waiting = entries.iter().filter(|(_, entry)| entry.waits_for_store);
+            Vec::from_iter(waiting.filter_map(|(name, entry)| Some((name.clone(), entry.pin.as_ref()?.parse().ok()?))))
+        });
+        for (name, pin) in waiting.await {
+            let Some(needed) = jaco_images::needed_images(&self.store.view()).remove(&pin) else { continue };
+            if images.make_copy(&needed).await.is_err()
+                && let Err(error) = self.store_stand_in(images, &name, pin).await
+            {
+                tracing::warn!(image = %name, %error, "the engine has not handed an image to the image store");
+            }
+            // One attempt: each costs the engine the time to compress the image.
+            self.ledger.change(|entries| entries.get_mut(&name).map(|entry| entry.waits_for_store = false)).await;
+        }
+    }
+}
