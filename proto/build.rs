@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/common.proto",
         "jaco/v1/deploy.proto",
         "jaco/v1/error.proto",
+        "jaco/v1/images.proto",
         "jaco/v1/internal.proto",
         "jaco/v1/networks.proto",
         "jaco/v1/node.proto",
@@ -44,6 +45,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".jaco.v1.LoginRequest",
         ".jaco.v1.SecretValues",
     ]);
-    configured.bytes(".jaco.v1.Change").compile_fds(descriptors)?;
+    configured.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").compile_fds(descriptors)?;
     Ok(())
 }

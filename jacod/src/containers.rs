@@ -39,6 +39,14 @@ impl Containers for OwnContainers {
         Box::pin(self.runtime.look_up_image(tag))
     }
 
+    fn store_image<'a>(&'a self, engine_reference: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>> {
+        Box::pin(self.runtime.store_image(engine_reference))
+    }
+
+    fn clean_up_images(&self, cleanup: jaco_images::Cleanup) -> BoxFuture<'_, Result<Vec<String>, UserError>> {
+        Box::pin(self.runtime.clean_up_images(cleanup))
+    }
+
     fn measure(&self) -> BoxFuture<'_, v1::MeasureUsageResponse> {
         Box::pin(async move {
             let usage = self.runtime.usage().await;

@@ -109,6 +109,7 @@ struct Built {
     scheduling: Scheduling,
     runtime: Arc<Runtime>,
     blobs: Arc<jaco_blobs::Blobs>,
+    images: Arc<jaco_images::Images>,
     discovery: Arc<Discovery>,
     ingress: Arc<Ingress>,
     api: Api,

@@ -68,7 +68,7 @@ pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &A
     });
 }
 
-fn spawn_woken<T: Send + Sync + 'static>(
+pub(crate) fn spawn_woken<T: Send + Sync + 'static>(
     supervisor: &Supervisor,
     store: &Arc<dyn Store>,
     name: &str,

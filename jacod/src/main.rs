@@ -12,6 +12,7 @@ mod demand;
 mod diagnostics;
 mod fencing;
 mod files;
+mod images;
 mod listeners;
 mod logging;
 mod metrics;

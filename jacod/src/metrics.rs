@@ -85,6 +85,8 @@ pub(crate) struct Sources {
     pub(crate) scheduling: Scheduling,
     pub(crate) runtime: Arc<Runtime>,
     pub(crate) ingress: Arc<Ingress>,
+    /// The bytes that are free on the disk of the data directory.
+    pub(crate) free_bytes: Box<dyn Fn() -> Option<u64> + Send + Sync>,
     pub(crate) supervisor: Supervisor,
     pub(crate) commits: CommitLatency,
     pub(crate) applies: ApplyDuration,
@@ -212,6 +214,9 @@ impl Collector for Figures {
         self.consensus(&mut encoder)?;
         self.replicas(&mut encoder)?;
         self.containers(&mut encoder)?;
+        if let Some(free) = (self.0.free_bytes)() {
+            gauge(&mut encoder, "disk_free_bytes", "Free space on the disk of the data directory", free)?;
+        }
         ingress::ingress(&mut encoder, &self.0.ingress.stats())?;
         let (view, now_ms) = (self.0.replicated_store.view(), SystemClock::new().now_ms());
         ingress::certificates(&mut encoder, &jaco_certificates::statuses(&view, now_ms), now_ms)?;

@@ -20,7 +20,7 @@ pub(crate) fn build(
     traffic: ClusterTraffic,
     lease: LeaseHandle,
     sealing: Option<Sealing>,
-    files: jaco_runtime::FileOptions,
+    (files, images): (jaco_runtime::FileOptions, jaco_runtime::ImageOptions),
 ) -> Runtime {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
     let mut options =
@@ -33,14 +33,15 @@ pub(crate) fn build(
     options.allowed_binds = config.allowed_binds.clone();
     options.default_monitor = config.default_monitor;
     options.files = files;
+    options.images = images;
     options.machine = machine_counters;
     Runtime::new(options)
 }
 
 /// Reads the specs of stored revisions, and opens their sealed parts with this node's key.
-struct StoredSpecs {
-    store: Arc<dyn Store>,
-    sealing: Sealing,
+pub(crate) struct StoredSpecs {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) sealing: Sealing,
 }
 
 impl SpecOpener for StoredSpecs {

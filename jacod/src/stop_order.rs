@@ -29,6 +29,8 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     &[DEMAND, UPGRADES],
     &crate::files::FILE_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
+    // After the runtime, whose pulls would else fail and be reported.
+    &crate::images::IMAGE_TASKS,
     // All others need the connections between nodes, and the store.
     &[SESSION, NODE_PORT, STORE],
 ];

@@ -34,10 +34,14 @@ questions! {
     Diagnose(DiagnoseRequest) -> DiagnoseResponse;
     Exec(NodeExecRequest) -> ExecResponse;
     FetchBlobs(BlobList) -> ReplicateResponse;
+    KeepImage(KeepImageRequest) -> KeepImageResponse;
+    ListImages(NodeImagesRequest) -> NodeImages;
     ListVolumes(ListRequest) -> ListVolumesResponse;
     MeasureUsage(MeasureUsageRequest) -> MeasureUsageResponse;
     NodeStatus(NodeStatusRequest) -> NodeStatusResponse;
+    PruneImages(PruneImagesRequest) -> PrunedImages;
     ReadBlob(BlobPiece) -> BlobPiece;
+    ReadImageBlob(ImageBlobRequest) -> ImagePiece;
     ReceiveVolume(ReceiveVolumeRequest) -> ReceiveVolumeResponse;
     Replicas(NodeReplicasRequest) -> NodeReplicasResponse;
     RoutesApplied(RoutesAppliedRequest) -> RoutesAppliedResponse;

@@ -138,6 +138,13 @@ pub trait Containers: Send + Sync + 'static {
     /// Asks the registry of a tag what that is now. The error says why it gives no answer.
     fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>>;
 
+    /// Puts an image of the engine into this node's image store, and takes it over: it is removed when no revision needs it. The error says
+    /// why that has failed.
+    fn store_image<'a>(&'a self, engine_reference: &'a str) -> BoxFuture<'a, Result<ImageInfo, String>>;
+
+    /// Removes from the engine the images that JACO has brought and that no kept revision needs, and returns their names.
+    fn clean_up_images(&self, cleanup: jaco_images::Cleanup) -> BoxFuture<'_, Result<Vec<String>, UserError>>;
+
     /// Sends the log of a container of this cluster into `lines`, until it ends or the receiver is dropped.
     fn logs(
         &self,

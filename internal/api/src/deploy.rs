@@ -195,6 +195,9 @@ impl Api {
         remarks.extend(render::left_data_remarks(&view, &resolved.spec));
         remarks.extend(render::unmounted_data_remarks(&view, &resolved.spec));
         remarks.extend(render::shared_data_remarks(&view, &resolved.spec));
+        if !request.dry_run {
+            self.replicate_images(&view, &resolved.spec).await.map_err(|error| to_status(&error))?;
+        }
         let command = ApplyCommand {
             spec: resolved.spec,
             jaco_yaml: request.jaco_yaml,

@@ -18,6 +18,7 @@ mod connections;
 mod daemon;
 mod deploy;
 mod exec;
+mod images;
 mod keys;
 mod limits;
 mod logs;
@@ -71,6 +72,7 @@ pub use daemon::{
     Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, LogOptions, NodeNetwork,
     OtherNodes, ReplicaLogLine, Subject,
 };
+pub use images::{keep_image, read_image_blob};
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
 pub use marks::is_copy;
 pub use peer_port::serve_nodes;
@@ -97,6 +99,8 @@ pub struct Parts {
     pub enrolment: Option<Enrolment>,
     /// The archives of projects. Absent until the node belongs to a cluster.
     pub blobs: Option<Arc<jaco_blobs::Blobs>>,
+    /// The image store. Absent until the node belongs to a cluster.
+    pub images: Option<Arc<jaco_images::Images>>,
     /// This daemon's loops, log and metrics.
     pub diagnostics: Arc<dyn Diagnostics>,
     /// The daemons of other nodes.
@@ -122,6 +126,10 @@ pub struct Parts {
 impl Parts {
     fn blobs(&self) -> Result<&Arc<jaco_blobs::Blobs>, UserError> {
         self.blobs.as_ref().ok_or_else(uninitialized)
+    }
+
+    fn images(&self) -> Result<&Arc<jaco_images::Images>, UserError> {
+        self.images.as_ref().ok_or_else(uninitialized)
     }
 
     fn enrolment(&self) -> Result<&Enrolment, UserError> {

@@ -312,6 +312,29 @@ impl Internal for InternalApi {
         .await
     }
 
+    type ReadImageBlobStream = AnswerStream<v1::ImagePiece>;
+
+    async fn read_image_blob(
+        &self,
+        request: Request<Streaming<v1::ImageBlobRequest>>,
+    ) -> Answer<Self::ReadImageBlobStream> {
+        self.caller(&request)?;
+        let first = request.into_inner().message().await?;
+        answer(self.daemon()?.api.send_image_blob(first)).await
+    }
+
+    async fn keep_image(&self, request: Request<v1::KeepImageRequest>) -> Answer<v1::KeepImageResponse> {
+        self.answer(request).await
+    }
+
+    async fn list_images(&self, request: Request<v1::NodeImagesRequest>) -> Answer<v1::NodeImages> {
+        self.answer(request).await
+    }
+
+    async fn prune_images(&self, request: Request<v1::PruneImagesRequest>) -> Answer<v1::PrunedImages> {
+        self.answer(request).await
+    }
+
     async fn compose_volumes(&self, request: Request<v1::ComposeVolumesRequest>) -> Answer<v1::ComposeVolumesResponse> {
         self.answer(request).await
     }

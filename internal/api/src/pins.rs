@@ -1,5 +1,6 @@
 //! Asks the registries for the tags of a new revision, through the engine of this node.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -16,6 +17,17 @@ const LOOKUPS_LIMIT: Duration = Duration::from_secs(15);
 const LOOKUPS_AT_ONCE: usize = 16;
 
 impl Api {
+    /// Asks the registries for these tags, within one limit for all.
+    pub(crate) async fn look_up_tags(&self, tags: BTreeSet<String>, limit: Duration) -> Lookups {
+        let deadline = Instant::now() + limit;
+        let look_up = |tag: String| async move {
+            let answer = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
+            let too_slow = |_| Err(format!("its registry has not answered within {} s", limit.as_secs()));
+            (tag, answer.unwrap_or_else(too_slow))
+        };
+        stream::iter(tags).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE).collect().await
+    }
+
     /// Pins the images of a spec, and returns the answers of the registries and the warnings.
     pub(crate) async fn pin_images(
         &self,
@@ -23,14 +35,7 @@ impl Api {
         spec: &mut DeploymentSpec,
         pinning: Pinning,
     ) -> Result<(Lookups, Vec<v1::Remark>), UserError> {
-        let deadline = Instant::now() + LOOKUPS_LIMIT;
-        let look_up = |tag: String| async move {
-            let answer = timeout_at(deadline, self.parts().containers.look_up_image(&tag)).await;
-            let too_slow = |_| Err(format!("its registry has not answered within {} s", LOOKUPS_LIMIT.as_secs()));
-            (tag, answer.unwrap_or_else(too_slow))
-        };
-        let lookups = stream::iter(pinning.tags(view, spec)).map(look_up).buffer_unordered(LOOKUPS_AT_ONCE);
-        let lookups: Lookups = lookups.collect().await;
+        let lookups = self.look_up_tags(pinning.tags(view, spec), LOOKUPS_LIMIT).await;
         let warnings = pinning.pin(view, spec, &lookups)?.into_iter();
         Ok((lookups, warnings.map(|text| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, text)).collect()))
     }

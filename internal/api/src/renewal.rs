@@ -43,6 +43,7 @@ impl Internal for Renewal {
     type SessionStream = AnswerStream<v1::SessionResponse>;
     type LogsStream = AnswerStream<v1::LogsResponse>;
     type ExecStream = AnswerStream<v1::ExecResponse>;
+    type ReadImageBlobStream = AnswerStream<v1::ImagePiece>;
     type CommandVolumeStream = AnswerStream<v1::VolumeEvent>;
     type ReceiveVolumeStream = AnswerStream<v1::ReceiveVolumeResponse>;
 
@@ -57,6 +58,25 @@ impl Internal for Renewal {
         &self,
         _: Request<Streaming<v1::ReceiveVolumeRequest>>,
     ) -> Result<Response<Self::ReceiveVolumeStream>, Status> {
+        not_here()
+    }
+
+    async fn read_image_blob(
+        &self,
+        _: Request<Streaming<v1::ImageBlobRequest>>,
+    ) -> Result<Response<Self::ReadImageBlobStream>, Status> {
+        not_here()
+    }
+
+    async fn keep_image(&self, _: Request<v1::KeepImageRequest>) -> Result<Response<v1::KeepImageResponse>, Status> {
+        not_here()
+    }
+
+    async fn list_images(&self, _: Request<v1::NodeImagesRequest>) -> Result<Response<v1::NodeImages>, Status> {
+        not_here()
+    }
+
+    async fn prune_images(&self, _: Request<v1::PruneImagesRequest>) -> Result<Response<v1::PrunedImages>, Status> {
         not_here()
     }
 

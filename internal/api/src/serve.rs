@@ -12,6 +12,7 @@ use jaco_proto::v1::blobs_server::BlobsServer;
 use jaco_proto::v1::certificates_server::CertificatesServer;
 use jaco_proto::v1::cluster_server::ClusterServer;
 use jaco_proto::v1::deploy_server::DeployServer;
+use jaco_proto::v1::images_server::ImagesServer;
 use jaco_proto::v1::internal_server::InternalServer;
 use jaco_proto::v1::networks_server::NetworksServer;
 use jaco_proto::v1::node_labels_server::NodeLabelsServer;
@@ -140,6 +141,7 @@ where
         .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(deploy)
         .add_service(BlobsServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(ImagesServer::new(api.clone()))
         .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(largest))

@@ -69,6 +69,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         hostname: Hostname::new("node-a").unwrap(),
         version: "1.2.3".into(),
         blobs: None,
+        images: None,
     }
 }
 

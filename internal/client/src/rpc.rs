@@ -6,6 +6,7 @@ use jaco_proto::v1::blobs_client::BlobsClient;
 use jaco_proto::v1::certificates_client::CertificatesClient;
 use jaco_proto::v1::cluster_client::ClusterClient;
 use jaco_proto::v1::deploy_client::DeployClient;
+use jaco_proto::v1::images_client::ImagesClient;
 use jaco_proto::v1::networks_client::NetworksClient;
 use jaco_proto::v1::node_client::NodeClient;
 use jaco_proto::v1::node_labels_client::NodeLabelsClient;
@@ -113,6 +114,10 @@ calls! {
     pub secret_list = SecretsClient.list(ListRequest) -> ListSecretsResponse, Read;
     /// The registry logins, without their passwords.
     pub registry_list = RegistryClient.list(ListRequest) -> ListLoginsResponse, Read;
+    /// The images that revisions name by digest.
+    pub image_list = ImagesClient.list(ListImagesRequest) -> ListImagesResponse, Read;
+    /// Removes the images that no kept revision needs.
+    pub image_prune = ImagesClient.prune(PruneImagesRequest) -> PruneImagesResponse, NotIdempotent;
     /// The labels of a node.
     pub node_labels = NodeLabelsClient.get(NodeLabelsRequest) -> NodeLabelsResponse, Read;
     /// The volumes of all nodes.

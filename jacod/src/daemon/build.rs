@@ -74,9 +74,10 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         Arc::clone(&clock),
         Arc::new(others.clone()),
     ));
-    let files = crate::files::options(&config, Arc::clone(&blobs))?;
+    let images = crate::images::build(&config, &replicated_store, &clock, others.clone(), sealing.clone());
+    let disk = (crate::files::options(&config, Arc::clone(&blobs))?, crate::images::options(&config, &images));
     let runtime =
-        Arc::new(crate::runtime::build(&config, &replicated_store, traffic, lease.clone(), sealing.clone(), files));
+        Arc::new(crate::runtime::build(&config, &replicated_store, traffic, lease.clone(), sealing.clone(), disk));
     let sessions = SessionTable::new(SessionTableOptions {
         store: Arc::clone(&store),
         predecessor: Arc::new(replicated_store.clone()),
@@ -92,6 +93,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         scheduling: scheduling.clone(),
         runtime: Arc::clone(&runtime),
         ingress: Arc::clone(&ingress),
+        images: Arc::clone(&images),
         supervisor: supervisor.clone(),
         commits,
         applies: applies.clone(),
@@ -135,6 +137,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
             Arc::new(others),
         ),
         blobs: trust.as_ref().map(|_| Arc::clone(&blobs)),
+        images: trust.as_ref().map(|_| Arc::clone(&images)),
         limits: Limits::default(),
         reserved_ports: reserved_ports(&config),
         node,
@@ -154,6 +157,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         scheduling,
         runtime,
         blobs,
+        images,
         discovery,
         ingress,
         api,

@@ -60,6 +60,7 @@ impl Built {
         self.spawn_upgrades();
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
         crate::files::spawn(&self.supervisor, &store, &self.runtime, &self.blobs);
+        crate::images::spawn(&self.supervisor, &store, &self.runtime, &self.images);
         let raft = Arc::new(self.replicated_store.clone());
         LeaderLoops::new(store, cluster.sessions.clone(), raft).spawn(&self.supervisor);
     }

@@ -49,6 +49,7 @@ async fn names_types_and_labels() {
         applies: ApplyDuration::new(),
         revocations: Revocations::new(),
         ready: Arc::default(),
+        free_bytes: Box::new(|| Some(1)),
         version: crate::VERSION.to_owned(),
     });
     let served = metrics.text().await.unwrap();

@@ -59,6 +59,8 @@ Deploy/Logs             yes    yes    yes      yes   -    -        -
 Deploy/Rollback         yes    -      yes      yes   -    -        -
 Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
+Images/List             yes    yes    yes      yes   -    -        yes
+Images/Prune            yes    -      -        yes   -    -        -
 Internal/Admit          -      -      -        -     -    -        -
 Internal/CommandVolume  -      -      -        -     -    -        -
 Internal/ComposeVolumes -      -      -        -     -    -        -
@@ -66,13 +68,17 @@ Internal/ConfirmNode    -      -      -        -     -    -        -
 Internal/Diagnose       -      -      -        -     -    -        -
 Internal/Exec           -      -      -        -     -    -        -
 Internal/FetchBlobs     -      -      -        -     -    -        -
+Internal/KeepImage      -      -      -        -     -    -        -
+Internal/ListImages     -      -      -        -     -    -        -
 Internal/ListVolumes    -      -      -        -     -    -        -
 Internal/Logs           -      -      -        -     -    -        -
 Internal/MeasureUsage   -      -      -        -     -    -        -
 Internal/NodeStatus     -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
+Internal/PruneImages    -      -      -        -     -    -        -
 Internal/ReadBlob       -      -      -        -     -    -        -
+Internal/ReadImageBlob  -      -      -        -     -    -        -
 Internal/ReceiveVolume  -      -      -        -     -    -        -
 Internal/Replicas       -      -      -        -     -    -        -
 Internal/RoutesApplied  -      -      -        -     -    -        -

@@ -208,6 +208,14 @@ fn measured(number: u64) -> v1::MeasureUsageResponse {
 }
 
 impl Containers for FakeDaemon {
+    fn store_image<'a>(&'a self, engine_reference: &'a str) -> BoxFuture<'a, Result<jaco_types::ImageInfo, String>> {
+        self.look_up_image(engine_reference)
+    }
+
+    fn clean_up_images(&self, _: jaco_images::Cleanup) -> BoxFuture<'_, Result<Vec<String>, UserError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
     fn look_up_image<'a>(&'a self, tag: &'a str) -> BoxFuture<'a, Result<jaco_types::ImageInfo, String>> {
         let digest = self.tags.lock().unwrap().get(tag).cloned().ok_or("no such host".to_owned());
         Box::pin(async { Ok(jaco_types::ImageInfo { digest: digest?, architectures: Default::default() }) })

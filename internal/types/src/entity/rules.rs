@@ -66,7 +66,7 @@ impl Kind {
             Kind::NodeOperation => (Admin, Shown, &[Scheduler, Membership]),
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
             Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery]),
-            Kind::DeploymentRevision => (Deployer, ControlSocket, &[Scheduler, Ingress, Rotation]),
+            Kind::DeploymentRevision => (Deployer, ControlSocket, &[Files, Scheduler, Ingress, Rotation]),
             Kind::Rollout | Kind::Job => (Deployer, Shown, &[Scheduler]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
             Kind::Route => (Deployer, Shown, &[Ingress, Issuer]),

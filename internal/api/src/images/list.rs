@@ -1,0 +1,92 @@
+//! Lists the images that the kept revisions name by digest. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_controlplane::Lookups;
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{Deployment, DeploymentRevision, ImageSource, Node, ServiceSpec, UserError};
+
+fn is_pinned_tag(service: &ServiceSpec) -> bool {
+    service.container.digest.is_some() && service.image_source == ImageSource::Registry
+}
+
+/// The pinned tags of the active revisions.
+pub(super) fn active_tags(view: &View) -> BTreeSet<String> {
+    let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    let services = specs.flat_map(|spec| spec.services.values()).filter(|service| is_pinned_tag(service));
+    services.map(|service| service.container.image.clone()).collect()
+}
+
+pub(super) fn render(
+    view: &View,
+    nodes: &[(&Node, Result<v1::NodeImages, UserError>)],
+    lookups: &Lookups,
+) -> v1::ListImagesResponse {
+    let mut images = BTreeMap::new();
+    for revision in view.list::<DeploymentRevision>() {
+        let deployment = view.get::<Deployment>(revision.deployment.as_str());
+        let is_active = deployment.is_some_and(|deployment| deployment.active_revision == revision.revision);
+        for (name, service) in &revision.spec.services {
+            let Some(digest) = service.container.pin() else { continue };
+            let tag = &service.container.image;
+            let image = images.entry((tag, digest)).or_insert_with(|| unused(service, digest, nodes));
+            add_user(image, revision, name.as_str(), is_active);
+            match lookups.get(tag).filter(|_| is_active && is_pinned_tag(service)) {
+                Some(Ok(now)) if now.digest != digest => image.moved_to = now.digest.clone(),
+                Some(Err(why)) => image.lookup_error = why.clone(),
+                Some(Ok(_)) | None => {}
+            }
+        }
+    }
+    let mut images = Vec::from_iter(images.into_values());
+    let newest = |image: &v1::ClusterImage| image.users.iter().flat_map(|user| &user.revisions).max().copied();
+    images.sort_by_key(|image| (image.image.clone(), std::cmp::Reverse(newest(image))));
+    v1::ListImagesResponse { images, nodes: nodes.iter().map(store).collect() }
+}
+
+fn unused(
+    service: &ServiceSpec,
+    digest: &str,
+    nodes: &[(&Node, Result<v1::NodeImages, UserError>)],
+) -> v1::ClusterImage {
+    let has_it = |answer: &v1::NodeImages| answer.digests.iter().any(|whole| whole == digest);
+    let copies = nodes.iter().filter(|(_, answer)| answer.as_ref().is_ok_and(has_it));
+    v1::ClusterImage {
+        image: service.container.image.clone(),
+        digest: digest.to_owned(),
+        is_only_in_cluster: service.image_source == ImageSource::Cluster,
+        architectures: service.architectures.iter().cloned().collect(),
+        copies: BTreeSet::from_iter(copies.map(|(node, _)| node.hostname.to_string())).into_iter().collect(),
+        ..Default::default()
+    }
+}
+
+fn add_user(image: &mut v1::ClusterImage, revision: &DeploymentRevision, service: &str, is_active: bool) {
+    let deployment = revision.deployment.as_str();
+    match image.users.iter_mut().find(|user| user.deployment == deployment && user.service == service) {
+        Some(user) => {
+            user.revisions.push(revision.revision);
+            user.is_active |= is_active;
+        }
+        None => image.users.push(v1::ImageUser {
+            deployment: deployment.to_owned(),
+            service: service.to_owned(),
+            revisions: vec![revision.revision],
+            is_active,
+        }),
+    }
+}
+
+fn store((node, answer): &(&Node, Result<v1::NodeImages, UserError>)) -> v1::ImageStore {
+    let hostname = node.hostname.to_string();
+    match answer {
+        Ok(answer) => v1::ImageStore {
+            hostname,
+            stored_bytes: answer.stored_bytes,
+            free_bytes: answer.free_bytes,
+            error: String::new(),
+        },
+        Err(error) => v1::ImageStore { hostname, error: error.message.clone(), ..Default::default() },
+    }
+}

@@ -1,0 +1,143 @@
+//! Connects the image store with the other nodes, the engine and the logins, and runs its loops.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_consensus::ReplicatedStore;
+use jaco_controlplane::Sealing;
+use jaco_images::{BlobRequest, Cleanup, Cluster, Digest, Images, Login, Options, Origin, Pieces, Repository};
+use jaco_runtime::engine::{EngineImages, Registries};
+use jaco_runtime::{DockerEngine, ImageOptions, Runtime, SpecOpener};
+use jaco_state::{BoxFuture, Clock, Store};
+use jaco_task::{LoopSpec, OnExit, Supervisor, TaskContext, Wake};
+use jaco_types::{ErrorCode, Node, NodeId, UserError};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+use crate::config::Config;
+use crate::files::spawn_woken;
+use crate::other_nodes::OtherDaemons;
+use crate::runtime::StoredSpecs;
+
+pub(crate) const IMAGE_TASKS: [&str; 5] =
+    ["image-copies", "pulled-images", "engine-images", "image-cleanup", "image-transfers"];
+const CLEANUP_TICK: Duration = Duration::from_secs(300);
+/// The room that images leave for the snapshots and the log of the store. On a small disk it is a tenth.
+const RESERVE_BYTES: u64 = 1 << 30;
+/// The engine's settings serve all blobs of a pull: the question starts several programs.
+const SETTINGS_KEPT: Duration = Duration::from_secs(10);
+
+struct Surroundings {
+    others: OtherDaemons,
+    replicated_store: ReplicatedStore,
+    logins: Option<StoredSpecs>,
+    engine: Arc<DockerEngine>,
+    registries: Mutex<Option<(Instant, Registries)>>,
+}
+
+impl Surroundings {
+    async fn registries(&self) -> Option<Registries> {
+        let mut kept = self.registries.lock().await;
+        if kept.as_ref().is_none_or(|(asked_at, _)| asked_at.elapsed() > SETTINGS_KEPT) {
+            *kept = Some((Instant::now(), self.engine.registries().await.ok()?));
+        }
+        kept.as_ref().map(|(_, registries)| registries.clone())
+    }
+}
+
+impl Cluster for Surroundings {
+    fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<Pieces, UserError>> {
+        Box::pin(jaco_api::read_image_blob(&self.others, node, request))
+    }
+
+    fn keep<'a>(&'a self, node: &'a Node, image: Digest) -> BoxFuture<'a, Result<(), UserError>> {
+        Box::pin(jaco_api::keep_image(&self.others, node, image))
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        self.replicated_store.status().voters
+    }
+
+    fn origin<'a>(&'a self, repository: &'a Repository) -> BoxFuture<'a, Option<Origin>> {
+        Box::pin(async move {
+            let registries = self.registries().await?;
+            if registries.has_mirror && repository.registry() == "docker.io" {
+                return None;
+            }
+            let login = self.logins.as_ref().and_then(|logins| logins.login(&repository.to_string()));
+            Some(Origin {
+                repository: repository.clone(),
+                login: login
+                    .map(|login| Login { username: login.username, password: login.password.reveal().to_owned() }),
+                is_insecure: registries.is_insecure(repository.registry()),
+            })
+        })
+    }
+}
+
+pub(crate) fn build(
+    config: &Config,
+    replicated_store: &ReplicatedStore,
+    clock: &Arc<dyn Clock>,
+    others: OtherDaemons,
+    sealing: Option<Sealing>,
+) -> Arc<Images> {
+    let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
+    let surroundings = Surroundings {
+        others,
+        replicated_store: replicated_store.clone(),
+        logins: sealing.map(|sealing| StoredSpecs { store: Arc::clone(&store), sealing }),
+        engine: config.engine(),
+        registries: Mutex::default(),
+    };
+    Images::new(Options {
+        data_dir: config.data_dir.clone(),
+        reserve: |size| RESERVE_BYTES.min(size / 10),
+        certs_d: "/etc/docker/certs.d".into(),
+        node: replicated_store.node_id(),
+        store,
+        clock: Arc::clone(clock),
+        cluster: Arc::new(surroundings),
+    })
+}
+
+pub(crate) fn options(config: &Config, images: &Arc<Images>) -> ImageOptions {
+    ImageOptions { store: Some(Arc::clone(images)), ledger: Some(config.data_dir.join("images/engine.json")) }
+}
+
+pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, images: &Arc<Images>) {
+    let [copies, pulled, engine, cleanup, transfers] = IMAGE_TASKS;
+    spawn_woken(supervisor, store, copies, &Arc::new(Arc::clone(images)), |images| Box::pin(images.make_copies()));
+    spawn_woken(supervisor, store, engine, runtime, |runtime| {
+        Box::pin(async { runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(can_wait) })
+    });
+    // A service, as the push of a large image takes longer than a pass of a loop may.
+    let of_pulled = Arc::clone(runtime);
+    supervisor.spawn_service(pulled, OnExit::Restart(Default::default()), move |context| {
+        let runtime = Arc::clone(&of_pulled);
+        async move {
+            context.shutdown.run_until_cancelled(runtime.store_pulled_images()).await;
+            Ok::<(), UserError>(())
+        }
+    });
+    let of_cleanup = Arc::clone(images);
+    supervisor.spawn_loop(LoopSpec::new(cleanup, CLEANUP_TICK), Wake::new(), move |context: TaskContext| {
+        let images = Arc::clone(&of_cleanup);
+        let pass = async move { images.clean_up(Cleanup::Routine).await.map(drop).or_else(can_wait) };
+        async move { context.shutdown.run_until_cancelled(pass).await.unwrap_or(Ok(())) }
+    });
+    let images = Arc::clone(images);
+    supervisor.spawn_service(transfers, OnExit::StopNode, move |context| {
+        let images = Arc::clone(&images);
+        async move {
+            context.shutdown.cancelled().await;
+            images.stop().await;
+            Ok::<(), UserError>(())
+        }
+    });
+}
+
+/// A cleanup just waits for its next turn while there is no leader or no engine, or while an image arrives. Other parts report those.
+fn can_wait(error: UserError) -> Result<(), UserError> {
+    if matches!(error.code, ErrorCode::ImagePullFailed | ErrorCode::DiskFull) { Err(error) } else { Ok(()) }
+}
