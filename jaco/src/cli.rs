@@ -13,7 +13,7 @@ use jaco_types::{ErrorCode, UserError};
 use crate::command::version::VERSION;
 use crate::command::{
     apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec, explain,
-    get, history, job, logs, network, node, port_forward, ps, registry, restore, rollback, rollout, secret,
+    get, history, image, job, logs, network, node, port_forward, ps, registry, restore, rollback, rollout, secret,
     self_upgrade, services, status, token, top, validate, version, volume,
 };
 use crate::global::Global;
@@ -100,6 +100,9 @@ pub enum Command {
     /// Secrets that live in the cluster only.
     #[command(subcommand)]
     Secret(secret::Command),
+    /// Images: their copies and users, and freeing disk space.
+    #[command(subcommand)]
+    Image(image::Command),
     /// Logins for private registries.
     #[command(subcommand)]
     Registry(registry::Command),

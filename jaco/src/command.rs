@@ -17,6 +17,7 @@ pub mod exec;
 pub mod explain;
 pub mod get;
 pub mod history;
+pub mod image;
 pub mod job;
 pub mod logs;
 pub mod network;
@@ -98,6 +99,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Cp(arguments) => cp::run(arguments, invocation).await,
         Command::PortForward(arguments) => port_forward::run(arguments, invocation).await,
         Command::Secret(command) => secret::run(command, invocation).await,
+        Command::Image(command) => image::run(command, invocation).await,
         Command::Registry(command) => registry::run(command, invocation).await,
         Command::Volume(command) => volume::run(command, invocation).await,
         Command::Top(arguments) => top::run(arguments, invocation).await,

@@ -15,6 +15,7 @@ pub mod event;
 pub mod explain;
 pub mod facts;
 pub mod history;
+pub mod image;
 pub mod init;
 pub mod job;
 pub mod log;

@@ -221,3 +221,64 @@ pub struct VolumeDone {
     pub volume: String,
     pub host: String,
 }
+
+/// Of `image list`.
+#[derive(Serialize)]
+pub struct Images {
+    pub images: Vec<ImageFacts>,
+    pub nodes: Vec<ImageStoreFacts>,
+}
+
+/// An image of `image list`.
+#[derive(Serialize)]
+pub struct ImageFacts {
+    pub image: String,
+    pub digest: String,
+    pub source: String,
+    pub architectures: Vec<String>,
+    pub copies: Vec<String>,
+    pub users: Vec<ImageUserFacts>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub moved_to: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lookup_error: Option<String>,
+}
+
+/// A service that runs an image, or has run it.
+#[derive(Serialize)]
+pub struct ImageUserFacts {
+    pub deployment: String,
+    pub service: String,
+    pub revisions: Vec<u64>,
+    pub active: bool,
+}
+
+/// The image store of a node.
+#[derive(Serialize)]
+pub struct ImageStoreFacts {
+    pub hostname: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stored_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+/// Of `image prune`.
+#[derive(Serialize)]
+pub struct ImagePrune {
+    pub dry_run: bool,
+    pub nodes: Vec<PrunedNode>,
+}
+
+/// What `image prune` has removed on a node.
+#[derive(Serialize)]
+pub struct PrunedNode {
+    pub hostname: String,
+    pub names: Vec<String>,
+    pub blobs: u64,
+    pub bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}

@@ -26,6 +26,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     #[Soak]
     outside::a_real_repository_starts_with_one_apply,
     outside::a_revision_keeps_its_image_when_the_tag_moves,
+    outside::images_outlive_their_registry_and_go_with_their_revisions,
     outside::every_node_pulls_with_the_stored_login,
     faults::files_need_a_majority_of_disks_and_are_made_up_later,
     faults::a_node_loses_power_during_an_upload_and_a_move,

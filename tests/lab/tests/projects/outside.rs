@@ -20,7 +20,7 @@ fn start_registry(fixture: &Fixture, project: &str, port: u16) -> anyhow::Result
         &format!(
             "
         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=registry -addext subjectAltName=IP:{address} \
-            -keyout key -out ca.crt
+            -addext basicConstraints=CA:FALSE -keyout key -out ca.crt
         echo '{HTPASSWD}' >users"
         ),
     )?;
@@ -84,6 +84,57 @@ pub(crate) fn a_revision_keeps_its_image_when_the_tag_moves(fixture: &mut Fixtur
         refuses 'nothing was applied' jaco apply --pull
         jaco delete moving; jaco registry logout {registry}"
         ),
+    )
+}
+
+/// The daemons download `stored` themselves. They cannot read the authority of the registry of `handed`, so an engine pulls that.
+pub(crate) fn images_outlive_their_registry_and_go_with_their_revisions(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let address = fixture.lab.host(1).address();
+    let servers = (start_registry(fixture, "stored", 5002)?, start_registry(fixture, "handed", 5003)?);
+    let on_all = |text: &str| (1..=3).try_for_each(|host| fixture.script(host, "kept", text));
+    on_all(&format!("chmod 700 /etc/docker/certs.d/{address}:5003"))?;
+    fixture.script(
+        1,
+        "kept",
+        &format!(
+            r#"
+        echo services: >compose.yml
+        for pair in stored:5002 handed:5003; do
+            service=${{pair%:*}} registry={address}:${{pair#*:}}
+            soon docker --config . login -u ci -p '{PASSWORD}' $registry
+            echo '{PASSWORD}' | jaco registry login $registry -u ci --password-stdin
+            made=$(docker run -d --network none --entrypoint sh jaco.test/web:1 -c "echo $service >/which")
+            docker wait $made
+            docker commit -c 'ENTRYPOINT ["sleep", "999"]' -c 'CMD []' $made $registry/$service; docker rm $made
+            docker --config . push $registry/$service; docker rmi $registry/$service
+            echo "  $service: {{image: '$registry/$service', stop_signal: SIGKILL}}" >>compose.yml
+        done
+        apply
+        fewest() {{ jaco image list -o json | jq -e '[.images[] | select(.users[0].deployment == "kept")
+            | .copies | length] | length == 2 and min >= 2'; }}
+        soon fewest"#
+        ),
+    )?;
+    drop(servers);
+    fixture.script(
+        2,
+        "kept",
+        &format!(
+            "
+        jaco scale kept/stored=3 kept/handed=3 --wait --timeout 60s
+        for service in stored handed; do
+            says 'host1 host2 host3' replicas $service host
+            for n in 0 1 2; do says $service jaco exec kept-$service-$n cat /which; done
+        done
+        says 'kept/stored' jaco image list
+        jaco delete kept --wait; jaco registry logout {address}:5002; jaco registry logout {address}:5003
+        is_empty() {{ jaco image prune && jaco image list -o json | jq -e 'all(.nodes[]; .stored_bytes == 0)'; }}
+        soon is_empty"
+        ),
+    )?;
+    on_all(
+        "lacks stored docker images -a; lacks handed docker images -a; lacks 127.0.0.1 docker images -a
+        says jaco.test/web docker images",
     )
 }
 
