@@ -200,6 +200,7 @@ fn without_contents(spec: &DeploymentSpec, service: &ServiceSpec) -> (ServiceSpe
     let (mut settings, mut files) = (service.clone(), Fields::new());
     // They come with the image's digest.
     settings.architectures.clear();
+    settings.built_from = None;
     let digest = |blob: &jaco_types::BlobId| FieldValue {
         text: blob.to_string(),
         shown: Some(format!("{:.12}", blob.as_str())),

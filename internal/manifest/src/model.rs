@@ -10,6 +10,7 @@ mod deploy;
 mod devices;
 mod draft;
 mod health;
+mod image_build;
 mod ipam;
 mod lifecycle;
 mod limits;
@@ -73,15 +74,20 @@ pub fn build(
     let networks = parts.networks(&mut report);
     let volumes = parts.volumes(&mut report);
     let used = parts.drafts.values().flat_map(|placed| placed.draft.secrets.clone()).collect();
-    let secrets = secrets::declared(&mut report, &parts.secrets, &used);
+    let builds = parts.drafts.values().filter_map(|placed| placed.draft.build.as_ref());
+    let of_builds = builds.flat_map(|build| build.secrets.clone()).collect();
+    let secrets = secrets::declared(&mut report, &parts.secrets, &used, &of_builds);
     parts.let_awaited_services_end(&mut report);
     check::all(&mut report, &root, jaco, &parts.drafts, options);
     let paths_to_make = parts.drafts.values().flat_map(|placed| placed.draft.paths_to_make.clone()).collect();
     let mut services = parts
         .drafts
         .into_iter()
-        .map(|(name, placed)| {
+        .map(|(name, mut placed)| {
             let spot = placed.spot.clone();
+            if let Some(deployment) = jaco.deployment.as_ref().filter(|_| !placed.draft.has_image) {
+                placed.draft.container.image = image_build::image_name(deployment, &name);
+            }
             (name, (placed.into_spec(), spot))
         })
         .collect();
@@ -168,6 +174,8 @@ impl ServiceWithOverrides {
             restarts: 0,
             stopped: None,
             sealed_hash: None,
+            build: self.draft.build.map(|build| Box::new(build.spec)),
+            built_from: None,
             architectures: Default::default(),
             image_source: Default::default(),
             container: self.draft.container,
@@ -194,7 +202,7 @@ impl<'a> Parts<'a> {
             match key {
                 "services" => {
                     has_services = !value.is_off();
-                    parts.drafts = services(report, &value);
+                    parts.drafts = services(report, &value, root.node.get("secrets"));
                 }
                 "name" => parts.name = Some(value),
                 "networks" => parts.networks = Some(value),
@@ -333,7 +341,11 @@ impl<'a> Parts<'a> {
     }
 }
 
-fn services(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<ServiceName, ServiceWithOverrides> {
+fn services(
+    report: &mut Report<'_>,
+    field: &Field<'_>,
+    secrets: Option<&Node>,
+) -> BTreeMap<ServiceName, ServiceWithOverrides> {
     let mut drafts = BTreeMap::new();
     let entries = report.entries(field);
     if entries.len() > MAX_SERVICES {
@@ -345,7 +357,7 @@ fn services(report: &mut Report<'_>, field: &Field<'_>) -> BTreeMap<ServiceName,
         match ServiceName::new(entry.key.as_str()) {
             Ok(name) => {
                 report.set_service(Some(&entry.key));
-                let draft = service::read(report, &child);
+                let draft = service::read(report, &child, secrets);
                 drafts.insert(name, ServiceWithOverrides::new(draft));
                 report.set_service(None);
             }

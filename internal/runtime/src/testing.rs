@@ -50,6 +50,8 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         restarts: 0,
         stopped: None,
         sealed_hash: None,
+        build: None,
+        built_from: None,
         architectures: Default::default(),
         image_source: Default::default(),
         update_config: Default::default(),

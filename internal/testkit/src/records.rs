@@ -117,6 +117,8 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         restarts: 0,
         stopped: None,
         sealed_hash: None,
+        build: None,
+        built_from: None,
         architectures: Default::default(),
         image_source: Default::default(),
         update_config: Default::default(),

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 66] = [
+pub const AUDIT_TYPES: [&str; 67] = [
     "apply",
     "delete",
     "rollback",
@@ -54,6 +54,7 @@ pub const AUDIT_TYPES: [&str; 66] = [
     "secret_set",
     "secret_remove",
     "node_label",
+    "build",
     "volume_backup",
     "volume_restore",
     "volume_move",

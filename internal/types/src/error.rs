@@ -150,6 +150,8 @@ codes! {
     JobFailed = "job_failed", 9, false;
     /// The image could not be pulled.
     ImagePullFailed = "image_pull_failed", 1, true;
+    /// The image of a service could not be built; `details.output` has the builder's last lines.
+    BuildFailed = "build_failed", 9, false;
     /// The engine refused or failed.
     DockerError = "docker_error", 1, true;
     /// The container's process ended.

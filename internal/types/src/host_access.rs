@@ -108,6 +108,9 @@ impl HostAccess {
             restarts: _,
             stopped: _,
             sealed_hash: _,
+            // The node that builds checks the rights for the build's network.
+            build: _,
+            built_from: _,
             // Handled by `container` and `mounts`.
             container: _,
         } = service;

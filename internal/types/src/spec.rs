@@ -4,7 +4,9 @@
 //! field that has its default, so a new field changes neither stored bytes nor any [`SpecHash`].
 
 mod autoscale;
+mod build;
 mod container;
+mod context;
 mod deployment;
 mod files;
 mod hash;
@@ -24,13 +26,17 @@ mod template;
 mod texts;
 
 pub use autoscale::Autoscale;
+pub use build::{BuildContext, BuildNetwork, BuildSpec, Dockerfile};
 pub use container::{
     ContainerSpec, DeviceMapping, DeviceRequest, HealthTest, Healthcheck, Logging, MAX_EXPOSED_PORTS,
     NetworkAttachment, NetworkMode, Resources, Ulimit,
 };
+pub use context::{
+    ADDED_DOCKERFILE, ContextContent, ContextEntry, MAX_CONTEXT_BYTES, MAX_CONTEXT_ENTRIES, context_digest,
+};
 pub use deployment::{
-    Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, JoinedNetwork, Placement, Protocol,
-    PublishedPort, PullPolicy, Reschedule, ServiceSpec, StoppedService, Templates, is_ingress_port,
+    Dependency, DependencyCondition, DeploymentSpec, HTTP_PORT, HTTPS_PORT, ImageSource, JoinedNetwork, Placement,
+    Protocol, PublishedPort, PullPolicy, Reschedule, ServiceSpec, StoppedService, Templates, is_ingress_port,
 };
 pub use files::{
     MAX_SECRET_BYTES, OnSecretChange, ProjectContent, ProjectMount, ProjectVolume, SECRETS_DIRECTORY, SecretMount,
@@ -38,7 +44,7 @@ pub use files::{
 };
 pub use hash::SpecHash;
 pub use host_path::{is_data_path, is_socket_path, paths_overlap};
-pub use image::{ImageInfo, ImageSource, OWN_IMAGES, also_runs, own_architecture, repository_and_tag};
+pub use image::{ImageInfo, OWN_IMAGES, also_runs, own_architecture, repository_and_tag};
 pub use job::{Concurrency, JobSpec, Schedule, ScheduleError};
 pub use lifecycle::{Hook, Hooks, RestartLimits, RestartMode};
 pub use mount::{Mount, TmpfsMount, VolumesFrom};

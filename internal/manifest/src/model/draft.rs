@@ -56,8 +56,8 @@ pub(crate) struct Draft {
     pub(super) scale: Option<(u32, FieldPosition)>,
     /// Resource limits, in both ways of writing them.
     pub(super) limits: Limits,
-    /// Where `build` stands.
-    pub(super) build: Option<FieldPosition>,
+    /// `build`.
+    pub(super) build: Option<super::image_build::ReadBuild>,
     /// Whether `image` was written, valid or not.
     pub(super) has_image: bool,
 }

@@ -1,6 +1,6 @@
 //! Reads secrets and configs, at the top level and in services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::secret::SecretText;
 use jaco_types::{SECRETS_DIRECTORY, SecretMount, SecretName, SecretSource, SecretSpec};
@@ -72,11 +72,13 @@ fn mode(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
     mode
 }
 
-/// The secrets and configs that services use. `used` has the position where a service names each.
+/// The secrets and configs that services use. `used` has the position where a service names each. Those `of_builds` are
+/// no part of the deployment.
 pub(super) fn declared(
     report: &mut Report<'_>,
     sections: &[(&str, Field<'_>)],
     used: &BTreeMap<String, FieldPosition>,
+    of_builds: &BTreeSet<String>,
 ) -> BTreeMap<String, SecretSpec> {
     let mut specs = BTreeMap::new();
     for (section, field) in sections {
@@ -89,7 +91,8 @@ pub(super) fn declared(
                 specs.insert(key, declaration(report, &entry.key, &child, &settings));
             }
         }
-        if !entries.is_empty() && specs.len() == before {
+        let is_built_with = entries.iter().any(|entry| of_builds.contains(&format!("{section}.{}", entry.key)));
+        if !entries.is_empty() && specs.len() == before && !is_built_with {
             report.note(&format!("unused.{}", table.scope), field, "no service uses these, so the block has no effect");
         }
     }

@@ -7,21 +7,31 @@ use jaco_types::PullPolicy;
 use crate::{Node, Value};
 
 use super::draft::Draft;
-use super::{connect, depends, deploy, devices, health, lifecycle, limits, mounts, ports, secrets, settings};
+use super::{
+    connect, depends, deploy, devices, health, image_build, lifecycle, limits, mounts, ports, secrets, settings,
+};
 use crate::reading::keys;
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
 
-/// Reads one service. After a wrong key, all other keys are still read.
-pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Draft {
+/// Reads one service. After a wrong key, all other keys are still read. `secrets` is the top-level block of that name.
+pub(crate) fn read(report: &mut Report<'_>, field: &Field<'_>, secrets: Option<&Node>) -> Draft {
     let mut draft = Draft::new(field.spot());
-    for (key, value) in report.keyed(field, &keys::SERVICE) {
+    let (build, others): (Vec<_>, Vec<_>) =
+        report.keyed(field, &keys::SERVICE).into_iter().partition(|(key, _)| *key == "build");
+    for (key, value) in others {
         let known =
             settings::read(report, key, &value, &mut draft.container) || read_key(report, key, &value, &mut draft);
         if !known {
             // Unreachable while the test of the key table holds; refusing is safer than dropping the key.
             report.invalid(&value, format!("no reader for `{key}`"));
         }
+    }
+    // An empty mapping asks for a build with all defaults.
+    if let Some((_, build)) = build.iter().find(|(_, build)| !build.is_off() || build.node.as_map().is_some()) {
+        let is_asked_for = field.node.get("pull_policy").and_then(Node::as_str) == Some("build");
+        let read = if draft.has_image && !is_asked_for { image_build::optional } else { image_build::required };
+        draft.build = Some(read(report, build, secrets));
     }
     finish(report, field, &mut draft);
     draft
@@ -34,7 +44,6 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
             draft.has_image = !field.is_off();
             draft.container.image = image(report, field);
         }
-        "build" => read_build(report, field, draft),
         "command" => draft.container.command = read::command(report, field),
         "entrypoint" => draft.container.entrypoint = read::command(report, field),
         "environment" => environment(report, field, draft),
@@ -73,21 +82,8 @@ fn read_key(report: &mut Report<'_>, key: &str, field: &Field<'_>, draft: &mut D
 }
 
 fn finish(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
-    match (&draft.build, draft.has_image) {
-        (Some(spot), true) => {
-            report.note(
-                "build.with_image",
-                spot,
-                "`build` has no effect beside `image`: the image is pulled, nothing is built",
-            );
-        }
-        (Some(spot), false) => report.not_yet(
-            "build",
-            spot,
-            "the service has only `build`; build and push the image yourself, and name it under `image`",
-        ),
-        (None, true) => {}
-        (None, false) => report.invalid(field, "the service has no `image`"),
+    if draft.build.is_none() && !draft.has_image {
+        report.invalid(field, "the service has neither `image` nor `build`");
     }
     let limits = std::mem::take(&mut draft.limits);
     limits.settle(report, &mut draft.container.resources);
@@ -123,16 +119,6 @@ fn image(report: &mut Report<'_>, field: &Field<'_>) -> String {
         report.invalid(field, "is no image reference: write `name`, `name:tag` or `registry/name:tag`");
     }
     text
-}
-
-fn read_build(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {
-    if field.is_off() {
-        return;
-    }
-    if field.scalar().is_none() {
-        report.keyed(field, &keys::BUILD);
-    }
-    draft.build = Some(field.spot());
 }
 
 fn environment(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {

@@ -1,5 +1,6 @@
 //! Tests the model with tables of compose texts and their expected verdicts.
 
+mod builds;
 mod cross;
 mod hostile;
 mod key_table;

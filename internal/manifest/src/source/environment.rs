@@ -70,6 +70,9 @@ pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variabl
         fold(reader, service, (name, "label_file", "labels"), variables, &mut cache);
         fold(reader, service, (name, "env_file", "environment"), variables, &mut cache);
         pass_through(reader, service, name, variables, &mut unset);
+        let args = service.get_mut("build").and_then(|build| build.get_mut("args"));
+        // An argument without a value is usual: it then has the default of the Dockerfile.
+        fill_in(args, variables, |_, _| {});
     }
 }
 
@@ -203,8 +206,13 @@ fn pass_through(
     variables: &Variables,
     unset: &mut BTreeSet<String>,
 ) {
-    let Some(environment) = service.get_mut("environment") else { return };
-    match &mut environment.value {
+    fill_in(service.get_mut("environment"), variables, |key, at| not_set(reader, key, name, at, unset));
+}
+
+/// Gives the keys without a value those of the variables, and reports the keys that remain without one.
+fn fill_in(pairs: Option<&mut Node>, variables: &Variables, mut report: impl FnMut(&str, &Position)) {
+    let Some(pairs) = pairs else { return };
+    match &mut pairs.value {
         Value::Scalar(_) => {}
         Value::List(items) => {
             for item in items {
@@ -219,7 +227,7 @@ fn pass_through(
                         scalar.plain = false;
                         scalar.interpolated = true;
                     }
-                    None => not_set(reader, &scalar.text, name, &at, unset),
+                    None => report(&scalar.text, &at),
                 }
             }
         }
@@ -230,7 +238,7 @@ fn pass_through(
                 }
                 match variables.get(key) {
                     Some(text) => *value = interpolated_value(text.clone(), at),
-                    None => not_set(reader, key, name, at, unset),
+                    None => report(key, at),
                 }
             }
         }

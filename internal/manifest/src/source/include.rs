@@ -168,7 +168,9 @@ fn load(
     chain.extend(locations.iter().map(|location| paths::normal(&location.path)));
     let included = merged(reader, &locations, &variables, chain, Some((&reference.at, field)));
     chain.truncate(depth);
-    included.map(|included| included.tree)
+    let mut tree = included?.tree;
+    paths::default_contexts(&mut tree, &base);
+    Some(tree)
 }
 
 /// The variables for an included project. Those of the including project win over those of the reference's `env_file`, or else of the

@@ -81,6 +81,16 @@ pub(super) fn rebase(document: &mut Node, base: &str) {
     }
 }
 
+/// Gives the builds of an included project that name no context the directory of that project.
+pub(super) fn default_contexts(document: &mut Node, base: &str) {
+    for build in children(document, "services").into_iter().filter_map(|service| service.get_mut("build")) {
+        if build.as_map().is_some() && build.get("context").is_none() {
+            let at = build.at.clone();
+            build.set("context", &at, Node::string(rebased(base, "."), &at));
+        }
+    }
+}
+
 fn rebase_service(service: &mut Node, base: &str) {
     for key in ["env_file", "label_file"] {
         if let Some(node) = service.get_mut(key) {

@@ -48,6 +48,8 @@ impl ClusterMeta {
     pub const ONE_SHOTS_LEVEL: u32 = 7;
     /// First feature level at which every node serves the calls for volumes.
     pub const VOLUME_CALLS_LEVEL: u32 = 7;
+    /// First feature level at which nodes build images.
+    pub const BUILDS_LEVEL: u32 = 7;
     /// First feature level with records of the copies of volumes.
     pub const VOLUME_COPIES_LEVEL: u32 = 7;
     /// First feature level at which nodes mark their disks, and ask each other whether they were put back or copied.
@@ -82,6 +84,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::VOLUME_COPIES_LEVEL`].
     pub fn records_volumes(&self) -> bool {
         self.feature_level >= Self::VOLUME_COPIES_LEVEL
+    }
+
+    /// Whether every node supports [`Self::BUILDS_LEVEL`].
+    pub fn builds_images(&self) -> bool {
+        self.feature_level >= Self::BUILDS_LEVEL
     }
 
     /// Whether every node supports [`Self::MARKS_LEVEL`].

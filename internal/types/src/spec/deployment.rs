@@ -147,7 +147,7 @@ pub struct ServiceSpec {
     pub pull_policy: PullPolicy,
     /// Where the pinned image comes from. Since feature level 7.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub image_source: super::ImageSource,
+    pub image_source: ImageSource,
     /// The architectures that the pinned image has; empty if they are not known.
     #[serde(default, skip_serializing_if = "is_default")]
     pub architectures: std::collections::BTreeSet<String>,
@@ -172,6 +172,12 @@ pub struct ServiceSpec {
     /// The hash of the container's settings while some of them are sealed; see [`crate::DeploymentRevision::sealed`].
     #[serde(default, skip_serializing_if = "is_default")]
     pub sealed_hash: Option<SpecHash>,
+    /// How its image is built. The apply takes this out, and leaves the image and `built_from`.
+    #[serde(skip)]
+    pub build: Option<Box<super::BuildSpec>>,
+    /// For an image that the cluster has built, the [fingerprint](super::BuildSpec::fingerprint) of that build.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub built_from: Option<String>,
     /// Settings of each replica's container.
     pub container: ContainerSpec,
 }
@@ -210,6 +216,17 @@ impl ServiceSpec {
     pub fn container_hash(&self) -> SpecHash {
         self.sealed_hash.clone().unwrap_or_else(|| SpecHash::of(&self.container))
     }
+}
+
+/// Where the image of a service comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageSource {
+    /// From the registry that its name has.
+    #[default]
+    Registry,
+    /// It exists only in the image stores of the nodes.
+    Cluster,
 }
 
 /// The placeholders that a service uses. The texts themselves are sealed, so the scheduler needs this summary.

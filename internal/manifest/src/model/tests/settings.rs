@@ -256,9 +256,7 @@ fn deploy_has_modes_and_counts_and_refuses_other_keys() {
 }
 
 #[test]
-fn build_without_an_image_is_not_supported_yet() {
-    let (_, diagnostics) = super::compose("services: {web: {build: {context: .}}}");
-    assert_eq!(super::verdicts(&diagnostics), ["not_yet:build".to_owned()].into());
+fn a_service_needs_an_image_or_a_build_and_a_valid_container_name() {
     let (_, diagnostics) = super::compose("services: {web: {command: a}}");
     assert_eq!(super::verdicts(&diagnostics), ["validation_failed".to_owned()].into());
     assert_eq!(web_verdicts("container_name: 'a b'"), ["validation_failed".to_owned()].into());

@@ -2,34 +2,34 @@
 
 use super::{Table, later, no, note, yes};
 
-/// `build`. Nothing is built: its keys are only checked for spelling.
+/// `build`.
 pub static BUILD: Table = Table {
     scope: "build",
     keys: &[
-        yes("additional_contexts"),
+        later("additional_contexts", "choose a `context` above both directories"),
         yes("args"),
-        yes("cache_from"),
-        yes("cache_to"),
+        note("cache_from", "`cache_from` has no effect: the node that builds keeps its own cache"),
+        note("cache_to", "`cache_to` has no effect: the node that builds keeps its own cache"),
         yes("context"),
         yes("dockerfile"),
         yes("dockerfile_inline"),
-        yes("entitlements"),
-        yes("extra_hosts"),
-        yes("isolation"),
+        no("entitlements", "a build gets no privileges; `network: host` gives it the network of the node"),
+        later("extra_hosts", "use the address itself, or a name that the nodes resolve"),
+        no("isolation", super::WINDOWS),
         yes("labels"),
         yes("network"),
         yes("no_cache"),
-        yes("platforms"),
-        yes("privileged"),
-        yes("provenance"),
+        no("platforms", "the image is built for the nodes that run it; the service's `platform` chooses among them"),
+        no("privileged", "a build gets no privileges; remove it"),
+        no("provenance", "built images have no attestations; remove it"),
         yes("pull"),
-        yes("sbom"),
+        no("sbom", "built images have no attestations; remove it"),
         yes("secrets"),
-        yes("shm_size"),
-        yes("ssh"),
-        yes("tags"),
+        later("shm_size", "remove it, or mount a tmpfs in the step that needs the room"),
+        no("ssh", "the node that builds has no SSH agent; pass the key under `secrets`"),
+        note("tags", "`tags` has no effect: the image stays in the cluster, which names it by its digest"),
         yes("target"),
-        yes("ulimits"),
+        later("ulimits", "remove it, or call `ulimit` in the step"),
     ],
 };
 

@@ -1,6 +1,12 @@
 use super::*;
 
 #[test]
+fn a_build_without_a_context_has_the_directory_of_its_own_project() {
+    Case::new(&[("compose.yml", "include: [a/compose.yml]"), ("a/compose.yml", "services: {a: {build: {target: t}}}")])
+        .becomes("services: {a: {build: {target: t, context: ./a}}}");
+}
+
+#[test]
 fn the_short_and_the_long_form_are_resolved() {
     Case::new(&[
         ("compose.yml", "include: [db/compose.yml]\nservices: {web: {image: a, depends_on: [db]}}"),

@@ -1,0 +1,206 @@
+//! Reads the `build` of a service.
+
+use std::collections::BTreeSet;
+
+use jaco_types::{BuildContext, BuildNetwork, BuildSpec, DeploymentName, Dockerfile, SecretSource, ServiceName};
+
+use crate::project_paths::normal;
+use crate::reading::report::{Field, Report};
+use crate::reading::{keys, read};
+use crate::{Diagnostics, Node, Severity};
+
+/// Maximum number of secrets of one build.
+const MAX_SECRETS: usize = 64;
+/// The kernel limits each argument of a program to 128 KiB.
+const MAX_VALUE_BYTES: usize = 64 * 1024;
+
+/// A `build`, and the keys of the top-level secrets that it uses.
+pub(super) struct ReadBuild {
+    pub(super) spec: BuildSpec,
+    pub(super) secrets: BTreeSet<String>,
+}
+
+/// Reads a build that every apply needs. `declared` is the top-level block `secrets`.
+pub(super) fn required(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ReadBuild {
+    let mut build = ReadBuild { spec: BuildSpec::default(), secrets: BTreeSet::new() };
+    let settings =
+        if field.scalar().is_some() { vec![("context", field.clone())] } else { report.keyed(field, &keys::BUILD) };
+    let (spec, mut dockerfiles) = (&mut build.spec, Vec::new());
+    for (key, value) in settings {
+        match key {
+            "context" => spec.context = context(report, &value),
+            "dockerfile" => dockerfiles.extend(read::text(report, &value).map(|path| dockerfile(&path))),
+            "dockerfile_inline" => {
+                dockerfiles.extend(read::text(report, &value).map(|text| Dockerfile::Inline(text.into())));
+            }
+            "target" => spec.target = read::text(report, &value),
+            "args" => {
+                let set = settings_of(report, &value).filter_map(|(name, value)| Some((name, value?.into())));
+                spec.args = set.collect();
+            }
+            "labels" => {
+                spec.labels =
+                    settings_of(report, &value).map(|(name, value)| (name, value.unwrap_or_default())).collect();
+            }
+            "network" => spec.network = network(report, &value),
+            "pull" => spec.pull = read::boolean(report, &value).unwrap_or_default(),
+            "no_cache" => spec.no_cache = read::boolean(report, &value).unwrap_or_default(),
+            "secrets" => {
+                for (id, key, source) in secrets(report, &value, declared) {
+                    spec.secrets.insert(id, source);
+                    build.secrets.insert(format!("secrets.{key}"));
+                }
+            }
+            // Unreachable while the test of the key table holds; refusing is safer than dropping the key.
+            _ => report.invalid(&value, format!("no reader for `{key}`")),
+        }
+    }
+    if dockerfiles.len() > 1 {
+        report.invalid(field, "has both `dockerfile` and `dockerfile_inline`; remove one of them");
+    }
+    spec.dockerfile = dockerfiles.pop().unwrap_or(BuildSpec::default().dockerfile);
+    check(report, field, spec);
+    build
+}
+
+/// Reads the build of a service with an `image`. Only a misspelt key is refused at once: the service can run without the build.
+pub(super) fn optional(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> ReadBuild {
+    let entries = if field.scalar().is_some() { &[] } else { report.entries(field) };
+    for entry in entries.iter().filter(|entry| !entry.key.starts_with("x-") && keys::BUILD.find(&entry.key).is_none()) {
+        report.unknown_key(&field.child(entry), &entry.key, keys::BUILD.names());
+    }
+    let text = "a service with `image` is built only with `jaco apply --build` or `pull_policy: build`";
+    report.note("build.with_image", field, text);
+    let mut problems = Diagnostics::default();
+    let mut build = required(&mut Report::new(&mut problems), field, declared);
+    build.spec.is_optional = true;
+    // Without its position, which differs between the user's file and the text that the daemon gets.
+    let first = problems.iter().find(|problem| problem.severity == Severity::Error);
+    build.spec.obstacle =
+        first.map(|problem| crate::Diagnostic { at: None, ..problem.clone() }.to_user_error().message);
+    build
+}
+
+/// The name of a built image that has no other, after the one that docker compose gives it.
+pub(super) fn image_name(deployment: &DeploymentName, service: &ServiceName) -> String {
+    let name = format!("{deployment}-{service}").to_ascii_lowercase();
+    Vec::from_iter(name.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())).join("-")
+}
+
+fn context(report: &mut Report<'_>, field: &Field<'_>) -> BuildContext {
+    let text = read::text(report, field).unwrap_or_default();
+    let url = if text.starts_with("github.com/") { with_git_scheme(&text) } else { text };
+    let (scheme, rest) = url.split_once("://").unwrap_or_default();
+    if scheme.is_empty() && !url.starts_with("git@") {
+        return BuildContext::Directory(normal(&url));
+    }
+    if !matches!(scheme, "https" | "http" | "git") {
+        let text = "the node has no key for SSH, and knows https://, http:// and git:// only; use such a URL, or a \
+                    directory with a clone";
+        report.refused("build.context.scheme", field, text);
+    } else if rest.split('/').next().is_some_and(|authority| authority.contains('@')) {
+        let text = "a login in the URL would be visible on the node; pass it as the build's secret `GIT_AUTH_TOKEN`";
+        report.refused("build.context.login", field, text);
+    }
+    BuildContext::Url(url)
+}
+
+/// Docker takes an https URL for a repository only if its path ends with `.git`.
+fn with_git_scheme(short: &str) -> String {
+    let (path, fragment) = short.split_at(short.find('#').unwrap_or(short.len()));
+    format!("https://{}.git{fragment}", path.trim_end_matches('/').trim_end_matches(".git"))
+}
+
+fn dockerfile(path: &str) -> Dockerfile {
+    let path = normal(path);
+    Dockerfile::Path(path.strip_prefix("./").unwrap_or(&path).to_owned())
+}
+
+/// The entries of `args` or `labels`. Each becomes one argument `name=value` of the builder.
+fn settings_of(report: &mut Report<'_>, field: &Field<'_>) -> impl Iterator<Item = (String, Option<String>)> + use<> {
+    let pairs = read::pairs(report, field);
+    if pairs.keys().any(|name| name.contains('=')) {
+        report.invalid(field, "a name must not contain `=`");
+    }
+    if pairs.iter().any(|(name, value)| name.len() + value.as_ref().map_or(0, String::len) > MAX_VALUE_BYTES) {
+        report.too_large(field, "bytes in one entry", MAX_VALUE_BYTES);
+    }
+    pairs.into_iter()
+}
+
+fn network(report: &mut Report<'_>, field: &Field<'_>) -> BuildNetwork {
+    match read::text(report, field).as_deref() {
+        None | Some("default") => BuildNetwork::Default,
+        Some("none") => BuildNetwork::None,
+        Some("host") => BuildNetwork::Host,
+        Some(_) => {
+            report.refused("build.network.named", field, "a build joins no network; use `default`, `none` or `host`");
+            BuildNetwork::Default
+        }
+    }
+}
+
+/// For each secret its id in the Dockerfile, its key at the top level, and where its value comes from.
+fn secrets(report: &mut Report<'_>, field: &Field<'_>, declared: Option<&Node>) -> Vec<(String, String, SecretSource)> {
+    let items = report.items(field);
+    if items.len() > MAX_SECRETS {
+        report.too_large(field, "secrets", MAX_SECRETS);
+        return Vec::new();
+    }
+    items.iter().filter_map(|item| secret(report, item, declared)).collect()
+}
+
+fn secret(
+    report: &mut Report<'_>,
+    field: &Field<'_>,
+    declared: Option<&Node>,
+) -> Option<(String, String, SecretSource)> {
+    let settings = if field.scalar().is_some() {
+        vec![("source", field.clone())]
+    } else {
+        report.keyed(field, &keys::SECRET_MOUNT)
+    };
+    let (mut key, mut id) = (None, None);
+    for (setting, value) in settings {
+        match setting {
+            "source" => key = read::text(report, &value),
+            "target" => id = read::text(report, &value),
+            _ => report.note("build.secrets.owner", &value, "has no effect: set it in the Dockerfile's `--mount`"),
+        }
+    }
+    let Some(key) = key else {
+        report.invalid(field, "has no `source`");
+        return None;
+    };
+    let id = id.unwrap_or_else(|| key.clone());
+    // The builder reads the id from a list of settings, in which a comma or a quote could add another.
+    if !id.chars().all(|c| c.is_ascii_alphanumeric() || "_.-/".contains(c)) {
+        report.invalid(field, "the id of a build's secret has letters, digits, `_`, `.`, `-` and `/` only");
+    }
+    let Some(declaration) = declared.and_then(|secrets| secrets.get(&key)) else {
+        report.invalid(field, format!("`secrets.{key}` is not declared at the top level"));
+        return None;
+    };
+    let text = |setting| declaration.get(setting).and_then(Node::as_str).map(str::to_owned);
+    let source = text("file").map(SecretSource::File).or_else(|| text("environment").map(SecretSource::Environment));
+    if source.is_none() {
+        report.refused("build.secrets.external", field, "a build takes its secrets from a `file` or an `environment`");
+    }
+    Some((id, key, source?))
+}
+
+fn check(report: &mut Report<'_>, field: &Field<'_>, build: &BuildSpec) {
+    if build.args.contains_key(BuildSpec::CACHE_NAMESPACE) {
+        let text = format!("JACO sets `{}` itself, to keep deployments apart; remove it", BuildSpec::CACHE_NAMESPACE);
+        report.refused("build.args.cache_namespace", field, text);
+    }
+    let is_in_context = match &build.dockerfile {
+        Dockerfile::Path(path) => !path.starts_with(['/', '~']) && !path.starts_with("../") && path != "-",
+        Dockerfile::Inline(_) => false,
+    };
+    if matches!(build.context, BuildContext::Url(_)) && !is_in_context {
+        let text =
+            "with a URL as context the Dockerfile must be a file of that context; or use a directory with a clone";
+        report.refused("build.dockerfile.with_url", field, text);
+    }
+}

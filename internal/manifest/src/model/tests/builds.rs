@@ -1,0 +1,99 @@
+//! Tests the `build` of a service.
+
+use jaco_types::{BuildContext, BuildNetwork, BuildSpec, Dockerfile, SecretSource};
+
+use super::{build_with, compose, lines, verdicts, web};
+use crate::model::Options;
+use crate::reading::keys::{BUILD, Verdict};
+
+const SECRETS: &str = "secrets: {npm: {file: ./npmrc}, pip: {environment: PIP}, vault: {external: true}}";
+
+fn text(build: &str) -> String {
+    let secrets = if build.contains("secrets") { SECRETS } else { "" };
+    format!("services: {{web: {{build: {build}}}}}\n{secrets}")
+}
+
+fn read(build: &str) -> BuildSpec {
+    let (spec, diagnostics) = compose(&text(build));
+    assert!(diagnostics.is_empty(), "{build}: {}", lines(&diagnostics));
+    let spec = spec.unwrap();
+    assert!(spec.secrets.is_empty(), "the secrets of a build are not stored");
+    *spec.services["web"].build.clone().unwrap()
+}
+
+#[test]
+fn every_supported_key_is_read() {
+    let plain = BuildSpec::default;
+    let sources = [("npm", SecretSource::File("./npmrc".into())), ("id", SecretSource::Environment("PIP".into()))];
+    let table = [
+        ("context", "../a/./b/", BuildSpec { context: BuildContext::Directory("../a/b".into()), ..plain() }),
+        ("dockerfile", "./a/../b/File", BuildSpec { dockerfile: Dockerfile::Path("b/File".into()), ..plain() }),
+        (
+            "dockerfile_inline",
+            "FROM a",
+            BuildSpec { dockerfile: Dockerfile::Inline("FROM a".to_owned().into()), ..plain() },
+        ),
+        ("target", "prod", BuildSpec { target: Some("prod".into()), ..plain() }),
+        ("args", "[A=1, B]", BuildSpec { args: [("A".to_owned(), "1".to_owned().into())].into(), ..plain() }),
+        ("labels", "{a: }", BuildSpec { labels: [("a".to_owned(), String::new())].into(), ..plain() }),
+        ("network", "host", BuildSpec { network: BuildNetwork::Host, ..plain() }),
+        ("pull", "true", BuildSpec { pull: true, ..plain() }),
+        ("no_cache", "true", BuildSpec { no_cache: true, ..plain() }),
+        (
+            "secrets",
+            "[npm, {source: pip, target: id}]",
+            BuildSpec { secrets: sources.map(|(id, source)| (id.to_owned(), source)).into(), ..plain() },
+        ),
+    ];
+    assert_eq!(table.len(), BUILD.keys.iter().filter(|key| key.verdict == Verdict::Supported).count());
+    for (key, value, expected) in table {
+        assert_eq!(read(&format!("{{{key}: {value}}}")), expected, "{key}");
+    }
+    assert_eq!((read("."), read("{}")), (plain(), plain()));
+    let url = read("'github.com/a/b#v1:docker'").context;
+    assert_eq!(url, BuildContext::Url("https://github.com/a/b.git#v1:docker".into()));
+}
+
+#[test]
+fn what_cannot_be_built_is_refused_by_name() {
+    for (build, verdict) in [
+        ("{ssh: [default]}", "refused:build.ssh"),
+        ("{privileged: true}", "refused:build.privileged"),
+        ("{entitlements: [network.host]}", "refused:build.entitlements"),
+        ("{platforms: [linux/arm64]}", "refused:build.platforms"),
+        ("{additional_contexts: {a: ../a}}", "not_yet:build.additional_contexts"),
+        ("{cache_from: [a]}", "note:build.cache_from"),
+        ("{network: backend}", "refused:build.network.named"),
+        ("'git@git.test:a/b.git'", "refused:build.context.scheme"),
+        ("'file:///etc'", "refused:build.context.scheme"),
+        ("'https://me:secret@git.test/a.git'", "refused:build.context.login"),
+        ("{context: 'git://git.test/a', dockerfile: /etc/passwd}", "refused:build.dockerfile.with_url"),
+        ("{context: 'git://git.test/a', dockerfile_inline: FROM a}", "refused:build.dockerfile.with_url"),
+        ("{args: {BUILDKIT_CACHE_MOUNT_NS: other}}", "refused:build.args.cache_namespace"),
+        ("{args: {'BUILDKIT_CACHE_MOUNT_NS=other': ''}}", "validation_failed"),
+        ("{dockerfile: a, dockerfile_inline: FROM a}", "validation_failed"),
+        ("{secrets: [npm, vault]}", "refused:build.secrets.external"),
+        ("{secrets: [npm, missing]}", "validation_failed"),
+        ("{secrets: [{source: npm, target: 'a,src=/etc/passwd'}]}", "validation_failed"),
+    ] {
+        assert_eq!(verdicts(&compose(&text(build)).1), [verdict.to_owned()].into(), "{build}");
+    }
+}
+
+#[test]
+fn beside_an_image_a_build_is_optional_and_its_problems_wait() {
+    let optional = web("build: {ssh: [default]}");
+    let build = optional.build.unwrap();
+    assert!(build.is_optional && build.obstacle.as_ref().unwrap().contains("build.ssh"), "{build:?}");
+    let asked_for = web("build: .\npull_policy: build");
+    assert_eq!((asked_for.container.image.as_str(), *asked_for.build.unwrap()), ("nginx", BuildSpec::default()));
+}
+
+#[test]
+fn a_built_service_and_its_job_have_the_name_that_compose_gives() {
+    let jaco = "deployment: shop\njobs: [{name: migrate, service: My_Web, pre_deploy: true}]";
+    let (spec, diagnostics) = build_with(jaco, "services: {My_Web: {build: .}}", &Options::default());
+    for service in spec.unwrap_or_else(|| panic!("{}", lines(&diagnostics))).services.values() {
+        assert_eq!((service.container.image.as_str(), service.build.is_some()), ("shop-my-web", true));
+    }
+}

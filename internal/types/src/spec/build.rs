@@ -1,0 +1,149 @@
+//! Describes how the image of a service is built, and computes the fingerprint that tells whether it must be built again.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+use sha2::{Digest, Sha256};
+
+use super::files::SecretSource;
+use crate::secret::SecretText;
+
+/// The `build` of a service. It is never stored: its arguments may be secret, and a revision needs only the image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BuildSpec {
+    /// Where the files come from.
+    pub context: BuildContext,
+    /// The instructions.
+    pub dockerfile: Dockerfile,
+    /// The stage to build, in place of the last one.
+    pub target: Option<String>,
+    /// The values of `ARG`.
+    pub args: BTreeMap<String, SecretText>,
+    /// Labels of the image.
+    pub labels: BTreeMap<String, String>,
+    /// The secrets that steps may mount, by their id in the Dockerfile.
+    pub secrets: BTreeMap<String, SecretSource>,
+    /// The network of its steps.
+    pub network: BuildNetwork,
+    /// Whether base images are looked up at their registries, even if the node has them.
+    pub pull: bool,
+    /// Whether every step runs, even if the node has its result.
+    pub no_cache: bool,
+    /// The service has an `image` too, and is built only with `jaco apply --build`.
+    pub is_optional: bool,
+    /// Why an optional build is refused once it is asked for. Until then its problems do no harm.
+    pub obstacle: Option<String>,
+}
+
+/// Where the files of a build come from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BuildContext {
+    /// A directory of the client, by its path from the compose file's folder.
+    Directory(String),
+    /// A git repository or an archive, which the engine fetches.
+    Url(String),
+}
+
+/// The instructions of a build.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Dockerfile {
+    /// A file, by its normal path from the context. It may lie outside of a directory.
+    Path(String),
+    /// The text itself.
+    Inline(SecretText),
+}
+
+/// The network of the steps of a build.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BuildNetwork {
+    /// The engine's default bridge.
+    #[default]
+    Default,
+    /// No network.
+    None,
+    /// That of the node.
+    Host,
+}
+
+impl BuildSpec {
+    /// The argument that keeps the cache mounts of deployments apart. A manifest may not set it.
+    pub const CACHE_NAMESPACE: &str = "BUILDKIT_CACHE_MOUNT_NS";
+
+    /// A hash of all inputs of the build. `files` is the [`context_digest`](super::context_digest), and empty for a URL.
+    ///
+    /// The values of secrets are no input, as for Docker's own cache. Revisions store the result, so a change of its form would
+    /// build every service again.
+    pub fn fingerprint(&self, files: &str, architecture: &str) -> String {
+        let url = match &self.context {
+            BuildContext::Directory(_) => "",
+            BuildContext::Url(url) => url,
+        };
+        // An inline text is one of the files.
+        let dockerfile = match &self.dockerfile {
+            Dockerfile::Path(path) => path,
+            Dockerfile::Inline(_) => "",
+        };
+        let secrets = Vec::from_iter(self.secrets.keys());
+        let settings = (&self.target, &self.args, &self.labels, secrets, self.network, self.pull, self.no_cache);
+        // Cannot fail: all maps have texts as keys.
+        let inputs = serde_json::to_vec(&(files, architecture, url, dockerfile, settings)).unwrap_or_default();
+        hex::encode(Sha256::digest(inputs))
+    }
+}
+
+impl Default for BuildSpec {
+    fn default() -> Self {
+        BuildSpec {
+            context: BuildContext::Directory(".".to_owned()),
+            dockerfile: Dockerfile::Path("Dockerfile".to_owned()),
+            target: None,
+            args: BTreeMap::new(),
+            labels: BTreeMap::new(),
+            secrets: BTreeMap::new(),
+            network: BuildNetwork::Default,
+            pull: false,
+            no_cache: false,
+            is_optional: false,
+            obstacle: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_input_changes_the_fingerprint_and_the_place_of_the_files_does_not() {
+        let plain = BuildSpec::default;
+        let secret = |source| BuildSpec { secrets: [("a".to_owned(), source)].into(), ..plain() };
+        let builds = [
+            plain(),
+            BuildSpec { context: BuildContext::Url("git://a.test/b".into()), ..plain() },
+            BuildSpec { dockerfile: Dockerfile::Path("other".into()), ..plain() },
+            BuildSpec { target: Some("a".into()), ..plain() },
+            BuildSpec { args: [("a".to_owned(), "b".to_owned().into())].into(), ..plain() },
+            BuildSpec { args: [("a".to_owned(), "c".to_owned().into())].into(), ..plain() },
+            BuildSpec { labels: [("a".to_owned(), "b".to_owned())].into(), ..plain() },
+            secret(SecretSource::File("./a".into())),
+            BuildSpec { network: BuildNetwork::Host, ..plain() },
+            BuildSpec { pull: true, ..plain() },
+            BuildSpec { no_cache: true, ..plain() },
+        ];
+        let mut all = BTreeSet::from_iter(builds.iter().map(|build| build.fingerprint("f", "amd64")));
+        all.extend([plain().fingerprint("g", "amd64"), plain().fingerprint("f", "arm64")]);
+        assert_eq!(all.len(), builds.len() + 2);
+        let moved = BuildSpec { context: BuildContext::Directory("../app".into()), is_optional: true, ..plain() };
+        assert!(all.contains(&moved.fingerprint("f", "amd64")));
+        assert!(all.contains(&secret(SecretSource::Environment("A".into())).fingerprint("f", "amd64")));
+    }
+
+    #[test]
+    fn the_stored_form_of_the_fingerprint_stays() {
+        let inputs = r#"["f","amd64","","Dockerfile",[null,{},{},[],"default",false,false]]"#;
+        assert_eq!(BuildSpec::default().fingerprint("f", "amd64"), hex::encode(Sha256::digest(inputs)));
+    }
+}
