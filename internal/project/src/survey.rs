@@ -4,7 +4,6 @@
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
@@ -14,6 +13,7 @@ use jaco_types::{
     BlobId, DeploymentSpec, ErrorCode, MAX_SECRET_BYTES, ProjectMount, SecretSource, UserError, size_text,
 };
 
+use crate::folders::{Folders, invalid};
 use crate::local::{LocalMounts, is_tracked};
 use crate::plan::{Becomes, Choices, Found, Planned, Survey};
 use crate::tree::{IgnoreFiles, Tree, pack_data};
@@ -34,10 +34,6 @@ pub struct Project<'a> {
     pub variables: &'a Variables,
 }
 
-fn invalid(path: &str, text: impl Display) -> UserError {
-    UserError::new(ErrorCode::ProjectFileInvalid, format!("{path}: {text}")).with("path", path)
-}
-
 /// Whether a missing path was meant to be a file. Docker would make a directory there, and the program would fail in some obscure way.
 fn is_named_like_a_file(path: &str) -> bool {
     let name = path.rsplit('/').next().unwrap_or(path);
@@ -53,10 +49,7 @@ fn is_named_like_a_file(path: &str) -> bool {
 
 struct Surveyor<'a> {
     choices: &'a Choices,
-    /// The compose file's folder.
-    base: PathBuf,
-    /// The git working tree around it, or else the folder itself.
-    root: PathBuf,
+    folders: Folders,
     git: Option<IgnoreFiles>,
     excluded: IgnoreFiles,
     /// The directories that become volumes.
@@ -78,16 +71,12 @@ struct Shipment {
 /// Reads all paths of a project. `local_mounts` is called only if a directory may be in use.
 pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> LocalMounts) -> Survey {
     let Project { spec, directory, variables } = project;
-    let base = Path::new(".").join(directory);
-    let base = base.canonicalize().unwrap_or(base);
-    let git_root = base.ancestors().find(|folder| folder.join(".git").exists());
-    let root = git_root.unwrap_or(&base).to_owned();
+    let folders = Folders::of(directory, choices.allow_outside);
     let mut surveyor = Surveyor {
         choices,
-        git: git_root.map(|root| IgnoreFiles::new(".gitignore", root)),
-        excluded: IgnoreFiles::new(".jacoignore", &root),
-        base,
-        root,
+        git: folders.is_in_git.then(|| IgnoreFiles::new(".gitignore", &folders.root)),
+        excluded: IgnoreFiles::new(".jacoignore", &folders.root),
+        folders,
         volumes: BTreeSet::new(),
         secret_files: BTreeSet::new(),
         local_mounts: std::cell::LazyCell::new(local_mounts),
@@ -101,7 +90,7 @@ pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Loc
         .collect();
     let paths = used_paths(spec);
     let volumes: Vec<&str> = paths.keys().copied().filter(|path| surveyor.is_volume(path, &paths)).collect();
-    surveyor.volumes = volumes.iter().map(|path| surveyor.locate(path)).collect();
+    surveyor.volumes = volumes.iter().map(|path| surveyor.folders.locate(path)).collect();
     for given in choices
         .copy_data
         .iter()
@@ -123,36 +112,9 @@ pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Loc
 }
 
 impl Surveyor<'_> {
-    /// The path on this machine, with its links resolved if it exists.
-    fn locate(&self, path: &str) -> PathBuf {
-        let below_home = Path::new(path).strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
-        let absolute = below_home.unwrap_or_else(|| self.base.join(path));
-        absolute.canonicalize().unwrap_or(absolute)
-    }
-
-    /// As [`Self::locate`], for a path that is going to be read.
-    fn locate_allowed(&self, path: &str) -> Result<PathBuf, UserError> {
-        let absolute = self.locate(path);
-        match absolute.metadata() {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                Err(invalid(path, "it does not exist; create the file, or the directory if it is one"))
-            }
-            Err(error) => Err(invalid(path, error)),
-            Ok(_) if absolute.starts_with(&self.root) || self.choices.allow_outside => Ok(absolute),
-            Ok(_) => Err(invalid(
-                path,
-                format!(
-                    "{} is outside of the project {}; --allow-outside sends it",
-                    absolute.display(),
-                    self.root.display()
-                ),
-            )),
-        }
-    }
-
     /// Whether an argument names this path, as the compose file does or from the current folder.
     fn refers_to(&self, given: &str, path: &str) -> bool {
-        normal(given) == path || Path::new(given).canonicalize().is_ok_and(|given| given == self.locate(path))
+        normal(given) == path || Path::new(given).canonicalize().is_ok_and(|given| given == self.folders.locate(path))
     }
 
     fn limit(&self) -> u64 {
@@ -167,10 +129,10 @@ impl Surveyor<'_> {
                 let unset =
                     || invalid(key, format!("the variable {name} is not set; write it into .env, or pass `-e {name}`"));
                 value.extend(variables.get(name).ok_or_else(unset)?.bytes());
-                self.secret_files.extend(key.starts_with("secrets.").then(|| self.base.join(".env")));
+                self.secret_files.extend(key.starts_with("secrets.").then(|| self.folders.base.join(".env")));
             }
             SecretSource::File(path) => {
-                let absolute = Some(self.locate_allowed(path)?)
+                let absolute = Some(self.folders.locate_allowed(path)?)
                     .filter(|absolute| absolute.is_file())
                     .ok_or_else(|| invalid(path, "a secret or config must be a regular file"))?;
                 std::fs::File::open(&absolute)
@@ -199,7 +161,11 @@ impl Surveyor<'_> {
             .flat_map(|(_, mounts)| mounts);
         let mut names = all.get(path).into_iter().flatten().map(|mount| mount.target.as_str()).chain([path]);
         reaching.any(|mount| !mount.read_only)
-            && self.locate(path).metadata().map_or_else(|_| !names.any(is_named_like_a_file), |found| found.is_dir())
+            && self
+                .folders
+                .locate(path)
+                .metadata()
+                .map_or_else(|_| !names.any(is_named_like_a_file), |found| found.is_dir())
     }
 
     fn list(&mut self, absolute: &Path) -> std::io::Result<Tree> {
@@ -218,7 +184,7 @@ impl Surveyor<'_> {
     }
 
     fn plan_files(&mut self, path: &str, mounts: &[&ProjectMount]) -> Result<(), UserError> {
-        let absolute = self.locate_allowed(path)?;
+        let absolute = self.folders.locate_allowed(path)?;
         let tree = self.list(&absolute).map_err(|error| invalid(path, error))?;
         match (absolute.is_dir(), mounts.iter().all(|mount| mount.read_only)) {
             (true, _) => self.ship(path, tree, Found::Directory, Becomes::Files),
@@ -247,11 +213,15 @@ impl Surveyor<'_> {
             (false, true) => (Found::EmptiedData, Becomes::EmptiedVolume),
             // A link without a target may lead to a disk that is not mounted.
             (false, false)
-                if self.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound) =>
+                if self
+                    .folders
+                    .locate(path)
+                    .symlink_metadata()
+                    .is_err_and(|error| error.kind() == ErrorKind::NotFound) =>
             {
                 (Found::Nothing, Becomes::Volume)
             }
-            (false, false) => match self.seed_unless_live(&self.locate_allowed(path)?) {
+            (false, false) => match self.seed_unless_live(&self.folders.locate_allowed(path)?) {
                 Ok(tree) => {
                     let becomes = if tree.files().next().is_none() { Becomes::Volume } else { Becomes::SeededVolume };
                     self.ship(path, tree, if keeps { Found::KeptSeed } else { Found::Seed }, becomes);
@@ -293,14 +263,14 @@ impl Surveyor<'_> {
     /// Mounts above the project do not count: monitoring containers mount all of `/`.
     fn in_use(&self, absolute: &Path) -> Option<String> {
         let overlaps = |source: &Path| {
-            source.starts_with(absolute) || (absolute.starts_with(source) && source.starts_with(&self.root))
+            source.starts_with(absolute) || (absolute.starts_with(source) && source.starts_with(&self.folders.root))
         };
         let (_, name) = self.local_mounts.iter().find(|(source, _)| overlaps(source))?;
         Some(format!("the running container {name} mounts it (`docker compose stop` stops it)"))
     }
 
     fn copy_data(&mut self, path: &str) -> Result<(Found, Becomes), UserError> {
-        let absolute = self.locate_allowed(path)?;
+        let absolute = self.folders.locate_allowed(path)?;
         if let Some(why) = self.in_use(&absolute) {
             return Err(invalid(path, format!("it is not copied while {why}")));
         }
@@ -313,7 +283,7 @@ impl Surveyor<'_> {
     fn largest(&self, files: impl Iterator<Item = (PathBuf, u64)>) -> String {
         let by_size: BTreeSet<_> = files.map(|(file, size)| (size, file)).collect();
         let described = |(size, file): &(u64, PathBuf)| {
-            format!("{} {}", file.strip_prefix(&self.base).unwrap_or(file).display(), size_text(*size))
+            format!("{} {}", file.strip_prefix(&self.folders.base).unwrap_or(file).display(), size_text(*size))
         };
         by_size.iter().rev().take(NAMED_FILES).map(described).collect::<Vec<_>>().join(", ")
     }
@@ -330,8 +300,9 @@ impl Surveyor<'_> {
             return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", self.limit()));
         }
         for Shipment { path, tree, found } in &self.shipped {
-            let blob =
-                tree.pack((!self.choices.allow_outside).then_some(&self.root)).map_err(|error| invalid(path, error))?;
+            let blob = tree
+                .pack((!self.choices.allow_outside).then_some(&self.folders.root))
+                .map_err(|error| invalid(path, error))?;
             self.survey.paths.insert(path.clone(), found(blob.id.clone()));
             self.survey.blobs.push(blob);
         }

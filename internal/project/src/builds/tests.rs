@@ -1,0 +1,107 @@
+//! Tests the contexts and secrets of small projects on the disk.
+
+use jaco_manifest::model::Options;
+use jaco_manifest::{Disk, ProjectRequest, check};
+use jaco_types::{ADDED_DOCKERFILE, ContextContent};
+
+use super::*;
+
+/// Gives `look` the project that the script makes in the folder `p`, and whose service `a` has these keys.
+fn with_project<T>(script: &str, keys: &str, look: impl FnOnce(Project<'_>) -> T) -> T {
+    let folder = tempfile::tempdir().unwrap();
+    let script = format!(
+        "mkdir p; cd p; echo 'deployment: p' >jaco.yaml; echo 'services: {{a: {{{keys}}}}}' >compose.yml; \
+         echo 'FROM scratch' >Dockerfile; printf '*.y*ml\\n.dockerignore\\n' >.dockerignore; {script}"
+    );
+    assert!(std::process::Command::new("sh").args(["-ec", &script]).current_dir(&folder).status().unwrap().success());
+    let jaco_path = Some(format!("{}/p/jaco.yaml", folder.path().display()));
+    let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
+    let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
+    look(Project { spec: &spec, directory: Path::new(&read.directory), variables: &read.variables })
+}
+
+fn context(script: &str, build: &str) -> Result<Arc<Context>, UserError> {
+    let all = with_project(script, &format!("build: {build}"), |project| contexts(project, &BuildChoices::default()));
+    Ok(all?.remove("a").unwrap().unwrap())
+}
+
+#[test]
+fn a_context_has_the_files_that_docker_would_send_without_those_of_secrets() {
+    let secret = "touch key; echo 'secrets: {key: {file: key}}' >>compose.yml";
+    for (script, build, expected) in [
+        ("mkdir -p a/b; touch a/b/c a.txt; ln -s /etc l; mkfifo pipe", ".", "Dockerfile a a/b a/b/c a.txt l"),
+        ("mkdir -p a/b a/x; touch a/b/c a/b/d; printf 'a\\n!a/*/c' >>.dockerignore", ".", "Dockerfile a a/b a/b/c"),
+        ("touch a; echo Dockerfile >>.dockerignore", ".", ".jaco.Dockerfile a"),
+        ("touch a b; printf '*\\n!b' >Dockerfile.dockerignore", ".", ".jaco.Dockerfile b"),
+        ("mkdir s; touch s/a s/.a", "{context: s, dockerfile: ../Dockerfile}", ".a .jaco.Dockerfile a"),
+        ("mv Dockerfile dockerfile", ".", ".jaco.Dockerfile dockerfile"),
+        ("rm Dockerfile", "{dockerfile_inline: FROM scratch}", ".jaco.Dockerfile"),
+        (
+            "mkdir ../.git; echo .git >../.dockerignore; rm .dockerignore",
+            "{context: .., dockerfile: p/Dockerfile}",
+            ".dockerignore p p/Dockerfile p/compose.yml p/jaco.yaml",
+        ),
+        (secret, "{secrets: [key]}", "Dockerfile"),
+    ] {
+        let context = context(script, build).unwrap();
+        assert_eq!(Vec::from_iter(context.entries.iter().map(|entry| &*entry.path)).join(" "), expected, "{script}");
+        if let Some(added) = context.entries.iter().find(|entry| entry.path == ADDED_DOCKERFILE) {
+            assert!(std::io::read_to_string(context.open(added).unwrap()).unwrap().starts_with("FROM scratch"));
+        }
+    }
+    assert_eq!(context("ln -s /etc l", ".").unwrap().entries[1].content, ContextContent::Link("/etc".into()));
+}
+
+#[test]
+fn the_digest_follows_names_modes_and_contents_and_not_times() {
+    let digest = |script| context(script, ".").unwrap().digest.clone();
+    assert_eq!(digest("echo 1 >a"), digest("echo 1 >a; touch -d 2001-01-01 a; touch ignored.yml"));
+    let all = ["echo 1 >a", "echo 2 >a", "echo 1 >b", "echo 1 >a; chmod +x a", "ln -s 1 a", "mkdir a"].map(digest);
+    assert_eq!(BTreeSet::from_iter(&all).len(), all.len());
+}
+
+#[test]
+fn a_context_that_cannot_be_sent_is_refused_with_the_way_out() {
+    for (script, build, code, text) in [
+        ("", "./missing", ErrorCode::ProjectFileInvalid, "does not exist"),
+        ("", "Dockerfile", ErrorCode::ProjectFileInvalid, "must be a directory"),
+        ("rm Dockerfile", ".", ErrorCode::ProjectFileInvalid, "./Dockerfile: it does not exist"),
+        ("", "..", ErrorCode::ProjectFileInvalid, "--allow-outside"),
+        ("mv Dockerfile ..; ln -s ../Dockerfile", ".", ErrorCode::ProjectFileInvalid, "--allow-outside"),
+        ("echo [ >>.dockerignore", ".", ErrorCode::ProjectFileInvalid, "line 3"),
+        ("mkdir data; truncate -s 3G data/db", ".", ErrorCode::RequestTooLarge, "largest are data"),
+    ] {
+        let error = context(script, build).unwrap_err();
+        assert!(error.code == code && error.message.contains(text), "{script} {build}: {error:?}");
+    }
+}
+
+#[test]
+fn a_build_beside_an_image_is_read_only_when_it_is_asked_for() {
+    let count = |build: &str, all| {
+        let choices = BuildChoices { all, ..Default::default() };
+        with_project("", &format!("image: x, build: {build}"), |project| {
+            contexts(project, &choices).map(|all| all.len())
+        })
+    };
+    assert_eq!((count("./missing", false), count(".", true)), (Ok(0), Ok(1)));
+    assert!(count("{ssh: [default]}", true).unwrap_err().message.contains("build.ssh"));
+}
+
+#[test]
+fn secrets_and_arguments_take_their_values_from_files_and_variables() {
+    let secrets = |variables: &str| {
+        let script = format!(
+            "printf one >key; printf '{variables}' >.env; echo 'secrets: {{a: {{file: key}}, b: {{environment: B}}}}' \
+             >>compose.yml"
+        );
+        with_project(&script, "build: {secrets: [a, {source: b, target: id}], args: [C]}", |project| {
+            let build = project.spec.services["a"].build.as_ref().unwrap();
+            assert_eq!(build.args["C"].reveal(), "three");
+            build_secrets(project, build, &BuildChoices::default())
+        })
+    };
+    let expected = [("a".to_owned(), b"one".to_vec()), ("id".to_owned(), b"two".to_vec())];
+    assert_eq!(secrets("B=two\\nC=three"), Ok(expected.into()));
+    assert!(secrets("C=three").unwrap_err().message.contains("-e B"));
+}

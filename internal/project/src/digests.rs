@@ -1,0 +1,107 @@
+//! Hashes the files of a context, and remembers the digests of a large one, so that an unchanged apply reads none of its files.
+
+use std::collections::HashMap;
+use std::fs::{File, Metadata};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use sha2::{Digest, Sha256};
+
+/// A smaller context is hashed in no time, and gets no file.
+const WORTH_KEEPING_BYTES: u64 = 16 << 20;
+/// A file that is younger could change again within the same tick of its file system's clock.
+const SETTLED: Duration = Duration::from_secs(2);
+
+/// A hash of the facts that change whenever a file does.
+type Version = [u8; 32];
+
+/// The digests of the files of one context.
+pub(crate) struct Digests {
+    file: Option<PathBuf>,
+    known: HashMap<Version, [u8; 32]>,
+    used: HashMap<Version, [u8; 32]>,
+    bytes: u64,
+    settled_before: SystemTime,
+}
+
+impl Digests {
+    /// `cache` is the directory for the files of all contexts. A missing or damaged file only costs time.
+    pub(crate) fn open(cache: Option<&Path>, context: &Path, now: SystemTime) -> Self {
+        let file = cache.map(|cache| cache.join(hex::encode(Sha256::digest(context.as_os_str().as_encoded_bytes()))));
+        let kept = file.as_ref().and_then(|file| std::fs::read(file).ok()).unwrap_or_default();
+        let intact = kept.split_last_chunk::<32>().filter(|(records, sum)| Sha256::digest(records)[..] == sum[..]);
+        let (halves, _) = intact.map_or(&[][..], |(records, _)| records).as_chunks::<32>();
+        let known = halves.as_chunks::<2>().0.iter().map(|[version, digest]| (*version, *digest)).collect();
+        Digests { file, known, used: HashMap::new(), bytes: 0, settled_before: now - SETTLED }
+    }
+
+    /// The digest of a file as it was `listed`.
+    pub(crate) fn of(&mut self, path: &Path, listed: &Metadata) -> io::Result<[u8; 32]> {
+        let version = version(listed);
+        let digest = self.known.get(&version).map_or_else(|| hash(path, &version), |known| Ok(*known))?;
+        if SystemTime::UNIX_EPOCH + Duration::from_secs(listed.ctime().unsigned_abs() + 1) < self.settled_before {
+            self.used.insert(version, digest);
+        }
+        self.bytes += listed.len();
+        Ok(digest)
+    }
+
+    /// Keeps the digests that were asked for.
+    pub(crate) fn keep(self) -> io::Result<()> {
+        let is_worth_it = self.bytes >= WORTH_KEEPING_BYTES && self.used != self.known;
+        let Some((file, folder)) = self.file.as_ref().filter(|_| is_worth_it).and_then(|f| Some((f, f.parent()?)))
+        else {
+            return Ok(());
+        };
+        let records = Vec::from_iter(self.used.into_iter().flat_map(|(version, digest)| [version, digest]).flatten());
+        std::fs::create_dir_all(folder)?;
+        let mut new = tempfile::NamedTempFile::new_in(folder)?;
+        new.write_all(&records)?;
+        new.write_all(&Sha256::digest(&records))?;
+        new.persist(file).map(drop).map_err(|error| error.error)
+    }
+}
+
+fn version(file: &Metadata) -> Version {
+    let times = [file.mtime(), file.mtime_nsec(), file.ctime(), file.ctime_nsec()].map(i64::cast_unsigned);
+    let facts = [file.dev(), file.ino(), file.len()].into_iter().chain(times);
+    facts.fold(Sha256::new(), |hash, fact| hash.chain_update(fact.to_be_bytes())).finalize().into()
+}
+
+fn hash(path: &Path, listed: &Version) -> io::Result<[u8; 32]> {
+    let (mut file, mut hash, mut piece) = (File::open(path)?, Sha256::new(), [0; 64 * 1024]);
+    while let count @ 1.. = file.read(&mut piece)? {
+        hash.update(&piece[..count]);
+    }
+    if version(&file.metadata()?) != *listed {
+        return Err(io::Error::other("it changed while it was read"));
+    }
+    Ok(hash.finalize().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_file_is_read_again_only_when_it_has_changed_or_was_young() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, cache) = (folder.path().join("large"), folder.path().join("cache"));
+        let file = File::create(&path).unwrap();
+        file.set_len(WORTH_KEEPING_BYTES).unwrap();
+        let ask = |path: &Path, age: u64| {
+            let now = SystemTime::now() + Duration::from_secs(age);
+            let mut digests = Digests::open(Some(&cache), folder.path(), now);
+            digests.of(path, &file.metadata().unwrap()).inspect(|_| digests.keep().unwrap()).ok()
+        };
+        let unreadable = folder.path().join("missing");
+        let digest = ask(&path, 0).unwrap();
+        assert_eq!(ask(&unreadable, 0), None);
+        ask(&path, 60).unwrap();
+        assert_eq!(ask(&unreadable, 60), Some(digest));
+        file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
+        assert_eq!(ask(&unreadable, 60), None);
+    }
+}

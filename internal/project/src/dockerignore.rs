@@ -1,0 +1,133 @@
+//! Applies the rules of a `.dockerignore`.
+//!
+//! They differ from git's: a pattern begins at the context's root, the last matching one decides, and an exception brings back a file of
+//! an excluded directory. The source is Docker's `moby/patternmatcher`.
+
+use regex_automata::meta::Regex;
+
+/// The rules of one file.
+#[derive(Default)]
+pub(crate) struct DockerIgnore(Vec<Rule>);
+
+struct Rule {
+    pattern: String,
+    /// Matches the paths of the pattern, and all below them.
+    regex: Regex,
+    is_exception: bool,
+}
+
+impl DockerIgnore {
+    /// The error names the line that is no pattern.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let lines = text.trim_start_matches('\u{feff}').lines().enumerate();
+        let lines = lines.filter(|(_, line)| !line.starts_with('#') && !line.trim().is_empty());
+        let rule = |(index, line): (usize, &str)| {
+            Rule::parse(line.trim()).ok_or_else(|| format!("line {}: {line:?} is no valid pattern", index + 1))
+        };
+        lines.map(rule).collect::<Result<_, _>>().map(DockerIgnore)
+    }
+
+    /// Whether this path below the context is left out.
+    pub(crate) fn excludes(&self, path: &str) -> bool {
+        self.0.iter().rev().find(|rule| rule.regex.is_match(path)).is_some_and(|rule| !rule.is_exception)
+    }
+
+    /// Whether an exception may bring back something of this excluded directory. If not, the directory need not be readable.
+    pub(crate) fn may_include_below(&self, directory: &str) -> bool {
+        let inside = format!("{directory}/");
+        self.0.iter().filter(|rule| rule.is_exception).any(|Rule { pattern, .. }| {
+            let literal = pattern.split(['*', '?', '[', '\\']).next().unwrap_or_default();
+            let is_deeper = pattern.contains("**") || pattern.matches('/').count() >= inside.matches('/').count();
+            is_deeper && (literal.starts_with(&inside) || inside.starts_with(literal))
+        })
+    }
+}
+
+impl Rule {
+    fn parse(line: &str) -> Option<Rule> {
+        let exception = line.strip_prefix('!').map(str::trim);
+        let pattern = cleaned(Some(exception.unwrap_or(line)).filter(|pattern| !pattern.is_empty())?);
+        let regex = Regex::new(&format!("(?s)^{}(?:/|$)", expression(&pattern)?)).ok()?;
+        Some(Rule { pattern, regex, is_exception: exception.is_some() })
+    }
+}
+
+/// The pattern without `.` and `..`, and without slashes at its ends.
+fn cleaned(pattern: &str) -> String {
+    let path = jaco_manifest::project_paths::normal(&format!("./{pattern}"));
+    path.strip_prefix("./").unwrap_or(&path).to_owned()
+}
+
+fn expression(pattern: &str) -> Option<String> {
+    let literal = |c: char| format!("\\x{{{:x}}}", u32::from(c));
+    // Docker takes `**.log` for an ending, in any directory.
+    if let Some(ending) = pattern.strip_prefix("**").filter(|rest| !rest.starts_with('/'))
+        && !ending.contains(['*', '?', '[', ']', '\\'])
+    {
+        return Some(format!(".*{}", String::from_iter(ending.chars().map(literal))));
+    }
+    let (mut expression, mut rest, mut is_in_class) = (String::new(), pattern.chars().peekable(), false);
+    while let Some(c) = rest.next() {
+        match (c, is_in_class) {
+            ('\\', _) => expression += &literal(rest.next()?),
+            ('[', false) | (']', true) => {
+                is_in_class = !is_in_class;
+                expression.push(c);
+            }
+            ('^' | '-', true) => expression.push(c),
+            ('*', false) if rest.next_if_eq(&'*').is_some() => {
+                rest.next_if_eq(&'/');
+                expression += if rest.peek().is_some() { "(?:.*/)?" } else { ".*" };
+            }
+            ('*', false) => expression += "[^/]*",
+            ('?', false) => expression += "[^/]",
+            _ => expression += &literal(c),
+        }
+    }
+    (!is_in_class).then_some(expression)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_mean_what_they_mean_to_docker() {
+        for (rules, excluded, included) in [
+            ("log", "log log/a", "logs a/log"),
+            ("/a/./b/../c/", "a/c a/c/d", "a a/b"),
+            ("*.md", "a.md .md a.md/b", "a/b.md amd"),
+            ("*/temp?", "a/temp1 a/tempb/c", "temp1 a/temp a/b/temp1"),
+            ("**/*.go", "a.go a/b/c.go", "a.gox"),
+            ("**.log", "a.log a/b.log", "alog"),
+            ("a/**/z", "a/z a/b/c/z", "a/bz b/a/z"),
+            ("a/**", "a/b a/b/c", "a ab"),
+            ("[a-c]x\n[^a]y", "bx by", "dx ay"),
+            ("a\\*\na+(b)", "a* a+(b)", "ab aab"),
+            ("*\n!src\nsrc/*.tmp", "a .git/b src/a.tmp", "src src/a/b.tmp"),
+            ("!a\na", "a", "b"),
+            ("\u{feff}a\r\n#b\n  c  \n #d\n.", "a c #d", "#b b"),
+        ] {
+            let rules_of_file = DockerIgnore::parse(rules).unwrap();
+            excluded.split(' ').for_each(|path| assert!(rules_of_file.excludes(path), "{rules:?} keeps {path}"));
+            included.split(' ').for_each(|path| assert!(!rules_of_file.excludes(path), "{rules:?} drops {path}"));
+        }
+    }
+
+    #[test]
+    fn an_excluded_directory_is_entered_only_for_an_exception_that_can_match_there() {
+        for (exception, is_entered) in
+            [("data/keep", true), ("**/keep", true), ("d*/keep", true), ("*.md", false), ("other/keep", false)]
+        {
+            let rules = DockerIgnore::parse(&format!("data\n!{exception}")).unwrap();
+            assert_eq!(rules.may_include_below("data"), is_entered, "{exception}");
+        }
+    }
+
+    #[test]
+    fn a_broken_pattern_is_refused_with_its_line() {
+        for broken in ["[a", "!", "a\\", "[z-a]"] {
+            assert!(DockerIgnore::parse(&format!("a\n{broken}")).err().unwrap().starts_with("line 2"), "{broken}");
+        }
+    }
+}

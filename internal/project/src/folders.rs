@@ -1,0 +1,58 @@
+//! Finds the paths of a project on this machine, and refuses those outside of it.
+
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use jaco_types::{ErrorCode, UserError};
+
+pub(crate) fn invalid(path: &str, text: impl Display) -> UserError {
+    UserError::new(ErrorCode::ProjectFileInvalid, format!("{path}: {text}")).with("path", path)
+}
+
+/// Where a project lies.
+pub(crate) struct Folders {
+    /// The compose file's folder.
+    pub(crate) base: PathBuf,
+    /// The git working tree around it, or else the folder itself.
+    pub(crate) root: PathBuf,
+    pub(crate) is_in_git: bool,
+    allow_outside: bool,
+}
+
+impl Folders {
+    pub(crate) fn of(directory: &Path, allow_outside: bool) -> Self {
+        let base = Path::new(".").join(directory);
+        let base = base.canonicalize().unwrap_or(base);
+        let git_root = base.ancestors().find(|folder| folder.join(".git").exists());
+        let (root, is_in_git) = (git_root.unwrap_or(&base).to_owned(), git_root.is_some());
+        Folders { base, root, is_in_git, allow_outside }
+    }
+
+    /// The path on this machine, with its links resolved if it exists.
+    pub(crate) fn locate(&self, path: &str) -> PathBuf {
+        let below_home = Path::new(path).strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest)));
+        let absolute = below_home.unwrap_or_else(|| self.base.join(path));
+        absolute.canonicalize().unwrap_or(absolute)
+    }
+
+    /// As [`Self::locate`], for a path that is going to be read.
+    pub(crate) fn locate_allowed(&self, path: &str) -> Result<PathBuf, UserError> {
+        let absolute = self.locate(path);
+        match absolute.metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                Err(invalid(path, "it does not exist; create the file, or the directory if it is one"))
+            }
+            Err(error) => Err(invalid(path, error)),
+            Ok(_) if absolute.starts_with(&self.root) || self.allow_outside => Ok(absolute),
+            Ok(_) => Err(invalid(
+                path,
+                format!(
+                    "{} is outside of the project {}; --allow-outside sends it",
+                    absolute.display(),
+                    self.root.display()
+                ),
+            )),
+        }
+    }
+}
