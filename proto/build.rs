@@ -3,6 +3,7 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "jaco/v1/audit.proto",
+        "jaco/v1/builds.proto",
         "jaco/v1/certificates.proto",
         "jaco/v1/cluster.proto",
         "jaco/v1/common.proto",

@@ -2,6 +2,7 @@
 //!
 //! Reading a message fails on "unspecified" and on any value that this version does not know; nothing falls back to a default.
 
+mod context;
 mod convert;
 mod error;
 mod question;

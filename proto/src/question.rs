@@ -28,6 +28,9 @@ macro_rules! questions {
 
 questions! {
     Admit(JoinRequest) -> JoinResponse;
+    Build(NodeBuildRequest) -> BuildEvent;
+    BuilderStatus(BuilderStatusRequest) -> BuilderStatusResponse;
+    BuiltImage(BuiltImageRequest) -> BuiltImageResponse;
     CommandVolume(NodeVolumeRequest) -> VolumeEvent;
     ComposeVolumes(ComposeVolumesRequest) -> ComposeVolumesResponse;
     ConfirmNode(ConfirmNodeRequest) -> ConfirmNodeResponse;

@@ -15,6 +15,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("jaco-archive", &[]),
     ("jaco-blobs", &["jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-images", &["jaco-origin", "jaco-state", "jaco-types"]),
+    ("jaco-builds", &["jaco-proto", "jaco-types"]),
     // The guard must work even when everything else fails, so it depends on no other crate.
     ("jaco-guard", &[]),
     ("jaco-state", &["jaco-types"]),
@@ -50,6 +51,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
         &[
             "jaco-archive",
             "jaco-blobs",
+            "jaco-builds",
             "jaco-certificates",
             "jaco-consensus",
             "jaco-controlplane",
@@ -69,6 +71,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-api",
             "jaco-archive",
             "jaco-blobs",
+            "jaco-builds",
             "jaco-client",
             "jaco-certificates",
             "jaco-consensus",

@@ -1,0 +1,274 @@
+//! Takes the builds of this node in turn, each from its files to the image in the node's store, and remembers the results.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::io;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use jaco_proto::v1;
+use jaco_proto::v1::build_event::Event;
+use jaco_types::{
+    ADDED_DOCKERFILE, BuildContext, ContextContent, DeploymentName, Dockerfile, ErrorCode, Hostname, ImageInfo,
+    UserError, context_digest,
+};
+use sha2::{Digest, Sha256};
+use tokio::sync::Semaphore;
+
+use crate::arguments::{Names, arguments};
+use crate::cache::Cache;
+use crate::docker::{Docker, Places};
+use crate::job::{Events, Job, client_gone, failed, on_node, report};
+use crate::reserve::{Memory, shortage};
+use crate::tarball;
+use crate::transfer::{Messages, Transfer, Turn};
+
+/// Maximum number of builds that run or wait on a node.
+const MAX_QUEUED: usize = 16;
+/// An apply comes for its results at once, and has at most one for each service.
+const KEPT_RESULTS: usize = 1024;
+
+/// What a [`Builder`] is made from.
+pub struct Options {
+    /// This node's name.
+    pub hostname: Hostname,
+    /// A folder of its own on the disk.
+    pub directory: PathBuf,
+    /// A folder of its own in memory, for secrets.
+    pub private: PathBuf,
+    /// The engine's socket.
+    pub docker_socket: PathBuf,
+    /// The folders in which `docker` is looked for, as in `PATH`.
+    pub search_path: OsString,
+    /// Measures the machine's memory.
+    pub memory: fn() -> Option<Memory>,
+    /// Longest that a build may take once it has its turn.
+    pub time_limit: Duration,
+    /// Longest that a client may be silent while it sends a context.
+    pub patience: Duration,
+    /// The room for the files of all contexts.
+    pub quota_bytes: u64,
+}
+
+impl Options {
+    /// The options of a node, with the usual limits.
+    pub fn new(hostname: Hostname, directory: PathBuf, private: PathBuf, docker_socket: PathBuf) -> Self {
+        Options {
+            hostname,
+            directory,
+            private,
+            docker_socket,
+            search_path: std::env::var_os("PATH").unwrap_or_default(),
+            memory: || None,
+            time_limit: Duration::from_secs(3600),
+            patience: Duration::from_secs(60),
+            quota_bytes: 4 << 30,
+        }
+    }
+}
+
+/// Builds the images of this node.
+pub struct Builder {
+    options: Options,
+    places: Places,
+    cache: Cache,
+    queue: Semaphore,
+    turn: Arc<Semaphore>,
+    /// By deployment and ticket, the oldest first.
+    results: Mutex<VecDeque<((DeploymentName, String), v1::BuiltImageResponse)>>,
+}
+
+impl Builder {
+    /// Removes the secrets that a crash has left behind.
+    pub fn new(options: Options) -> Self {
+        // Mostly there is no such folder.
+        drop(std::fs::remove_dir_all(&options.private));
+        Builder {
+            places: Places {
+                search_path: options.search_path.clone(),
+                socket: options.docker_socket.clone(),
+                private: options.private.clone(),
+            },
+            cache: Cache { root: options.directory.join("contexts"), quota_bytes: options.quota_bytes },
+            queue: Semaphore::new(MAX_QUEUED),
+            turn: Arc::new(Semaphore::new(1)),
+            results: Mutex::default(),
+            options,
+        }
+    }
+
+    /// Whether this node can build, and how well it suits a deployment.
+    pub async fn status(&self, deployment: &DeploymentName) -> v1::BuilderStatusResponse {
+        let (cache, deployment) = (self.cache.clone(), deployment.clone());
+        let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
+        let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+        v1::BuilderStatusResponse {
+            problem: Docker::find(&self.places).await.err().unwrap_or_default(),
+            last_build_ms: since_epoch.and_then(|time| time.as_millis().try_into().ok()).unwrap_or_default(),
+            available_memory_bytes: (self.options.memory)().map_or(0, |memory| memory.available_bytes),
+            is_busy: self.turn.available_permits() == 0,
+        }
+    }
+
+    /// The result of a build of this deployment; empty for a ticket that is not known.
+    pub fn result(&self, deployment: &DeploymentName, ticket: &str) -> v1::BuiltImageResponse {
+        let results = self.results();
+        let found = results.iter().find(|((owner, id), _)| owner == deployment && id == ticket);
+        found.map(|(_, result)| result.clone()).unwrap_or_default()
+    }
+
+    /// Builds an image, has `store` take it over from the engine's tag, and returns its ticket.
+    ///
+    /// Run it to its end, in a task of its own: it enforces its limits only while it is polled, and cleans up at the end. It stops by itself
+    /// when the receiver of `events` is dropped.
+    ///
+    /// Errors: `build_failed`, `disk_full`; `request_too_large`, `project_file_invalid` and `digest_mismatch` for the context.
+    pub async fn build<Stored: Future<Output = Result<ImageInfo, String>>>(
+        &self,
+        job: Job,
+        (messages, events): (Messages, &Events),
+        store: impl FnOnce(String) -> Stored,
+    ) -> Result<String, UserError> {
+        let _place = self.queue.try_acquire().map_err(|_| {
+            let text = format!("{MAX_QUEUED} builds already run or wait there; try again later");
+            UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_QUEUED).with("unit", "builds")
+        })?;
+        let turn = self.take_turn(events).await?;
+        let docker = Docker::find(&self.places).await.map_err(failed)?;
+        let tag = self.new_tag(&docker).await.map_err(on_node)?;
+        let transfer = Transfer { messages, events, patience: self.options.patience };
+        let built = tokio::select! {
+            biased;
+            () = events.closed() => Err(client_gone()),
+            error = shortage(self.options.memory, [&self.options.directory, &docker.engine_root]) => Err(error),
+            () = tokio::time::sleep(self.options.time_limit) => {
+                let text = format!("it was stopped after {} minutes", self.options.time_limit.as_secs() / 60);
+                Err(failed(text).with("limit", "time"))
+            }
+            built = self.run(&turn, &docker, (&job, &tag), transfer) => built,
+        };
+        let stored = match built {
+            Ok(fingerprint) => store(tag)
+                .await
+                .map(|image| (fingerprint, image))
+                .map_err(|why| failed(format!("the node cannot store its image: {why}"))),
+            Err(error) => Err(error),
+        };
+        self.remove_tags(&docker).await;
+        stored.map(|(fingerprint, image)| self.remember(job.deployment, fingerprint, image))
+    }
+
+    async fn take_turn(&self, events: &Events) -> Result<Turn, UserError> {
+        if self.turn.available_permits() == 0 {
+            report(events, Event::Waiting(self.options.hostname.to_string())).await?;
+        }
+        tokio::select! {
+            permit = Arc::clone(&self.turn).acquire_owned() => Ok(Turn(Arc::new(permit.map_err(|_| client_gone())?))),
+            () = events.closed() => Err(client_gone()),
+        }
+    }
+
+    /// Returns the fingerprint of what was built.
+    async fn run(
+        &self,
+        turn: &Turn,
+        docker: &Docker,
+        (job, tag): (&Job, &str),
+        mut transfer: Transfer<'_>,
+    ) -> Result<String, UserError> {
+        let (events, namespace) = (transfer.events, &self.namespace(&job.deployment).map_err(on_node)?);
+        docker.entrust(job)?;
+        report(events, Event::Ready(self.options.hostname.to_string())).await?;
+        let named = match &job.build.dockerfile {
+            Dockerfile::Path(path) => path,
+            Dockerfile::Inline(_) => ADDED_DOCKERFILE,
+        };
+        let context = match &job.build.context {
+            BuildContext::Directory(context) => context,
+            BuildContext::Url(url) => {
+                // The empty folder brings the deployment's next build to this node, and so to the engine's cache.
+                let (cache, deployment, url) = (self.cache.clone(), job.deployment.clone(), url.clone());
+                turn.blocking(move || cache.prepare(&deployment, &url, &[])).await?;
+                docker
+                    .build(&arguments(job, &Names { dockerfile: named, tag, namespace }), Stdio::null(), events)
+                    .await?;
+                return Ok(job.build.fingerprint("", &job.architecture));
+            }
+        };
+        let (listing, folder) = transfer.receive(turn, &self.cache, (job, context)).await?;
+        // The name `-` would mean standard input.
+        let is_file = |name: &&str| *name != "-" && matches!(listing.find(name), Some(ContextContent::File { .. }));
+        let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
+        let dockerfile = dockerfile.ok_or_else(|| failed(format!("the context has no file {named:?}")))?;
+        let arguments = arguments(job, &Names { dockerfile, tag, namespace });
+        let (reader, writer) = io::pipe().map_err(on_node)?;
+        let feeding = turn.blocking(move || match tarball::write(&folder, &listing.entries, writer) {
+            // The builder reports why it has stopped reading.
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+            Ok(()) | Err(_) => Ok(context_digest(&listing.entries)),
+        });
+        // A failure of the builder must not hide the damaged file that has caused it.
+        let building = async { Ok(docker.build(&arguments, reader.into(), events).await) };
+        let (files, built) = tokio::try_join!(feeding, building)?;
+        built.map(|()| job.build.fingerprint(&files, &job.architecture))
+    }
+
+    /// A Dockerfile can name any cache through a frontend of its own, so the name of a deployment's cache must not be guessable.
+    fn namespace(&self, deployment: &DeploymentName) -> io::Result<String> {
+        let file = self.options.directory.join("key");
+        let key = match std::fs::read(&file).ok().and_then(|key| <[u8; 32]>::try_from(key).ok()) {
+            Some(key) => key,
+            None => {
+                let key = rand::random();
+                std::fs::write(file, key).map(|()| key)?
+            }
+        };
+        Ok(format!("{:.32}", hex::encode(Sha256::new().chain_update(key).chain_update(deployment.as_str()).finalize())))
+    }
+
+    /// A tag that no other build can guess. It is noted on the disk, so that the next build removes it after a crash.
+    async fn new_tag(&self, docker: &Docker) -> io::Result<String> {
+        self.remove_tags(docker).await;
+        let (notes, id) = (self.options.directory.join("tags"), random_id());
+        std::fs::create_dir_all(&notes)?;
+        std::fs::write(notes.join(&id), "")?;
+        Ok(tag_of(&id))
+    }
+
+    async fn remove_tags(&self, docker: &Docker) {
+        for note in std::fs::read_dir(self.options.directory.join("tags")).into_iter().flatten().flatten() {
+            let tag = tag_of(&note.file_name().to_string_lossy());
+            if !docker.remove_tag(&tag).await || std::fs::remove_file(note.path()).is_err() {
+                tracing::warn!(tag, "the temporary tag of a build stays until the next build");
+            }
+        }
+    }
+
+    fn remember(&self, deployment: DeploymentName, fingerprint: String, image: ImageInfo) -> String {
+        let (mut results, ticket) = (self.results(), random_id());
+        if results.len() >= KEPT_RESULTS {
+            results.pop_front();
+        }
+        let (digest, architectures) = (image.digest, image.architectures.into_iter().collect());
+        results
+            .push_back(((deployment, ticket.clone()), v1::BuiltImageResponse { fingerprint, digest, architectures }));
+        ticket
+    }
+
+    fn results(&self) -> MutexGuard<'_, VecDeque<((DeploymentName, String), v1::BuiltImageResponse)>> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn random_id() -> String {
+    hex::encode(rand::random::<[u8; 16]>())
+}
+
+fn tag_of(id: &str) -> String {
+    format!("jaco.invalid/build:{id}")
+}

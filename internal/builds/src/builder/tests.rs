@@ -1,0 +1,262 @@
+//! Tests whole builds, with a script in place of `docker` that runs each Dockerfile in a shell.
+
+use std::fs;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::StreamExt;
+use jaco_proto::v1::build_request::Message;
+use jaco_types::{BuildSpec, ContextEntry, SecretSource};
+use tokio::sync::mpsc;
+
+use super::*;
+use crate::Login;
+
+const DEADLINE: Duration = Duration::from_secs(30);
+/// A step that never ends, and has a child as the plugin is one.
+const ENDLESS: &str = "sleep 600 & echo pid $!; wait";
+
+struct Node {
+    builder: Builder,
+    folder: tempfile::TempDir,
+}
+
+/// What the client has seen of a build.
+#[derive(Debug)]
+struct Seen {
+    has_waited: bool,
+    wanted: Vec<String>,
+    output: Vec<String>,
+    result: Result<String, UserError>,
+}
+
+fn name(text: &str) -> DeploymentName {
+    DeploymentName::new(text).unwrap()
+}
+
+fn job(deployment: &str) -> Job {
+    Job {
+        deployment: name(deployment),
+        build: BuildSpec::default(),
+        architecture: "amd64".into(),
+        secrets: Default::default(),
+        logins: Vec::new(),
+        pull: false,
+    }
+}
+
+/// A text that begins with `->` is the target of a link, and `/` a directory.
+fn entry(&(path, text): &(&str, &str)) -> ContextEntry {
+    let content = match text.strip_prefix("->") {
+        Some(target) => ContextContent::Link(target.into()),
+        None if text == "/" => ContextContent::Directory,
+        None => ContextContent::File { bytes: text.len() as u64, digest: Sha256::digest(text).into() },
+    };
+    ContextEntry { path: path.into(), mode: 0o750, content }
+}
+
+impl Node {
+    fn new(change: impl FnOnce(&mut Options)) -> Node {
+        let folder = tempfile::tempdir().unwrap();
+        let [directory, private, socket] = ["builds", "private", "docker.sock"].map(|name| folder.path().join(name));
+        let mut options = Options::new(Hostname::new("node-a").unwrap(), directory, private, socket);
+        options.search_path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata:/usr/bin:/bin").into();
+        change(&mut options);
+        Node { builder: Builder::new(options), folder }
+    }
+
+    async fn build(&self, job: Job, files: &[(&str, &str)]) -> Seen {
+        self.build_with(job, files, |data| Some(data.to_vec()), |_| true).await
+    }
+
+    /// `sent` may change or hold back the data. The client goes away when `stays` says so after a line of output.
+    async fn build_with(
+        &self,
+        job: Job,
+        files: &[(&str, &str)],
+        sent: fn(&[u8]) -> Option<Vec<u8>>,
+        stays: impl Fn(&str) -> bool,
+    ) -> Seen {
+        let ((input, mut messages), (events, mut answers)) = (mpsc::unbounded_channel(), mpsc::channel(4));
+        let messages = futures_util::stream::poll_fn(move |context| messages.poll_recv(context)).boxed();
+        let building = async move {
+            let store = |tag| async { Ok(ImageInfo { digest: tag, architectures: ["amd64".to_owned()].into() }) };
+            self.builder.build(job, (messages, &events), store).await
+        };
+        let client = async move {
+            let send = |message| drop(input.send(v1::BuildRequest { message: Some(message) }));
+            let (mut has_waited, mut wanted, mut output) = (false, Vec::new(), Vec::new());
+            while let Some(event) = answers.recv().await {
+                match event.unwrap().event.unwrap() {
+                    Event::Waiting(_) => has_waited = true,
+                    Event::Ready(_) => {
+                        let entries = files.iter().map(|file| (&entry(file)).into()).collect();
+                        send(Message::Listing(v1::ContextListing { entries, is_last: true }));
+                    }
+                    Event::Wanted(list) => {
+                        let files = list.entries.iter().map(|index| files[*index as usize]);
+                        wanted = files.clone().map(|(path, _)| path.to_owned()).collect();
+                        let data = String::from_iter(files.map(|(_, text)| text));
+                        data.as_bytes().chunks(1000).filter_map(sent).map(Message::Data).for_each(send);
+                    }
+                    Event::Output(line) => {
+                        output.push(line);
+                        if !stays(output.last().unwrap()) {
+                            break;
+                        }
+                    }
+                    Event::Built(_) => panic!("the caller sends the ticket"),
+                }
+            }
+            (has_waited, wanted, output)
+        };
+        let both = tokio::time::timeout(DEADLINE, async { tokio::join!(building, client) });
+        let (result, (has_waited, wanted, output)) = both.await.unwrap();
+        Seen { has_waited, wanted, output, result }
+    }
+
+    fn calls(&self) -> String {
+        fs::read_to_string(self.folder.path().join("calls")).unwrap()
+    }
+
+    fn count(&self, folder: &str) -> usize {
+        fs::read_dir(self.folder.path().join(folder)).unwrap().count()
+    }
+}
+
+/// Waits for the end of the process that [`ENDLESS`] has named.
+async fn assert_killed(seen: &Seen) {
+    let stat = format!("/proc/{}/stat", seen.output[0].strip_prefix("pid ").unwrap());
+    let gone = async {
+        while fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, gone).await.expect("the step still runs");
+}
+
+#[tokio::test]
+async fn the_builder_gets_the_context_and_the_ticket_gives_the_image_to_its_deployment_only() {
+    let (node, long) = (Node::new(|_| {}), format!("a/{}", "n".repeat(200)));
+    let files = [
+        ("Dockerfile", "cat a/n*; echo; stat -c '%a %s' empty; readlink link"),
+        ("a", "/"),
+        (&long, "text"),
+        ("empty", ""),
+        ("link", "->/nowhere"),
+    ];
+    let seen = node.build(job("shop"), &files).await;
+    assert_eq!(seen.output, ["text", "750 0", "/nowhere"]);
+    let ticket = seen.result.unwrap();
+    let result = node.builder.result(&name("shop"), &ticket);
+    let listed = context_digest(&Vec::from_iter(files.iter().map(entry)));
+    assert_eq!(result.fingerprint, BuildSpec::default().fingerprint(&listed, "amd64"));
+    assert!(node.calls().ends_with(&format!("image rm {}\n", result.digest)), "{}", node.calls());
+    assert_eq!(node.builder.result(&name("blog"), &ticket), Default::default());
+}
+
+#[tokio::test]
+async fn only_changed_files_travel_and_each_deployment_has_its_own_caches() {
+    let (node, large) = (Node::new(|_| {}), "x".repeat(2500));
+    let files = |text| [("Dockerfile", "cat b"), ("a", &*large), ("b", text), ("copy", &*large)];
+    assert_eq!(node.build(job("shop"), &files("one")).await.wanted, ["Dockerfile", "a", "b"]);
+    let second = node.build(job("shop"), &files("two")).await;
+    assert_eq!((second.wanted, second.output), (vec!["b".to_owned()], vec!["two".to_owned()]));
+    assert_eq!(node.builder.status(&name("blog")).await.last_build_ms, 0);
+    assert_eq!(node.build(job("blog"), &files("two")).await.wanted, ["Dockerfile", "a", "b"]);
+    assert!(node.builder.status(&name("blog")).await.last_build_ms > 0);
+    let calls = node.calls();
+    let namespaces = Vec::from_iter(calls.split(' ').filter(|word| word.contains(BuildSpec::CACHE_NAMESPACE)));
+    assert!(namespaces[0] == namespaces[1] && namespaces[1] != namespaces[2], "{namespaces:?}");
+}
+
+#[tokio::test]
+async fn the_kept_files_stay_within_the_quota() {
+    let node = Node::new(|options| options.quota_bytes = 4 * 4096);
+    let wanted =
+        async |deployment, text| node.build(job(deployment), &[("Dockerfile", "true"), ("a", text)]).await.wanted.len();
+    assert_eq!([wanted("a", "1").await, wanted("b", "1").await, wanted("a", "2").await], [2, 2, 1]);
+    assert_eq!(wanted("a", "1").await, 1, "a file goes when its context no longer has it");
+    assert_eq!([wanted("c", "1").await, wanted("a", "1").await, wanted("b", "1").await], [2, 0, 2]);
+    assert_eq!(node.count("builds/contexts"), 2);
+}
+
+#[tokio::test]
+async fn secrets_and_logins_are_in_files_for_as_long_as_the_build_runs() {
+    let (node, mut job) = (Node::new(|_| {}), job("shop"));
+    job.build.secrets.insert("npm".into(), SecretSource::Environment("NPM".into()));
+    job.secrets.insert("npm".into(), b"hidden".to_vec());
+    job.logins.push(Login { registry: "r.test".into(), username: "ci".into(), password: "word".to_owned().into() });
+    let script = "cd $DOCKER_CONFIG; cat secret-0; echo; grep -c r.test config.json; stat -c %a .; env | grep -c CARGO";
+    let seen = node.build(job, &[("Dockerfile", script)]).await;
+    assert_eq!(seen.output, ["hidden", "1", "700", "0"]);
+    assert!(!node.calls().contains("hidden"));
+    assert_eq!(node.count("private"), 0);
+}
+
+#[tokio::test]
+async fn a_failed_step_gives_its_reason_and_last_lines() {
+    let script = "seq 100; echo 'ERROR: failed to solve: exit code: 3' >&2; echo; exit 1";
+    let error = Node::new(|_| {}).build(job("shop"), &[("Dockerfile", script)]).await.result.unwrap_err();
+    assert_eq!((error.code, &*error.message), (ErrorCode::BuildFailed, "failed to solve: exit code: 3"));
+    assert!(error.details["output"].starts_with("63\n64\n"), "{error:?}");
+}
+
+#[tokio::test]
+async fn wrong_missing_and_damaged_files_are_never_built() {
+    let node = Node::new(|options| options.patience = Duration::from_millis(200));
+    let files = [("Dockerfile", "echo built")];
+    let silent = node.build_with(job("shop"), &files, |_| None, |_| true).await.result.unwrap_err();
+    assert!(silent.message.contains("has sent nothing"), "{silent:?}");
+    let wrong = node.build_with(job("shop"), &files, |data| Some(data.to_ascii_uppercase()), |_| true).await;
+    assert_eq!(wrong.result.unwrap_err().code, ErrorCode::DigestMismatch);
+    assert!(node.build(job("shop"), &[("other", "x")]).await.result.unwrap_err().message.contains("no file"));
+    assert!(!node.calls().contains("\nbuild "));
+
+    node.build(job("shop"), &files).await.result.unwrap();
+    let kept = fs::read_dir(node.folder.path().join("builds/contexts")).unwrap().next().unwrap().unwrap().path();
+    fs::write(kept.join(hex::encode(Sha256::digest("echo built"))), "echo wrong").unwrap();
+    assert_eq!(node.build(job("shop"), &files).await.result.unwrap_err().code, ErrorCode::DigestMismatch);
+    assert_eq!(node.build(job("shop"), &files).await.output, ["built"]);
+}
+
+#[tokio::test]
+async fn a_build_is_killed_when_its_client_goes_and_the_next_one_gets_its_turn() {
+    let node = Node::new(|_| {});
+    let (first, second) = tokio::join!(
+        biased;
+        node.build_with(job("shop"), &[("Dockerfile", ENDLESS)], |data| Some(data.to_vec()), |_| false),
+        node.build(job("blog"), &[("Dockerfile", "true")]),
+    );
+    assert_killed(&first).await;
+    assert!(first.result.is_err() && second.has_waited && second.result.is_ok(), "{first:?} {second:?}");
+    assert_eq!((node.count("private"), node.count("builds/tags")), (0, 0));
+}
+
+#[tokio::test]
+async fn a_build_is_killed_when_memory_runs_short() {
+    static IS_SHORT: AtomicBool = AtomicBool::new(false);
+    let node = Node::new(|options| {
+        options.memory = || {
+            let available_bytes = if IS_SHORT.load(Ordering::Relaxed) { 100 << 20 } else { 1 << 30 };
+            Some(Memory { total_bytes: 4 << 30, available_bytes })
+        };
+    });
+    let eat = |_: &str| !IS_SHORT.swap(true, Ordering::Relaxed);
+    let seen = node.build_with(job("shop"), &[("Dockerfile", ENDLESS)], |data| Some(data.to_vec()), eat).await;
+    assert_killed(&seen).await;
+    assert_eq!(seen.result.unwrap_err().details["limit"], "memory");
+}
+
+#[tokio::test]
+async fn a_build_that_never_ends_is_stopped() {
+    let node = Node::new(|options| options.time_limit = Duration::from_millis(200));
+    let seen = node.build(job("shop"), &[("Dockerfile", ENDLESS)]).await;
+    assert_eq!(seen.result.unwrap_err().details["limit"], "time");
+}
+
+#[tokio::test]
+async fn a_node_says_why_it_cannot_build() {
+    let node = Node::new(|options| options.search_path = options.directory.clone().into());
+    assert!(node.builder.status(&name("shop")).await.problem.contains("install docker-cli"));
+    assert_eq!(crate::reserve::check_disk(node.folder.path(), u64::MAX).unwrap_err().code, ErrorCode::DiskFull);
+}

@@ -1,0 +1,157 @@
+//! Keeps the files of recent contexts on the node's disk, so that only changed ones travel. Everything here blocks.
+//!
+//! Each context of each deployment has a folder, which holds the files of its last listing under their digests. When the quota is reached,
+//! whole folders go, the longest unused first.
+
+use std::collections::{HashSet, VecDeque};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use jaco_types::{ContextContent, ContextEntry, DeploymentName, ErrorCode, UserError};
+use sha2::{Digest, Sha256};
+
+/// The file with what a folder counts against the quota. Its time is that of the folder's last use.
+const SIZE: &str = "size";
+const PARTIAL: &str = "partial";
+/// A file takes whole blocks.
+const BLOCK_BYTES: u64 = 4096;
+/// A folder counts as this share of the quota at least, which limits the number of folders.
+const MAX_FOLDERS: u64 = 256;
+
+/// The contexts of all deployments.
+#[derive(Clone)]
+pub(crate) struct Cache {
+    pub(crate) root: PathBuf,
+    pub(crate) quota_bytes: u64,
+}
+
+struct Folder {
+    path: PathBuf,
+    bytes: u64,
+    used_at: SystemTime,
+}
+
+/// A file that the node lacks.
+pub(crate) struct Wanted {
+    /// Its place in the listing.
+    pub(crate) index: u32,
+    pub(crate) bytes: u64,
+    digest: [u8; 32],
+}
+
+/// The name of a file in its context's folder.
+pub(crate) fn file_name(digest: &[u8; 32]) -> String {
+    hex::encode(digest)
+}
+
+impl Cache {
+    /// When a context of the deployment was last used.
+    pub(crate) fn last_use(&self, deployment: &DeploymentName) -> Option<SystemTime> {
+        let is_its = |folder: &Folder| folder.path.file_stem().is_some_and(|stem| stem == deployment.as_str());
+        self.folders().into_iter().filter(is_its).map(|folder| folder.used_at).max()
+    }
+
+    /// Makes room for a context, and returns its folder and the files that it lacks. `context` only tells contexts apart.
+    pub(crate) fn prepare(
+        &self,
+        deployment: &DeploymentName,
+        context: &str,
+        entries: &[ContextEntry],
+    ) -> io::Result<(PathBuf, Vec<Wanted>)> {
+        let folder = self.root.join(format!("{deployment}.{:.16}", hex::encode(Sha256::digest(context))));
+        fs::create_dir_all(&folder)?;
+        let (mut names, mut wanted, mut total) = (HashSet::new(), Vec::new(), 0);
+        for (index, entry) in (0..).zip(entries) {
+            let ContextContent::File { bytes, digest } = entry.content else { continue };
+            if bytes > 0 && names.insert(digest) {
+                total += bytes.next_multiple_of(BLOCK_BYTES);
+                let is_here = folder.join(file_name(&digest)).metadata().is_ok_and(|file| file.len() == bytes);
+                wanted.extend((!is_here).then_some(Wanted { index, bytes, digest }));
+            }
+        }
+        for file in fs::read_dir(&folder)? {
+            let (file, mut digest) = (file?, [0; 32]);
+            if hex::decode_to_slice(file.file_name().as_encoded_bytes(), &mut digest).is_err()
+                || !names.contains(&digest)
+            {
+                fs::remove_file(file.path())?;
+            }
+        }
+        let total = total.max(self.quota_bytes / MAX_FOLDERS);
+        self.make_room(&folder, total)?;
+        fs::write(folder.join(SIZE), total.to_string())?;
+        Ok((folder, wanted))
+    }
+
+    fn make_room(&self, own: &Path, mut total: u64) -> io::Result<()> {
+        let mut others = self.folders();
+        others.retain(|folder| folder.path != own);
+        others.sort_by_key(|folder| std::cmp::Reverse(folder.used_at));
+        for folder in others {
+            total = total.saturating_add(folder.bytes);
+            if total > self.quota_bytes {
+                fs::remove_dir_all(folder.path)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A folder whose size was lost in a crash counts as old and too large.
+    fn folders(&self) -> Vec<Folder> {
+        let read = |path: PathBuf| {
+            let size = path.join(SIZE);
+            let facts =
+                || Some((fs::read_to_string(&size).ok()?.parse().ok()?, size.metadata().ok()?.modified().ok()?));
+            let (bytes, used_at) = facts().unwrap_or((u64::MAX, SystemTime::UNIX_EPOCH));
+            Folder { path, bytes, used_at }
+        };
+        fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| read(entry.path())).collect()
+    }
+}
+
+/// Cuts a stream of bytes into the wanted files. A file gets its name only when it has its digest.
+pub(crate) struct Receiver {
+    folder: PathBuf,
+    wanted: VecDeque<Wanted>,
+    /// The file that has begun. Its `Wanted::bytes` are those that it still lacks.
+    partial: Option<(File, Sha256)>,
+}
+
+impl Receiver {
+    pub(crate) fn new(folder: PathBuf, wanted: Vec<Wanted>) -> Self {
+        Receiver { folder, wanted: wanted.into(), partial: None }
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.wanted.is_empty()
+    }
+
+    pub(crate) fn write(&mut self, mut data: &[u8]) -> io::Result<()> {
+        let mismatch = || {
+            let text = "a file of the context is not as it was listed; apply again when nothing writes to it";
+            io::Error::other(UserError::new(ErrorCode::DigestMismatch, text))
+        };
+        while !data.is_empty() {
+            let wanted = self.wanted.front_mut().ok_or_else(mismatch)?;
+            let (mut file, mut hash) = match self.partial.take() {
+                Some(begun) => begun,
+                None => (File::create(self.folder.join(PARTIAL))?, Sha256::new()),
+            };
+            let (piece, rest) = data.split_at(data.len().min(usize::try_from(wanted.bytes).unwrap_or(usize::MAX)));
+            file.write_all(piece)?;
+            hash.update(piece);
+            (data, wanted.bytes) = (rest, wanted.bytes - piece.len() as u64);
+            if wanted.bytes > 0 {
+                self.partial = Some((file, hash));
+            } else if hash.finalize()[..] == wanted.digest {
+                fs::rename(self.folder.join(PARTIAL), self.folder.join(file_name(&wanted.digest)))?;
+                self.wanted.pop_front();
+            } else {
+                return Err(mismatch());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,175 @@
+//! Runs the `docker` program against this node's engine, with a configuration of its own.
+
+use std::collections::VecDeque;
+use std::ffi::OsString;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use jaco_proto::v1::build_event::Event;
+use jaco_types::UserError;
+use rustix::process::{Pid, Signal, kill_process_group};
+use tempfile::TempDir;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::net::unix::pipe;
+use tokio::process::{Child, Command};
+
+use crate::arguments::{configuration, secret_file};
+use crate::job::{Events, Job, failed, on_node, report};
+
+/// From this version on, the program reaches BuildKit only through its plugin buildx.
+const FIRST_WITHOUT_BUILDKIT: u32 = 23;
+/// The time for a command that builds nothing.
+const SHORT: Duration = Duration::from_secs(10);
+/// A longer line of output is split.
+const MAX_LINE_BYTES: u64 = 1000;
+/// The lines of output that an error carries. It travels in a header, so their size has a limit too.
+const LAST_LINES: usize = 40;
+const LAST_BYTES: usize = 2000;
+/// The program asks registries for tokens itself.
+const INHERITED: [&str; 8] =
+    ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy", "SSL_CERT_FILE", "SSL_CERT_DIR"];
+
+/// Where the program is looked for, and what it is pointed at.
+#[derive(Clone)]
+pub(crate) struct Places {
+    pub(crate) search_path: OsString,
+    pub(crate) socket: PathBuf,
+    /// A folder in memory.
+    pub(crate) private: PathBuf,
+}
+
+/// A program that can build. Its configuration, and the secrets in it, are removed when this is dropped.
+pub(crate) struct Docker {
+    folder: PathBuf,
+    home: TempDir,
+    places: Places,
+    /// Where the engine keeps images and the cache of builds.
+    pub(crate) engine_root: PathBuf,
+}
+
+impl Docker {
+    /// The first `docker` on the search path that supports BuildKit. The error says why the node cannot build.
+    pub(crate) async fn find(places: &Places) -> Result<Docker, String> {
+        let mut problem = "it has no `docker` program; install docker-cli and docker-buildx there";
+        for folder in std::env::split_paths(&places.search_path).filter(|folder| folder.join("docker").is_file()) {
+            let mut docker = Docker::in_folder(folder, places).map_err(|error| on_node(error).message)?;
+            if docker.supports_buildkit().await {
+                let root = docker.ask(&["info", "--format={{.DockerRootDir}}"]).await;
+                docker.engine_root = root.filter(|root| !root.is_empty()).ok_or("its engine does not answer")?.into();
+                return Ok(docker);
+            }
+            problem = "its `docker` lacks the plugin buildx; install docker-buildx or docker-buildx-plugin there";
+        }
+        Err(problem.to_owned())
+    }
+
+    fn in_folder(folder: PathBuf, places: &Places) -> io::Result<Docker> {
+        std::fs::create_dir_all(&places.private)?;
+        let private = std::os::unix::fs::PermissionsExt::from_mode(0o700);
+        let home = tempfile::Builder::new().permissions(private).tempdir_in(&places.private)?;
+        std::fs::write(home.path().join("config.json"), configuration(&folder, &[]))?;
+        Ok(Docker { folder, home, places: places.clone(), engine_root: PathBuf::new() })
+    }
+
+    async fn supports_buildkit(&self) -> bool {
+        let version = self.ask(&["--version"]).await.unwrap_or_default();
+        let major = version.strip_prefix("Docker version ").and_then(|rest| rest.split('.').next()?.parse().ok());
+        major.is_some_and(|major: u32| major < FIRST_WITHOUT_BUILDKIT)
+            || self.ask(&["buildx", "version"]).await.is_some()
+    }
+
+    /// Removes a tag, and its image if that has no other name. Returns whether the engine has no such tag now.
+    pub(crate) async fn remove_tag(&self, tag: &str) -> bool {
+        self.ask(&["image", "rm", tag]).await.is_some()
+            || self.ask(&["image", "ls", "--quiet", tag]).await.is_some_and(|ids| ids.is_empty())
+    }
+
+    /// The output of a command that succeeds in time.
+    async fn ask(&self, arguments: &[&str]) -> Option<String> {
+        let output = self.command().args(arguments).stdin(Stdio::null()).output();
+        let output = tokio::time::timeout(SHORT, output).await.ok()?.ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
+    /// Writes the logins and secrets of a job to where its arguments name them.
+    pub(crate) fn entrust(&self, job: &Job) -> Result<(), UserError> {
+        let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content).map_err(on_node);
+        write("config.json", configuration(&self.folder, &job.logins).as_bytes())?;
+        job.build.secrets.keys().enumerate().try_for_each(|(index, id)| {
+            let missing = || failed(format!("the client has sent no value for the secret {id}"));
+            write(&secret_file(index), job.secrets.get(id).ok_or_else(missing)?)
+        })
+    }
+
+    /// Runs a build, and reports its output. Dropping the future kills the program, and the engine then stops the build.
+    pub(crate) async fn build(&self, arguments: &[String], input: Stdio, events: &Events) -> Result<(), UserError> {
+        let (mut process, output) = self.start(arguments, input).map_err(on_node)?;
+        let (mut output, mut last) = (BufReader::new(output), VecDeque::new());
+        loop {
+            let mut line = Vec::new();
+            if (&mut output).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await.map_err(on_node)? == 0 {
+                break;
+            }
+            let line = String::from_utf8_lossy(&line).trim_end().to_owned();
+            last.push_back(line.clone());
+            while last.len() > LAST_LINES || last.iter().map(String::len).sum::<usize>() > LAST_BYTES {
+                last.pop_front();
+            }
+            report(events, Event::Output(line)).await?;
+        }
+        let status = process.0.wait().await.map_err(on_node)?;
+        if status.success() {
+            return Ok(());
+        }
+        let lines = || last.iter().rev().filter(|line| !line.is_empty() && status.code().is_some());
+        let reason = lines().find_map(|line| line.strip_prefix("ERROR: ")).or(lines().next().map(String::as_str));
+        let reason = reason.map_or_else(|| format!("docker has ended with {status}"), |line| format!("{line:.500}"));
+        Err(failed(reason).with("output", Vec::from(last).join("\n")))
+    }
+
+    fn start(&self, arguments: &[String], input: Stdio) -> io::Result<(Group, pipe::Receiver)> {
+        let (reader, writer) = io::pipe()?;
+        let mut command = self.command();
+        command.args(arguments).stdin(input).stdout(writer.try_clone()?).stderr(writer).process_group(0);
+        Ok((Group(command.spawn()?), pipe::Receiver::from_owned_fd(reader.into())?))
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(self.folder.join("docker"));
+        let host = OsString::from_iter(["unix://".as_ref(), self.places.socket.as_os_str()]);
+        let home: &Path = self.home.path();
+        command.env_clear().envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        command.env("PATH", &self.places.search_path).env("DOCKER_HOST", host);
+        command.env("HOME", home).env("DOCKER_CONFIG", home).current_dir(home);
+        // An attestation has the time in it, so the same build would give another digest, and restart its service.
+        command.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").kill_on_drop(true);
+        confine(&mut command);
+        command
+    }
+}
+
+/// Makes the program end with the daemon, whose unit kills no children, and keeps the daemon's capabilities from it.
+#[allow(unsafe_code)] // Only the child itself can ask for both, before it runs the program.
+fn confine(command: &mut Command) {
+    let prepare = || {
+        rustix::process::set_parent_process_death_signal(Some(Signal::KILL))?;
+        Ok(rustix::thread::clear_ambient_capability_set()?)
+    };
+    // SAFETY: the closure makes two system calls, and neither allocates nor takes a lock.
+    unsafe { command.pre_exec(prepare) };
+}
+
+/// A process that leads a group, in which its plugin runs too.
+struct Group(Child);
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        // A process that was waited for has no id any more, so this never hits a number that was given out again.
+        if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
+            // It fails only if the group has ended.
+            let _ = kill_process_group(leader, Signal::KILL);
+        }
+    }
+}

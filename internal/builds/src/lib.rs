@@ -1,0 +1,23 @@
+//! Builds images on this node: receives the changed files of a context, and gives them to `docker build` as an archive.
+//!
+//! Invariants:
+//! - a node runs one build at a time, and stops it when its client goes, its time is up, or memory or disk run short;
+//! - the client's paths never become paths of the node, and no text of a user passes through a shell;
+//! - secrets and logins are in files in memory, and only while their build runs;
+//! - a deployment gets neither the files, nor the cached steps, nor the results of another one.
+
+mod arguments;
+mod builder;
+mod cache;
+mod choice;
+mod docker;
+mod job;
+mod listing;
+mod reserve;
+mod tarball;
+mod transfer;
+
+pub use builder::{Builder, Options};
+pub use choice::{Candidate, architecture_for, choose, may_build};
+pub use job::{Events, Job, Login};
+pub use reserve::Memory;

@@ -1,0 +1,94 @@
+//! Checks the listing of a context as it arrives. Pure.
+
+use std::path::Path;
+
+use jaco_proto::v1;
+use jaco_types::{ContextContent, ContextEntry, ErrorCode, MAX_CONTEXT_BYTES, MAX_CONTEXT_ENTRIES, UserError};
+
+/// Maximum length of all paths and targets of links together, which the node holds in memory.
+const MAX_NAME_BYTES: usize = 32 << 20;
+/// As on Linux.
+const MAX_PATH_BYTES: usize = 4096;
+
+/// The entries so far. Each lies in a listed directory, so none is unpacked through a link, or outside of the context.
+#[derive(Default)]
+pub(crate) struct Listing {
+    pub(crate) entries: Vec<ContextEntry>,
+    bytes: u64,
+    name_bytes: usize,
+}
+
+impl Listing {
+    pub(crate) fn add(&mut self, entry: v1::ContextEntry) -> Result<(), UserError> {
+        let shown = format!("{:.200}", entry.path);
+        let invalid = |why: &str| {
+            UserError::new(ErrorCode::ProjectFileInvalid, format!("the context's entry {shown:?} {why}"))
+                .with("path", &shown)
+        };
+        let entry = entry.read().ok_or_else(|| invalid("has no valid digest"))?;
+        if let Some(why) = self.problem(&entry) {
+            return Err(invalid(why));
+        }
+        self.bytes = self.bytes.saturating_add(entry.bytes());
+        self.name_bytes += entry.path.len() + target(&entry).map_or(0, str::len);
+        self.entries.push(entry);
+        let limits = [
+            (self.bytes, MAX_CONTEXT_BYTES, "bytes"),
+            (self.entries.len() as u64, MAX_CONTEXT_ENTRIES as u64, "files"),
+            (self.name_bytes as u64, MAX_NAME_BYTES as u64, "bytes of names"),
+        ];
+        let Some((_, limit, unit)) = limits.into_iter().find(|(count, limit, _)| count > limit) else { return Ok(()) };
+        let text = format!("the context has more than {limit} {unit}; exclude some files in .dockerignore");
+        Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", unit))
+    }
+
+    /// The content of the entry with this path.
+    pub(crate) fn find(&self, path: &str) -> Option<&ContextContent> {
+        let place = self.entries.binary_search_by(|entry| Path::new(&entry.path).cmp(Path::new(path))).ok()?;
+        self.entries.get(place).map(|entry| &entry.content)
+    }
+
+    fn problem(&self, entry: &ContextEntry) -> Option<&'static str> {
+        let is_name = |text: &str| !text.is_empty() && text.len() < MAX_PATH_BYTES && !text.contains('\0');
+        let is_plain = is_name(&entry.path) && entry.path.split('/').all(|part| !matches!(part, "" | "." | ".."));
+        if !is_plain || !target(entry).is_none_or(is_name) || entry.mode > 0o7777 {
+            return Some("has no valid path, target or mode");
+        }
+        if self.entries.last().is_some_and(|last| Path::new(&last.path) >= Path::new(&entry.path)) {
+            return Some("is out of order");
+        }
+        let parent = entry.path.rsplit_once('/').map(|(parent, _)| self.find(parent));
+        parent.is_some_and(|parent| parent != Some(&ContextContent::Directory)).then_some("lies in no directory")
+    }
+}
+
+fn target(entry: &ContextEntry) -> Option<&str> {
+    if let ContextContent::Link(target) = &entry.content { Some(target) } else { None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add_all(entries: &[(&str, ContextContent)]) -> Result<(), ErrorCode> {
+        let mut listing = Listing::default();
+        entries.iter().try_for_each(|(path, content)| {
+            let entry = ContextEntry { path: (*path).to_owned(), mode: 0o644, content: content.clone() };
+            listing.add((&entry).into()).map_err(|error| error.code)
+        })
+    }
+
+    #[test]
+    fn only_a_tree_below_the_context_within_the_limits_is_taken() {
+        let file = |bytes| ContextContent::File { bytes, digest: [0; 32] };
+        let (directory, link) = (ContextContent::Directory, ContextContent::Link("/etc".into()));
+        assert_eq!(add_all(&[("a", directory.clone()), ("a/b", link.clone()), ("a.txt", file(1))]), Ok(()));
+        for path in ["", "/a", "../a", ".", "a/", "a/b", "a\0"] {
+            assert_eq!(add_all(&[(path, file(1))]), Err(ErrorCode::ProjectFileInvalid), "{path}");
+        }
+        for entries in [[("a", link.clone()), ("a/b", file(1))], [("a", directory), ("a", link)]] {
+            assert_eq!(add_all(&entries), Err(ErrorCode::ProjectFileInvalid), "{entries:?}");
+        }
+        assert_eq!(add_all(&[("a", file(1)), ("b", file(u64::MAX))]), Err(ErrorCode::RequestTooLarge));
+    }
+}

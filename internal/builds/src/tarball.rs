@@ -1,0 +1,76 @@
+//! Writes a context as a tar archive. It blocks.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use jaco_types::{ContextContent, ContextEntry, ErrorCode, UserError};
+use sha2::{Digest, Sha256};
+use tar::{EntryType, Header};
+
+use crate::cache::file_name;
+
+/// `folder` has the files under their digests.
+///
+/// A file gets the time at which its content came to the node. With a fixed time, `make` in a cache mount and the ETag of a web server
+/// would miss a change.
+pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write) -> io::Result<()> {
+    let mut archive = tar::Builder::new(BufWriter::with_capacity(64 * 1024, output));
+    let last_change = folder.metadata()?.mtime();
+    for ContextEntry { path, mode, content } in entries {
+        let mut header = Header::new_gnu();
+        header.set_mode(*mode);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_size(0);
+        header.set_mtime(last_change.unsigned_abs());
+        match content {
+            ContextContent::Directory => {
+                header.set_entry_type(EntryType::Directory);
+                archive.append_data(&mut header, path, io::empty())?;
+            }
+            ContextContent::Link(target) => {
+                header.set_entry_type(EntryType::Symlink);
+                archive.append_link(&mut header, path, target)?;
+            }
+            ContextContent::File { bytes: 0, .. } => archive.append_data(&mut header, path, io::empty())?,
+            ContextContent::File { bytes, digest } => {
+                let kept = folder.join(file_name(digest));
+                let mut file = Hashed { file: File::open(&kept)?, hash: Sha256::new() };
+                let metadata = file.file.metadata()?;
+                // Otherwise the rest of the file would pass for further entries.
+                if metadata.len() != *bytes {
+                    return Err(damaged(path));
+                }
+                header.set_size(*bytes);
+                header.set_mtime(metadata.mtime().unsigned_abs());
+                archive.append_data(&mut header, path, &mut file)?;
+                // The files are not synced, so a power cut may have damaged them.
+                if file.hash.finalize()[..] != *digest {
+                    fs::remove_dir_all(folder)?;
+                    return Err(damaged(path));
+                }
+            }
+        }
+    }
+    archive.into_inner()?.flush()
+}
+
+fn damaged(path: &str) -> io::Error {
+    let text = format!("the node's copy of {path:?} was damaged; apply again to send it anew");
+    io::Error::other(UserError::new(ErrorCode::DigestMismatch, text))
+}
+
+struct Hashed {
+    file: File,
+    hash: Sha256,
+}
+
+impl Read for Hashed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.file.read(buffer)?;
+        self.hash.update(&buffer[..count]);
+        Ok(count)
+    }
+}

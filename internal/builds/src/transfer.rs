@@ -1,0 +1,92 @@
+//! Receives a context from the client: its listing, and then the files that the node lacks.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use jaco_proto::v1;
+use jaco_proto::v1::build_event::Event;
+use jaco_proto::v1::build_request::Message;
+use jaco_types::{ErrorCode, UserError};
+use tokio::sync::OwnedSemaphorePermit;
+
+use crate::cache::{Cache, Receiver};
+use crate::job::{Events, Job, client_gone, failed, on_node, report};
+use crate::listing::Listing;
+use crate::reserve::check_disk;
+
+/// The client's messages after the first one.
+pub(crate) type Messages = BoxStream<'static, v1::BuildRequest>;
+
+/// The right to build on this node.
+pub(crate) struct Turn(pub(crate) Arc<OwnedSemaphorePermit>);
+
+impl Turn {
+    /// Runs blocking work. The turn lasts until that has ended, even if the build is stopped: the next one changes the same files.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send + 'static,
+    ) -> Result<T, UserError> {
+        let permit = Arc::clone(&self.0);
+        let (result, _permit) = tokio::task::spawn_blocking(move || (work(), permit))
+            .await
+            .map_err(|error| UserError::internal("a thread of the build has failed", error))?;
+        result.map_err(on_node)
+    }
+}
+
+/// The connection to the client of a build.
+pub(crate) struct Transfer<'a> {
+    pub(crate) messages: Messages,
+    pub(crate) events: &'a Events,
+    /// A client that sends nothing for so long must not keep others from building.
+    pub(crate) patience: Duration,
+}
+
+impl Transfer<'_> {
+    /// Returns the listing, and the folder that has all its files.
+    pub(crate) async fn receive(
+        &mut self,
+        turn: &Turn,
+        cache: &Cache,
+        (job, context): (&Job, &str),
+    ) -> Result<(Listing, PathBuf), UserError> {
+        let listing = self.listing().await?;
+        let (cache, deployment, context) = (cache.clone(), job.deployment.clone(), context.to_owned());
+        let ((folder, wanted), listing) =
+            turn.blocking(move || Ok((cache.prepare(&deployment, &context, &listing.entries)?, listing))).await?;
+        check_disk(&folder, wanted.iter().map(|file| file.bytes).sum())?;
+        let entries = wanted.iter().map(|file| file.index).collect();
+        report(self.events, Event::Wanted(v1::WantedFiles { entries })).await?;
+        let mut receiver = Receiver::new(folder.clone(), wanted);
+        while !receiver.is_done() {
+            let Message::Data(data) = self.next().await? else { return Err(out_of_turn()) };
+            receiver = turn.blocking(move || receiver.write(&data).map(|()| receiver)).await?;
+        }
+        Ok((listing, folder))
+    }
+
+    async fn listing(&mut self) -> Result<Listing, UserError> {
+        let mut listing = Listing::default();
+        loop {
+            let Message::Listing(part) = self.next().await? else { return Err(out_of_turn()) };
+            part.entries.into_iter().try_for_each(|entry| listing.add(entry))?;
+            if part.is_last {
+                return Ok(listing);
+            }
+        }
+    }
+
+    async fn next(&mut self) -> Result<Message, UserError> {
+        let silent = |_| failed(format!("the client has sent nothing for {} s", self.patience.as_secs()));
+        let next = tokio::time::timeout(self.patience, self.messages.next()).await.map_err(silent)?;
+        next.ok_or_else(client_gone)?.message.ok_or_else(out_of_turn)
+    }
+}
+
+fn out_of_turn() -> UserError {
+    UserError::new(ErrorCode::ValidationFailed, "a message of the client does not fit this stage of the build")
+}
