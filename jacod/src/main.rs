@@ -2,6 +2,7 @@
 //!
 //! The daemon holds the control plane, the scheduler, the engine's driver and the ingress.
 
+mod builds;
 mod certificates;
 mod config;
 mod consensus;

@@ -47,6 +47,7 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Blobs/Lacking", Rule::Deploy),
     ("/jaco.v1.Blobs/Replicate", Rule::Deploy),
     ("/jaco.v1.Blobs/Write", Rule::Deploy),
+    ("/jaco.v1.Builds/Build", Rule::Deploy),
     ("/jaco.v1.Certificates/Add", Rule::Administer),
     ("/jaco.v1.Certificates/CreateAuthority", Rule::Administer),
     ("/jaco.v1.Certificates/GetAuthority", Rule::Read),
@@ -87,6 +88,9 @@ pub(crate) const CALLS: &[(&str, Rule)] = &[
     ("/jaco.v1.Images/List", Rule::Read),
     ("/jaco.v1.Images/Prune", Rule::Administer),
     ("/jaco.v1.Internal/Admit", Rule::Nobody),
+    ("/jaco.v1.Internal/Build", Rule::Nobody),
+    ("/jaco.v1.Internal/BuilderStatus", Rule::Nobody),
+    ("/jaco.v1.Internal/BuiltImage", Rule::Nobody),
     ("/jaco.v1.Internal/CommandVolume", Rule::Nobody),
     ("/jaco.v1.Internal/ComposeVolumes", Rule::Nobody),
     ("/jaco.v1.Internal/ConfirmNode", Rule::Nobody),
@@ -194,6 +198,7 @@ pub(crate) fn need(path: &str, rule: Rule) -> Need {
 /// The calls that stream their answer. Their callers are judged again while the stream is open.
 pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Audit/Query",
+    "/jaco.v1.Builds/Build",
     "/jaco.v1.Cluster/Backup",
     "/jaco.v1.Cluster/WatchNodeProgress",
     "/jaco.v1.Deploy/Exec",
@@ -208,7 +213,7 @@ pub(crate) const STREAMS: &[&str] = &[
 ];
 
 /// The calls that stream their request, too.
-pub(crate) const UPLOADS: &[&str] = &["/jaco.v1.Deploy/Exec", "/jaco.v1.Volumes/Restore"];
+pub(crate) const UPLOADS: &[&str] = &["/jaco.v1.Builds/Build", "/jaco.v1.Deploy/Exec", "/jaco.v1.Volumes/Restore"];
 
 /// The credentials of a caller, without any secret: they are kept while a stream is open.
 #[derive(Debug, Clone)]

@@ -185,6 +185,8 @@ impl Api {
         let of_compose =
             self.guard_compose_data(&view, &resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         remarks.extend(of_compose.remarks);
+        let needed_builds =
+            self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
         let (_, of_pins) =
             self.pin_images(&view, &mut resolved.spec, pinning).await.map_err(|error| to_status(&error))?;
@@ -209,7 +211,11 @@ impl Api {
         let applied =
             if request.dry_run { deployments.preview_apply(&view, &command) } else { deployments.apply(command).await }
                 .map_err(|error| to_status(&error))?;
-        Ok(v1::ApplyResponse { compose_volumes: of_compose.volumes, ..self::applied(&view, &applied, remarks) })
+        Ok(v1::ApplyResponse {
+            compose_volumes: of_compose.volumes,
+            needed_builds,
+            ..self::applied(&view, &applied, remarks)
+        })
     }
 }
 
@@ -239,6 +245,8 @@ fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::Appl
         attempt: applied.attempt,
         compose_volumes: Vec::new(),
         knows_compose_data: true,
+        needed_builds: Vec::new(),
+        knows_builds: true,
     }
 }
 

@@ -10,6 +10,7 @@ mod answer_stream;
 mod audit;
 mod backup;
 mod blobs;
+mod builds;
 mod caller;
 mod certificates;
 mod cluster;
@@ -107,6 +108,8 @@ pub struct Parts {
     pub other_nodes: Arc<dyn OtherNodes>,
     /// The containers of this node.
     pub containers: Arc<dyn Containers>,
+    /// Builds images on this node.
+    pub builder: jaco_builds::Builder,
     /// The volumes of this node.
     pub volumes: jaco_volumes::Volumes,
     /// The mesh and the ingress of this node.

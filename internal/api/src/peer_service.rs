@@ -366,6 +366,21 @@ impl Internal for InternalApi {
         Ok(Response::new(Box::pin(confirmations.map(|answer| answer.map_err(|error| to_status(&error))))))
     }
 
+    async fn builder_status(&self, request: Request<v1::BuilderStatusRequest>) -> Answer<v1::BuilderStatusResponse> {
+        self.answer(request).await
+    }
+
+    async fn built_image(&self, request: Request<v1::BuiltImageRequest>) -> Answer<v1::BuiltImageResponse> {
+        self.answer(request).await
+    }
+
+    type BuildStream = AnswerStream<v1::BuildEvent>;
+
+    async fn build(&self, request: Request<Streaming<v1::NodeBuildRequest>>) -> Answer<Self::BuildStream> {
+        self.caller(&request)?;
+        answer(self.daemon()?.api.build_for_node(request.into_inner())).await
+    }
+
     type ExecStream = AnswerStream<v1::ExecResponse>;
 
     async fn exec(

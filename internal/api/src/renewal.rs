@@ -46,6 +46,22 @@ impl Internal for Renewal {
     type ReadImageBlobStream = AnswerStream<v1::ImagePiece>;
     type CommandVolumeStream = AnswerStream<v1::VolumeEvent>;
     type ReceiveVolumeStream = AnswerStream<v1::ReceiveVolumeResponse>;
+    type BuildStream = AnswerStream<v1::BuildEvent>;
+
+    async fn build(&self, _: Request<Streaming<v1::NodeBuildRequest>>) -> Result<Response<Self::BuildStream>, Status> {
+        not_here()
+    }
+
+    async fn builder_status(
+        &self,
+        _: Request<v1::BuilderStatusRequest>,
+    ) -> Result<Response<v1::BuilderStatusResponse>, Status> {
+        not_here()
+    }
+
+    async fn built_image(&self, _: Request<v1::BuiltImageRequest>) -> Result<Response<v1::BuiltImageResponse>, Status> {
+        not_here()
+    }
 
     async fn command_volume(
         &self,

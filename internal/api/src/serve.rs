@@ -9,6 +9,7 @@ use std::time::Duration;
 use jaco_identity::Acceptor;
 use jaco_proto::v1::audit_server::AuditServer;
 use jaco_proto::v1::blobs_server::BlobsServer;
+use jaco_proto::v1::builds_server::BuildsServer;
 use jaco_proto::v1::certificates_server::CertificatesServer;
 use jaco_proto::v1::cluster_server::ClusterServer;
 use jaco_proto::v1::deploy_server::DeployServer;
@@ -142,6 +143,7 @@ where
         .add_service(deploy)
         .add_service(BlobsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(ImagesServer::new(api.clone()))
+        .add_service(BuildsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(largest))

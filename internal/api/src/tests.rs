@@ -21,6 +21,7 @@ use super::*;
 mod access;
 mod audit;
 mod backup;
+mod builds;
 mod cut_off;
 mod deploy;
 mod exec;
@@ -62,6 +63,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         other_nodes: fake.clone(),
         containers: fake.clone(),
         volumes: jaco_volumes::Volumes::new(NodeId(1), store.clone(), fake.clone(), fake.clone()),
+        builder: builds::builder(),
         network: fake.clone(),
         limits,
         reserved_ports: vec![7000],

@@ -1,4 +1,4 @@
-//! Makes the calls that send and receive at the same time: a command in a container, and the restore of a volume.
+//! Makes the calls that send and receive at the same time: a command in a container, a build, and the restore of a volume.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,11 +6,12 @@ use std::task::{Context, Poll};
 
 use futures_util::Stream;
 use jaco_proto::MAX_MESSAGE_BYTES;
+use jaco_proto::v1::builds_client::BuildsClient;
 use jaco_proto::v1::deploy_client::DeployClient;
 use jaco_proto::v1::volumes_client::VolumesClient;
 use jaco_proto::v1::{
-    ExecRequest, ExecResponse, ExecStart, RestoreVolumeRequest, VolumeEvent, VolumeOnNode, exec_request,
-    restore_volume_request,
+    BuildEvent, BuildRequest, BuildStart, ExecRequest, ExecResponse, ExecStart, RestoreVolumeRequest, VolumeEvent,
+    VolumeOnNode, build_request, exec_request, restore_volume_request,
 };
 use jaco_types::UserError;
 use tokio::sync::mpsc;
@@ -48,6 +49,21 @@ impl Client {
         self.exchange(first, deadline, |channel, messages| async move {
             VolumesClient::new(channel).restore(messages).await
         })
+        .await
+    }
+
+    /// Starts a build. The returned sender carries its context. The deadline is for the start only.
+    pub async fn build(
+        &self,
+        start: BuildStart,
+        deadline: Deadline,
+    ) -> Result<(mpsc::Sender<BuildRequest>, Events<BuildEvent>), UserError> {
+        let first = BuildRequest { message: Some(build_request::Message::Start(start)) };
+        self.exchange(
+            first,
+            deadline,
+            |channel, messages| async move { BuildsClient::new(channel).build(messages).await },
+        )
         .await
     }
 

@@ -132,6 +132,16 @@ impl Deployments {
         }
     }
 
+    /// The password of a registry login, in clear. Errors: as [`Self::open`].
+    pub fn open_password(
+        &self,
+        view: &View,
+        login: &jaco_types::RegistryCredential,
+    ) -> Result<jaco_types::secret::SecretText, UserError> {
+        let sealing = self.sealing.as_ref().ok_or_else(|| cannot_open("this node has no key of the cluster"))?;
+        sealing.keyring(view)?.open_text(login, &login.password).map_err(cannot_open)
+    }
+
     /// The result that an apply would have on this view. Nothing is written.
     pub fn preview_apply(&self, view: &View, command: &ApplyCommand) -> Result<Applied, UserError> {
         let prepared = prepare_apply(view, &self.request(command))?;

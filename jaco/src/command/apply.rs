@@ -9,6 +9,7 @@ use jaco_types::{ErrorCode, UserError};
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
+use crate::files::builds::Builds;
 use crate::files::manifest::{Texts, compose_project, read};
 use crate::files::paths::{PathChoices, described, survey, to_wire};
 use crate::files::project::Selection;
@@ -42,6 +43,9 @@ pub struct Arguments {
     /// Take the images that the tags have now.
     #[arg(long)]
     pull: bool,
+    /// Build every service that has `build`, changed or not.
+    #[arg(long)]
+    build: bool,
     #[command(flatten)]
     paths: PathChoices,
     /// At the first apply: copy the volumes of docker compose.
@@ -64,8 +68,9 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let reading = read(&arguments.files, invocation.environment());
     print_remarks(invocation, &reading.remarks);
     let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
-    let (request, blobs) = request(texts, arguments, invocation).await?;
+    let (mut request, blobs, builds) = request(texts, arguments, invocation).await?;
     let client = invocation.connect().await?;
+    builds.run(&client, &mut request, invocation).await?;
     if (arguments.copy_compose_data || request.is_second || request.pull) && !arguments.dry_run {
         refuse_older_daemon(&client, &request, invocation).await?;
     }
@@ -151,12 +156,12 @@ fn refused(errors: Vec<UserError>) -> Failure {
     Failure::Errors(errors)
 }
 
-/// Reads the paths of the project, and shows what they become. Returns the request, and the blobs that it refers to.
+/// Reads the paths of the project, and shows what they become. Returns the request, and the blobs and builds that it refers to.
 async fn request(
     texts: Texts,
     arguments: &Arguments,
     invocation: &Invocation<'_>,
-) -> Result<(ApplyRequest, Vec<Blob>), Failure> {
+) -> Result<(ApplyRequest, Vec<Blob>, Builds), Failure> {
     let choices = arguments.paths.clone();
     let (found, texts) = in_thread(move || (survey(&texts, choices, local_mounts), texts)).await?;
     if !found.errors.is_empty() {
@@ -175,21 +180,25 @@ async fn request(
         (false, true) => ComposeData::Leave,
         (false, false) => ComposeData::Unspecified,
     };
-    let request = ApplyRequest {
+    let mut request = ApplyRequest {
         // With `-p` the name is the project's too, as it is for compose.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
         is_second,
         pull: arguments.pull,
         compose_data: compose_data.into(),
-        jaco_yaml: texts.jaco_yaml,
-        compose_yaml: texts.compose_yaml,
+        build: arguments.build,
+        builds: Default::default(),
+        jaco_yaml: texts.jaco_yaml.clone(),
+        compose_yaml: texts.compose_yaml.clone(),
         dry_run: arguments.dry_run,
         strict: arguments.files.strict,
         request_id: None,
         paths: found.paths.into_iter().map(sent).collect(),
         secrets: Some(SecretValues { values: found.secrets }),
     };
-    Ok((request, found.blobs))
+    let builds = Builds::read(texts, arguments.build, arguments.paths.allow_outside, invocation).await?;
+    request.builds = builds.inputs();
+    Ok((request, found.blobs, builds))
 }
 
 /// The remarks of the daemon, without those that this client has made already.

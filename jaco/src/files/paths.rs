@@ -26,7 +26,7 @@ pub struct PathChoices {
     keep_files: Vec<String>,
     /// Also send files from outside of the project.
     #[arg(long)]
-    allow_outside: bool,
+    pub allow_outside: bool,
     /// Limit of all project files together [default: 64].
     #[arg(long, value_name = "MIB")]
     files_limit: Option<u32>,

@@ -225,6 +225,8 @@ fn apply_and_dry_run() {
     let wire = || v1::ApplyResponse {
         compose_volumes: Vec::new(),
         knows_compose_data: true,
+        needed_builds: Vec::new(),
+        knows_builds: true,
         deployment: "shop".into(),
         applied_revision: 5,
         previous_revision: Some(4),

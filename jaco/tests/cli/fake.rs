@@ -301,6 +301,8 @@ pub fn apply_answer() -> ApplyResponse {
     ApplyResponse {
         compose_volumes: Vec::new(),
         knows_compose_data: true,
+        needed_builds: Vec::new(),
+        knows_builds: true,
         deployment: "shop".into(),
         applied_revision: 5,
         previous_revision: Some(4),

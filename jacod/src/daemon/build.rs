@@ -93,7 +93,10 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         scheduling: scheduling.clone(),
         runtime: Arc::clone(&runtime),
         ingress: Arc::clone(&ingress),
-        images: Arc::clone(&images),
+        free_bytes: Box::new({
+            let images = Arc::clone(&images);
+            move || images.free_bytes()
+        }),
         supervisor: supervisor.clone(),
         commits,
         applies: applies.clone(),
@@ -136,6 +139,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
             Arc::new(OwnDisk(Arc::clone(&runtime))),
             Arc::new(others),
         ),
+        builder: crate::builds::builder(&config),
         blobs: trust.as_ref().map(|_| Arc::clone(&blobs)),
         images: trust.as_ref().map(|_| Arc::clone(&images)),
         limits: Limits::default(),

@@ -1,5 +1,6 @@
 //! Runs the projects of `tests/projects` on a cluster of three hosts. Host 2 has the newest engine.
 
+mod builds;
 mod faults;
 mod fixture;
 mod folders;
@@ -28,6 +29,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     outside::a_revision_keeps_its_image_when_the_tag_moves,
     outside::images_outlive_their_registry_and_go_with_their_revisions,
     outside::every_node_pulls_with_the_stored_login,
+    builds::both_engines_build_what_has_changed,
     faults::files_need_a_majority_of_disks_and_are_made_up_later,
     faults::a_node_loses_power_during_an_upload_and_a_move,
     faults::secrets_are_on_no_disk_and_come_back_without_a_leader,

@@ -22,6 +22,7 @@ Audit/Query             yes    yes    yes      yes   -    -        yes
 Blobs/Lacking           yes    -      yes      yes   -    -        -
 Blobs/Replicate         yes    -      yes      yes   -    -        -
 Blobs/Write             yes    -      yes      yes   -    -        -
+Builds/Build            yes    -      yes      yes   -    -        -
 Certificates/Add        yes    -      -        yes   -    -        -
 Certificates/CreateAuthority yes    -      -        yes   -    -        -
 Certificates/GetAuthority yes    yes    yes      yes   -    -        yes
@@ -62,6 +63,9 @@ Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
 Images/List             yes    yes    yes      yes   -    -        yes
 Images/Prune            yes    -      -        yes   -    -        -
 Internal/Admit          -      -      -        -     -    -        -
+Internal/Build          -      -      -        -     -    -        -
+Internal/BuilderStatus  -      -      -        -     -    -        -
+Internal/BuiltImage     -      -      -        -     -    -        -
 Internal/CommandVolume  -      -      -        -     -    -        -
 Internal/ComposeVolumes -      -      -        -     -    -        -
 Internal/ConfirmNode    -      -      -        -     -    -        -
@@ -317,6 +321,7 @@ fn every_call_that_writes_needs_a_majority() {
         "Blobs/Lacking",
         "Blobs/Replicate",
         "Blobs/Write",
+        "Builds/Build",
         "Certificates/Add",
         "Certificates/CreateAuthority",
         "Certificates/Remove",

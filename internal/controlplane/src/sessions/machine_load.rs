@@ -96,6 +96,11 @@ impl HostSampler {
         })
     }
 
+    /// The machine's memory in bytes, and the share of it that is not available.
+    pub fn memory() -> Option<(u64, f64)> {
+        own_memory()
+    }
+
     /// The machine's processors, in billionths of a core, and its memory, in bytes; 0 where that is not known.
     pub fn capacity() -> (u64, u64) {
         let cores = std::thread::available_parallelism().map(std::num::NonZero::get).unwrap_or_default();

@@ -51,7 +51,8 @@ pub fn serve(folder: &Path, command: &[OsString]) -> anyhow::Result<u8> {
     }
     words.push(unit.program.into());
     words.extend(arguments.iter().cloned());
-    run(&words, true, &path)
+    // A host with the newest engine builds with the newest `docker`.
+    run(&words, true, &OsString::from_iter([super::OWN_ENGINE.as_ref(), ":".as_ref(), path.as_os_str()]))
 }
 
 /// Puts the program under test in the place of the installed one. The whole host sees it there, because the engine mounts it into the

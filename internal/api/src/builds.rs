@@ -1,0 +1,171 @@
+//! Serves `Builds`: checks a build, chooses its node, and passes the messages on.
+//!
+//! The node that builds checks the rights again, as the first node's copy of the store may be old.
+
+pub(crate) mod images;
+
+use futures_util::future::join_all;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_builds::{Candidate, Job, Login, choose, may_build};
+use jaco_proto::v1::build_request::Message;
+use jaco_proto::v1::{self, builds_server};
+use jaco_proto::{from_status, to_status};
+use jaco_state::{Transaction, View};
+use jaco_types::{BuildNetwork, DeploymentName, ErrorCode, Node, RegistryCredential, UserError};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Streaming};
+
+use self::images::{architecture, check_level};
+use crate::answer_stream::{Answer, AnswerStream, answer};
+use crate::caller::{Identity, operator};
+use crate::daemon::Answers;
+use crate::questions::Answerable;
+use crate::replica_reports::is_lost;
+use crate::session_rights::requester;
+use crate::{Api, manifest, open};
+
+/// Lines of output that wait for the client.
+const QUEUED_EVENTS: usize = 64;
+
+type Messages = BoxStream<'static, v1::BuildRequest>;
+
+#[tonic::async_trait]
+impl builds_server::Builds for Api {
+    type BuildStream = AnswerStream<v1::BuildEvent>;
+
+    async fn build(&self, request: Request<Streaming<v1::BuildRequest>>) -> Answer<Self::BuildStream> {
+        let caller = operator(&request)?;
+        // A broken connection ends the messages, and a context without its end is not built.
+        let messages = tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok).boxed();
+        answer(async { self.open_build(&caller, messages).await.map(to_wire) }).await
+    }
+}
+
+impl Api {
+    async fn open_build(
+        &self,
+        caller: &Identity,
+        mut messages: Messages,
+    ) -> Result<Answers<v1::BuildEvent>, UserError> {
+        let permits = self.take_permits(caller)?;
+        let start = start_of(messages.next().await)?;
+        let (view, job) = self.permit_build(&caller.name, &start).await?;
+        let node = self.choose_builder(&view, &job).await?;
+        let mut audit = Transaction::new(&*caller.name);
+        let host = node.hostname.as_str();
+        audit.audit("build", [("deployment", start.deployment.as_str()), ("service", &start.service), ("host", host)]);
+        self.parts().store.propose(audit).await.map_err(|error| error.user_error())?;
+        let events = if node.id == self.parts().node {
+            self.start_build(&view, job, messages)?
+        } else {
+            let request = Some(v1::BuildRequest { message: Some(Message::Start(start)) });
+            let first = v1::NodeBuildRequest { identity: caller.name.to_string(), request };
+            let further = messages.map(|request| v1::NodeBuildRequest { request: Some(request), ..Default::default() });
+            open(&*self.parts().other_nodes, node, stream::iter([first]).chain(further).boxed()).await?
+        };
+        Ok(Box::pin(events.map(move |event| {
+            let _held_until_the_end = &permits;
+            event
+        })))
+    }
+
+    /// Serves `Internal.Build`.
+    pub(crate) async fn build_for_node(
+        &self,
+        requests: Streaming<v1::NodeBuildRequest>,
+    ) -> Result<AnswerStream<v1::BuildEvent>, UserError> {
+        let mut requests = tokio_stream::StreamExt::map_while(requests, Result::ok).boxed();
+        let first = requests.next().await.unwrap_or_default();
+        let (view, job) = self.permit_build(&first.identity, &start_of(first.request)?).await?;
+        self.start_build(&view, job, requests.map(|message| message.request.unwrap_or_default()).boxed()).map(to_wire)
+    }
+
+    /// Returns the job without logins, and the view by which the operator may have it built.
+    async fn permit_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
+        let view = self.current_view().await.map_err(|status| from_status(&status))?;
+        check_level(&view)?;
+        let by = requester(&view, identity)?;
+        let (jaco_yaml, compose_yaml) = (start.jaco_yaml.clone(), start.compose_yaml.clone());
+        let spec =
+            manifest::resolve(self.parts(), &v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() })?.spec;
+        let found =
+            spec.services.get_key_value(start.service.as_str()).filter(|_| spec.name.as_str() == start.deployment);
+        let Some((name, service, build)) =
+            found.and_then(|(name, service)| Some((name, service, service.build.clone()?)))
+        else {
+            let text = "the texts have no such deployment, or no such service with `build`";
+            return Err(UserError::new(ErrorCode::UnknownService, text));
+        };
+        if let Some(obstacle) = &build.obstacle {
+            return Err(UserError::new(ErrorCode::ValidationFailed, obstacle));
+        }
+        if build.network == BuildNetwork::Host && !by.rights.may_reach_host() {
+            let text = format!("{identity} may not reach the host, as `build.network: host` does; remove it");
+            return Err(UserError::new(ErrorCode::PrivilegeDenied, text).with("fields", "build.network"));
+        }
+        let job = Job {
+            architecture: architecture(&view, &spec.name, name, service),
+            deployment: spec.name.clone(),
+            build: *build,
+            secrets: start.secrets.clone().unwrap_or_default().values,
+            logins: Vec::new(),
+            pull: start.pull,
+        };
+        Ok((view, job))
+    }
+
+    async fn choose_builder<'v>(&self, view: &'v View, job: &Job) -> Result<&'v Node, UserError> {
+        let leader = self.parts().consensus.status().leader;
+        let mut answers = Vec::new();
+        for node in may_build(&Vec::from_iter(view.list::<Node>()), &job.architecture) {
+            answers.push(async move {
+                let question = v1::BuilderStatusRequest { deployment: job.deployment.to_string() };
+                let status = if is_lost(view, node.id) {
+                    Err("it is down".to_owned())
+                } else {
+                    self.ask(node.id, question).await.map_err(|error| error.message)
+                };
+                Candidate { node, is_leader: leader == Some(node.id), status }
+            });
+        }
+        choose(&join_all(answers).await, &job.architecture)
+    }
+
+    fn start_build(&self, view: &View, mut job: Job, messages: Messages) -> Result<Answers<v1::BuildEvent>, UserError> {
+        for login in view.list::<RegistryCredential>() {
+            let password = self.parts().deployments.open_password(view, login)?;
+            job.logins.push(Login { registry: login.registry.clone(), username: login.username.clone(), password });
+        }
+        let ((events, answers), api) = (mpsc::channel(QUEUED_EVENTS), self.clone());
+        self.inner.sessions.spawn(async move {
+            let parts = api.parts();
+            let store = |tag: String| async move { parts.containers.store_image(&tag).await };
+            let built = Box::pin(parts.builder.build(job, (messages, &events), store)).await.map(|id| {
+                let ticket = v1::BuildTicket { node_id: parts.node.0, id };
+                v1::BuildEvent { event: Some(v1::build_event::Event::Built(ticket)) }
+            });
+            // The client may have gone.
+            drop(events.send(built.map_err(|error| error.with("host", &parts.hostname))).await);
+        });
+        Ok(ReceiverStream::new(answers).boxed())
+    }
+}
+
+fn start_of(first: Option<v1::BuildRequest>) -> Result<v1::BuildStart, UserError> {
+    let Some(Message::Start(start)) = first.and_then(|first| first.message) else {
+        return Err(UserError::new(ErrorCode::ValidationFailed, "the first message does not say what to build"));
+    };
+    Ok(start)
+}
+
+fn to_wire(events: Answers<v1::BuildEvent>) -> AnswerStream<v1::BuildEvent> {
+    events.map_err(|error| to_status(&error)).boxed()
+}
+
+impl Answerable for v1::BuilderStatusRequest {
+    async fn answer(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
+        Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?).await)
+    }
+}

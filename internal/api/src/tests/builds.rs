@@ -1,0 +1,43 @@
+//! Tests which builds an apply needs, and that it takes no image on the client's word.
+
+use super::*;
+
+/// A builder that finds no program, and so never makes its folders.
+pub(super) fn builder() -> jaco_builds::Builder {
+    let folder = tempfile::tempdir().unwrap();
+    let [directory, private, socket] = ["builds", "private", "docker.sock"].map(|name| folder.path().join(name));
+    let options = jaco_builds::Options::new(Hostname::new("node-a").unwrap(), directory, private, socket);
+    jaco_builds::Builder::new(jaco_builds::Options { search_path: folder.path().into(), ..options })
+}
+
+#[tokio::test]
+async fn services_with_the_same_inputs_need_one_build_and_an_unknown_ticket_gives_no_image() {
+    let server = Server::cluster().await;
+    let apply = async |dry_run, ticket: Option<v1::BuildTicket>| {
+        let input = v1::BuildInput { context_digest: "files".into(), ticket };
+        let request = v1::ApplyRequest {
+            jaco_yaml: "deployment: shop".into(),
+            compose_yaml: "services: {a: {build: .}, b: {build: {target: b}}, c: {build: .}}".into(),
+            builds: ["a", "b", "c"].map(|name| (name.to_owned(), input.clone())).into(),
+            dry_run,
+            ..Default::default()
+        };
+        server.deploy().apply(request).await
+    };
+    let set_level = |feature_level| {
+        let cluster = server.store.view().cluster().unwrap().clone();
+        server.write(|transaction| {
+            transaction.put(jaco_types::ClusterMeta { feature_level, ..cluster });
+        });
+    };
+    set_level(6);
+    assert_eq!(code(apply(true, None).await), ErrorCode::VersionIncompatible);
+    set_level(7);
+    let needed = apply(true, None).await.unwrap().into_inner().needed_builds;
+    assert_eq!(Vec::from_iter(needed.iter().map(|build| build.services.join("+"))), ["a+c", "b"]);
+    assert_eq!(code(apply(false, None).await), ErrorCode::Conflict);
+    let guessed = v1::BuildTicket { node_id: 1, id: "guess".into() };
+    assert_eq!(code(apply(false, Some(guessed)).await), ErrorCode::Conflict);
+    assert_eq!(server.store.view().count::<DeploymentRevision>(), 0);
+    server.end().await;
+}

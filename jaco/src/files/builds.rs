@@ -1,0 +1,214 @@
+//! Has the cluster build the images that an apply needs, and shows the progress.
+
+use std::collections::BTreeMap;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_client::{Client, Events};
+use jaco_project::{BuildChoices, Context, Project, build_secrets, contexts};
+use jaco_proto::v1::build_event::Event;
+use jaco_proto::v1::build_request::Message;
+use jaco_proto::v1::{
+    ApplyRequest, ApplyResponse, BuildEvent, BuildInput, BuildRequest, BuildStart, BuildTicket, ContextListing,
+    SecretValues,
+};
+use jaco_types::{ContextEntry, ErrorCode, UserError, size_text};
+use tokio::sync::mpsc;
+
+use super::manifest::Texts;
+use crate::blocking::in_thread;
+use crate::failure::write_stderr;
+use crate::invocation::Invocation;
+use crate::text::{one_line, only_colours};
+
+const PIECE_BYTES: usize = 256 * 1024;
+/// With the longest paths and targets, so many entries still fit into one message.
+const LISTED_AT_ONCE: usize = 100;
+/// The deadline of the plan, and of the start of each build. The node limits the build itself.
+const CALL: Duration = Duration::from_secs(30);
+
+/// The files of a project's builds.
+pub struct Builds {
+    texts: Texts,
+    choices: BuildChoices,
+    /// By service; `None` for a URL.
+    contexts: BTreeMap<String, Option<Arc<Context>>>,
+}
+
+fn project(texts: &Texts) -> Option<Project<'_>> {
+    Some(Project { spec: texts.spec.as_ref()?, directory: Path::new(&texts.directory), variables: &texts.variables })
+}
+
+impl Builds {
+    /// Reads the contexts. With `all`, also those of services that have an `image`.
+    pub async fn read(
+        texts: Texts,
+        all: bool,
+        allow_outside: bool,
+        invocation: &Invocation<'_>,
+    ) -> Result<Self, UserError> {
+        let variable = |name| invocation.environment()(name).map(PathBuf::from).filter(|path| path.is_absolute());
+        let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
+        let choices = BuildChoices { all, allow_outside, cache: cache.map(|cache| cache.join("jaco/contexts")) };
+        in_thread(move || {
+            let found = project(&texts).map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
+            let contexts = found.into_iter().map(|(name, context)| (name.to_string(), context)).collect();
+            Ok(Builds { texts, choices, contexts })
+        })
+        .await?
+    }
+
+    /// What the apply says of each build.
+    pub fn inputs(&self) -> BTreeMap<String, BuildInput> {
+        let input = |context: &Option<Arc<Context>>| BuildInput {
+            context_digest: context.as_ref().map(|context| context.digest.clone()).unwrap_or_default(),
+            ticket: None,
+        };
+        self.contexts.iter().map(|(name, context)| (name.clone(), input(context))).collect()
+    }
+
+    /// Asks which builds are needed. Unless it is a dry run, it has them built, and puts their tickets into the request.
+    pub async fn run(
+        &self,
+        client: &Client,
+        request: &mut ApplyRequest,
+        invocation: &Invocation<'_>,
+    ) -> Result<(), UserError> {
+        if self.contexts.is_empty() {
+            return Ok(());
+        }
+        for needed in plan(client, request, invocation).await?.needed_builds {
+            let (Some(service), all) = (needed.services.first(), one_line(&needed.services.join(", "))) else {
+                continue;
+            };
+            if request.dry_run {
+                invocation.note(&format!("Would build {all}"));
+                continue;
+            }
+            let built = self.build(client, request, (service, &all), invocation).await;
+            let ticket = built.map_err(|error| failure(error, &all, invocation))?;
+            for (_, input) in request.builds.iter_mut().filter(|(name, _)| needed.services.contains(name)) {
+                input.ticket = Some(ticket.clone());
+            }
+        }
+        Ok(())
+    }
+
+    async fn build(
+        &self,
+        client: &Client,
+        request: &ApplyRequest,
+        (service, all): (&str, &str),
+        invocation: &Invocation<'_>,
+    ) -> Result<BuildTicket, UserError> {
+        let unknown = || UserError::internal("the daemon asks for a build that the files do not have", service);
+        let project = project(&self.texts).ok_or_else(unknown)?;
+        let build =
+            project.spec.services.get(service).and_then(|service| service.build.as_ref()).ok_or_else(unknown)?;
+        let context = self.contexts.get(service).ok_or_else(unknown)?;
+        let start = BuildStart {
+            deployment: project.spec.name.to_string(),
+            service: service.to_owned(),
+            jaco_yaml: request.jaco_yaml.clone(),
+            compose_yaml: request.compose_yaml.clone(),
+            secrets: Some(SecretValues { values: build_secrets(project, build, &self.choices)? }),
+            pull: request.pull,
+        };
+        let (input, events) = client.build(start, invocation.deadline(CALL)).await?;
+        follow(events, (input, context.clone()), all, invocation).await
+    }
+}
+
+async fn plan(
+    client: &Client,
+    request: &ApplyRequest,
+    invocation: &Invocation<'_>,
+) -> Result<ApplyResponse, UserError> {
+    let too_old = UserError::new(ErrorCode::VersionIncompatible, "the daemon does not know `build`: upgrade it first");
+    match client.apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(CALL)).await {
+        Ok(plan) if !plan.knows_builds => Err(too_old),
+        Err(error) if error.details.get("feature").is_some_and(|feature| feature == "build") => Err(too_old),
+        answer => answer,
+    }
+}
+
+/// Answers the events of a build until it ends. They are read while a thread sends, since a node that has failed takes no more.
+async fn follow(
+    mut events: Events<BuildEvent>,
+    (input, context): (mpsc::Sender<BuildRequest>, Option<Arc<Context>>),
+    all: &str,
+    invocation: &Invocation<'_>,
+) -> Result<BuildTicket, UserError> {
+    let (failures, mut failed) = mpsc::channel(1);
+    loop {
+        let event = tokio::select! {
+            event = events.next() => event?,
+            Some(error) = failed.recv() => return Err(error),
+        };
+        let ended = || UserError::new(ErrorCode::Unreachable, "the node has ended the build without a result");
+        let (input, context) = (input.clone(), context.clone());
+        match event.ok_or_else(ended)?.event {
+            Some(Event::Waiting(host)) => invocation.note(&one_line(&format!("Waiting for another build on {host}"))),
+            Some(Event::Ready(host)) => {
+                invocation.note(&one_line(&format!("Building {all} on {host}")));
+                drop(in_thread(move || context.map(|context| send_listing(&context, &input))));
+            }
+            Some(Event::Wanted(wanted)) => {
+                let Some(context) = context else { continue };
+                let files = wanted.entries.iter().filter_map(|index| context.entries.get(*index as usize).cloned());
+                let (files, failures) = (Vec::from_iter(files), failures.clone());
+                let bytes = size_text(files.iter().map(ContextEntry::bytes).sum());
+                invocation.note(&format!("Changed files to send: {}, {bytes}", files.len()));
+                drop(in_thread(move || send_files(&context, &files, &input).map_err(|error| failures.try_send(error))));
+            }
+            Some(Event::Output(line)) => invocation.note(&only_colours(&line)),
+            Some(Event::Built(ticket)) => return Ok(ticket),
+            None => {}
+        }
+    }
+}
+
+/// Blocks. When the node takes no more, its answer tells why.
+fn send(input: &mpsc::Sender<BuildRequest>, message: Message) -> bool {
+    input.blocking_send(BuildRequest { message: Some(message) }).is_ok()
+}
+
+fn send_listing(context: &Context, input: &mpsc::Sender<BuildRequest>) -> bool {
+    let part =
+        |entries: &[ContextEntry]| ContextListing { entries: entries.iter().map(Into::into).collect(), is_last: false };
+    let end = ContextListing { entries: Vec::new(), is_last: true };
+    context.entries.chunks(LISTED_AT_ONCE).map(part).chain([end]).all(|part| send(input, Message::Listing(part)))
+}
+
+fn send_files(context: &Context, files: &[ContextEntry], input: &mpsc::Sender<BuildRequest>) -> Result<(), UserError> {
+    let mut piece = Vec::new();
+    for entry in files {
+        let unreadable = |error| UserError::new(ErrorCode::ProjectFileInvalid, format!("{}: {error}", entry.path));
+        let mut file = context.open(entry).map_err(unreadable)?.take(entry.bytes());
+        while file.limit() > 0 {
+            let room = (PIECE_BYTES - piece.len()) as u64;
+            if file.by_ref().take(room).read_to_end(&mut piece).map_err(unreadable)? == 0 {
+                return Err(unreadable(io::Error::other("it changed while it was read")));
+            }
+            if piece.len() == PIECE_BYTES && !send(input, Message::Data(std::mem::take(&mut piece))) {
+                return Ok(());
+            }
+        }
+    }
+    if !piece.is_empty() {
+        send(input, Message::Data(piece));
+    }
+    Ok(())
+}
+
+/// Names the services in the error. With `--quiet` it prints the last output, which was not shown.
+fn failure(error: UserError, all: &str, invocation: &Invocation<'_>) -> UserError {
+    if let Some(output) = error.details.get("output").filter(|_| invocation.is_quiet() && invocation.speaks_text()) {
+        output.lines().for_each(|line| write_stderr(&only_colours(line)));
+    }
+    let place = error.details.get("host").map(|host| format!(" on {host}")).unwrap_or_default();
+    let message = format!("{all} cannot be built{place}, so nothing was applied: {}", error.message);
+    UserError { message, ..error }.with("services", all)
+}

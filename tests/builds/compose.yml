@@ -1,0 +1,14 @@
+services:
+  web:
+    image: jaco.test/built
+    pull_policy: build
+    build:
+      context: ./app
+      dockerfile: ../web.Dockerfile
+      target: wanted
+      args: [GREETING]
+      labels: {team: web}
+      secrets: [token]
+    deploy: {replicas: 0}
+secrets:
+  token: {environment: TOKEN}
