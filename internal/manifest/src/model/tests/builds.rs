@@ -91,7 +91,7 @@ fn beside_an_image_a_build_is_optional_and_its_problems_wait() {
 
 #[test]
 fn a_built_service_and_its_job_have_the_name_that_compose_gives() {
-    let jaco = "deployment: shop\njobs: [{name: migrate, service: My_Web, pre_deploy: true}]";
+    let jaco = "deployment: shop\njobs: [{name: migrate, service: My_Web, command: m, pre_deploy: true}]";
     let (spec, diagnostics) = build_with(jaco, "services: {My_Web: {build: .}}", &Options::default());
     for service in spec.unwrap_or_else(|| panic!("{}", lines(&diagnostics))).services.values() {
         assert_eq!((service.container.image.as_str(), service.build.is_some()), ("shop-my-web", true));
