@@ -43,6 +43,11 @@ pub(crate) fn failed(error: impl Into<io::Error>) -> UserError {
     }
 }
 
+pub(crate) fn mismatch(blob: &BlobId) -> UserError {
+    let text = "the files that arrived do not have their digest, and were dropped; apply again";
+    UserError::new(ErrorCode::DigestMismatch, text).with("blob", blob)
+}
+
 fn has_digest(file: &mut File, blob: &BlobId) -> io::Result<bool> {
     let (mut hash, mut piece) = (Sha256::new(), Vec::new());
     file.rewind()?;
@@ -127,16 +132,9 @@ impl BlobDisk {
             }
             Ok::<_, io::Error>(Some(length))
         };
-        let mismatch = || {
-            UserError::new(
-                ErrorCode::DigestMismatch,
-                "the files that arrived do not have their digest, and were dropped; apply again",
-            )
-            .with("blob", blob)
-        };
         append()
             .map_err(failed)
-            .and_then(|length| length.ok_or_else(mismatch))
+            .and_then(|length| length.ok_or_else(|| mismatch(blob)))
             .inspect_err(|_| drop(fs::remove_file(&partial)))
     }
 

@@ -11,7 +11,8 @@ use jaco_state::{BoxFuture, Clock, Store, View};
 use jaco_task::KeyedLock;
 use jaco_types::{BlobId, DeploymentRevision, ErrorCode, Node, NodeId, NodeStatus, UserError};
 
-use crate::disk::{BlobDisk, failed};
+use crate::disk::{BlobDisk, failed, mismatch};
+use crate::proofs::{Proof, Proofs};
 
 /// Calls other nodes.
 pub trait BlobPeers: Send + Sync + 'static {
@@ -31,6 +32,8 @@ pub struct Blobs {
     peers: Arc<dyn BlobPeers>,
     writing: KeyedLock,
     fetching: KeyedLock,
+    proving: KeyedLock,
+    proofs: Proofs,
 }
 
 fn referenced(view: &View) -> BTreeSet<BlobId> {
@@ -61,6 +64,8 @@ impl Blobs {
             peers,
             writing: KeyedLock::default(),
             fetching: KeyedLock::default(),
+            proving: KeyedLock::default(),
+            proofs: Proofs::default(),
         }
     }
 
@@ -90,6 +95,36 @@ impl Blobs {
     /// Stores a piece of an upload; see [`BlobDisk::write`].
     pub async fn write(&self, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
         self.write_within(self.quota, blob, offset, piece).await
+    }
+
+    /// [`Blobs::write`] for a sender that must send every byte. Its answers are the same whether this node has the blob or not.
+    pub async fn write_as(&self, sender: &str, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
+        let _turn = self.proving.lock(&format!("{blob} {sender}")).await;
+        let proof = self.proofs.get(sender, blob);
+        if proof.is_whole(blob) {
+            return self.write(blob, offset, piece).await;
+        }
+        if offset != proof.bytes {
+            return Ok(proof.bytes);
+        }
+        let extended = async {
+            let proof = proof.extended(blob, &piece).ok_or_else(|| mismatch(blob))?;
+            // Another upload may have ended within this piece.
+            let stored = self.write(blob, offset, Vec::new()).await?;
+            let Some(known) = stored.checked_sub(offset) else { return Ok(Proof::default()) };
+            if let Some(rest) = usize::try_from(known).ok().and_then(|known| piece.get(known..)) {
+                self.write(blob, stored, rest.to_vec()).await?;
+            }
+            Ok(proof)
+        };
+        let extended: Result<Proof, UserError> = extended.await;
+        self.proofs.set(sender, blob, extended.clone().unwrap_or_default());
+        extended.map(|proof| proof.bytes)
+    }
+
+    /// Whether this sender has sent the whole blob with [`Blobs::write_as`].
+    pub fn was_sent_by(&self, sender: &str, blob: &BlobId) -> bool {
+        self.proofs.get(sender, blob).is_whole(blob)
     }
 
     async fn write_within(&self, quota: u64, blob: &BlobId, offset: u64, piece: Vec<u8>) -> Result<u64, UserError> {
