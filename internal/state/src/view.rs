@@ -37,7 +37,11 @@ pub(crate) struct Contents {
 impl Contents {
     /// Stores a record, and returns the one that it replaces.
     pub(crate) fn insert(&mut self, record: Record) -> Option<Arc<Record>> {
-        let record = Arc::new(record);
+        self.insert_shared(Arc::new(record))
+    }
+
+    /// The same for a record that another view has too.
+    pub(crate) fn insert_shared(&mut self, record: Arc<Record>) -> Option<Arc<Record>> {
         let before = self.kinds.entry(record.kind).or_default().insert(record.key.clone(), record.clone());
         if let Some(before) = &before {
             self.remove_derived(before);

@@ -5,6 +5,7 @@
 mod actor;
 mod audit;
 mod client_address;
+mod deployment_limit;
 mod entity;
 mod error;
 mod host_access;
@@ -26,6 +27,7 @@ mod unavailable_ports;
 pub use actor::Actor;
 pub use audit::{AUDIT_TYPES, audit_type};
 pub use client_address::client_network;
+pub use deployment_limit::DeploymentLimit;
 pub use entity::*;
 pub use error::{ErrorCode, UserError};
 pub use host_access::{HostAccess, HostSettings, MAX_ALLOWED_BINDS, host_access, is_time_zone_path, node_path};

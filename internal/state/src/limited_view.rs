@@ -1,0 +1,41 @@
+//! Reduces a view to what an identity with a limit to some deployments may know of.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use jaco_types::{DeploymentLimit, ExternalNetwork, NetworkName, Secret, SecretName, Subnet};
+
+use crate::record::Record;
+use crate::view::{Contents, View};
+
+impl View {
+    /// This view as if no deployment outside the limit existed, nor a secret or an external network that none inside uses. It has no
+    /// audit log. It is for answers only: a decision by it would overlook what other deployments hold.
+    pub fn limited_to(&self, limit: &DeploymentLimit) -> View {
+        if !limit.is_limited() {
+            return self.clone();
+        }
+        let specs = || limit.names().filter_map(|name| self.active_spec(name));
+        let secrets: BTreeSet<&SecretName> = specs().flat_map(|spec| spec.external_secrets()).collect();
+        let networks: BTreeSet<&NetworkName> =
+            specs().flat_map(|spec| spec.networks.values()).filter_map(|network| network.external.as_ref()).collect();
+        let is_known = |record: &&Arc<Record>| {
+            let Some(entity) = &record.entity else { return false };
+            if let Some(deployment) = entity.deployment() {
+                limit.allows(deployment)
+            } else if let Some(secret) = record.entity::<Secret>() {
+                secrets.contains(&secret.name)
+            } else if let Some(network) = record.entity::<ExternalNetwork>() {
+                networks.contains(&network.name)
+            } else {
+                record.entity::<Subnet>().is_none_or(|subnet| networks.contains(&subnet.scope.network))
+            }
+        };
+        let mut known =
+            Contents { index: self.index(), term: self.term(), now_ms: self.now_ms(), ..Contents::default() };
+        for record in self.records().filter(is_known) {
+            known.insert_shared(Arc::clone(record));
+        }
+        View(Arc::new(known))
+    }
+}
