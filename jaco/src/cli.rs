@@ -55,6 +55,8 @@ pub enum Command {
     /// Operators: their tokens and client certificates.
     #[command(subcommand)]
     Token(token::Command),
+    /// Your identity, its role and its deployments.
+    Whoami,
     /// Remote clusters by name, in the clusters file.
     #[command(subcommand)]
     Context(context::Command),

@@ -42,6 +42,7 @@ pub mod top;
 pub mod validate;
 pub mod version;
 pub mod volume;
+pub mod whoami;
 
 use std::time::Duration;
 
@@ -80,6 +81,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Rollout(command) => rollout::run(command, invocation).await,
         Command::Job(command) => job::run(command, invocation).await,
         Command::Token(command) => token::run(command, invocation).await,
+        Command::Whoami => whoami::run(invocation).await,
         Command::Context(command) => context::run(command, invocation),
         Command::Apply(arguments) => apply::run(arguments, invocation).await,
         Command::Status(arguments) => status::run(arguments, invocation).await,

@@ -1,4 +1,4 @@
-//! Decides which callers may make which calls: one table of all calls, and two pure functions.
+//! Decides which callers may make which calls: one table of all calls, and pure functions.
 //!
 //! [`judge`] identifies the caller by its credentials and a view of the store. [`permit`] checks that this caller may make the call. Both
 //! run before any handler, and again while a stream is open ([`authorizer`]).
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use jaco_controlplane::{Standing, standing};
 use jaco_identity::{PeerIdentity, TokenHash};
 use jaco_state::View;
-use jaco_types::{ErrorCode, NodeId, OperatorName, Role, Token, UserError};
+use jaco_types::{DeploymentLimit, ErrorCode, NodeId, OperatorName, Role, Token, UserError};
 
 use crate::access::token_index::TokenIndex;
 use crate::caller::{Caller, Identity, LOCAL};
@@ -41,124 +41,154 @@ pub(crate) enum Rule {
     Administer,
 }
 
+/// What a call does for an identity that is limited to some deployments, and whose role allows the call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Limited {
+    /// It is refused before its handler runs.
+    Refused,
+    /// The request names a deployment, which the handler gives to [`Identity::check_deployment`] before anything else.
+    Named,
+    /// The handler answers as if no other deployment existed.
+    Filtered,
+    /// The call concerns no deployment.
+    Open,
+}
+
 /// Every call of the API, sorted by path. A call that is missing here is not answered, and a test fails.
-pub(crate) const CALLS: &[(&str, Rule)] = &[
-    ("/jaco.v1.Audit/Query", Rule::Read),
-    ("/jaco.v1.Blobs/Lacking", Rule::Deploy),
-    ("/jaco.v1.Blobs/Replicate", Rule::Deploy),
-    ("/jaco.v1.Blobs/Write", Rule::Deploy),
-    ("/jaco.v1.Builds/Build", Rule::Deploy),
-    ("/jaco.v1.Certificates/Add", Rule::Administer),
-    ("/jaco.v1.Certificates/CreateAuthority", Rule::Administer),
-    ("/jaco.v1.Certificates/GetAuthority", Rule::Read),
-    ("/jaco.v1.Certificates/List", Rule::Read),
-    ("/jaco.v1.Certificates/Remove", Rule::Administer),
-    ("/jaco.v1.Certificates/Retry", Rule::Administer),
-    ("/jaco.v1.Cluster/Backup", Rule::Administer),
-    ("/jaco.v1.Cluster/GetUsage", Rule::Read),
-    ("/jaco.v1.Cluster/Init", Rule::Socket),
-    ("/jaco.v1.Cluster/IssueJoinToken", Rule::Administer),
-    ("/jaco.v1.Cluster/Join", Rule::Anyone),
-    ("/jaco.v1.Cluster/NodeAcceptData", Rule::Administer),
-    ("/jaco.v1.Cluster/NodeDrain", Rule::Administer),
-    ("/jaco.v1.Cluster/NodeJoin", Rule::Socket),
-    ("/jaco.v1.Cluster/NodeList", Rule::Read),
-    ("/jaco.v1.Cluster/NodeProgress", Rule::Read),
-    ("/jaco.v1.Cluster/NodeRemove", Rule::Administer),
-    ("/jaco.v1.Cluster/NodeReset", Rule::Socket),
-    ("/jaco.v1.Cluster/NodeUncordon", Rule::Administer),
-    ("/jaco.v1.Cluster/RotateCa", Rule::Administer),
-    ("/jaco.v1.Cluster/RotateKey", Rule::Administer),
-    ("/jaco.v1.Cluster/Status", Rule::Anyone),
-    ("/jaco.v1.Cluster/WatchNodeProgress", Rule::Read),
-    ("/jaco.v1.Deploy/Apply", Rule::Deploy),
-    ("/jaco.v1.Deploy/ChangeServices", Rule::Deploy),
-    ("/jaco.v1.Deploy/Delete", Rule::Deploy),
-    ("/jaco.v1.Deploy/Exec", Rule::Deploy),
-    ("/jaco.v1.Deploy/GetDeployment", Rule::Read),
-    ("/jaco.v1.Deploy/GetDeployments", Rule::Read),
-    ("/jaco.v1.Deploy/GetReplicas", Rule::Read),
-    ("/jaco.v1.Deploy/GetRoute", Rule::Read),
-    ("/jaco.v1.Deploy/GetRoutes", Rule::Read),
-    ("/jaco.v1.Deploy/History", Rule::Read),
-    ("/jaco.v1.Deploy/Logs", Rule::Logs),
-    ("/jaco.v1.Deploy/Rollback", Rule::Deploy),
-    ("/jaco.v1.Deploy/Status", Rule::Read),
-    ("/jaco.v1.Deploy/WatchStatus", Rule::Read),
-    ("/jaco.v1.Images/List", Rule::Read),
-    ("/jaco.v1.Images/Prune", Rule::Administer),
-    ("/jaco.v1.Internal/Admit", Rule::Nobody),
-    ("/jaco.v1.Internal/Build", Rule::Nobody),
-    ("/jaco.v1.Internal/BuilderStatus", Rule::Nobody),
-    ("/jaco.v1.Internal/BuiltImage", Rule::Nobody),
-    ("/jaco.v1.Internal/CommandVolume", Rule::Nobody),
-    ("/jaco.v1.Internal/ComposeVolumes", Rule::Nobody),
-    ("/jaco.v1.Internal/ConfirmNode", Rule::Nobody),
-    ("/jaco.v1.Internal/Diagnose", Rule::Nobody),
-    ("/jaco.v1.Internal/Exec", Rule::Nobody),
-    ("/jaco.v1.Internal/FetchBlobs", Rule::Nobody),
-    ("/jaco.v1.Internal/KeepImage", Rule::Nobody),
-    ("/jaco.v1.Internal/ListImages", Rule::Nobody),
-    ("/jaco.v1.Internal/ListVolumes", Rule::Nobody),
-    ("/jaco.v1.Internal/Logs", Rule::Nobody),
-    ("/jaco.v1.Internal/MeasureUsage", Rule::Nobody),
-    ("/jaco.v1.Internal/NodeStatus", Rule::Nobody),
-    ("/jaco.v1.Internal/Peer", Rule::Nobody),
-    ("/jaco.v1.Internal/PeerStream", Rule::Nobody),
-    ("/jaco.v1.Internal/PruneImages", Rule::Nobody),
-    ("/jaco.v1.Internal/ReadBlob", Rule::Nobody),
-    ("/jaco.v1.Internal/ReadImageBlob", Rule::Nobody),
-    ("/jaco.v1.Internal/ReceiveVolume", Rule::Nobody),
-    ("/jaco.v1.Internal/Replicas", Rule::Nobody),
-    ("/jaco.v1.Internal/RoutesApplied", Rule::Nobody),
-    ("/jaco.v1.Internal/Session", Rule::Nobody),
-    ("/jaco.v1.Internal/SetLogLevel", Rule::Nobody),
-    ("/jaco.v1.Internal/SignNodeCert", Rule::Node),
-    ("/jaco.v1.Internal/TryConnection", Rule::Nobody),
-    ("/jaco.v1.Internal/Withdraw", Rule::Nobody),
-    ("/jaco.v1.Networks/CheckMesh", Rule::Administer),
-    ("/jaco.v1.Networks/Create", Rule::Administer),
-    ("/jaco.v1.Networks/ExplainConnection", Rule::Deploy),
-    ("/jaco.v1.Networks/List", Rule::Read),
-    ("/jaco.v1.Networks/Remove", Rule::Administer),
-    ("/jaco.v1.Node/Diagnose", Rule::Administer),
-    ("/jaco.v1.Node/SetLogLevel", Rule::Administer),
-    ("/jaco.v1.Node/Status", Rule::Read),
-    ("/jaco.v1.NodeLabels/Change", Rule::Administer),
-    ("/jaco.v1.NodeLabels/Get", Rule::Read),
-    ("/jaco.v1.Registry/List", Rule::Read),
-    ("/jaco.v1.Registry/Login", Rule::Administer),
-    ("/jaco.v1.Registry/Logout", Rule::Administer),
-    ("/jaco.v1.Scheduler/CommandRollout", Rule::Deploy),
-    ("/jaco.v1.Scheduler/Cordon", Rule::Administer),
-    ("/jaco.v1.Scheduler/Explain", Rule::Read),
-    ("/jaco.v1.Scheduler/RunJob", Rule::Deploy),
-    ("/jaco.v1.Secrets/List", Rule::Read),
-    ("/jaco.v1.Secrets/Remove", Rule::Deploy),
-    ("/jaco.v1.Secrets/Set", Rule::Deploy),
-    ("/jaco.v1.Settings/Get", Rule::Read),
-    ("/jaco.v1.Settings/Set", Rule::Administer),
-    ("/jaco.v1.Tokens/Issue", Rule::Administer),
-    ("/jaco.v1.Tokens/List", Rule::Administer),
-    ("/jaco.v1.Tokens/Revoke", Rule::Administer),
-    ("/jaco.v1.Upgrades/Begin", Rule::Socket),
-    ("/jaco.v1.Upgrades/Finish", Rule::Socket),
-    ("/jaco.v1.Upgrades/Get", Rule::Administer),
-    ("/jaco.v1.Upgrades/Request", Rule::Administer),
-    ("/jaco.v1.Volumes/Backup", Rule::Administer),
-    ("/jaco.v1.Volumes/Choose", Rule::Administer),
-    ("/jaco.v1.Volumes/CopyFromCompose", Rule::Administer),
-    ("/jaco.v1.Volumes/List", Rule::Read),
-    ("/jaco.v1.Volumes/Move", Rule::Administer),
-    ("/jaco.v1.Volumes/Remove", Rule::Administer),
-    ("/jaco.v1.Volumes/Restore", Rule::Administer),
-    ("/jaco.v1.Watch/Subscribe", Rule::Read),
+pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
+    ("/jaco.v1.Audit/Query", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Blobs/Lacking", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Blobs/Replicate", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Blobs/Write", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Builds/Build", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Certificates/Add", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Certificates/CreateAuthority", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Certificates/GetAuthority", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Certificates/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Certificates/Remove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Certificates/Retry", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/Backup", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/GetUsage", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Cluster/Init", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Cluster/IssueJoinToken", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/Join", Rule::Anyone, Limited::Open),
+    ("/jaco.v1.Cluster/NodeAcceptData", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeDrain", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeJoin", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeList", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeProgress", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeRemove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeReset", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeUncordon", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/RotateCa", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/RotateKey", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Cluster/Status", Rule::Anyone, Limited::Filtered),
+    ("/jaco.v1.Cluster/WatchNodeProgress", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Deploy/Apply", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/ChangeServices", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/Delete", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/Exec", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetDeployment", Rule::Read, Limited::Named),
+    ("/jaco.v1.Deploy/GetDeployments", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetReplicas", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetRoute", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/GetRoutes", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/History", Rule::Read, Limited::Named),
+    ("/jaco.v1.Deploy/Logs", Rule::Logs, Limited::Named),
+    ("/jaco.v1.Deploy/Rollback", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Deploy/Status", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Deploy/WatchStatus", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Images/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Images/Prune", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Internal/Admit", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Build", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/BuilderStatus", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/BuiltImage", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/CommandVolume", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ComposeVolumes", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ConfirmNode", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Diagnose", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Exec", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/FetchBlobs", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/KeepImage", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ListImages", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ListVolumes", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Logs", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/MeasureUsage", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/NodeStatus", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Peer", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/PeerStream", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/PruneImages", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReadBlob", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReadImageBlob", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ReceiveVolume", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Replicas", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/RoutesApplied", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Session", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/SetLogLevel", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/SignNodeCert", Rule::Node, Limited::Refused),
+    ("/jaco.v1.Internal/TryConnection", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/Withdraw", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Networks/CheckMesh", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Networks/Create", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Networks/ExplainConnection", Rule::Deploy, Limited::Filtered),
+    ("/jaco.v1.Networks/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Networks/Remove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Node/Diagnose", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Node/SetLogLevel", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Node/Status", Rule::Read, Limited::Refused),
+    ("/jaco.v1.NodeLabels/Change", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.NodeLabels/Get", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Registry/List", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Registry/Login", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Registry/Logout", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Scheduler/CommandRollout", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Scheduler/Cordon", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Scheduler/Explain", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Scheduler/RunJob", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Secrets/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Secrets/Remove", Rule::Deploy, Limited::Refused),
+    ("/jaco.v1.Secrets/Set", Rule::Deploy, Limited::Refused),
+    ("/jaco.v1.Settings/Get", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Settings/Set", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Tokens/GetOwn", Rule::Read, Limited::Open),
+    ("/jaco.v1.Tokens/Issue", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Tokens/List", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Tokens/Revoke", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Upgrades/Begin", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Upgrades/Finish", Rule::Socket, Limited::Refused),
+    ("/jaco.v1.Upgrades/Get", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Upgrades/Request", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Backup", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Choose", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/CopyFromCompose", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/List", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Volumes/Move", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Remove", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Volumes/Restore", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Watch/Subscribe", Rule::Read, Limited::Refused),
 ];
 
 /// The rule of a call; `None` for a call that does not exist.
 pub(crate) fn rule(path: &str) -> Option<Rule> {
-    let place = CALLS.binary_search_by_key(&path, |(name, _)| name).ok()?;
-    CALLS.get(place).map(|(_, rule)| *rule)
+    row(path).map(|(_, rule, _)| *rule)
+}
+
+fn row(path: &str) -> Option<&'static (&'static str, Rule, Limited)> {
+    CALLS.get(CALLS.binary_search_by_key(&path, |(name, ..)| name).ok()?)
+}
+
+/// Checks that the caller's limit to deployments allows this call. Pages for scrapers have no row, and show all deployments.
+///
+/// Errors: `permission_denied`.
+pub(crate) fn permit_limited(path: &str, caller: &Caller) -> Result<(), UserError> {
+    let is_refused = row(path).is_none_or(|(.., limited)| *limited == Limited::Refused);
+    match caller {
+        Caller::Operator(identity) if is_refused && identity.deployments.is_limited() => {
+            Err(identity.deployments.refusal(&identity.name, "this concerns the whole cluster"))
+        }
+        Caller::Operator(_) | Caller::Node(_) | Caller::Anonymous => Ok(()),
+    }
 }
 
 /// Whether a copy of a node serves this call. Its view of the cluster would mislead, and any other call might start a container.
@@ -239,7 +269,13 @@ pub(crate) fn judge(
 ) -> Result<Caller, UserError> {
     match credentials {
         Credentials::Socket => {
-            let identity = Identity { name: LOCAL.into(), role: Role::Admin, allows_privileged: true, local: true };
+            let identity = Identity {
+                name: LOCAL.into(),
+                role: Role::Admin,
+                allows_privileged: true,
+                deployments: DeploymentLimit::NONE,
+                local: true,
+            };
             Ok(Caller::Operator(identity))
         }
         Credentials::Bearer(hash) => judge_bearer(view, tokens, hash),
@@ -303,6 +339,7 @@ fn operator_of(token: &Token) -> Result<Caller, UserError> {
         name: token.identity.as_str().into(),
         role: token.role,
         allows_privileged: token.allows_privileged,
+        deployments: token.deployments.clone(),
         local: false,
     }))
 }

@@ -8,7 +8,7 @@ use futures_util::Stream;
 use jaco_proto::v1::audit_server::Audit;
 use jaco_proto::{to_status, v1};
 use jaco_state::{AuditRecord, Clock, Event, Store, SystemClock, View, WatchFrom, Watcher};
-use jaco_types::{ErrorCode, UserError, audit_type};
+use jaco_types::{DeploymentLimit, ErrorCode, UserError, audit_type};
 use tonic::{Request, Response, Status};
 
 use crate::Api;
@@ -26,7 +26,8 @@ impl Audit for Api {
         let caller = operator(&request)?;
         let request = request.into_inner();
         let view = self.view()?;
-        let selection = Selection::new(&request, SystemClock::default().now_ms()).map_err(|error| to_status(&error))?;
+        let selection = Selection::new(&request, &caller.deployments, SystemClock::default().now_ms())
+            .map_err(|error| to_status(&error))?;
         // A watcher delivers a view first, so no other one is needed.
         let (view, watcher) = if request.follow {
             let share = self.call_limits().watches.take(&caller).map_err(|error| to_status(&error))?;
@@ -46,12 +47,14 @@ impl Audit for Api {
 /// Selects the requested events, and remembers how far the log was read.
 struct Selection {
     types: BTreeSet<&'static str>,
+    /// With a limit, only the events about these deployments.
+    deployments: DeploymentLimit,
     since_ms: u64,
     reached: Option<(u64, u32)>,
 }
 
 impl Selection {
-    fn new(request: &v1::AuditQueryRequest, now_ms: u64) -> Result<Self, UserError> {
+    fn new(request: &v1::AuditQueryRequest, deployments: &DeploymentLimit, now_ms: u64) -> Result<Self, UserError> {
         let mut types = BTreeSet::new();
         for name in &request.types {
             types.insert(audit_type(name).ok_or_else(|| {
@@ -60,6 +63,7 @@ impl Selection {
         }
         Ok(Selection {
             types,
+            deployments: deployments.clone(),
             since_ms: request.since_ms.map_or(0, |since| now_ms.saturating_sub(since)),
             reached: request.after.map(|place| (place.raft_index, place.sequence)),
         })
@@ -90,7 +94,8 @@ impl Selection {
             }
             self.reached = Some(place);
             let type_fits = self.types.is_empty() || self.types.contains(event.event.as_str());
-            if type_fits && event.time_ms >= self.since_ms {
+            let is_known = self.deployments.allows(event.payload.get("deployment").map_or("", String::as_str));
+            if type_fits && is_known && event.time_ms >= self.since_ms {
                 wanted.push(wire_event(event));
             }
         }

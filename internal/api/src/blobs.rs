@@ -16,6 +16,7 @@ use tonic::Request;
 
 use crate::Api;
 use crate::answer_stream::{Answer, answer};
+use crate::caller::{Identity, operator};
 use crate::limits::over_limit;
 
 /// `Replicate` answers after this time, well within the deadline of a call.
@@ -35,28 +36,36 @@ pub(crate) fn blob_ids(list: v1::BlobList) -> Result<Vec<BlobId>, UserError> {
 #[tonic::async_trait]
 impl blobs_server::Blobs for Api {
     async fn lacking(&self, request: Request<v1::BlobList>) -> Answer<v1::BlobList> {
+        let (caller, view) = (operator(&request)?, self.view()?);
         answer(async {
-            let lacking = self.parts().blobs()?.lacking(&blob_ids(request.into_inner())?).await?;
+            let (own, mut lacking): (Vec<_>, Vec<_>) =
+                blob_ids(request.into_inner())?.into_iter().partition(|blob| self.may_use_blob(&view, &caller, blob));
+            lacking.extend(self.parts().blobs()?.lacking(&own).await?);
             Ok(v1::BlobList { blobs: lacking.into_iter().map(String::from).collect() })
         })
         .await
     }
 
     async fn write(&self, request: Request<v1::BlobPiece>) -> Answer<v1::WriteBlobResponse> {
-        let v1::BlobPiece { blob, offset, data } = request.into_inner();
+        let (caller, v1::BlobPiece { blob, offset, data }) = (operator(&request)?, request.into_inner());
         answer(async {
-            Ok(v1::WriteBlobResponse { offset: self.parts().blobs()?.write(&BlobId::new(blob)?, offset, data).await? })
+            let (blobs, blob) = (self.parts().blobs()?, BlobId::new(blob)?);
+            let offset = if caller.deployments.is_limited() {
+                blobs.write_as(&caller.deployments.to_string(), &blob, offset, data).await?
+            } else {
+                blobs.write(&blob, offset, data).await?
+            };
+            Ok(v1::WriteBlobResponse { offset })
         })
         .await
     }
 
     async fn replicate(&self, request: Request<v1::BlobList>) -> Answer<v1::ReplicateResponse> {
+        let (caller, view) = (operator(&request)?, self.view()?);
         answer(async {
-            let step = tokio::time::timeout(
-                REPLICATION_STEP,
-                self.parts().blobs()?.replicate(&blob_ids(request.into_inner())?),
-            )
-            .await;
+            let blobs = blob_ids(request.into_inner())?;
+            self.check_blobs(&view, &caller, &blobs)?;
+            let step = tokio::time::timeout(REPLICATION_STEP, self.parts().blobs()?.replicate(&blobs)).await;
             Ok(v1::ReplicateResponse { done: step.ok().transpose()?.is_some() })
         })
         .await
@@ -69,6 +78,7 @@ impl Api {
     pub(crate) async fn complete_spec(
         &self,
         view: &View,
+        caller: &Identity,
         spec: &mut DeploymentSpec,
         request: &v1::ApplyRequest,
     ) -> Result<Vec<v1::Remark>, UserError> {
@@ -79,6 +89,10 @@ impl Api {
         let sent = request.paths.iter().filter_map(|(path, sent)| Some((path, sent.found.clone()?)));
         let mut found =
             sent.map(|(path, sent)| Ok((path.clone(), found(sent)?))).collect::<Result<BTreeMap<_, _>, UserError>>()?;
+        // A dry run comes before the upload, and reads no blob.
+        if !request.dry_run {
+            self.check_blobs(view, caller, &Vec::from_iter(found.values().filter_map(sent_blob).cloned()))?;
+        }
         let existing = existing(view, &spec.name);
         let remarks = self.guard_seeds(view, &spec.name, request, &existing, &mut found).await?;
         bind(spec, &found, &existing)?;
@@ -110,6 +124,15 @@ fn found(sent: Sent) -> Result<Found, UserError> {
         Sent::CopiedData(blob) => Found::CopiedData(BlobId::new(blob)?),
         Sent::EmptiedData(_) => Found::EmptiedData,
     })
+}
+
+fn sent_blob(found: &Found) -> Option<&BlobId> {
+    match found {
+        Found::Files(content) => Some(content.blob()),
+        Found::Seed(blob) | Found::CopiedData(blob) => Some(blob),
+        Found::Reseed(reseed) => reseed.seed.as_ref(),
+        Found::Nothing | Found::LiveData(_) | Found::EmptiedData => None,
+    }
 }
 
 fn revision<'a>(view: &'a View, deployment: &DeploymentName, number: u64) -> Option<&'a DeploymentRevision> {

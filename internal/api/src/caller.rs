@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use jaco_proto::to_status;
-use jaco_types::{ErrorCode, NodeId, Requester, Rights, Role, UserError};
+use jaco_types::{DeploymentLimit, ErrorCode, NodeId, Requester, Rights, Role, UserError};
 use tonic::{Request, Status};
 
 /// The identity of every caller on the control socket.
@@ -26,6 +26,8 @@ pub(crate) struct Identity {
     pub(crate) role: Role,
     /// Whether it may apply privileged services.
     pub(crate) allows_privileged: bool,
+    /// The deployments that it may reach; see [`crate::limited`].
+    pub(crate) deployments: DeploymentLimit,
     /// Whether it calls over the control socket.
     pub(crate) local: bool,
 }
@@ -34,7 +36,7 @@ impl Identity {
     /// The identity as the requester of a change.
     pub(crate) fn requester(&self) -> Requester {
         let rights = Rights { role: self.role, allows_privileged: self.allows_privileged };
-        Requester { identity: self.name.to_string(), rights }
+        Requester { identity: self.name.to_string(), rights, deployments: self.deployments.clone() }
     }
 }
 

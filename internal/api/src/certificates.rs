@@ -9,7 +9,7 @@ use jaco_types::{CLUSTER_KEY, Domain, ErrorCode, InternalAuthority, UserError};
 use tonic::{Request, Response, Status};
 
 use crate::answer_stream::Answer;
-use crate::caller::identity;
+use crate::caller::{identity, operator};
 use crate::deploy::request_id;
 use crate::{Api, render};
 
@@ -60,8 +60,14 @@ impl Api {
 #[tonic::async_trait]
 impl Certificates for Api {
     async fn list(&self, request: Request<v1::ListCertificatesRequest>) -> Answer<v1::ListCertificatesResponse> {
-        identity(&request)?;
-        let certificates = render::certificates(&self.view()?, self.parts().deployments.now_ms());
+        let caller = operator(&request)?;
+        let view = self.view_for(&caller)?;
+        let mut certificates = render::certificates(&view, self.parts().deployments.now_ms());
+        if caller.deployments.is_limited() {
+            let is_routed =
+                |domain: &str| view.list::<jaco_types::Route>().any(|route| route.domain.as_str() == domain);
+            certificates.retain(|certificate| is_routed(&certificate.domain));
+        }
         Ok(Response::new(v1::ListCertificatesResponse { certificates }))
     }
 

@@ -63,9 +63,9 @@ impl Cluster for Api {
     }
 
     async fn get_usage(&self, request: Request<v1::UsageRequest>) -> Result<Response<v1::UsageResponse>, Status> {
-        identity(&request)?;
-        let request = request.into_inner();
-        let view = self.view()?;
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        caller.check_filter(&request.deployment)?;
+        let view = self.view_for(&caller)?;
         if !request.deployment.is_empty() {
             let deployment = find_deployment(&view, &request.deployment)?;
             if !request.service.is_empty() {
@@ -168,16 +168,20 @@ impl Cluster for Api {
         request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
         let view = self.parts().store.view();
-        if !matches!(caller(&request), Caller::Operator(_)) {
+        let Caller::Operator(caller) = caller(&request) else {
             let initialized = view.cluster().is_some();
             return Ok(Response::new(v1::ClusterStatusResponse { initialized, ..Default::default() }));
-        }
-        let answer = match view.cluster() {
+        };
+        let mut answer = match view.cluster() {
             Some(_) => {
                 cluster_status(&view, &self.parts().consensus.status()).ok_or_else(|| to_status(&uninitialized()))?
             }
             None => v1::ClusterStatusResponse::default(),
         };
+        if caller.deployments.is_limited() {
+            // They may name the replicas and ports of any deployment.
+            answer.nodes.iter_mut().for_each(|node| node.status_details.clear());
+        }
         Ok(Response::new(answer))
     }
 }

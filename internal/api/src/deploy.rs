@@ -7,7 +7,10 @@ use std::pin::Pin;
 use std::time::Instant;
 
 use futures_util::Stream;
-use jaco_controlplane::{Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand};
+use jaco_controlplane::{
+    Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand, judge_image_names, judge_reach,
+    judge_unpinned_images,
+};
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
 use jaco_state::{RequestId, View};
@@ -16,7 +19,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
 use crate::answer_stream::AnswerStream;
-use crate::caller::{Identity, identity, operator};
+use crate::caller::{Identity, operator};
 use crate::{manifest, render};
 
 #[tonic::async_trait]
@@ -32,6 +35,7 @@ impl Deploy for Api {
     async fn rollback(&self, request: Request<v1::RollbackRequest>) -> Result<Response<v1::RollbackResponse>, Status> {
         let caller = operator(&request)?;
         let request = request.into_inner();
+        caller.check_deployment(&request.deployment)?;
         let view = self.current_view().await?;
         let id = request_id(request.request_id)?;
         let (deployments, by) = (&self.parts().deployments, caller.requester());
@@ -40,7 +44,8 @@ impl Deploy for Api {
         } else {
             deployments.rollback(&request.deployment, request.to, &by, id).await
         }
-        .map_err(|error| to_status(&error))?;
+        .map_err(|error| to_status(&caller.without_owner(error)))?;
+        let view = view.limited_to(&caller.deployments);
         Ok(Response::new(v1::RollbackResponse {
             deployment: applied.after.name.to_string(),
             revision: applied.revision,
@@ -61,6 +66,7 @@ impl Deploy for Api {
     ) -> Result<Response<v1::ApplyResponse>, Status> {
         let caller = operator(&request)?;
         let request = request.into_inner();
+        caller.check_deployment(&request.deployment)?;
         let view = self.current_view().await?;
         let change = service_change(&request).map_err(|error| to_status(&error))?;
         let (lookups, remarks) =
@@ -73,27 +79,28 @@ impl Deploy for Api {
             by: caller.requester(),
             request_id: request_id(request.request_id)?,
         };
-        let changed = self.parts().deployments.change_services(&command).await.map_err(|error| to_status(&error))?;
+        let changed = self.parts().deployments.change_services(&command).await;
+        let changed = changed.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(Response::new(applied(&view, &changed, remarks)))
     }
 
     async fn delete(&self, request: Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
-        let actor = identity(&request)?;
-        let request = request.into_inner();
+        let (caller, request) = (operator(&request)?, request.into_inner());
+        caller.check_deployment(&request.deployment)?;
         self.view()?;
         let id = request_id(request.request_id)?;
         let index = self
             .parts()
             .deployments
-            .delete(&request.deployment, &actor, id)
+            .delete(&request.deployment, &caller.name, id)
             .await
             .map_err(|error| to_status(&error))?;
         Ok(Response::new(v1::DeleteResponse { deployment: request.deployment, index }))
     }
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
-        identity(&request)?;
-        self.read_status(&request.into_inner()).await.map(Response::new)
+        let caller = operator(&request)?;
+        self.read_status(&request.into_inner(), &caller).await.map(Response::new)
     }
 
     type WatchStatusStream = AnswerStream<v1::StatusResponse>;
@@ -110,8 +117,7 @@ impl Deploy for Api {
         &self,
         request: Request<v1::GetDeploymentsRequest>,
     ) -> Result<Response<v1::GetDeploymentsResponse>, Status> {
-        identity(&request)?;
-        self.read_deployments().map(Response::new)
+        self.read_deployments(&operator(&request)?).map(Response::new)
     }
 
     async fn get_deployment(
@@ -126,26 +132,26 @@ impl Deploy for Api {
         &self,
         request: Request<v1::GetReplicasRequest>,
     ) -> Result<Response<v1::GetReplicasResponse>, Status> {
-        identity(&request)?;
-        self.read_replicas(&request.into_inner()).await.map(Response::new)
+        let caller = operator(&request)?;
+        self.read_replicas(&request.into_inner(), &caller).await.map(Response::new)
     }
 
     async fn get_routes(
         &self,
         request: Request<v1::GetRoutesRequest>,
     ) -> Result<Response<v1::GetRoutesResponse>, Status> {
-        identity(&request)?;
-        self.read_routes(&request.into_inner()).map(Response::new)
+        let caller = operator(&request)?;
+        self.read_routes(&request.into_inner(), &caller).map(Response::new)
     }
 
     async fn get_route(&self, request: Request<v1::GetRouteRequest>) -> Result<Response<v1::GetRouteResponse>, Status> {
-        identity(&request)?;
-        self.read_route(&request.into_inner()).map(Response::new)
+        let caller = operator(&request)?;
+        self.read_route(&request.into_inner(), &caller).map(Response::new)
     }
 
     async fn history(&self, request: Request<v1::HistoryRequest>) -> Result<Response<v1::HistoryResponse>, Status> {
-        identity(&request)?;
-        self.read_history(&request.into_inner()).map(Response::new)
+        let caller = operator(&request)?;
+        self.read_history(&request.into_inner(), &caller).map(Response::new)
     }
 
     type LogsStream = Pin<Box<dyn Stream<Item = Result<v1::LogsResponse, Status>> + Send>>;
@@ -165,22 +171,36 @@ impl Deploy for Api {
 }
 
 impl Api {
-    async fn apply_manifest(&self, caller: &Identity, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
+    async fn apply_manifest(
+        &self,
+        caller: &Identity,
+        mut request: v1::ApplyRequest,
+    ) -> Result<v1::ApplyResponse, Status> {
         let view = self.current_view().await?;
         if request.pull && !view.cluster().is_some_and(jaco_types::ClusterMeta::pins_images) {
             let text = "a node does not know --pull: upgrade every node first, or use `jaco restart`";
             return Err(to_status(&UserError::new(ErrorCode::VersionIncompatible, text)));
         }
         let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
+        // Each later step could tell something about what the spec names.
+        let by = caller.requester();
+        judge_reach(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;
+        judge_image_names(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;
+        if caller.deployments.is_limited() {
+            // The volumes of a compose project by another name are not this caller's to know.
+            request.compose_project.clear();
+        }
+        let known = view.limited_to(&caller.deployments);
         let of_paths =
-            self.complete_spec(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
+            self.complete_spec(&view, caller, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         spare_used_paths(&view, &mut resolved.spec);
         let mut remarks = resolved.remarks;
         remarks.extend(of_paths);
         if request.is_second {
-            crate::other_deployments::refuse_shared_data(&view, &resolved.spec).map_err(|error| to_status(&error))?;
+            crate::other_deployments::refuse_shared_data(&view, &resolved.spec)
+                .map_err(|error| to_status(&caller.without_owner(error)))?;
         } else if request.compose_data() == v1::ComposeData::Unspecified {
-            remarks.extend(crate::other_deployments::rename_remarks(&view, &resolved.spec));
+            remarks.extend(crate::other_deployments::rename_remarks(&known, &resolved.spec));
         }
         let of_compose =
             self.guard_compose_data(&view, &resolved.spec, &request).await.map_err(|error| to_status(&error))?;
@@ -188,15 +208,16 @@ impl Api {
         let needed_builds =
             self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
         let pinning = if request.pull { Pinning::Pull } else { Pinning::Apply };
-        let (_, of_pins) =
+        let (lookups, of_pins) =
             self.pin_images(&view, &mut resolved.spec, pinning).await.map_err(|error| to_status(&error))?;
+        judge_unpinned_images(&view, &resolved.spec, &by, &lookups).map_err(|error| to_status(&error))?;
         remarks.extend(of_pins);
         remarks.extend(render::pool_remark(&view));
         remarks.extend(render::certificate_remarks(&view, &resolved.spec));
         remarks.extend(render::host_port_remarks(&resolved.spec));
-        remarks.extend(render::left_data_remarks(&view, &resolved.spec));
-        remarks.extend(render::unmounted_data_remarks(&view, &resolved.spec));
-        remarks.extend(render::shared_data_remarks(&view, &resolved.spec));
+        remarks.extend(render::left_data_remarks(&known, &resolved.spec));
+        remarks.extend(render::unmounted_data_remarks(&known, &resolved.spec));
+        remarks.extend(render::shared_data_remarks(&known, &resolved.spec));
         if !request.dry_run {
             self.replicate_images(&view, &resolved.spec).await.map_err(|error| to_status(&error))?;
         }
@@ -204,13 +225,13 @@ impl Api {
             spec: resolved.spec,
             jaco_yaml: request.jaco_yaml,
             compose_yaml: request.compose_yaml,
-            by: caller.requester(),
+            by,
             request_id: request_id(request.request_id)?,
         };
         let deployments = &self.parts().deployments;
         let applied =
             if request.dry_run { deployments.preview_apply(&view, &command) } else { deployments.apply(command).await }
-                .map_err(|error| to_status(&error))?;
+                .map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(v1::ApplyResponse {
             compose_volumes: of_compose.volumes,
             needed_builds,

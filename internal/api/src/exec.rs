@@ -17,7 +17,7 @@ use futures_util::{FutureExt, Stream, StreamExt};
 
 use jaco_proto::v1::exec_start::Action;
 use jaco_proto::{to_status, v1};
-use jaco_types::{ErrorCode, Node, UserError};
+use jaco_types::{ErrorCode, Node, Requester, UserError};
 use tokio::sync::oneshot;
 use tonic::{Status, Streaming};
 
@@ -56,8 +56,9 @@ impl Api {
         }
         let view = self.current_view().await?;
         // The caller may have been revoked between the begin of the call and its first message.
+        // Its name may even have been issued again, with another limit.
         let prepared = requester(&view, &caller.name)
-            .and_then(|by| prepare(&view, &by, start))
+            .and_then(|by| prepare(&view, &Requester { deployments: caller.deployments.clone(), ..by }, start))
             .map_err(|error| to_status(&error))?;
         let host = view.get::<Node>(&prepared.node.to_string()).map(|node| node.hostname.to_string());
         let started = v1::ExecStarted { replica_id: prepared.start.target.clone(), host: host.unwrap_or_default() };

@@ -21,6 +21,7 @@ mod deploy;
 mod exec;
 mod images;
 mod keys;
+mod limited;
 mod limits;
 mod logs;
 mod manifest;

@@ -82,6 +82,7 @@ impl Api {
         request: &v1::LogsRequest,
         caller: &Identity,
     ) -> Result<impl Stream<Item = Answer> + Send + 'static + use<>, Status> {
+        caller.check_deployment(&request.deployment)?;
         let view = self.view()?;
         let deployment = find_deployment(&view, &request.deployment)?;
         if !request.service.is_empty() {

@@ -7,7 +7,7 @@ use jaco_state::View;
 use jaco_types::{ErrorCode, NetworkName, UserError};
 use tonic::{Request, Response, Status};
 
-use crate::caller::identity;
+use crate::caller::{identity, operator};
 use crate::deploy::request_id;
 use crate::exec::target;
 use crate::{Api, render};
@@ -67,8 +67,7 @@ impl Networks for Api {
         &self,
         request: Request<v1::ListNetworksRequest>,
     ) -> Result<Response<v1::ListNetworksResponse>, Status> {
-        identity(&request)?;
-        answer(render::networks(&self.view()?, &request.get_ref().name))
+        answer(render::networks(&self.view_for(&operator(&request)?)?, &request.get_ref().name))
     }
 
     async fn create(
@@ -98,7 +97,6 @@ impl Networks for Api {
         &self,
         request: Request<v1::ExplainConnectionRequest>,
     ) -> Result<Response<v1::ExplainConnectionResponse>, Status> {
-        identity(&request)?;
-        answer(self.explain(&self.view()?, request.into_inner()).await)
+        answer(self.explain(&self.view_for(&operator(&request)?)?, request.into_inner()).await)
     }
 }

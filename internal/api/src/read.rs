@@ -66,8 +66,13 @@ impl Api {
         render::replicas(view, filter, &reports)
     }
 
-    pub(crate) async fn read_status(&self, request: &v1::StatusRequest) -> Result<v1::StatusResponse, Status> {
-        let view = self.view()?;
+    pub(crate) async fn read_status(
+        &self,
+        request: &v1::StatusRequest,
+        caller: &Identity,
+    ) -> Result<v1::StatusResponse, Status> {
+        caller.check_filter(&request.deployment)?;
+        let view = self.view_for(caller)?;
         let filter = ReplicaFilter {
             deployment: non_empty(&request.deployment),
             service: non_empty(&request.service),
@@ -115,8 +120,8 @@ impl Api {
         })
     }
 
-    pub(crate) fn read_deployments(&self) -> Result<v1::GetDeploymentsResponse, Status> {
-        let view = self.view()?;
+    pub(crate) fn read_deployments(&self, caller: &Identity) -> Result<v1::GetDeploymentsResponse, Status> {
+        let view = self.view_for(caller)?;
         let deployments =
             view.list::<Deployment>().map(|record| render::deployment(&view, record, self.now_ms())).collect();
         Ok(v1::GetDeploymentsResponse { deployments })
@@ -127,6 +132,7 @@ impl Api {
         request: &v1::GetDeploymentRequest,
         caller: &Identity,
     ) -> Result<v1::GetDeploymentResponse, Status> {
+        caller.check_deployment(&request.name)?;
         let view = self.view()?;
         let deployment = find_deployment(&view, &request.name)?;
         let number = request.revision.unwrap_or(deployment.active_revision);
@@ -162,8 +168,10 @@ impl Api {
     pub(crate) async fn read_replicas(
         &self,
         request: &v1::GetReplicasRequest,
+        caller: &Identity,
     ) -> Result<v1::GetReplicasResponse, Status> {
-        let view = self.view()?;
+        caller.check_filter(&request.deployment)?;
+        let view = self.view_for(caller)?;
         if let Some(name) = non_empty(&request.deployment) {
             let deployment = find_deployment(&view, name)?;
             if let Some(service) = non_empty(&request.service) {
@@ -188,13 +196,21 @@ impl Api {
         }
     }
 
-    pub(crate) fn read_routes(&self, request: &v1::GetRoutesRequest) -> Result<v1::GetRoutesResponse, Status> {
+    pub(crate) fn read_routes(
+        &self,
+        request: &v1::GetRoutesRequest,
+        caller: &Identity,
+    ) -> Result<v1::GetRoutesResponse, Status> {
         let domain = request.domain.to_ascii_lowercase();
-        Ok(v1::GetRoutesResponse { routes: render::routes(&self.view()?, non_empty(&domain)) })
+        Ok(v1::GetRoutesResponse { routes: render::routes(&self.view_for(caller)?, non_empty(&domain)) })
     }
 
-    pub(crate) fn read_route(&self, request: &v1::GetRouteRequest) -> Result<v1::GetRouteResponse, Status> {
-        let view = self.view()?;
+    pub(crate) fn read_route(
+        &self,
+        request: &v1::GetRouteRequest,
+        caller: &Identity,
+    ) -> Result<v1::GetRouteResponse, Status> {
+        let view = self.view_for(caller)?;
         let domain = Domain::new(&request.domain).map_err(|error| {
             to_status(&UserError::new(ErrorCode::ValidationFailed, error.to_string()).with("field", "domain"))
         })?;
@@ -211,7 +227,12 @@ impl Api {
         Ok(v1::GetRouteResponse { domain: domain.to_string(), routes })
     }
 
-    pub(crate) fn read_history(&self, request: &v1::HistoryRequest) -> Result<v1::HistoryResponse, Status> {
+    pub(crate) fn read_history(
+        &self,
+        request: &v1::HistoryRequest,
+        caller: &Identity,
+    ) -> Result<v1::HistoryResponse, Status> {
+        caller.check_deployment(&request.deployment)?;
         let view = self.view()?;
         let deployment = find_deployment(&view, &request.deployment)?;
         Ok(v1::HistoryResponse {

@@ -198,7 +198,15 @@ x-jaco-interpolated:
 
     #[test]
     fn every_reader_sees_what_it_may() {
-        let by = |role, local| Reader::of(&Identity { name: "ann".into(), role, allows_privileged: false, local });
+        let by = |role, local| {
+            Reader::of(&Identity {
+                name: "ann".into(),
+                role,
+                allows_privileged: false,
+                deployments: Default::default(),
+                local,
+            })
+        };
         assert_eq!((by(Role::Admin, true), by(Role::Viewer, false)), (Reader::Socket, Reader::Viewer));
         assert_eq!((by(Role::Admin, false), by(Role::Deployer, false)), (Reader::Operator, Reader::Operator));
         let [socket, operator, viewer] =

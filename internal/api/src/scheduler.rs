@@ -20,7 +20,9 @@ impl Api {
         id: Option<v1::RequestId>,
     ) -> Result<Commit, UserError> {
         let id = self.current_view().await.and(request_id(id)).map_err(|status| from_status(&status))?;
-        command.commit(&*self.parts().store, &caller.requester(), id, self.parts().deployments.now_ms()).await
+        let commit =
+            command.commit(&*self.parts().store, &caller.requester(), id, self.parts().deployments.now_ms()).await;
+        commit.map_err(|error| caller.without_owner(error))
     }
 }
 
@@ -28,6 +30,7 @@ impl Api {
 impl Scheduler for Api {
     async fn command_rollout(&self, request: Request<v1::CommandRolloutRequest>) -> Answer<v1::SchedulerResponse> {
         let (caller, request) = (operator(&request)?, request.into_inner());
+        caller.check_deployment(&request.deployment)?;
         answer(async {
             let command = match request.command() {
                 v1::RolloutCommand::Pause => RolloutCommand::Pause,
@@ -54,6 +57,7 @@ impl Scheduler for Api {
 
     async fn run_job(&self, request: Request<v1::RunJobRequest>) -> Answer<v1::RunJobResponse> {
         let (caller, request) = (operator(&request)?, request.into_inner());
+        caller.check_deployment(&request.deployment)?;
         answer(async {
             let commit = self
                 .command(
@@ -80,7 +84,14 @@ impl Scheduler for Api {
     }
 
     async fn explain(&self, request: Request<v1::ExplainRequest>) -> Answer<v1::ExplainResponse> {
-        let view = self.view()?;
-        answer(async { explain(&view, &request.get_ref().target).map(crate::render::explanation) }).await
+        let (caller, view, target) = (operator(&request)?, self.view()?, &request.get_ref().target);
+        answer(async {
+            // The replica must be the caller's, but the room on the nodes depends on all deployments.
+            if caller.deployments.is_limited() {
+                explain(&view.limited_to(&caller.deployments), target)?;
+            }
+            explain(&view, target).map(crate::render::explanation)
+        })
+        .await
     }
 }

@@ -69,8 +69,8 @@ impl Secrets for Api {
         .await
     }
 
-    async fn list(&self, _: Request<v1::ListRequest>) -> Answer<v1::ListSecretsResponse> {
-        let view = self.view()?;
+    async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListSecretsResponse> {
+        let view = self.view_for(&operator(&request)?)?;
         let summary = |secret: &Secret| {
             let mut deployments: Vec<String> =
                 users_of_secret(&view, &secret.name).map(|spec| spec.name.to_string()).collect();

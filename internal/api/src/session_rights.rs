@@ -1,7 +1,7 @@
 //! Admits the long calls on containers and volumes: counts them against their limits, and looks up the operator's present rights.
 
 use jaco_state::View;
-use jaco_types::{ErrorCode, Requester, Rights, Role, Token, UserError};
+use jaco_types::{ErrorCode, Requester, Role, Token, UserError};
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::Api;
@@ -26,14 +26,13 @@ impl Api {
 
 /// The operator with this name and its present rights.
 pub(crate) fn requester(view: &View, identity: &str) -> Result<Requester, UserError> {
-    let rights = match view.get::<Token>(identity) {
-        _ if identity == LOCAL => Some(Rights::ALL),
-        Some(token) if token.revoked_at_ms.is_none() => Some(token.rights()),
+    let found = match view.get::<Token>(identity) {
+        _ if identity == LOCAL => Some(Requester::local()),
+        Some(token) if token.revoked_at_ms.is_none() => Some(token.requester()),
         Some(_) | None => None,
     };
-    let rights = rights.filter(|rights| rights.role.allows(Role::Deployer)).ok_or_else(|| {
+    found.filter(|found| found.rights.role.allows(Role::Deployer)).ok_or_else(|| {
         UserError::new(ErrorCode::PermissionDenied, format!("{identity:?} may not run commands in containers"))
             .with("identity", identity)
-    })?;
-    Ok(Requester { identity: identity.to_owned(), rights })
+    })
 }

@@ -38,12 +38,13 @@ impl Api {
         let mut watcher = watcher.map_err(|error| to_status(&error.user_error()))?;
         // A watcher begins with the present state, and the first status is at least as new.
         watcher.try_next();
-        let mut first = self.read_status(&request).await?;
+        let mut first = self.read_status(&request, caller).await?;
         let sent = Digest::of(&mut first);
         let watch = StatusWatch {
             api: self.clone(),
             review_at_ms: review_at_ms(&first),
             request,
+            caller: caller.clone(),
             watcher,
             sent,
             _share: share,
@@ -60,6 +61,7 @@ impl Api {
 struct StatusWatch {
     api: Api,
     request: v1::StatusRequest,
+    caller: Identity,
     watcher: Watcher,
     sent: Digest,
     /// When time alone may change the outcome of a deployment.
@@ -72,7 +74,7 @@ impl StatusWatch {
     /// for it.
     async fn next(&mut self) -> Result<Option<v1::StatusResponse>, Status> {
         while self.change().await.is_some() {
-            let mut status = self.api.read_status(&self.request).await?;
+            let mut status = self.api.read_status(&self.request, &self.caller).await?;
             self.review_at_ms = review_at_ms(&status);
             let digest = Digest::of(&mut status);
             if std::mem::replace(&mut self.sent, digest) != digest {

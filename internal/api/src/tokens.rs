@@ -8,7 +8,7 @@ use jaco_controlplane::NewToken;
 use jaco_identity::{CertificateRequest, TokenHash};
 use jaco_proto::v1::tokens_server::Tokens;
 use jaco_proto::{to_status, v1};
-use jaco_types::{ErrorCode, OperatorName, Role, Token, UserError};
+use jaco_types::{DeploymentLimit, ErrorCode, OperatorName, Role, Token, UserError};
 use tonic::{Request, Response, Status};
 
 use crate::Api;
@@ -38,7 +38,11 @@ fn operator_name(text: &str) -> Result<OperatorName, UserError> {
 fn new_token(request: &v1::IssueTokenRequest) -> Result<(NewToken, Option<CertificateRequest>), UserError> {
     let identity = operator_name(&request.identity)?;
     let hash: TokenHash = request.token_hash.parse().map_err(|error| invalid("token_hash", error))?;
-    let role = Role::try_from(request.role()).map_err(|error| invalid("role", error))?;
+    let (role, deployments) = match &request.limit {
+        Some(limit) => (limit.role(), DeploymentLimit::to(&limit.deployments)?),
+        None => (request.role(), DeploymentLimit::NONE),
+    };
+    let role = Role::try_from(role).map_err(|error| invalid("role", error))?;
     let csr = match request.certificate_request.as_slice() {
         [] => None,
         der => Some(CertificateRequest::from_der(der).map_err(|error| error.user_error())?),
@@ -48,6 +52,7 @@ fn new_token(request: &v1::IssueTokenRequest) -> Result<(NewToken, Option<Certif
         hash: hash.to_string(),
         role,
         allows_privileged: request.allows_privileged,
+        deployments,
         certificate_keys: BTreeSet::new(),
     };
     Ok((token, csr))
@@ -80,6 +85,7 @@ fn wire(token: &Token) -> v1::OperatorToken {
         issued_at_ms: token.issued_at_ms,
         revoked_at_ms: token.revoked_at_ms,
         allows_privileged: token.allows_privileged,
+        deployments: token.deployments.names().map(ToString::to_string).collect(),
     }
 }
 
@@ -103,6 +109,18 @@ impl Tokens for Api {
         let revoked = enrolment.revoke_token(&request.identity, &actor, id).await;
         let revoked_at_ms = revoked.map_err(|error| to_status(&error))?;
         Ok(Response::new(v1::RevokeTokenResponse { identity: request.identity, revoked_at_ms }))
+    }
+
+    async fn get_own(&self, request: Request<v1::GetOwnTokenRequest>) -> Result<Response<v1::OperatorToken>, Status> {
+        let caller = operator(&request)?;
+        Ok(Response::new(v1::OperatorToken {
+            identity: caller.name.to_string(),
+            role: v1::Role::from(caller.role).into(),
+            issued_at_ms: self.view()?.get::<Token>(&caller.name).map_or(0, |token| token.issued_at_ms),
+            revoked_at_ms: None,
+            allows_privileged: caller.allows_privileged,
+            deployments: caller.deployments.names().map(ToString::to_string).collect(),
+        }))
     }
 
     async fn list(&self, request: Request<v1::ListTokensRequest>) -> Result<Response<v1::ListTokensResponse>, Status> {

@@ -22,8 +22,14 @@ type Events = AnswerStream<v1::VolumeEvent>;
 
 #[tonic::async_trait]
 impl Volumes for Api {
-    async fn list(&self, _: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
-        Ok(Response::new(self.list_copies(&self.view()?).await))
+    async fn list(&self, request: Request<v1::ListRequest>) -> Answer<v1::ListVolumesResponse> {
+        let caller = operator(&request)?;
+        let mut list = self.list_copies(&self.view_for(&caller)?).await;
+        // The nodes report all that they have, and the paths of hosts belong to no deployment.
+        for volumes in [&mut list.volumes, &mut list.replaced, &mut list.paths] {
+            volumes.retain(|volume| caller.deployments.allows(&volume.deployment));
+        }
+        Ok(Response::new(list))
     }
 
     async fn choose(&self, request: Request<v1::ChooseCopyRequest>) -> Answer<v1::ChooseCopyResponse> {

@@ -64,6 +64,8 @@ calls! {
     pub(crate) token_revoke_with_id = TokensClient.revoke(RevokeTokenRequest) -> RevokeTokenResponse, Deduplicated;
     /// The tokens of all operators, including revoked ones, without their secrets.
     pub token_list = TokensClient.list(ListTokensRequest) -> ListTokensResponse, Read;
+    /// The caller's own identity.
+    pub own_token = TokensClient.get_own(GetOwnTokenRequest) -> OperatorToken, Read;
     pub(crate) apply_with_id = DeployClient.apply(ApplyRequest) -> ApplyResponse, Deduplicated;
     pub(crate) rollback_with_id = DeployClient.rollback(RollbackRequest) -> RollbackResponse, Deduplicated;
     pub(crate) change_services_with_id = DeployClient.change_services(ChangeServicesRequest) -> ApplyResponse, Deduplicated;

@@ -90,7 +90,7 @@ fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), String>
             return Err(format!("node {from} may not write {}", describe(foreign)));
         }
     }
-    let by = Requester { identity: actor.to_owned(), rights: rights_of(view, actor)? };
+    let by = requester(view, actor)?;
     let role = by.rights.role;
     if role == Role::Viewer {
         return Err(format!("{actor:?} has the role {role}, which changes nothing"));
@@ -100,7 +100,21 @@ fn authorise(view: &View, from: NodeId, command: &Command) -> Result<(), String>
     {
         return Err(format!("{actor:?} has the role {role}, which may not write {}", describe(change)));
     }
+    if let Some(change) = changes.iter().find(|change| !is_within_limit(view, &by, change)) {
+        return Err(format!("{actor:?} is limited to {}, and may not write {}", by.deployments, describe(change)));
+    }
     changes.iter().try_for_each(|change| judge_content(view, &by, change, &changes))
+}
+
+/// Whether the record belongs to the requester's deployments, before and after the change. The claim of a domain passes between the
+/// deployments that share it.
+fn is_within_limit(view: &View, by: &Requester, change: &Change<'_>) -> bool {
+    let before = change.kind.and_then(|kind| view.record(kind as u32, change.key)?.entity.as_ref());
+    let is_within = |record: &Entity| {
+        record.deployment().is_some_and(|name| by.deployments.allows(name))
+            || Claim::from_entity(record).is_some_and(|claim| claim.kind == ClaimKind::Domain)
+    };
+    !by.deployments.is_limited() || before.into_iter().chain(&change.record).all(is_within)
 }
 
 /// Refuses records that exceed the requester's rights: a token with more rights, and a deployment that reaches the host. The
@@ -152,13 +166,13 @@ fn is_overtaken(view: &View, command: &Command) -> bool {
     })
 }
 
-/// The present rights of an identity.
-fn rights_of(view: &View, actor: &str) -> Result<Rights, String> {
+/// An identity with its present rights.
+fn requester(view: &View, actor: &str) -> Result<Requester, String> {
     if actor == Actor::Local.as_str() {
-        return Ok(Rights::ALL);
+        return Ok(Requester::local());
     }
     match view.get::<Token>(actor) {
-        Some(token) if token.revoked_at_ms.is_none() => Ok(token.rights()),
+        Some(token) if token.revoked_at_ms.is_none() => Ok(token.requester()),
         Some(_) => Err(format!("the identity {actor:?} was revoked")),
         None => Err(format!("there is no identity {actor:?}")),
     }

@@ -261,6 +261,7 @@ fn first_operator(
         hash: hash.to_string(),
         role: Role::Admin,
         allows_privileged: false,
+        deployments: Default::default(),
         certificate_keys: Default::default(),
     };
     if request.operator_certificate_request.is_empty() {

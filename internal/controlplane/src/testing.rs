@@ -42,6 +42,7 @@ impl Founded {
             hash: token.hash().to_string(),
             role: Role::Admin,
             allows_privileged: false,
+            deployments: Default::default(),
             certificate_keys: Default::default(),
         };
         let founding = Founding {

@@ -90,8 +90,7 @@ impl<'a> Release<'a> {
             return Some(format!("it would start {name}, which was stopped"));
         }
         // The failed containers may have put code into a volume, which the baseline would run with its rights.
-        let deployer =
-            Requester { identity: String::new(), rights: Rights { role: Role::Deployer, allows_privileged: false } };
+        let deployer = Requester::unlimited("", Rights { role: Role::Deployer, allows_privileged: false });
         let judged =
             judge_host_access(self.baseline.filter(|_| self.is_unprivileged)?, &deployer, &AllowedBinds::of(view));
         judged

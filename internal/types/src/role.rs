@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::DeploymentLimit;
 use crate::name::InvalidName;
 
 /// The role of an identity. A higher role may do everything that a lower one may, so the order of the variants matters.
@@ -74,12 +75,19 @@ pub struct Requester {
     pub identity: String,
     /// Its rights.
     pub rights: Rights,
+    /// The deployments that it may change.
+    pub deployments: DeploymentLimit,
 }
 
 impl Requester {
     /// The caller on a node's control socket.
     pub fn local() -> Requester {
-        Requester { identity: "local".to_owned(), rights: Rights::ALL }
+        Requester::unlimited("local", Rights::ALL)
+    }
+
+    /// An identity that may reach every deployment.
+    pub fn unlimited(identity: &str, rights: Rights) -> Requester {
+        Requester { identity: identity.to_owned(), rights, deployments: DeploymentLimit::NONE }
     }
 }
 

@@ -25,7 +25,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
             "debug",
         ],
     ),
-    ("Use this program", &["context", "completions", "help", "version"]),
+    ("Use this program", &["context", "completions", "help", "version", "whoami"]),
 ];
 
 const EXAMPLES: &str = "\

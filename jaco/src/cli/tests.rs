@@ -107,6 +107,8 @@ fn every_command_of_the_contract_parses() {
         "jaco node reset",
         "jaco node remove n1 --force --no-wait",
         "jaco token issue --name ci --role viewer --allow-privileged --certificate dir",
+        "jaco token issue --name ci --deployment shop --deployment blog",
+        "jaco whoami",
         "jaco token revoke ci",
         "jaco token list",
         "jaco context list",

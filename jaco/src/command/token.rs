@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use clap::builder::ArgPredicate;
 use clap::{Args, Subcommand, ValueEnum};
 use jaco_client::secrets::{self, PendingCertificate};
 use jaco_proto::v1::{
     self, ClusterStatusRequest, ClusterStatusResponse, IssueTokenRequest, IssueTokenResponse, ListTokensRequest,
-    RevokeTokenRequest,
+    RevokeTokenRequest, TokenLimit,
 };
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::{DeploymentLimit, ErrorCode, UserError};
 
 use super::SHORT;
 use crate::contexts::{PendingContext, Signed};
@@ -39,9 +40,12 @@ pub struct IssueArguments {
     /// The operator's name; the audit log shows it.
     #[arg(long, value_name = "ID")]
     name: String,
-    /// What the operator may do.
-    #[arg(long, value_enum, default_value_t)]
+    /// What the operator may do; with --deployment the default is deployer.
+    #[arg(long, value_enum, default_value_t, default_value_if("deployments", ArgPredicate::IsPresent, "deployer"))]
     role: Rank,
+    /// Limit the operator to this deployment; may be repeated.
+    #[arg(long = "deployment", value_name = "NAME")]
+    deployments: Vec<String>,
     /// Allow privileged services, and all settings that reach the host.
     #[arg(long)]
     allow_privileged: bool,
@@ -125,6 +129,12 @@ impl<'a> Pending<'a> {
 }
 
 async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let limit = match arguments.deployments.as_slice() {
+        [] => DeploymentLimit::NONE,
+        names => DeploymentLimit::to(names)?,
+    };
+    let deployments = Vec::from_iter(limit.names().map(ToString::to_string));
+    let wire_role = v1::Role::from(arguments.role).into();
     let client = invocation.connect().await?;
     let token = secrets::new_token()?;
     let pending = arguments.certificate.as_deref().map(Pending::prepare).transpose()?;
@@ -142,7 +152,8 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         identity: arguments.name.clone(),
         token_hash: token.hash().to_string(),
         allows_privileged: arguments.allow_privileged,
-        role: v1::Role::from(arguments.role).into(),
+        role: if limit.is_limited() { v1::Role::Unspecified.into() } else { wire_role },
+        limit: limit.is_limited().then(|| TokenLimit { role: wire_role, deployments: deployments.clone() }),
         certificate_request: certificate_request.unwrap_or_default(),
         request_id: None,
     };
@@ -151,6 +162,10 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         Err(error) => {
             if let Some(pending) = pending.filter(|_| error.code != ErrorCode::OutcomeUnknown) {
                 pending.undo();
+            }
+            if limit.is_limited() && error.details.get("field").is_some_and(|field| field == "role") {
+                let text = "the daemon does not know --deployment, so no token was issued: upgrade every node first";
+                return Err(UserError::new(ErrorCode::VersionIncompatible, text).into());
             }
             return Err(error.into());
         }
@@ -163,11 +178,16 @@ async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Resul
         issued_at: timestamp(answer.issued_at_ms),
         allows_privileged: arguments.allow_privileged,
         role: role(answer.role)?,
+        deployments,
         certificate_dir: arguments.certificate.clone(),
         context_file: arguments.context_file.clone().filter(|_| written.is_ok()),
     };
     invocation.printer().show(&view)?;
-    invocation.note(&format!("{} {}", view.identity, rights(arguments.role)));
+    if limit.is_limited() {
+        invocation.note(&format!("{} has the role {}, for {limit} and no other deployment", view.identity, view.role));
+    } else {
+        invocation.note(&format!("{} {}", view.identity, rights(arguments.role)));
+    }
     Ok(written?)
 }
 

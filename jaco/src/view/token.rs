@@ -1,4 +1,4 @@
-//! Formats the output of `token issue`, `token revoke` and `token list`.
+//! Formats the output of `token issue`, `token revoke`, `token list` and `whoami`.
 
 use std::path::PathBuf;
 
@@ -26,6 +26,8 @@ pub struct Issued {
     pub issued_at: String,
     pub allows_privileged: bool,
     pub role: Role,
+    /// Empty without a limit.
+    pub deployments: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub certificate_dir: Option<PathBuf>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,6 +76,8 @@ pub struct Operator {
     pub revoked_at: Option<String>,
     pub allows_privileged: bool,
     pub role: Role,
+    /// Empty without a limit.
+    pub deployments: Vec<String>,
     #[serde(skip)]
     issued_at_ms: u64,
     #[serde(skip)]
@@ -97,6 +101,7 @@ impl TryFrom<v1::ListTokensResponse> for Tokens {
                 issued_at: timestamp(wire.issued_at_ms),
                 revoked_at: wire.revoked_at_ms.map(timestamp),
                 allows_privileged: wire.allows_privileged,
+                deployments: wire.deployments,
                 issued_at_ms: wire.issued_at_ms,
                 revoked_at_ms: wire.revoked_at_ms,
             })
@@ -105,9 +110,14 @@ impl TryFrom<v1::ListTokensResponse> for Tokens {
     }
 }
 
+/// `*` cannot be the name of a deployment.
+fn reached(deployments: &[String]) -> String {
+    if deployments.is_empty() { "*".to_owned() } else { deployments.join(",") }
+}
+
 impl Tokens {
     fn layout(&self) -> Table {
-        let mut table = Table::new(&["IDENTITY", "ISSUED", "REVOKED", "PRIVILEGED", "ROLE"]);
+        let mut table = Table::new(&["IDENTITY", "ISSUED", "REVOKED", "PRIVILEGED", "ROLE", "DEPLOYMENTS"]);
         for row in &self.tokens {
             table.row([
                 row.identity.clone(),
@@ -115,6 +125,7 @@ impl Tokens {
                 or_dash(row.revoked_at_ms.map(timestamp_seconds)),
                 if row.allows_privileged { "yes" } else { "no" }.to_owned(),
                 super::upper(row.role.as_str()),
+                reached(&row.deployments),
             ]);
         }
         table
@@ -132,5 +143,41 @@ impl Printable for Tokens {
 
     fn quiet(&self) -> String {
         self.tokens.iter().map(|row| format!("{}\n", row.identity)).collect()
+    }
+}
+
+/// The caller's own identity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct OwnIdentity {
+    pub identity: String,
+    pub allows_privileged: bool,
+    pub role: Role,
+    /// Empty without a limit.
+    pub deployments: Vec<String>,
+}
+
+impl TryFrom<v1::OperatorToken> for OwnIdentity {
+    type Error = UserError;
+
+    fn try_from(wire: v1::OperatorToken) -> Result<Self, UserError> {
+        let v1::OperatorToken { identity, allows_privileged, deployments, .. } = wire;
+        Ok(OwnIdentity { identity, allows_privileged, role: role(wire.role)?, deployments })
+    }
+}
+
+impl Printable for OwnIdentity {
+    fn table(&self) -> String {
+        let mut table = Table::new(&["IDENTITY", "PRIVILEGED", "ROLE", "DEPLOYMENTS"]);
+        table.row([
+            self.identity.clone(),
+            if self.allows_privileged { "yes" } else { "no" }.to_owned(),
+            super::upper(self.role.as_str()),
+            reached(&self.deployments),
+        ]);
+        table.render()
+    }
+
+    fn quiet(&self) -> String {
+        format!("{}\n", self.identity)
     }
 }

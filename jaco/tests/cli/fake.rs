@@ -563,11 +563,16 @@ impl Tokens for Service {
     async fn issue(&self, request: Request<IssueTokenRequest>) -> Result<Response<IssueTokenResponse>, Status> {
         let request = request.into_inner();
         self.0.check_change(request.request_id.clone())?;
+        // As a daemon that does not know limits, which finds no role in such a request.
+        if request.identity == "for-old-daemon" && request.role() == Role::Unspecified {
+            let error = jaco_types::UserError::new(jaco_types::ErrorCode::ValidationFailed, "role: unknown");
+            return Err(jaco_proto::to_status(&error.with("field", "role")));
+        }
         let signed = !request.certificate_request.is_empty();
         let answer = IssueTokenResponse {
             identity: request.identity.clone(),
             issued_at_ms: 1_700_000_000_000,
-            role: request.role,
+            role: request.limit.as_ref().map_or(request.role, |limit| limit.role),
             certificate: if signed { "THE CERTIFICATE\n".into() } else { String::new() },
             ca_certificate: "THE CA\n".into(),
         };
@@ -582,6 +587,11 @@ impl Tokens for Service {
         Ok(Response::new(answer))
     }
 
+    async fn get_own(&self, _: Request<jaco_proto::v1::GetOwnTokenRequest>) -> Result<Response<OperatorToken>, Status> {
+        let (identity, deployments) = ("ci".into(), vec!["shop".into()]);
+        Ok(Response::new(OperatorToken { identity, role: Role::Deployer.into(), deployments, ..Default::default() }))
+    }
+
     async fn list(&self, _: Request<ListTokensRequest>) -> Result<Response<ListTokensResponse>, Status> {
         let token = |identity: &str, role: Role, revoked_at_ms| OperatorToken {
             identity: identity.into(),
@@ -589,6 +599,7 @@ impl Tokens for Service {
             issued_at_ms: 1_700_000_000_000,
             revoked_at_ms,
             allows_privileged: identity == "ops",
+            deployments: if identity == "ci" { vec!["blog".into(), "shop".into()] } else { Vec::new() },
         };
         let tokens = vec![token("ci", Role::Deployer, Some(1_700_000_001_000)), token("ops", Role::Admin, None)];
         Ok(Response::new(ListTokensResponse { tokens }))

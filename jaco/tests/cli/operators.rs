@@ -35,6 +35,28 @@ fn a_token_is_made_here_and_only_its_hash_is_sent() {
 }
 
 #[test]
+fn a_limit_is_sent_so_that_an_older_daemon_issues_no_token() {
+    let fake = Fake::start();
+    let issue = |name, deployment| {
+        run(&mut jaco_at(&fake.socket(), &["token", "issue", "--name", name, "--deployment", deployment, "-o", "json"]))
+    };
+    let json = issue("ci", "shop").json();
+    assert_eq!((&json["role"], &json["deployments"]), (&json!("deployer"), &json!(["shop"])));
+    let request = fake.script.issued.lock().unwrap().take().unwrap();
+    assert_eq!((request.role, request.limit.unwrap().deployments), (0, vec!["shop".to_owned()]));
+    // The second is what a variable that is not set gives.
+    for (name, deployment, code) in
+        [("for-old-daemon", "shop", "version_incompatible"), ("ci", "", "validation_failed")]
+    {
+        let end = issue(name, deployment);
+        assert!(end.code != 0 && format!("{end:?}").contains(code), "{end:?}");
+        assert!(fake.script.issued.lock().unwrap().is_none());
+    }
+    let end = run(&mut jaco_at(&fake.socket(), &["whoami"]));
+    assert_eq!(end.stdout, "IDENTITY   PRIVILEGED   ROLE       DEPLOYMENTS\nci         no           DEPLOYER   shop\n");
+}
+
+#[test]
 fn a_client_certificate_comes_with_its_key_in_files_for_their_owner() {
     let fake = Fake::start();
     let directory = tempfile::tempdir().unwrap();
@@ -77,9 +99,9 @@ fn tokens_are_listed_and_revoked() {
     let end = run(&mut jaco_at(&fake.socket(), &["token", "list"]));
     assert_eq!(
         end.stdout,
-        "IDENTITY   ISSUED                 REVOKED                PRIVILEGED   ROLE\n\
-         ci         2023-11-14T22:13:20Z   2023-11-14T22:13:21Z   no           DEPLOYER\n\
-         ops        2023-11-14T22:13:20Z   -                      yes          ADMIN\n"
+        "IDENTITY   ISSUED                 REVOKED                PRIVILEGED   ROLE       DEPLOYMENTS\n\
+         ci         2023-11-14T22:13:20Z   2023-11-14T22:13:21Z   no           DEPLOYER   blog,shop\n\
+         ops        2023-11-14T22:13:20Z   -                      yes          ADMIN      *\n"
     );
     let json = run(&mut jaco_at(&fake.socket(), &["token", "list", "-o", "json"])).json();
     assert_eq!(json["tokens"][1].get("revoked_at"), None);

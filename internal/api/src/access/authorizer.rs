@@ -137,6 +137,7 @@ impl Authorizer {
         let need = access::need(path, rule);
         let judged = credentials(request).and_then(|credentials| {
             let caller = self.judge(&credentials, rule)?;
+            access::permit_limited(path, &caller)?;
             if let Some(original) =
                 self.inner.consensus.original().filter(|_| !access::is_served_by_copy(path, &caller))
             {

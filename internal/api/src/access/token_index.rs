@@ -66,6 +66,7 @@ mod tests {
             hash: digit.repeat(64),
             role: Role::Viewer,
             allows_privileged: false,
+            deployments: Default::default(),
             issued_at_ms: 1,
             revoked_at_ms,
             certificate_keys: Default::default(),

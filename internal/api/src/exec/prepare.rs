@@ -19,9 +19,10 @@ pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> 
     } else if start.command.first().is_none_or(String::is_empty) {
         return Err(UserError::new(ErrorCode::ValidationFailed, "the command is empty").with("field", "command"));
     }
+    let known = view.limited_to(&by.deployments);
     let (node, subject) = match &start.action {
         None | Some(Action::CopyFrom(_) | Action::CopyTo(_) | Action::ForwardPort(_)) => {
-            let (replica, container_id) = target::find(view, &start.target)?;
+            let (replica, container_id) = target::find(&known, &start.target)?;
             judge_exec(view, (replica, container_id), by)?;
             start.target = replica.id.to_string();
             (replica.node, Subject::Container(container_id.to_owned()))
@@ -36,6 +37,7 @@ pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> 
 
 fn one_off(view: &View, by: &Requester, target: &str) -> Result<(jaco_types::NodeId, Subject), UserError> {
     let (name, service) = target.split_once('/').unwrap_or((target, ""));
+    by.deployments.check(&by.identity, name)?;
     let deployment = find_deployment(view, name).map_err(|status| from_status(&status))?;
     let stored =
         view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
@@ -80,7 +82,11 @@ pub(super) fn audit(view: &View, session: &ExecSession, host: &str) -> Transacti
         Some(Action::CopyTo(path)) => ("replica_id", ("copy_to", path.clone())),
         Some(Action::ForwardPort(port)) => ("replica_id", ("port", port.to_string())),
     };
-    let deployment = view.get::<ReplicaObserved>(target).map(|replica| ("deployment", replica.deployment.to_string()));
+    let deployment = match &session.subject {
+        Subject::Service { deployment, .. } => Some(deployment),
+        Subject::Container(_) => view.get::<ReplicaObserved>(target).map(|replica| &replica.deployment),
+    };
+    let deployment = deployment.map(|name| ("deployment", name.to_string()));
     let facts = [(subject, target.clone()), ("host", host.to_owned()), (detail.0, format!("{:.LETTERS$}", detail.1))];
     let mut transaction = Transaction::new(&*session.identity);
     transaction.audit("exec", facts.into_iter().chain(deployment).filter(|(_, value)| !value.is_empty()));

@@ -76,8 +76,13 @@ mod tests {
     #[test]
     fn each_identity_has_its_own_share_and_gives_it_back() {
         let shares = Shares::new(2, "log_streams");
-        let identity =
-            |name: &str, local| Identity { name: name.into(), role: Role::Viewer, allows_privileged: false, local };
+        let identity = |name: &str, local| Identity {
+            name: name.into(),
+            role: Role::Viewer,
+            allows_privileged: false,
+            deployments: Default::default(),
+            local,
+        };
         let eve = [shares.take(&identity("eve", false)).unwrap(), shares.take(&identity("eve", false)).unwrap()];
         let error = shares.take(&identity("eve", false)).map(|_| ()).unwrap_err();
         assert_eq!((error.code, error.details["unit"].as_str()), (ErrorCode::RequestTooLarge, "log_streams"));

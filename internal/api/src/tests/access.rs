@@ -113,6 +113,7 @@ Secrets/Remove          yes    -      yes      yes   -    -        -
 Secrets/Set             yes    -      yes      yes   -    -        -
 Settings/Get            yes    yes    yes      yes   -    -        yes
 Settings/Set            yes    -      -        yes   -    -        -
+Tokens/GetOwn           yes    yes    yes      yes   -    -        yes
 Tokens/Issue            yes    -      -        yes   -    -        -
 Tokens/List             yes    -      -        yes   -    -        -
 Tokens/Revoke           yes    -      -        yes   -    -        -
@@ -164,6 +165,7 @@ fn cluster() -> (TestStore, BTreeMap<Role, OperatorToken>) {
                     hash: token.hash().to_string(),
                     role: *role,
                     allows_privileged: false,
+                    deployments: Default::default(),
                     issued_at_ms: 1,
                     revoked_at_ms: None,
                     certificate_keys: [key(KEY)].into(),
@@ -189,7 +191,7 @@ fn over_socket(path: &str) -> http::Request<()> {
     request
 }
 
-fn over_tls(path: &str, identity: PeerIdentity, bearer: Option<&OperatorToken>) -> http::Request<()> {
+pub(super) fn over_tls(path: &str, identity: PeerIdentity, bearer: Option<&OperatorToken>) -> http::Request<()> {
     let mut request = request(path);
     let address = IpAddr::V4(Ipv4Addr::LOCALHOST);
     request.extensions_mut().insert(TlsPeer { identity: Arc::new(identity), address, usage: None });
@@ -231,7 +233,7 @@ fn every_call_has_a_rule_and_a_row_in_this_table() {
     let rows = table();
     let mut calls: Vec<&str> = jaco_proto::CALLS.iter().map(|(path, _)| *path).collect();
     calls.sort_unstable();
-    assert_eq!(access::CALLS.iter().map(|(path, _)| *path).collect::<Vec<_>>(), calls, "the table of rules, in order");
+    assert_eq!(access::CALLS.iter().map(|(path, ..)| *path).collect::<Vec<_>>(), calls, "the table of rules, in order");
     assert_eq!(rows.keys().map(String::as_str).collect::<Vec<_>>(), calls, "the table of this test");
     let mut streams: Vec<&str> = jaco_proto::CALLS
         .iter()
@@ -314,8 +316,8 @@ fn every_call_that_writes_needs_a_majority() {
     use crate::access::{Need, need};
     let needy: Vec<&str> = access::CALLS
         .iter()
-        .filter(|(path, rule)| need(path, *rule) == Need::Majority)
-        .map(|(path, _)| path.trim_start_matches("/jaco.v1."))
+        .filter(|(path, rule, _)| need(path, *rule) == Need::Majority)
+        .map(|(path, ..)| path.trim_start_matches("/jaco.v1."))
         .collect();
     let expected = [
         "Blobs/Lacking",

@@ -30,7 +30,7 @@ fn running(spec: DeploymentSpec) -> (View, Vec<ReplicaObserved>) {
 }
 
 fn by(role: Role, allows_privileged: bool) -> Requester {
-    Requester { identity: "eve".to_owned(), rights: Rights { role, allows_privileged } }
+    Requester::unlimited("eve", Rights { role, allows_privileged })
 }
 
 fn judge(view: &View, replica: &ReplicaObserved, by: &Requester) -> Result<(), UserError> {

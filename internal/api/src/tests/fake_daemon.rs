@@ -22,6 +22,8 @@ pub(super) struct FakeDaemon {
     pub(super) sightings: Mutex<Vec<(NodeId, jaco_consensus::Sighting)>>,
     /// The digests of tags in their registries.
     pub(super) tags: Mutex<std::collections::BTreeMap<String, String>>,
+    /// The volumes of this node.
+    pub(super) volumes: Mutex<Vec<v1::Volume>>,
     /// The requests to other nodes with their names; in tests of commands, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }

@@ -141,6 +141,7 @@ impl Secured {
                     hash: token.hash().to_string(),
                     role: rights.role,
                     allows_privileged: rights.allows_privileged,
+                    deployments: Default::default(),
                     issued_at_ms: 1,
                     revoked_at_ms: None,
                     certificate_keys: Default::default(),

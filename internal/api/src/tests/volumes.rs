@@ -16,7 +16,7 @@ fn refused<'a, T>() -> Call<'a, T> {
 /// It can only remove.
 impl Disk for FakeDaemon {
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
-        Box::pin(async { Ok(Vec::new()) })
+        Box::pin(async { Ok(self.volumes.lock().unwrap().clone()) })
     }
 
     fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {

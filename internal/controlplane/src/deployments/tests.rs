@@ -159,7 +159,7 @@ async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
         f.deployments.apply(command(image, None)).await.unwrap();
     }
     let rights = Rights { role: Role::Deployer, allows_privileged: false };
-    let deployer = Requester { identity: "ci".into(), rights };
+    let deployer = Requester::unlimited("ci", rights);
     let view = f.store.view();
     assert_eq!(f.deployments.preview_rollback(&view, "shop", None, &deployer).unwrap().revision, 1);
 

@@ -138,6 +138,7 @@ async fn a_revoked_name_can_be_issued_anew_and_an_active_one_cannot() {
         hash: hash.repeat(32),
         role: jaco_types::Role::Deployer,
         allows_privileged: false,
+        deployments: Default::default(),
         certificate_keys: Default::default(),
     };
     fixture.enrolment.issue_token(token("aa"), None, &Requester::local(), None).await.unwrap();

@@ -21,6 +21,7 @@ fn token(name: &str, role: Role, revoked_at_ms: Option<u64>) -> Token {
         hash: format!("hash of {name}"),
         role,
         allows_privileged: false,
+        deployments: Default::default(),
         issued_at_ms: 1,
         revoked_at_ms,
         certificate_keys: Default::default(),
@@ -207,6 +208,28 @@ fn a_forwarded_apply_gets_no_more_access_to_the_host_than_its_requester_has() {
     assert_eq!(judged(&scene, "ops", back), Ok(()));
     let placed = |t: &mut Transaction| done(t.put(ReplicaDesired { revision: 7, ..scene.own.clone() }));
     assert!(judged(&scene, "dev", placed).is_err());
+}
+
+#[test]
+fn a_limited_identity_writes_only_the_records_of_its_deployments() {
+    let scene = scene();
+    let deployments = jaco_types::DeploymentLimit::to(&["blog"]).unwrap();
+    let (limited, shops) =
+        (Token { deployments, ..token("ci", Role::Deployer, None) }, route("shop.test", "shop", "web", 80));
+    scene.store.write(|t| done(t.put(limited).put(shops))).unwrap();
+    let apply = |name| deployed(deployment_spec(name, [("web", service("img", 1))]));
+    assert_eq!(judged(&scene, "ci", |t| apply("blog").put_into(t)), Ok(()));
+    assert_eq!(judged(&scene, "ci", |t| done(t.put(claim(ClaimKind::Domain, "both.test", "shop")))), Ok(()));
+    let refused: [&dyn Fn(&mut Transaction); 4] = [
+        &|t| apply("news").put_into(t),
+        &|t| done(t.delete::<Deployment>("shop")),
+        &|t| done(t.put(route("shop.test", "blog", "web", 80))),
+        &|t| done(t.put(claim(ClaimKind::Port, "tcp/8080", "shop"))),
+    ];
+    for fill in refused {
+        assert!(judged(&scene, "ci", fill).unwrap_err().contains("is limited to blog"));
+        assert_eq!(judged(&scene, "dev", fill), Ok(()));
+    }
 }
 
 #[test]

@@ -169,7 +169,7 @@ async fn an_applied_revision_is_sealed_and_comes_back_with_a_rollback() {
         spec: secretive("web:2"),
         jaco_yaml: "deployment: shop\n".into(),
         compose_yaml: PLANTED.into(),
-        by: Requester { identity: "alice".to_owned(), rights: Rights::ALL },
+        by: Requester::unlimited("alice", Rights::ALL),
         request_id: None,
     };
     let applied = deployments.apply(command).await.unwrap();
@@ -177,7 +177,7 @@ async fn an_applied_revision_is_sealed_and_comes_back_with_a_rollback() {
     assert_eq!(applied.before.unwrap(), revision(1).spec);
     assert!(stored(&store.view(), 2).sealed.is_some());
 
-    let by = Requester { identity: "local".to_owned(), rights: Rights::ALL };
+    let by = Requester::unlimited("local", Rights::ALL);
     let back = deployments.rollback("shop", None, &by, None).await.unwrap();
     assert_eq!((back.after, back.compose_after), (revision(1).spec, revision(1).compose_yaml));
     assert_eq!(*back.before.unwrap(), secretive("web:2"));

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    Authority, DataKey, ErrorCode, OperatorName, RecoveryRecipient, Requester, Rights, Role, SealedValue, Token,
-    UserError,
+    Authority, ClusterMeta, DataKey, DeploymentLimit, ErrorCode, OperatorName, RecoveryRecipient, Requester, Rights,
+    Role, SealedValue, Token, UserError,
 };
 
 /// How long the record of a revoked token is kept. Until then the token is listed, and refused with an error code of
@@ -41,6 +41,8 @@ pub struct NewToken {
     pub role: Role,
     /// Its bearer may apply privileged services.
     pub allows_privileged: bool,
+    /// The deployments that its bearer is limited to.
+    pub deployments: DeploymentLimit,
     /// Public keys of its client certificates.
     pub certificate_keys: BTreeSet<String>,
 }
@@ -52,6 +54,7 @@ impl NewToken {
             hash: self.hash,
             role: self.role,
             allows_privileged: self.allows_privileged,
+            deployments: self.deployments,
             issued_at_ms: now_ms,
             revoked_at_ms: None,
             certificate_keys: self.certificate_keys,
@@ -73,12 +76,16 @@ pub fn found(transaction: &mut Transaction, founding: Founding, now_ms: u64) {
 
 /// Issues a token. The name of a revoked token may be used again.
 ///
-/// Errors: `permission_denied` for a token that may do more than the requester; `identity_exists`.
+/// Errors: `permission_denied` for a token that may do more than the requester; `identity_exists`; for a token with a limit
+/// `validation_failed` and `version_incompatible`.
 pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) -> Result<Transaction, UserError> {
     let key = token.identity.to_string();
     let wanted = Rights { role: token.role, allows_privileged: token.allows_privileged };
     if !by.rights.covers(wanted) {
         return Err(too_many_rights(&by.identity, wanted));
+    }
+    if token.deployments.is_limited() {
+        check_limited(view, wanted)?;
     }
     if view.get::<Token>(&key).is_some_and(|known| known.revoked_at_ms.is_none()) {
         return Err(UserError::new(
@@ -96,6 +103,24 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
     audit_issue(&mut transaction, &token);
     transaction.put(token.record(now_ms));
     Ok(transaction)
+}
+
+fn check_limited(view: &View, wanted: Rights) -> Result<(), UserError> {
+    if wanted.may_reach_host() {
+        let text = "a token with --deployment can have neither the role admin nor --allow-privileged: both reach the \
+                    host, and so every deployment on it";
+        return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "deployments"));
+    }
+    if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::LIMITED_TOKENS_LEVEL) {
+        let text = "a node runs a version that would not keep a token within its deployments: upgrade every node first";
+        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+    }
+    Ok(())
+}
+
+/// The limit for an audit event, if there is one.
+fn audited(limit: &DeploymentLimit) -> Option<(&'static str, String)> {
+    limit.is_limited().then(|| ("deployments", limit.to_string()))
 }
 
 /// Deletes the tokens that were revoked long ago, except the one that is being issued again. That is done with each
@@ -134,7 +159,9 @@ fn audit_issue(transaction: &mut Transaction, token: &NewToken) {
             ("identity", token.identity.to_string()),
             ("role", token.role.to_string()),
             ("allows_privileged", token.allows_privileged.to_string()),
-        ],
+        ]
+        .into_iter()
+        .chain(audited(&token.deployments)),
     );
 }
 
@@ -157,7 +184,9 @@ pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Re
     transaction.check_unchanged::<Token>(identity, view.version::<Token>(identity));
     transaction.audit(
         "token_revoke",
-        [("identity", identity.to_owned()), ("allows_privileged", known.allows_privileged.to_string())],
+        [("identity", identity.to_owned()), ("allows_privileged", known.allows_privileged.to_string())]
+            .into_iter()
+            .chain(audited(&known.deployments)),
     );
     transaction.put(Token { revoked_at_ms: Some(now_ms), certificate_keys: BTreeSet::new(), ..known.clone() });
     Ok((transaction, now_ms))

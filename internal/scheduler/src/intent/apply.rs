@@ -9,7 +9,7 @@ use jaco_types::{
 };
 
 use super::pending::{keep_counts, pending_deployment};
-use super::{AllowedBinds, claims, growth, host_access, judge_host_access, networks, routes};
+use super::{AllowedBinds, claims, growth, host_access, judge_host_access, judge_reach, networks, routes};
 
 /// A request to apply a spec, after the manifests were read and checked.
 #[derive(Debug, Clone)]
@@ -41,13 +41,14 @@ pub struct Applied {
 
 /// Makes the spec the next revision of its deployment, and puts its routes, ports and names in force.
 ///
-/// Errors: `privilege_denied` for settings that the requester may not use; `unknown_host`; `route_conflict`,
+/// Errors: those of [`judge_reach`]; `privilege_denied` for settings that the requester may not use; `unknown_host`; `route_conflict`,
 /// `port_conflict` and `name_conflict` with the owner in `details.owner`; and `validation_failed` for a container name
 /// that several replicas would share.
 pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> {
     let name = &request.spec.name;
     let before = view.get::<Deployment>(name.as_str());
     let spec = &with_restarts(view, before, request);
+    judge_reach(view, spec, &request.by)?;
     let admitted = judge_host_access(spec, &request.by, &AllowedBinds::of(view))?;
     check_hosts(view, spec)?;
     routes::check_feature_level(view, spec)?;

@@ -6,7 +6,9 @@ use jaco_types::{
 };
 
 use super::pending::{keep_counts, pending_deployment};
-use super::{AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, networks, routes};
+use super::{
+    AllowedBinds, claims, find_deployment, growth, host_access, judge_host_access, judge_reach, networks, routes,
+};
 
 /// A rollback that can be proposed. The caller may set its request id and reply.
 #[derive(Debug, Clone)]
@@ -57,6 +59,7 @@ pub fn rollback(
         .with("deployment", name)
         .with("revision", target)
     })?;
+    judge_reach(view, &revision.spec, by)?;
     let admitted = judge_host_access(&revision.spec, by, &AllowedBinds::of(view))?;
 
     let active = deployment.active_revision;

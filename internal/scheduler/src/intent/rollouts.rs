@@ -45,7 +45,10 @@ fn conflict(text: String) -> UserError {
 /// Begins the transaction of a command. The requester needs the rights for the containers that the command leads to.
 fn begin(view: &View, name: &DeploymentName, revision: u64, by: &Requester) -> Result<Transaction, UserError> {
     check_level(view)?;
-    view.spec(name, revision).map(|spec| judge_host_access(spec, by, &AllowedBinds::of(view))).transpose()?;
+    if let Some(spec) = view.spec(name, revision) {
+        super::judge_reach(view, spec, by)?;
+        judge_host_access(spec, by, &AllowedBinds::of(view))?;
+    }
     let mut transaction = Transaction::new(by.identity.as_str());
     transaction.check_unchanged::<Deployment>(name.as_str(), view.version::<Deployment>(name.as_str()));
     Ok(transaction)

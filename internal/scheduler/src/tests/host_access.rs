@@ -4,7 +4,7 @@ use super::*;
 use crate::intent::AllowedBinds;
 
 fn requester(name: &str, role: Role, allows_privileged: bool) -> Requester {
-    Requester { identity: name.to_owned(), rights: Rights { role, allows_privileged } }
+    Requester::unlimited(name, Rights { role, allows_privileged })
 }
 
 fn labelled(change: impl FnOnce(&mut ContainerSpec)) -> ServiceSpec {
@@ -102,7 +102,7 @@ fn every_requester_may_bind_a_path_that_all_nodes_allow_and_each_node_checks_it_
     let mut web = service(1);
     web.container.mounts.push(media);
     let apply = |placement: Placement, rights: Rights| {
-        let by = Requester { identity: "ci".to_owned(), rights };
+        let by = Requester::unlimited("ci", rights);
         let spec = spec("shop", [("web", with_placement(web.clone(), placement))]);
         let applied = intent::apply(&world.view(), &ApplyRequest { by, ..World::request(spec) });
         let applied = applied.map_err(|refused| refused.code)?;

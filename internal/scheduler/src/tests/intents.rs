@@ -246,14 +246,9 @@ fn a_rollback_restores_the_stored_revision_and_can_be_taken_back() {
     second.services.get_mut("web").unwrap().container.image = "web:2".to_owned();
     world.apply(second);
     world.settle();
-    let back = intent::rollback(
-        &world.view(),
-        &deployment("shop"),
-        None,
-        &Requester { identity: "anna".to_owned(), rights: Rights::ALL },
-        77,
-    )
-    .unwrap();
+    let back =
+        intent::rollback(&world.view(), &deployment("shop"), None, &Requester::unlimited("anna", Rights::ALL), 77)
+            .unwrap();
     assert_eq!((back.revision, back.previous_revision), (1, 2));
     world.commit(back.transaction).unwrap();
     world.settle();
@@ -373,6 +368,7 @@ fn token(name: &str) -> intent::NewToken {
         hash: "a".repeat(64),
         role: Role::Deployer,
         allows_privileged: false,
+        deployments: Default::default(),
         certificate_keys: Default::default(),
     }
 }

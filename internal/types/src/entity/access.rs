@@ -1,17 +1,22 @@
 //! Defines the records of operators' tokens, the certificate authority and the data keys.
 
+mod stored_token;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use self::stored_token::StoredToken;
+use crate::DeploymentLimit;
 use crate::name::OperatorName;
-use crate::role::{Rights, Role};
+use crate::role::{Requester, Rights, Role};
 use crate::spec::serde_help::is_default;
 
 /// An operator's identity, with its bearer token and its client certificates.
 ///
 /// A revoked token is kept for at least 30 days, or until the name is issued again, so that lists can show it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "StoredToken", into = "StoredToken")]
 pub struct Token {
     /// Name of the identity.
     pub identity: OperatorName,
@@ -20,15 +25,14 @@ pub struct Token {
     /// Role of the identity.
     pub role: Role,
     /// Whether the identity may apply privileged services.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub allows_privileged: bool,
+    /// The deployments that the identity is limited to. Since feature level 7.
+    pub deployments: DeploymentLimit,
     /// Cluster time, milliseconds since the Unix epoch.
     pub issued_at_ms: u64,
     /// Cluster time of the revocation; `None` while the token is active.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub revoked_at_ms: Option<u64>,
     /// SHA-256 of the public keys of this identity's client certificates, lower-case hex. Certificates with other keys are refused.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub certificate_keys: BTreeSet<String>,
 }
 
@@ -36,6 +40,11 @@ impl Token {
     /// The rights of the identity while the token is active.
     pub fn rights(&self) -> Rights {
         Rights { role: self.role, allows_privileged: self.allows_privileged }
+    }
+
+    /// The identity as the requester of a change, while the token is active.
+    pub fn requester(&self) -> Requester {
+        Requester { identity: self.identity.to_string(), rights: self.rights(), deployments: self.deployments.clone() }
     }
 }
 

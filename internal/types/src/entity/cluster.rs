@@ -57,6 +57,8 @@ impl ClusterMeta {
     /// First feature level at which revisions pin their images, and nodes report their architecture. A node of a lower level would pull
     /// the tag.
     pub const PINS_LEVEL: u32 = 7;
+    /// First feature level with tokens that are limited to deployments. A node of a lower level would take them for unlimited ones.
+    pub const LIMITED_TOKENS_LEVEL: u32 = 7;
 
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);

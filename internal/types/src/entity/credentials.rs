@@ -75,7 +75,7 @@ impl RegistryCredential {
     }
 
     /// The repository of an image, written like a key.
-    fn repository_of(image: &str) -> Option<String> {
+    pub fn repository_of(image: &str) -> Option<String> {
         let name = image.split('@').next()?;
         let name = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name);
         // This must be the engine's own rule. Otherwise a password could go to another host.

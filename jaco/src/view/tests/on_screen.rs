@@ -148,6 +148,7 @@ fn commands_and_secrets_are_whole_on_the_narrowest_terminal() {
         issued_at: String::new(),
         allows_privileged: false,
         role: jaco_types::Role::Admin,
+        deployments: Vec::new(),
         certificate_dir: None,
         context_file: None,
     };

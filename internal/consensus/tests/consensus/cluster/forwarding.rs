@@ -209,6 +209,7 @@ async fn a_forwarded_write_is_judged_again_by_the_leader() {
         hash: String::new(),
         role: jaco_types::Role::Admin,
         allows_privileged: false,
+        deployments: Default::default(),
         issued_at_ms: 1,
         revoked_at_ms,
         certificate_keys: Default::default(),

@@ -87,6 +87,7 @@ async fn a_full_store_accepts_changes_that_free_space_or_that_the_cluster_needs(
         hash: "ab".repeat(32),
         role: Role::Viewer,
         allows_privileged: false,
+        deployments: Default::default(),
         certificate_keys: Default::default(),
     };
     let token = intent::issue_token(&store.view(), token, 1, &Requester::local()).unwrap();

@@ -78,7 +78,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
         spec: jaco_testkit::deployment_spec("shop", [("web", service)]),
         jaco_yaml: format!("deployment: shop # {PLANTED}\n"),
         compose_yaml: format!("services: {{web: {{environment: {{A: {PLANTED}}}}}}}\n"),
-        by: jaco_types::Requester { identity: "alice".to_owned(), rights: jaco_types::Rights::ALL },
+        by: jaco_types::Requester::unlimited("alice", jaco_types::Rights::ALL),
         request_id: None,
     };
     deployments.apply(apply.clone()).await.unwrap();

@@ -1,0 +1,57 @@
+//! Helps handlers to keep a caller within the deployments that it is limited to.
+//!
+//! The table in [`crate::access`] says for each call which of these its handler uses: [`Identity::check_deployment`] for a deployment that
+//! the request names, [`Api::view_for`] for a list or a search.
+
+use jaco_proto::to_status;
+use jaco_state::View;
+use jaco_types::{BlobId, DeploymentRevision, ErrorCode, UserError};
+use tonic::Status;
+
+use crate::Api;
+use crate::caller::Identity;
+
+impl Identity {
+    /// Errors: `permission_denied` for a deployment outside the caller's limit, whether it exists or not.
+    pub(crate) fn check_deployment(&self, name: &str) -> Result<(), Status> {
+        self.deployments.check(&self.name, name).map_err(|error| to_status(&error))
+    }
+
+    /// The same for a filter, which is empty for all deployments.
+    pub(crate) fn check_filter(&self, name: &str) -> Result<(), Status> {
+        if name.is_empty() { Ok(()) } else { self.check_deployment(name) }
+    }
+
+    /// A conflict without the name of an owner that is outside the caller's limit.
+    pub(crate) fn without_owner(&self, mut error: UserError) -> UserError {
+        if error.details.get("owner").is_none_or(|owner| self.deployments.allows(owner)) {
+            return error;
+        }
+        error.details.retain(|key, _| ["kind", "key", "domain", "name"].contains(&key.as_str()));
+        let subject = ["key", "domain", "name"].iter().find_map(|key| error.details.get(*key));
+        error.message = format!("{} is taken by another deployment", subject.map_or("something in it", String::as_str));
+        error
+    }
+}
+
+impl Api {
+    /// [`Api::view`] without the deployments that are outside the caller's limit.
+    pub(crate) fn view_for(&self, caller: &Identity) -> Result<View, Status> {
+        Ok(self.view()?.limited_to(&caller.deployments))
+    }
+
+    /// Whether a caller may use a blob: one of its deployments has it, or it has sent the content to this node.
+    pub(crate) fn may_use_blob(&self, view: &View, caller: &Identity, blob: &BlobId) -> bool {
+        let mut revisions = caller.deployments.names().flat_map(|name| view.of_deployment::<DeploymentRevision>(name));
+        !caller.deployments.is_limited()
+            || self.parts().blobs().is_ok_and(|blobs| blobs.was_sent_by(&caller.deployments.to_string(), blob))
+            || revisions.any(|revision| revision.spec.blobs().contains(blob))
+    }
+
+    /// Errors: `blob_missing` for a blob that the caller may not use, whether the cluster has it or not.
+    pub(crate) fn check_blobs(&self, view: &View, caller: &Identity, blobs: &[BlobId]) -> Result<(), UserError> {
+        let Some(blob) = blobs.iter().find(|blob| !self.may_use_blob(view, caller, blob)) else { return Ok(()) };
+        let text = format!("{} has not sent the project's files to this node; run `jaco apply` again", caller.name);
+        Err(UserError::new(ErrorCode::BlobMissing, text).with("blob", blob))
+    }
+}

@@ -1,0 +1,183 @@
+//! Judges whether a spec stays within the deployments that its requester is limited to. Pure.
+//!
+//! The rule: **a limited identity may keep what its deployments share with others, and may add nothing to that.** So an identity without a
+//! limit grants a secret, a network or a domain by applying it once, and takes it back by an apply without it.
+//!
+//! Settings that reach the host are refused by [`judge_host_access`]. `volumes_from`, `links` and the namespaces of a service can only name
+//! services of the same deployment, as the manifest has no form for others. Discovery passes no query to a `dns`
+//! server in a network that the container has not joined.
+
+mod images;
+
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentSpec, Domain, Mount, NetworkName, Requester, Route, RouteSpec, UserError, VolumeCopy,
+    is_time_zone_path,
+};
+
+use super::{AllowedBinds, judge_host_access};
+
+pub use images::{judge_image_names, judge_unpinned_images};
+
+/// Checks that a requester with a limit may make this spec active. A refusal names nothing of another deployment.
+///
+/// Errors: `permission_denied` with the key in `details.field`; those of [`judge_host_access`].
+pub fn judge_reach(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
+    let Some(reach) = Reach::of(view, spec, by)? else { return Ok(()) };
+    judge_host_access(spec, by, &AllowedBinds::of(view))?;
+    reach.secrets()?;
+    reach.networks()?;
+    reach.volumes()?;
+    reach.binds()?;
+    reach.container_names()?;
+    spec.routes.iter().try_for_each(|route| reach.route(route))
+}
+
+/// A spec of a requester with a limit, and the cluster around it.
+struct Reach<'a> {
+    view: &'a View,
+    spec: &'a DeploymentSpec,
+    by: &'a Requester,
+}
+
+impl<'a> Reach<'a> {
+    /// `None` for a requester without a limit.
+    fn of(view: &'a View, spec: &'a DeploymentSpec, by: &'a Requester) -> Result<Option<Self>, UserError> {
+        by.deployments.check(&by.identity, spec.name.as_str())?;
+        Ok(by.deployments.is_limited().then_some(Reach { view, spec, by }))
+    }
+
+    /// The active specs within the limit. The requester reaches what they use anyway, by a command in their containers.
+    fn granted(&self) -> impl Iterator<Item = &'a DeploymentSpec> {
+        self.by.deployments.names().filter_map(|name| self.view.active_spec(name))
+    }
+
+    fn refusal(&self, field: &str, what: &str) -> UserError {
+        let what = format!("may not add {what}; an identity without a limit must apply that once");
+        self.by.deployments.refusal(&self.by.identity, &what).with("field", field)
+    }
+
+    fn secrets(&self) -> Result<(), UserError> {
+        for name in self.spec.external_secrets() {
+            if !self.granted().flat_map(DeploymentSpec::external_secrets).any(|granted| granted == name) {
+                return Err(self.refusal("secrets", &format!("the cluster's secret {name}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// A new name in an external network could draw the connections of its other members.
+    fn networks(&self) -> Result<(), UserError> {
+        let granted: Vec<_> = self.granted().flat_map(external_names).collect();
+        match external_names(self.spec).into_iter().find(|wanted| !granted.contains(wanted)) {
+            Some((network, name)) => {
+                Err(self.refusal("networks", &format!("{name} to the external network {network}")))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Claims end with their deployment, and volumes do not. So the records of copies say whose data a name leads to.
+    fn volumes(&self) -> Result<(), UserError> {
+        let name = &self.spec.name;
+        for key in self.spec.volumes.keys() {
+            let wanted = self.spec.volume_pattern(key);
+            if self.granted().any(|spec| spec.volumes.keys().any(|key| spec.volume_pattern(key) == wanted)) {
+                continue;
+            }
+            let prefixes = [format!("jaco_{name}_"), format!("{name}_"), format!("{name}-")];
+            if !prefixes.iter().any(|prefix| wanted.starts_with(prefix)) {
+                let what = format!("the volume {wanted}, whose `name` begins with neither `{name}_` nor `{name}-`");
+                return Err(self.refusal("volumes", &what));
+            }
+            let mut foreign =
+                self.view.list::<VolumeCopy>().filter(|copy| !self.by.deployments.allows(&copy.deployment));
+            if foreign.any(|copy| self.spec.is_volume_of(key, &copy.volume)) {
+                return Err(self.refusal("volumes", &format!("the volume {wanted}, as that name is taken")));
+            }
+        }
+        Ok(())
+    }
+
+    /// The paths that nodes allow are the same for all deployments.
+    fn binds(&self) -> Result<(), UserError> {
+        for (path, writes) in binds(self.spec).filter(|(path, writes)| *writes || !is_time_zone_path(path)) {
+            if !self.granted().flat_map(binds).any(|granted| granted == (path, writes) || granted == (path, true)) {
+                return Err(self.refusal("volumes", &format!("this mount of the node's path {path}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Claims do not cover every id that the replicas of a service may get: those of hosts, spares and runs.
+    fn container_names(&self) -> Result<(), UserError> {
+        let foreign = self.view.list::<Deployment>().filter(|other| !self.by.deployments.allows(&other.name));
+        let taken: Vec<String> =
+            foreign.filter_map(|other| self.view.active_spec(&other.name)).flat_map(id_prefixes).collect();
+        let names = |spec: &'a DeploymentSpec| {
+            id_prefixes(spec)
+                .chain(spec.services.values().filter_map(|service| service.container.container_name.clone()))
+        };
+        for name in names(self.spec) {
+            if taken.iter().any(|prefix| name.starts_with(prefix))
+                && !self.granted().flat_map(names).any(|own| own == name)
+            {
+                let what = format!("the container name {}, as that name is taken", name.trim_end_matches('-'));
+                return Err(self.refusal("container_name", &what));
+            }
+        }
+        Ok(())
+    }
+
+    /// A domain belongs to the deployments that serve it, or else the nearest domain above it.
+    fn route(&self, wanted: &RouteSpec) -> Result<(), UserError> {
+        let is_own = |route: &Route| self.by.deployments.allows(&route.deployment);
+        if self.view.get::<Route>(&Route::key_of(&wanted.domain, &wanted.path)).is_some_and(is_own) {
+            return Ok(());
+        }
+        let above = || self.view.list::<Route>().filter(|route| wanted.domain.is_within(zone(&route.domain)));
+        let nearest = above().map(|route| zone(&route.domain).len()).max();
+        let is_foreign = above().any(|route| Some(zone(&route.domain).len()) == nearest && !is_own(route));
+        // A wildcard would get a certificate for the names below it, and their requests whenever they have no route.
+        let covers_foreign =
+            self.view.list::<Route>().any(|route| !is_own(route) && wanted.domain.covers(&route.domain));
+        if is_foreign || covers_foreign {
+            let what =
+                format!("the route {}{}, which overlaps a domain of another deployment", wanted.domain, wanted.path);
+            return Err(self.refusal("routes", &what));
+        }
+        Ok(())
+    }
+}
+
+fn zone(domain: &Domain) -> &str {
+    domain.wildcard_base().unwrap_or(domain.as_str())
+}
+
+/// What the ids of the replicas of each service begin with.
+fn id_prefixes(spec: &DeploymentSpec) -> impl Iterator<Item = String> {
+    spec.services.keys().map(|service| format!("{}-{service}-", spec.name))
+}
+
+/// The paths of nodes that a spec mounts, and whether for writing.
+fn binds(spec: &DeploymentSpec) -> impl Iterator<Item = (&str, bool)> {
+    spec.services.values().flat_map(|service| &service.container.mounts).filter_map(|mount| match mount {
+        Mount::Bind { source, read_only, .. } => Some((source.as_str(), !read_only)),
+        Mount::Volume { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => None,
+    })
+}
+
+/// The external networks that services join, with each name that they answer to there.
+fn external_names(spec: &DeploymentSpec) -> Vec<(&NetworkName, &str)> {
+    let mut found = Vec::new();
+    for (service, settings) in &spec.services {
+        let container = &settings.container;
+        for attachment in container.networks.values() {
+            let Some(network) = &attachment.external else { continue };
+            let further = attachment.aliases.iter().chain(&container.container_name).chain(&container.hostname);
+            found.push((network, service.as_str()));
+            found.extend(further.map(|name| (network, name.as_str())));
+        }
+    }
+    found
+}

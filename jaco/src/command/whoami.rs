@@ -1,0 +1,13 @@
+//! `whoami`: shows the identity that the cluster takes the caller for, with its rights.
+
+use jaco_proto::v1::GetOwnTokenRequest;
+
+use super::SHORT;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::view::token::OwnIdentity;
+
+pub async fn run(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let answer = invocation.connect().await?.own_token(GetOwnTokenRequest {}, invocation.deadline(SHORT)).await?;
+    invocation.printer().show(&OwnIdentity::try_from(answer)?)
+}
