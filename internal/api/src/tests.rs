@@ -28,6 +28,7 @@ mod exec;
 mod exec_rights;
 mod fake_daemon;
 mod host_access;
+mod limited;
 mod limits;
 mod marks;
 mod node_gate;

@@ -110,6 +110,10 @@ impl Secured {
         let mut parts = parts(&store.store, &fake, limits);
         let sealing = Sealing::new(NodeId(1), secret);
         parts.deployments = parts.deployments.with_sealing(Some(sealing.clone()));
+        let folder = tempfile::tempdir().unwrap();
+        let disk = jaco_blobs::BlobDisk::new(folder.path());
+        let blobs = jaco_blobs::Blobs::new(disk, 1 << 30, NodeId(1), store.store.clone(), clock.clone(), fake.clone());
+        parts.blobs = Some(Arc::new(blobs));
         parts.enrolment = Some(Enrolment::new(store.store.clone(), clock, sealing));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -117,7 +121,6 @@ impl Secured {
         let api = Api::new(parts);
         #[allow(clippy::disallowed_methods)] // The test owns it, and awaits it in `end`.
         let serving = tokio::spawn(serve_tls(api.clone(), listener, acceptor, ports, stop.clone()));
-        let folder = tempfile::tempdir().unwrap();
         std::fs::write(folder.path().join("ca.crt"), authority.certificate().to_pem()).unwrap();
         Secured { store, fake, authority, address, folder, api, stop, serving }
     }

@@ -1,0 +1,254 @@
+//! Makes every call of the access table with a limited token. Everything that is not the token's has `blog` in its name.
+
+use futures_util::{StreamExt, stream};
+use http::uri::PathAndQuery;
+use jaco_types::{NetworkName, NodeStatus, Scope, Subnet};
+use prost::Message;
+use prost::bytes::{Buf, BufMut};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+
+use super::*;
+use crate::access::{CALLS, Limited};
+
+/// Sends and receives messages as their bytes, so that one function can make any call.
+#[derive(Clone, Copy)]
+struct Raw;
+
+impl Codec for Raw {
+    type Encode = Vec<u8>;
+    type Decode = Vec<u8>;
+    type Encoder = Raw;
+    type Decoder = Raw;
+
+    fn encoder(&mut self) -> Raw {
+        Raw
+    }
+
+    fn decoder(&mut self) -> Raw {
+        Raw
+    }
+}
+
+impl Encoder for Raw {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn encode(&mut self, message: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        buffer.put_slice(&message);
+        Ok(())
+    }
+}
+
+impl Decoder for Raw {
+    type Item = Vec<u8>;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Vec<u8>>, Status> {
+        Ok(Some(buffer.copy_to_bytes(buffer.remaining()).to_vec()))
+    }
+}
+
+/// Makes a call with one message, and returns the first message of its answer as text.
+async fn call(
+    channel: &Channel,
+    token: &secrets::OperatorToken,
+    path: &'static str,
+    message: Vec<u8>,
+) -> Result<String, UserError> {
+    let mut grpc = tonic::client::Grpc::new(channel.clone());
+    let mut request = tonic::Request::new(stream::iter([message]));
+    request.metadata_mut().insert("authorization", format!("Bearer {}", token.reveal().as_str()).parse().unwrap());
+    let answer = async {
+        grpc.ready().await.unwrap();
+        let mut answers = grpc.streaming(request, PathAndQuery::from_static(path), Raw).await?.into_inner();
+        answers.next().await.unwrap_or(Ok(Vec::new()))
+    };
+    let answer = tokio::time::timeout(Duration::from_secs(10), answer).await.expect(path);
+    answer.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).map_err(|status| from_status(&status))
+}
+
+/// The requests of a call that are about the deployment of this name.
+fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
+    #[allow(clippy::needless_pass_by_value)] // Each message is built for this call.
+    fn one(message: impl Message) -> Vec<Vec<u8>> {
+        vec![message.encode_to_vec()]
+    }
+    let (deployment, id) = (name.to_owned(), format!("{name}-web-0"));
+    let targets = [format!("{name}/web"), id.clone()];
+    match path.trim_start_matches("/jaco.v1.") {
+        "Cluster/GetUsage" => one(v1::UsageRequest { deployment, ..Default::default() }),
+        "Deploy/Apply" => one(v1::ApplyRequest { dry_run: true, ..project(name, [""; 3]) }),
+        "Deploy/ChangeServices" => one(v1::ChangeServicesRequest {
+            deployment,
+            change: v1::ServiceChange::Restart.into(),
+            ..Default::default()
+        }),
+        "Deploy/Delete" => one(v1::DeleteRequest { deployment, request_id: None }),
+        "Deploy/Exec" => {
+            let copy = Some(v1::exec_start::Action::CopyFrom("/".into()));
+            let starts =
+                [super::super::exec::start(name), v1::ExecStart { target: id, action: copy, ..Default::default() }];
+            let starts = starts.into_iter().chain(targets.iter().map(|target| super::super::exec::start(target)));
+            starts
+                .flat_map(|start| one(v1::ExecRequest { message: Some(v1::exec_request::Message::Start(start)) }))
+                .collect()
+        }
+        "Deploy/GetDeployment" => one(v1::GetDeploymentRequest { name: deployment, revision: None }),
+        "Deploy/GetReplicas" => [
+            one(v1::GetReplicasRequest { deployment, ..Default::default() }),
+            one(v1::GetReplicasRequest { id, ..Default::default() }),
+        ]
+        .concat(),
+        "Deploy/GetRoute" => one(v1::GetRouteRequest { domain: format!("{name}.test") }),
+        "Deploy/History" => one(v1::HistoryRequest { deployment }),
+        "Deploy/Logs" => one(v1::LogsRequest { deployment, ..Default::default() }),
+        "Deploy/Rollback" => one(v1::RollbackRequest { deployment, to: Some(1), dry_run: true, request_id: None }),
+        "Deploy/Status" | "Deploy/WatchStatus" => one(v1::StatusRequest { deployment, ..Default::default() }),
+        "Networks/ExplainConnection" => [("shop-web-0", &*id), (&id, "shop-web-0")]
+            .map(|(from, to)| one(v1::ExplainConnectionRequest { from: from.into(), to: to.into(), port: None }))
+            .concat(),
+        "Networks/List" => [format!("{name}/default"), format!("{name}-shared")]
+            .map(|name| one(v1::ListNetworksRequest { name }))
+            .concat(),
+        "Scheduler/CommandRollout" => one(v1::CommandRolloutRequest {
+            deployment,
+            command: v1::RolloutCommand::Pause.into(),
+            ..Default::default()
+        }),
+        "Scheduler/Explain" => targets.map(|target| one(v1::ExplainRequest { target })).concat(),
+        "Scheduler/RunJob" => one(v1::RunJobRequest { deployment, job: "web".into(), request_id: None }),
+        _ => Vec::new(),
+    }
+}
+
+/// Both deployments run, and each has one of everything.
+async fn scene() -> Scene {
+    let scene = Scene::start().await;
+    for (number, name) in [(1, "shop"), (2, "blog")] {
+        let shared = format!("{name}-shared");
+        scene.share(&shared).await;
+        let service = format!("networks: [default, {shared}], secrets: [{shared}], volumes: ['data:/data']");
+        let external = format!("{{{shared}: {{external: true}}}}");
+        let top = format!("networks: {external}\nsecrets: {external}\nvolumes: {{data: {{}}}}");
+        scene.root.apply(project(name, [&service, &top, &routes(&format!("{name}.test"), "/")]), soon()).await.unwrap();
+        let view = scene.server.store.view();
+        let node = view.list::<Node>().next().unwrap();
+        let revision = view.list::<DeploymentRevision>().find(|found| found.deployment.as_str() == name);
+        let desired = jaco_testkit::replica_desired(revision.unwrap(), "web", 0, node);
+        let observed = jaco_testkit::replica_observed(&desired, ReplicaState::Running);
+        let scope = Scope::external(&NetworkName::new(shared).unwrap());
+        let subnet = Subnet::new(scope, node.id, format!("10.244.{number}.0/24").parse().unwrap());
+        let mut status = view.get::<NodeStatus>(&node.id.to_string()).unwrap().clone();
+        status.details.insert("waits_for".into(), desired.id.to_string());
+        scene.write(|transaction| {
+            let observed = ReplicaObserved { container_id: Some(format!("c-{name}")), ..observed };
+            transaction.put(desired).put(observed).put(subnet).put(status);
+        });
+        let volume =
+            v1::Volume { engine_name: format!("jaco_{name}_data"), deployment: name.into(), ..Default::default() };
+        scene.server.fake.volumes.lock().unwrap().extend([volume.clone(), v1::Volume { replaced_at_ms: 1, ..volume }]);
+    }
+    scene
+}
+
+#[tokio::test]
+async fn no_call_of_the_table_reaches_another_deployment() {
+    let Scene { server, token, .. } = scene().await;
+    let (channel, unlimited) = (server.anonymous().await, server.operator("dev", Role::Deployer));
+    let before = server.store.view().index();
+    for (path, _, limited) in CALLS {
+        let of_all = call(&channel, &token, path, Vec::new()).await;
+        let mut is_tried = false;
+        for (foreign, absent) in about(path, "blog").into_iter().zip(about(path, "none")) {
+            let foreign = call(&channel, &token, path, foreign).await.expect_err(path);
+            let absent = call(&channel, &token, path, absent).await.expect_err(path);
+            assert_eq!(
+                format!("{foreign:?}").replace("blog", "none"),
+                format!("{absent:?}"),
+                "{path} tells what exists"
+            );
+            assert!(*limited != Limited::Named || foreign.code == ErrorCode::PermissionDenied, "{path}: {foreign}");
+            is_tried = true;
+        }
+        assert!(!format!("{of_all:?}").contains("blog"), "{path}: {of_all:?}");
+        match limited {
+            Limited::Refused => assert_eq!(of_all.expect_err(path).code, ErrorCode::PermissionDenied, "{path}"),
+            Limited::Named => assert!(is_tried, "{path} needs a request in `about`"),
+            // The tests of `files` make these calls.
+            Limited::Filtered if path.starts_with("/jaco.v1.Blobs/") => {}
+            Limited::Filtered => {
+                let unfiltered = call(&channel, &unlimited, path, Vec::new()).await;
+                let is_list = unfiltered.is_ok_and(|answer| answer.contains("blog"));
+                assert!(is_list || is_tried, "{path} needs a request in `about`, or something of blog to list");
+                assert!(
+                    !is_list
+                        || of_all.as_ref().is_ok_and(|own| own.contains("shop") || path.ends_with("Cluster/Status")),
+                    "{path}: {of_all:?}"
+                );
+            }
+            Limited::Open => assert!(["/jaco.v1.Cluster/Join", "/jaco.v1.Tokens/GetOwn"].contains(path), "{path}"),
+        }
+    }
+    assert_eq!(server.store.view().index(), before, "nothing was written");
+    server.end().await;
+}
+
+#[tokio::test]
+async fn every_call_about_its_own_deployment_is_answered_as_for_any_deployer() {
+    let mut paths = Vec::from_iter(CALLS.iter().map(|(path, ..)| *path));
+    paths.sort_by_key(|path| ["/jaco.v1.Deploy/ChangeServices", "/jaco.v1.Deploy/Delete"].contains(path));
+    let Scene { server, token, .. } = scene().await;
+    let channel = server.anonymous().await;
+    for path in paths {
+        for request in about(path, "shop") {
+            let expected = match path {
+                "/jaco.v1.Scheduler/CommandRollout" => Some(ErrorCode::Conflict),
+                "/jaco.v1.Scheduler/RunJob" => Some(ErrorCode::UnknownService),
+                _ => None,
+            };
+            let answer = call(&channel, &token, path, request).await;
+            assert_eq!(answer.as_ref().err().map(|error| error.code), expected, "{path}: {answer:?}");
+            assert!(!format!("{answer:?}").contains("blog"), "{path}: {answer:?}");
+        }
+    }
+    server.end().await;
+}
+
+#[tokio::test]
+async fn commands_reach_no_foreign_service_or_volume_and_scrapers_no_page() {
+    let Scene { server, ci, token, .. } = scene().await;
+    let volume =
+        v1::VolumeAction { verb: v1::volume_action::Verb::Backup.into(), host: "node-a".into(), to: String::new() };
+    for (target, action) in [
+        ("blog/web", v1::exec_start::Action::Run(v1::OneOff::default())),
+        ("jaco_blog_data", v1::exec_start::Action::Volume(volume)),
+    ] {
+        let start = v1::ExecStart { target: target.into(), action: Some(action), ..Default::default() };
+        assert_eq!(ci.exec(start, soon()).await.map(drop).unwrap_err().code, ErrorCode::PermissionDenied);
+    }
+    let authorizer = crate::access::authorizer::Authorizer::new(server.store.store.clone(), server.fake.clone());
+    for page in ["/metrics", "/discovery", "/metrics/replicas/blog-web-0"] {
+        let request = super::super::access::over_tls(page, jaco_identity::PeerIdentity::None, Some(&token));
+        assert_eq!(from_status(&authorizer.authorize(&request).unwrap_err()).code, ErrorCode::PermissionDenied);
+    }
+    server.end().await;
+}
+
+#[tokio::test]
+async fn open_streams_leave_out_the_changes_of_other_deployments() {
+    let Scene { server, root, ci, .. } = scene().await;
+    let mut statuses = ci.watch_status(v1::StatusRequest::default(), soon()).await.unwrap();
+    let mut events = ci.audit(v1::AuditQueryRequest { follow: true, ..Default::default() }, soon()).await.unwrap();
+    statuses.next().await.unwrap();
+    events.next().await.unwrap();
+    for name in ["blog", "shop"] {
+        root.apply(project(name, ["tty: true", "", ""]), soon()).await.unwrap();
+    }
+    let next = async { format!("{:?}", (statuses.next().await.unwrap(), events.next().await.unwrap())) };
+    let next = tokio::time::timeout(Duration::from_secs(10), next).await.unwrap();
+    assert!(
+        next.contains("applied_revision: 2") && next.contains(r#""revision": "2""#) && !next.contains("blog"),
+        "{next}"
+    );
+    server.end().await;
+}

@@ -1,0 +1,221 @@
+//! Tests what a limited token may put into the manifests of its own deployment.
+
+use jaco_types::{VolumeCopy, VolumeName};
+
+use super::*;
+
+const NETWORK: &str = "networks: {shared: {external: true}}";
+const SECRET: &str = "secrets: {shared: {external: true}}";
+
+impl Scene {
+    /// The refusal of an apply, which is that of its dry run too, and names no other deployment that the request does not name.
+    async fn refusal(&self, request: v1::ApplyRequest) -> UserError {
+        let before = self.server.store.view().index();
+        let texts = format!("{}{}", request.jaco_yaml, request.compose_yaml);
+        let refusal = self.ci.apply(request.clone(), soon()).await.expect_err(&texts);
+        assert_eq!(self.ci.apply(v1::ApplyRequest { dry_run: true, ..request }, soon()).await.unwrap_err(), refusal);
+        assert!(texts.contains("blog") || !format!("{refusal:?}").contains("blog"), "{refusal:?}");
+        assert_eq!(self.server.store.view().index(), before);
+        refusal
+    }
+
+    async fn refused_field(&self, keys: [&str; 3]) -> String {
+        let refusal = self.refusal(project("shop", keys)).await;
+        assert_eq!(refusal.code, ErrorCode::PermissionDenied, "{keys:?}: {refusal}");
+        refusal.details["field"].clone()
+    }
+
+    async fn allows(&self, keys: [&str; 3]) {
+        let request = v1::ApplyRequest { dry_run: true, ..project("shop", keys) };
+        self.ci.apply(request, soon()).await.unwrap_or_else(|error| panic!("{keys:?}: {error}"));
+    }
+
+    async fn admin_applies(&self, name: &str, keys: [&str; 3]) {
+        self.root.apply(project(name, keys), soon()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn what_is_shared_is_kept_once_an_admin_has_applied_it_and_never_added() {
+    let scene = Scene::start().await;
+    scene.share("shared").await;
+    let mut node = scene.server.store.view().list::<Node>().next().unwrap().clone();
+    node.allowed_binds.insert("/srv/shared".into());
+    scene.write(|transaction| _ = transaction.put(node));
+    scene.admin_applies("blog", ["", "", &routes("news.test", "/")]).await;
+    let (route, other_route) = (routes("news.test", "/shop"), routes("news.test", "/admin"));
+    let named = |name: &str| format!("volumes: {{data: {{name: {name}}}}}");
+    // Each with something more of its kind, which the grant does not cover.
+    let cases = [
+        (
+            "secrets",
+            ["secrets: [shared]", SECRET, ""],
+            ["secrets: [absent]", "secrets: {absent: {external: true}}", ""],
+        ),
+        (
+            "secrets",
+            ["configs: [shared]", "configs: {shared: {external: true}}", ""],
+            ["secrets: [shared]", "secrets: {shared: {external: true, name: other}}", ""],
+        ),
+        ("networks", ["networks: [shared]", NETWORK, ""], ["networks: {shared: {aliases: [db]}}", NETWORK, ""]),
+        ("networks", ["networks: [shared]", NETWORK, ""], ["networks: [shared], hostname: db", NETWORK, ""]),
+        ("volumes", ["volumes: ['/srv/shared:/s:ro']", "", ""], ["volumes: ['/srv/shared:/s']", "", ""]),
+        (
+            "volumes",
+            ["volumes: ['data:/d']", &named("old"), ""],
+            ["volumes: ['data:/d']", &named("jaco_blog_data"), ""],
+        ),
+        ("routes", ["", "", &route], ["", "", &other_route]),
+    ];
+    for (field, granted, more) in cases {
+        assert_eq!(scene.refused_field(granted).await, field);
+        scene.admin_applies("shop", granted).await;
+        let revision = scene.ci.apply(project("shop", granted), soon()).await.unwrap().applied_revision;
+        let restart = v1::ServiceChange::Restart.into();
+        let restart = v1::ChangeServicesRequest { deployment: "shop".into(), change: restart, ..Default::default() };
+        scene.ci.change_services(restart, soon()).await.unwrap();
+        assert_eq!(scene.refused_field(more).await, field);
+
+        scene.admin_applies("shop", [""; 3]).await;
+        let back = v1::RollbackRequest { deployment: "shop".into(), to: Some(revision), ..Default::default() };
+        assert_eq!(scene.ci.rollback(back, soon()).await.unwrap_err().details["field"], field, "it was taken back");
+    }
+    scene.server.end().await;
+}
+
+#[tokio::test]
+async fn the_host_and_the_containers_of_others_are_out_of_reach() {
+    let scene = Scene::start().await;
+    scene.admin_applies("blog", ["ports: ['8080:80'], container_name: news", "", ""]).await;
+    for (service, top) in [
+        ("volumes: ['/var/lib/docker:/d:ro']", ""),
+        ("volumes: ['data:/d']", "volumes: {data: {external: true, name: jaco_blog_data}}"),
+        ("volumes: ['data:/d']", "volumes: {data: {driver_opts: {type: none, o: bind, device: /var/lib/docker}}}"),
+        ("network_mode: host", ""),
+        ("pid: host", ""),
+        ("ports: ['80:80']", ""),
+    ] {
+        assert_eq!(
+            scene.refusal(project("shop", [service, top, ""])).await.code,
+            ErrorCode::PrivilegeDenied,
+            "{service}"
+        );
+    }
+    for service in [
+        "network_mode: 'container:blog-web-0'",
+        "pid: 'container:blog-web-0'",
+        "ipc: 'container:blog-web-0'",
+        "volumes_from: ['container:blog-web-0']",
+        "volumes_from: [blog-web-0]",
+        "network_mode: jaco_blog__default",
+    ] {
+        let refusal = scene.refusal(project("shop", [service, "", ""])).await;
+        assert!(refusal.message.contains(service.split(':').next().unwrap()), "{service}: {refusal}");
+    }
+    for (service, code) in
+        [("ports: ['8080:80']", ErrorCode::PortConflict), ("container_name: news", ErrorCode::NameConflict)]
+    {
+        assert_eq!(scene.refusal(project("shop", [service, "", ""])).await.code, code);
+    }
+    assert_eq!(scene.refused_field(["container_name: blog-web-0.spare", "", ""]).await, "container_name");
+    scene.allows(["ports: ['8081:80'], volumes: ['/etc/localtime:/etc/localtime:ro']", "", ""]).await;
+    scene.server.end().await;
+}
+
+#[tokio::test]
+async fn the_volume_of_a_deleted_deployment_is_not_taken_over_by_a_name_that_fits_both() {
+    let scene = Scene::start().await;
+    let deleted = jaco_testkit::deployment_spec("shop_eu", []);
+    let copy = VolumeCopy::of_spec(&deleted, &VolumeName::new("data").unwrap(), NodeId(1));
+    scene.write(|transaction| _ = transaction.put(copy));
+    assert_eq!(scene.refused_field(["volumes: ['eu_data:/d']", "volumes: {eu_data: {}}", ""]).await, "volumes");
+    let placeholder = "volumes: {data: {name: 'jaco_shop_{{ .Replica.Service }}_data'}}";
+    assert_eq!(scene.refused_field(["volumes: ['data:/d']", placeholder, ""]).await, "volumes");
+    for volume in ["{}", "{name: shop-data}", "{name: '{{ .Replica.Deployment }}_{{ .Replica.Index }}'}"] {
+        scene.allows(["volumes: ['data:/d']", &format!("volumes: {{data: {volume}}}"), ""]).await;
+    }
+    scene.server.end().await;
+}
+
+#[tokio::test]
+async fn a_domain_belongs_to_the_deployments_of_the_nearest_domain_at_or_above_it() {
+    let scene = Scene::start().await;
+    for (name, domain) in [("blog", "news.test"), ("blog-wild", "*.wild.test"), ("shop", "shop.news.test")] {
+        scene.admin_applies(name, ["", "", &routes(domain, "/")]).await;
+    }
+    for (domain, path) in [
+        ("news.test", "/"),
+        ("NEWS.test.", "/a"),
+        ("a.news.test", "/"),
+        ("a.b.news.test", "/"),
+        ("*.news.test", "/"),
+        ("a.wild.test", "/"),
+        ("*.test", "/"),
+    ] {
+        assert_eq!(scene.refused_field(["", "", &routes(domain, path)]).await, "routes");
+    }
+    for (domain, path) in [("shop.news.test", "/api"), ("api.shop.news.test", "/"), ("goodnews.test", "/")] {
+        scene.allows(["", "", &routes(domain, path)]).await;
+    }
+    scene.server.end().await;
+}
+
+#[tokio::test]
+async fn the_images_of_others_cannot_be_named() {
+    let scene = Scene::start().await;
+    let digest = format!("sha256:{}", "b".repeat(64));
+    for tag in ["r.test/news:1", "r.test/news:2", "r.test/shop:1", "open.test/news:1", "cafe:1"] {
+        scene.server.fake.tags.lock().unwrap().insert(tag.into(), digest.clone());
+    }
+    let login =
+        v1::LoginRequest { registry: "r.test".into(), username: "u".into(), password: "p".into(), request_id: None };
+    scene.root.registry_login(login, soon()).await.unwrap();
+    let image = |name: &str| format!("image: '{name}', pull_policy: always");
+    scene.admin_applies("blog", [&image("open.test/news:1"), "", ""]).await;
+    scene.admin_applies("blog", [&image("r.test/news:1"), "", ""]).await;
+    for name in [
+        "jaco.internal/news:sha256-bb",
+        "JACO.internal:443/news",
+        "127.0.0.1:7002/news:1",
+        "localhost/news:1",
+        "10.244.1.5:5000/news:1",
+        &digest,
+        &digest[7..],
+        "sha256:bb",
+        "bbb",
+        &format!("other.test/any@{digest}"),
+        "r.test/news:2",
+        &format!("R.test/news@{digest}"),
+    ] {
+        assert_eq!(scene.refused_field([&image(name), "", ""]).await, "image", "{name}");
+    }
+    for name in ["r.test/shop:1", "open.test/news:1", "cafe:1", &format!("r.test/shop@sha256:{}", "c".repeat(64))] {
+        scene.allows([&image(name), "", ""]).await;
+    }
+    scene.admin_applies("shop", [&image("r.test/news:1"), "", ""]).await;
+    scene.allows([&image("r.test/news:2"), "", ""]).await;
+    scene.server.end().await;
+}
+
+#[tokio::test]
+async fn a_copy_on_a_node_is_run_only_if_an_admin_has_chosen_it() {
+    let scene = Scene::start().await;
+    let never = |name: &str| format!("image: '{name}', pull_policy: never");
+    scene.admin_applies("blog", [&never("loaded:1"), "", ""]).await;
+    for service in [&never("loaded:1"), "image: 'loaded:1', pull_policy: missing", "platform: linux/s390x"] {
+        assert_eq!(scene.refused_field([service, "", ""]).await, "pull_policy");
+    }
+    let fallback = scene.refusal(project("shop", ["image: 'loaded:1'", "", ""])).await;
+    assert!(fallback.code == ErrorCode::ImagePullFailed && fallback.message.contains("no such host"), "{fallback}");
+
+    // Its own apply of the name, which no node would run, grants nothing.
+    scene.ci.apply(project("shop", ["image: 'loaded:1', pull_policy: always", "", ""]), soon()).await.unwrap();
+    assert_eq!(scene.refused_field([&never("loaded:1"), "", ""]).await, "pull_policy");
+
+    scene.admin_applies("shop", [&never("own:1"), "", ""]).await;
+    scene.allows([&never("own:2"), "", ""]).await;
+    scene.admin_applies("shop", [&never("loaded:2"), "", ""]).await;
+    scene.allows([&never("loaded:2"), "", ""]).await;
+    assert_eq!(scene.refused_field([&never("loaded:1"), "", ""]).await, "pull_policy");
+    scene.server.end().await;
+}
