@@ -75,7 +75,7 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Cluster/NodeAcceptData", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Cluster/NodeDrain", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Cluster/NodeJoin", Rule::Socket, Limited::Refused),
-    ("/jaco.v1.Cluster/NodeList", Rule::Read, Limited::Refused),
+    ("/jaco.v1.Cluster/NodeList", Rule::Read, Limited::Filtered),
     ("/jaco.v1.Cluster/NodeProgress", Rule::Read, Limited::Refused),
     ("/jaco.v1.Cluster/NodeRemove", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Cluster/NodeReset", Rule::Socket, Limited::Refused),

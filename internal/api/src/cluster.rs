@@ -76,11 +76,12 @@ impl Cluster for Api {
     }
 
     async fn node_list(&self, request: Request<v1::NodeListRequest>) -> Result<Response<v1::NodeListResponse>, Status> {
-        identity(&request)?;
+        let caller = operator(&request)?;
         let view = self.view()?;
         let consensus = self.parts().consensus.status();
         let mut nodes: Vec<v1::NodeInfo> = view.list::<Node>().map(|node| node_info(&view, &consensus, node)).collect();
         nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+        caller.hide_details(&mut nodes);
         Ok(Response::new(v1::NodeListResponse { nodes }))
     }
 
@@ -178,10 +179,7 @@ impl Cluster for Api {
             }
             None => v1::ClusterStatusResponse::default(),
         };
-        if caller.deployments.is_limited() {
-            // They may name the replicas and ports of any deployment.
-            answer.nodes.iter_mut().for_each(|node| node.status_details.clear());
-        }
+        caller.hide_details(&mut answer.nodes);
         Ok(Response::new(answer))
     }
 }

@@ -3,7 +3,7 @@
 //! The table in [`crate::access`] says for each call which of these its handler uses: [`Identity::check_deployment`] for a deployment that
 //! the request names, [`Api::view_for`] for a list or a search.
 
-use jaco_proto::to_status;
+use jaco_proto::{to_status, v1};
 use jaco_state::View;
 use jaco_types::{BlobId, DeploymentRevision, ErrorCode, UserError};
 use tonic::Status;
@@ -20,6 +20,13 @@ impl Identity {
     /// The same for a filter, which is empty for all deployments.
     pub(crate) fn check_filter(&self, name: &str) -> Result<(), Status> {
         if name.is_empty() { Ok(()) } else { self.check_deployment(name) }
+    }
+
+    /// Leaves out the details of nodes for a caller with a limit: they may name the replicas and ports of any deployment.
+    pub(crate) fn hide_details(&self, nodes: &mut [v1::NodeInfo]) {
+        if self.deployments.is_limited() {
+            nodes.iter_mut().for_each(|node| node.status_details.clear());
+        }
     }
 
     /// A conflict without the name of an owner that is outside the caller's limit.

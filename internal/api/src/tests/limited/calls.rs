@@ -180,11 +180,9 @@ async fn no_call_of_the_table_reaches_another_deployment() {
                 let unfiltered = call(&channel, &unlimited, path, Vec::new()).await;
                 let is_list = unfiltered.is_ok_and(|answer| answer.contains("blog"));
                 assert!(is_list || is_tried, "{path} needs a request in `about`, or something of blog to list");
-                assert!(
-                    !is_list
-                        || of_all.as_ref().is_ok_and(|own| own.contains("shop") || path.ends_with("Cluster/Status")),
-                    "{path}: {of_all:?}"
-                );
+                let lists_nodes = ["/jaco.v1.Cluster/NodeList", "/jaco.v1.Cluster/Status"].contains(path);
+                let kept = if lists_nodes { "node-a" } else { "shop" };
+                assert!(!is_list || of_all.as_ref().is_ok_and(|own| own.contains(kept)), "{path}: {of_all:?}");
             }
             Limited::Open => assert!(["/jaco.v1.Cluster/Join", "/jaco.v1.Tokens/GetOwn"].contains(path), "{path}"),
         }
@@ -231,6 +229,17 @@ async fn commands_reach_no_foreign_service_or_volume_and_scrapers_no_page() {
         let request = super::super::access::over_tls(page, jaco_identity::PeerIdentity::None, Some(&token));
         assert_eq!(from_status(&authorizer.authorize(&request).unwrap_err()).code, ErrorCode::PermissionDenied);
     }
+    server.end().await;
+}
+
+/// `apply --wait` and `delete --wait` ask for the nodes, so that they do not wait for the old containers of a dead one.
+#[tokio::test]
+async fn the_states_of_the_nodes_are_listed_without_their_details() {
+    let Scene { server, root, ci, .. } = scene().await;
+    let mut expected = root.node_list(v1::NodeListRequest {}, soon()).await.unwrap().nodes;
+    assert!(expected.iter().any(|node| !node.status_details.is_empty()));
+    expected.iter_mut().for_each(|node| node.status_details.clear());
+    assert_eq!(ci.node_list(v1::NodeListRequest {}, soon()).await.unwrap().nodes, expected);
     server.end().await;
 }
 
