@@ -15,8 +15,9 @@ use jaco_consensus::ForwardedWrites;
 use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
-    Actor, AddressBlock, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, MeshPeer, Node,
-    NodeId, NodeMark, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token, VolumeCopy,
+    Actor, AddressBlock, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, LatePin,
+    MeshPeer, Node, NodeId, NodeMark, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token,
+    VolumeCopy,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -179,7 +180,7 @@ fn requester(view: &View, actor: &str) -> Result<Requester, String> {
 }
 
 /// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its addresses, its marks, what it finds of its volumes, and the release of its own exclusive slots.
+/// it, its addresses, its marks, what it finds of its volumes, the image of a first pull, and the release of its own exclusive slots.
 fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };
@@ -218,6 +219,10 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         }
         Kind::Claim => is_own_range(view, from, change, all),
         Kind::VolumeCopy => is_own_copy(view, from, change),
+        Kind::LatePin => match change.put::<LatePin>() {
+            Some(pin) => change.is_new && view.needs_late_pin(pin),
+            None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),
+        },
         Kind::ExclusiveSlot => {
             let held = view.get::<ExclusiveSlot>(change.key).filter(|slot| slot.owner == from);
             let put = change.put::<ExclusiveSlot>();

@@ -73,6 +73,9 @@ impl Images {
 
     /// Deletes the blobs that no kept revision needs on this node. It needs a leader.
     pub async fn clean_up(&self, cleanup: Cleanup) -> Result<Freed, UserError> {
+        if cleanup == Cleanup::Routine {
+            self.forget_records().await?;
+        }
         if self.on_disk(|disk| Ok(disk.list()?.is_empty())).await? {
             return Ok(Freed::default());
         }

@@ -14,7 +14,7 @@ use crate::error::ImageError;
 use crate::fetch::Wanted;
 use crate::images::{Images, Pause, Promise};
 use crate::manifest::Manifest;
-use crate::needs::{Image, Needed, architectures, is_keeper, needed_images};
+use crate::needs::{Image, Needed, architectures, is_keeper, missed_images, needed_images};
 
 /// As many as an engine downloads at once.
 const BLOBS_AT_ONCE: usize = 3;
@@ -119,7 +119,10 @@ impl Images {
         let (needed, architectures) = (needed_images(&view), architectures(&view));
         self.memory().pauses.retain(|image, _| needed.contains_key(image));
         let mut kept = Vec::from_iter(needed.into_values());
-        kept.retain(|needed| is_keeper(&view, self.node, &voters, &needed.image));
+        let missed = missed_images(&view);
+        kept.retain(|Needed { image, .. }| {
+            is_keeper(&view, self.node, &voters, image) || missed.contains(&image.digest)
+        });
         kept.sort_by_key(|needed| (!needed.is_active, needed.image.repository.is_some()));
         let mut result = Ok(());
         for needed in kept {

@@ -20,6 +20,7 @@ mod fetch;
 mod images;
 mod manifest;
 mod needs;
+mod records;
 mod registry;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_origin::Repository;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentRevision, ImageSource, Node, NodeId, NodeStatus, PullPolicy, ServiceSpec, own_architecture,
+    Deployment, ErrorCode, ImageSource, Node, NodeId, NodeStatus, PullPolicy, ReplicaObserved, ServiceSpec,
+    own_architecture,
 };
 
 use crate::digest::Digest;
@@ -47,15 +48,14 @@ pub struct Needed {
 /// The images of all kept revisions.
 pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
     let mut all = BTreeMap::new();
-    for revision in view.list::<DeploymentRevision>() {
+    for (revision, _, service) in view.kept_services() {
+        let Some(image) = Image::of(&service) else { continue };
         let deployment = view.get::<Deployment>(revision.deployment.as_str());
         let is_active = deployment.is_some_and(|deployment| deployment.active_revision == revision.revision);
-        for image in revision.spec.services.values().filter_map(Image::of) {
-            let needed = all.entry(image.digest).or_insert(Needed { image: image.clone(), is_active });
-            needed.is_active |= is_active;
-            if image.repository.is_none() {
-                needed.image = image;
-            }
+        let needed = all.entry(image.digest).or_insert(Needed { image: image.clone(), is_active });
+        needed.is_active |= is_active;
+        if image.repository.is_none() {
+            needed.image = image;
         }
     }
     all
@@ -76,6 +76,16 @@ pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node
 pub(crate) fn is_keeper(view: &View, own: NodeId, voters: &[NodeId], image: &Image) -> bool {
     let Some(repository) = &image.repository else { return voters.contains(&own) };
     ranked(view, own, &repository.to_string()).iter().take(COPIES_WITH_ORIGIN).any(|node| node.id == own)
+}
+
+/// The images that replicas have failed to pull. Their keepers may not reach the origin either, while another node does.
+pub(crate) fn missed_images(view: &View) -> BTreeSet<Digest> {
+    let failed = view.list::<ReplicaObserved>().filter(|replica| replica.code == Some(ErrorCode::ImagePullFailed));
+    let image = |replica: &ReplicaObserved| {
+        let service = view.active_spec(&replica.deployment)?.services.get(&replica.service)?;
+        Some(Image::of(&view.with_late_pin((&replica.deployment, &replica.service), service))?.digest)
+    };
+    failed.filter_map(image).collect()
 }
 
 /// The architectures for which a copy has the layers.

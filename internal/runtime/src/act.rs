@@ -77,6 +77,12 @@ pub(crate) struct Target {
 }
 
 impl Target {
+    /// Its service as the revision has it, without filled placeholders. The target's own stands in for a revision that has just gone.
+    pub(crate) fn stored_service<'a>(&'a self, view: &'a jaco_state::View) -> Option<&'a ServiceSpec> {
+        let ReplicaDesired { deployment, revision, service, .. } = &self.desired;
+        view.spec(deployment, *revision).unwrap_or(&self.spec).services.get(service)
+    }
+
     /// The spec with its placeholders filled. For `jaco run` it has the command, and nothing that only one container can have.
     pub(crate) fn adjusted(&self, mut spec: Arc<DeploymentSpec>) -> Arc<DeploymentSpec> {
         if spec.services.get(&self.desired.service).is_some_and(|service| service.templates.is_some()) {

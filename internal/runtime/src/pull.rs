@@ -74,7 +74,8 @@ impl PullError {
     }
 }
 
-type Outcome = Result<(), PullError>;
+/// For a tag that was pulled, the digest that its registry has given.
+type Outcome = Result<Option<String>, PullError>;
 
 /// A pull that all replicas with the same request share.
 #[derive(Clone)]
@@ -89,7 +90,7 @@ impl SharedPull {
     fn is_recent(&self) -> bool {
         let reused = match self.result.peek() {
             None => return true,
-            Some(Ok(())) => SUCCESS_REUSED,
+            Some(Ok(_)) => SUCCESS_REUSED,
             Some(Err(_)) => FAILURE_REUSED,
         };
         self.ended.get().is_some_and(|ended| ended.elapsed() < reused)
@@ -192,7 +193,7 @@ impl Pulls {
         let end = Arc::clone(&ended);
         let result = async move {
             let outcome = match &request.pinned {
-                Some(pinned) => pull_pinned(&images, &request, pinned, login, sink).await,
+                Some(pinned) => pull_pinned(&images, &request, pinned, login, sink).await.map(|()| None),
                 None => pull_by_policy(&images, request, login, sink, progressed).await,
             };
             end.get_or_init(Instant::now);
@@ -208,7 +209,7 @@ async fn pull_pinned(
     pinned: &Pinned,
     login: Option<Login>,
     sink: ProgressSink,
-) -> Outcome {
+) -> Result<(), PullError> {
     let image = || request.image.clone();
     if images.has(pinned).await.map_err(|source| PullError::Failed { image: image(), source })? {
         return Ok(());
@@ -242,7 +243,7 @@ async fn pull_by_policy(
         }
     };
     match (request.policy, local) {
-        (PullKind::Missing | PullKind::Never, true) => return Ok(()),
+        (PullKind::Missing | PullKind::Never, true) => return Ok(None),
         (PullKind::Never, false) => return Err(PullError::Absent { image }),
         (PullKind::Always | PullKind::PreferRemote, _) | (PullKind::Missing, false) => {}
     }
@@ -264,10 +265,21 @@ async fn pull_by_policy(
     match result {
         Err(error) if local && !error.is_unreachable() => {
             tracing::warn!(image = %request.image, %error, "the image was not pulled; the local copy is used");
-            Ok(())
+            Ok(None)
         }
-        result => result.map_err(failed),
+        Err(error) => Err(failed(error)),
+        Ok(()) => {
+            let pulled = images.engine.image(&reference).await.map_err(failed)?;
+            Ok(pulled.and_then(|pulled| digest_at_registry(&reference, &pulled.digests)))
+        }
     }
+}
+
+/// The engine also lists the digests that the same image has in other repositories.
+fn digest_at_registry(tag: &str, names: &[String]) -> Option<String> {
+    let repository = RegistryCredential::repository_of(tag);
+    let name = names.iter().find(|name| RegistryCredential::repository_of(name) == repository)?;
+    Some(name.split_once('@')?.1.to_owned())
 }
 
 /// Asks the registry of a tag what that is now. The error is a text for users.

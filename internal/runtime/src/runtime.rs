@@ -6,6 +6,7 @@ mod exec;
 mod hang_up;
 mod interventions;
 mod job;
+mod late_pins;
 mod one_off;
 mod reconciler;
 mod relevance;
@@ -23,6 +24,7 @@ use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::{CancellationToken, Pulse};
+use jaco_types::{DeploymentName, ServiceName};
 use jaco_types::{ErrorCode, NodeId, ReplicaObserved, ServiceSpec, UserError, label};
 use tokio::sync::{Semaphore, watch};
 
@@ -36,7 +38,7 @@ use crate::logs::{self, LogLine};
 use crate::network::Networks;
 use crate::port_probe::{self, PortProbe};
 use crate::progress::{ProgressTable, Stats};
-use crate::pull::{PullRequest, Pulls};
+use crate::pull::Pulls;
 use crate::specs::{NothingSealed, SpecOpener};
 use crate::traffic::{NoTraffic, Traffic};
 use crate::usage::{Machine, NodeUsage, UsageMeter};
@@ -239,13 +241,8 @@ impl Runtime {
     }
 
     /// Makes sure that the image of a service is on this node.
-    pub async fn pull(&self, service: &ServiceSpec) -> Result<(), UserError> {
-        let pulled = self.shared.pulls.ensure(
-            PullRequest::of(service),
-            self.shared.runner.specs.login(&service.container.image),
-            |_| (),
-            || (),
-        );
+    pub async fn pull(&self, names: (&DeploymentName, &ServiceName), service: &ServiceSpec) -> Result<(), UserError> {
+        let pulled = self.shared.bring_image(names, service, |_| (), || ());
         pulled.await.map_err(|error| UserError::new(ErrorCode::ImagePullFailed, error.to_string()))
     }
 

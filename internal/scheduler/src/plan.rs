@@ -165,6 +165,7 @@ impl Planner {
                 }
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
                 Kind::Route
+                | Kind::LatePin
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock

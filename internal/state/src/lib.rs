@@ -19,6 +19,7 @@ mod clock;
 mod command;
 #[cfg(test)]
 mod fixture;
+mod images;
 mod limited_view;
 mod machine;
 mod memory_store;

@@ -11,6 +11,7 @@ mod certificate;
 mod cluster;
 mod credentials;
 mod deployment;
+mod image;
 mod job;
 mod key;
 mod mark;
@@ -34,6 +35,7 @@ pub use cluster::{
 };
 pub use credentials::{RegistryCredential, Secret};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
+pub use image::LatePin;
 pub use job::{Job, JobRun, JobTimer};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
 pub use mark::{Mark, NodeMark};

@@ -13,9 +13,14 @@ fn is_pinned_tag(service: &ServiceSpec) -> bool {
 
 /// The pinned tags of the active revisions.
 pub(super) fn active_tags(view: &View) -> BTreeSet<String> {
-    let specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
-    let services = specs.flat_map(|spec| spec.services.values()).filter(|service| is_pinned_tag(service));
-    services.map(|service| service.container.image.clone()).collect()
+    let active =
+        view.kept_services().filter(|(revision, _, service)| is_active(view, revision) && is_pinned_tag(service));
+    active.map(|(.., service)| service.container.image.clone()).collect()
+}
+
+fn is_active(view: &View, revision: &DeploymentRevision) -> bool {
+    let deployment = view.get::<Deployment>(revision.deployment.as_str());
+    deployment.is_some_and(|deployment| deployment.active_revision == revision.revision)
 }
 
 pub(super) fn render(
@@ -24,19 +29,15 @@ pub(super) fn render(
     lookups: &Lookups,
 ) -> v1::ListImagesResponse {
     let mut images = BTreeMap::new();
-    for revision in view.list::<DeploymentRevision>() {
-        let deployment = view.get::<Deployment>(revision.deployment.as_str());
-        let is_active = deployment.is_some_and(|deployment| deployment.active_revision == revision.revision);
-        for (name, service) in &revision.spec.services {
-            let Some(digest) = service.container.pin() else { continue };
-            let tag = &service.container.image;
-            let image = images.entry((tag, digest)).or_insert_with(|| unused(service, digest, nodes));
-            add_user(image, revision, name.as_str(), is_active);
-            match lookups.get(tag).filter(|_| is_active && is_pinned_tag(service)) {
-                Some(Ok(now)) if now.digest != digest => image.moved_to = now.digest.clone(),
-                Some(Err(why)) => image.lookup_error = why.clone(),
-                Some(Ok(_)) | None => {}
-            }
+    for (revision, name, service) in view.kept_services() {
+        let Some(digest) = service.container.pin() else { continue };
+        let (tag, is_active) = (&service.container.image, is_active(view, revision));
+        let image = images.entry((tag.clone(), digest.to_owned())).or_insert_with(|| unused(&service, digest, nodes));
+        add_user(image, revision, name.as_str(), is_active);
+        match lookups.get(tag).filter(|_| is_active && is_pinned_tag(&service)) {
+            Some(Ok(now)) if now.digest != digest => image.moved_to = now.digest.clone(),
+            Some(Err(why)) => image.lookup_error = why.clone(),
+            Some(Ok(_)) | None => {}
         }
     }
     let mut images = Vec::from_iter(images.into_values());

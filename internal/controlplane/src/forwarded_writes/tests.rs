@@ -374,3 +374,19 @@ fn a_node_marks_only_itself_and_never_accepts_its_own_data() {
     assert!(allows("runtime", waiting(FROM)) && allows("ops", NodeMark::unmarked(FROM)));
     assert!(!allows("runtime", NodeMark::unmarked(FROM)) && !allows("dev", NodeMark::unmarked(FROM)));
 }
+
+#[test]
+fn a_node_pins_a_service_once_and_forgets_only_pins_that_no_revision_needs() {
+    use jaco_types::LatePin;
+    let scene = scene();
+    let ReplicaDesired { deployment, service, spec_hash, .. } = scene.own.clone();
+    let pin = LatePin { deployment, service, spec_hash, digest: "sha256:1".to_owned() };
+    let stray = LatePin { service: "other".parse().unwrap(), ..pin.clone() };
+    let first =
+        |pin: &LatePin| judged(&scene, "runtime", |t| done(t.check_absent::<LatePin>(pin.key()).put(pin.clone())));
+    assert!(first(&pin).is_ok() && first(&stray).is_err());
+    scene.store.write(|t| done(t.put(pin.clone()).put(stray.clone()))).unwrap();
+    assert!(judged(&scene, "runtime", |t| done(t.put(pin.clone()))).is_err());
+    let forgets = |pin: &LatePin| judged(&scene, "runtime", |t| done(t.delete::<LatePin>(pin.key()))).is_ok();
+    assert!(forgets(&stray) && !forgets(&pin));
+}

@@ -139,3 +139,17 @@ async fn no_blob_takes_the_reserve_of_the_disk() {
     let failure = pull(&fixture.nodes[0], &origin.add(&Sample::new("one")), Form::Original).await.unwrap_err();
     assert_eq!(UserError::from(failure).code, ErrorCode::DiskFull);
 }
+
+#[tokio::test]
+async fn every_node_tries_the_origin_of_an_image_that_a_replica_has_failed_to_pull() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let image = origin.add(&sample);
+    fixture.deploy("shop", &image);
+    let view = fixture.store.view();
+    let (revision, node) = (view.list().next().unwrap(), view.list().next().unwrap());
+    let desired = jaco_testkit::replica_desired(revision, "web", 0, node);
+    let mut observed = jaco_testkit::replica_observed(&desired, jaco_types::ReplicaState::Pending);
+    observed.code = Some(ErrorCode::ImagePullFailed);
+    fixture.store.write(|transaction| _ = transaction.put(observed)).unwrap();
+    assert_eq!(fixture.copies(image.digest).await.len(), 4);
+}

@@ -35,6 +35,11 @@ impl StepRunner {
                 .map_err(|error| step_error(job, &error))??;
         }
         let CreateRequest { name, platform, mut body, connect, .. } = request;
+        let view = self.files.store.view();
+        if let Some(stored) = target.stored_service(&view) {
+            let names = (&target.desired.deployment, &target.desired.service);
+            body.image = Some(view.with_late_pin(names, stored).container.engine_image());
+        }
         self.clear_command(job, &mut body).await?;
         for mount in self.files.options.layout.mounts(&target.desired, &service.container) {
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(mount);

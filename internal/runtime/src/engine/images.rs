@@ -18,6 +18,8 @@ pub struct Image {
     pub id: String,
     /// Its names with a tag.
     pub tags: Vec<String>,
+    /// Its names with a digest, from the registries that it was pulled from.
+    pub digests: Vec<String>,
     /// When it was built, milliseconds since the Unix epoch, if it says so.
     pub created_at_ms: Option<u64>,
     /// The program that its containers start, with arguments, unless they name another one.

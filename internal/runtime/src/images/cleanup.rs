@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use jaco_images::Cleanup;
 use jaco_state::View;
-use jaco_types::{DeploymentRevision, UserError};
+use jaco_types::UserError;
 
 use super::NodeImages;
 use super::ledger::{Entries, Entry};
@@ -29,7 +29,7 @@ struct Needs {
 impl Needs {
     fn of(view: &View, mut pins: BTreeSet<String>) -> Self {
         let mut references = BTreeSet::new();
-        for service in view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.services.values()) {
+        for (.., service) in view.kept_services() {
             match service.container.pin() {
                 Some(pin) => pins.insert(pin.to_owned()),
                 None => references.insert(service.container.image.clone()),
@@ -70,7 +70,8 @@ impl NodeImages {
         for (name, entry) in self.due(&needs, cleanup).await {
             // An id stands for an image that has lost its name. Any name that it has now is another entry's, or somebody else's.
             let is_ours = |image: &crate::engine::Image| {
-                entry.id.as_ref().is_none_or(|id| *id == image.id) && (image.id != name || image.tags.is_empty())
+                entry.id.as_ref().is_none_or(|id| *id == image.id)
+                    && (!name.starts_with("sha256:") || image.tags.is_empty())
             };
             let image = self.engine.image(&name).await?.filter(is_ours);
             let is_used = image.as_ref().is_some_and(|image| used.contains(&image.id));

@@ -83,7 +83,7 @@ impl Runtime {
             holding: None,
             pre_stop: Vec::new(),
         };
-        self.pull(spec).await?;
+        self.pull((deployment, service), spec).await?;
         let intervention =
             Intervention::begin(&shared.interventions, Interventions { one_offs: [id].into(), ..Default::default() });
         let mut created = shared.runner.perform(job.clone()).await;

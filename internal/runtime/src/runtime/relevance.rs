@@ -55,6 +55,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::TicketSecrets
         | Kind::Secret
         | Kind::HostPaths
+        | Kind::LatePin
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken

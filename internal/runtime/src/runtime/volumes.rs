@@ -180,7 +180,7 @@ impl Runtime {
         // A missing image must show before the services are stopped.
         for (service_name, service) in &spec.services {
             if view.has_data_in(spec, service_name, name) {
-                self.pull(service).await?;
+                self.pull((&spec.name, service_name), service).await?;
             }
         }
         self.make(spec, name).await?;

@@ -37,6 +37,9 @@ pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Dele
     for job in view.of_deployment::<Job>(name) {
         transaction.delete::<Job>(job.key());
     }
+    for pin in view.of_deployment::<jaco_types::LatePin>(name) {
+        transaction.delete::<jaco_types::LatePin>(pin.key());
+    }
     let replicas = view.list::<ReplicaDesired>().filter(|replica| replica.deployment == *name);
     for replica in replicas.take(REPLICAS_AT_ONCE) {
         transaction.delete::<ReplicaDesired>(replica.id.as_str());

@@ -63,7 +63,7 @@ impl Pinning {
     }
 
     fn looks_up(self, view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
-        if !can_be_pinned(view, service) || services_of_job(spec, service).next().is_some() {
+        if !view.can_be_pinned(service) || services_of_job(spec, service).next().is_some() {
             return false;
         }
         let before = active_service(view, spec, name);
@@ -94,24 +94,15 @@ impl Pinning {
         match (self, &service.container.digest) {
             (Pinning::Pull, _) => Err(error("nothing was applied")),
             (_, Some(digest)) => Ok(error(&format!("service {name:?} stays on {digest:.19}"))),
-            (_, None) => Ok(error(&format!("service {name:?} runs what each node has or gets under that name"))),
+            (_, None) => {
+                Ok(error(&format!("service {name:?} runs what its first pull brings, or else each node's own copy")))
+            }
         }
     }
 }
 
 fn active_service<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> Option<&'v ServiceSpec> {
     view.active_spec(&spec.name)?.services.get(name)
-}
-
-/// An engine with the classic image store keeps one platform under the digest of an index, so an image for an emulator gets no pin.
-fn can_be_pinned(view: &View, service: &ServiceSpec) -> bool {
-    let is_native = |platform: &String| {
-        view.list::<Node>().all(|node| platform.split('/').nth(1) == Some(node.architecture.as_str()))
-    };
-    view.cluster().is_some_and(|cluster| cluster.pins_images())
-        && service.container.names_a_tag()
-        && service.image_source == ImageSource::Registry
-        && service.container.platform.as_ref().is_none_or(is_native)
 }
 
 /// The pin of a service whose tag could not be looked up: one that the active revision has for that tag.

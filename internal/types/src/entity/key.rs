@@ -85,6 +85,8 @@ pub enum Kind {
     VolumeCopy = 37,
     /// [`NodeMark`].
     NodeMark = 38,
+    /// [`LatePin`].
+    LatePin = 39,
 }
 
 /// A record type of the store.
@@ -210,6 +212,7 @@ entities! {
     Upgrade, |_record| CLUSTER_KEY.to_owned();
     VolumeCopy, |record| VolumeCopy::key_of(&record.volume, record.node);
     NodeMark, |record| record.node.to_string();
+    LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 
 /// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`], [`Upgrade`] and [`TicketSecrets`], of which a cluster has one each.

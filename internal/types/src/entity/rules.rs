@@ -86,6 +86,7 @@ impl Kind {
             Kind::InternalAuthority => (Admin, Hidden, &[Issuer, Rotation]),
             Kind::TicketSecrets => (Admin, Hidden, &[Ingress, Rotation]),
             Kind::Secret => (Deployer, Hidden, &[Files, Rotation]),
+            Kind::LatePin => (Deployer, Hidden, &[Files]),
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
             Kind::HostPaths | Kind::VolumeCopy | Kind::NodeMark => (Admin, Hidden, &[Scheduler]),
             Kind::Upgrade => (Admin, Hidden, &[Part::Upgrade]),
@@ -145,6 +146,7 @@ impl Entity {
             | Entity::RegistryCredential(_)
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
+            | Entity::LatePin(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -164,6 +166,7 @@ impl Entity {
             Entity::Subnet(record) => record.scope.deployment.as_ref(),
             Entity::Claim(record) => Some(&record.owner),
             Entity::VolumeCopy(record) => Some(&record.deployment),
+            Entity::LatePin(record) => Some(&record.deployment),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
             | Entity::NodeStatus(_)

@@ -95,6 +95,7 @@ impl EngineImages for DockerEngine {
             present(found.map(|image| Image {
                 id: image.id.unwrap_or_default(),
                 tags: image.repo_tags.unwrap_or_default(),
+                digests: image.repo_digests.unwrap_or_default(),
                 created_at_ms: convert::time_ms(image.created.as_deref()),
                 entrypoint: image.config.as_ref().and_then(|config| config.entrypoint.clone()).unwrap_or_default(),
                 volumes: image.config.and_then(|config| config.volumes).unwrap_or_default(),

@@ -66,6 +66,7 @@ impl EngineImages for FakeEngine {
             Ok(state.image_id(reference).as_ref().map(|image| Image {
                 id: image.clone(),
                 tags: state.tags.iter().filter(|(_, id)| *id == image).map(|(tag, _)| tag.clone()).collect(),
+                digests: Vec::from_iter(image.contains('@').then(|| image.clone())),
                 created_at_ms: state.images_created_ms.get(image).copied(),
                 entrypoint: Vec::new(),
                 volumes: state.image_volumes.get(image).cloned().unwrap_or_default(),

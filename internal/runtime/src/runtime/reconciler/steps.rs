@@ -10,7 +10,7 @@ use crate::act::{Job, Outcome, StepError};
 use crate::now::Now;
 use crate::plan::{ImageState, Problem, Step};
 use crate::progress::count;
-use crate::pull::{PullError, PullRequest};
+use crate::pull::PullError;
 
 impl Reconciler {
     pub(super) fn act(&mut self, job: Job, now: Now) {
@@ -65,13 +65,13 @@ impl Reconciler {
 
     fn pull(&mut self, job: Job) {
         let Some(target) = job.target else { return };
-        let Some(service) = target.spec.services.get(&target.desired.service) else { return };
-        let (request, login) = (PullRequest::of(service), self.shared.runner.specs.login(&service.container.image));
+        let Some(service) = target.stored_service(&self.shared.store.view()).cloned() else { return };
         let (shared, id, generation) = (Arc::clone(&self.shared), job.id, target.desired.generation);
         self.tasks.spawn(async move {
             let progress = &shared.runner.progress;
             let show = |pull| progress.update(&id, |entry| entry.pull = Some(pull));
-            let result = shared.pulls.ensure(request, login, show, || count(&shared.runner.stats.pulls)).await;
+            let names = (&target.desired.deployment, &target.desired.service);
+            let result = shared.bring_image(names, &service, show, || count(&shared.runner.stats.pulls)).await;
             progress.update(&id, |entry| entry.pull = None);
             Done::Pulled { id, generation, result }
         });

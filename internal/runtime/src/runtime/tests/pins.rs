@@ -111,3 +111,37 @@ async fn an_image_without_a_pin_stays_for_an_hour_and_for_good_once_its_name_is_
     tokio::time::advance(Duration::from_secs(3600)).await;
     assert_eq!(fixture.runtime.clean_up_images(Cleanup::Routine).await.unwrap(), ["ours:latest"]);
 }
+
+/// The registry has this image under `app:latest`. A pull of the tag brings it with its digest.
+fn tag_means(fixture: &Fixture, digest: &str) {
+    let mut engine = fixture.engine.state();
+    engine.pulls.insert("app".to_owned(), PullBehaviour::Succeeds);
+    engine.images.push(format!("app@{digest}"));
+    engine.tags.insert("app:latest".to_owned(), format!("app@{digest}"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tag_without_a_pin_is_pinned_once_at_its_first_pull() {
+    let fixture = Fixture::new();
+    let cluster = fixture.bench.store.view().cluster().unwrap().clone();
+    let mut transaction = jaco_state::Transaction::new(jaco_types::Actor::System);
+    transaction.put(jaco_types::ClusterMeta { feature_level: 7, ..cluster });
+    fixture.bench.store.commit(transaction).unwrap();
+    let run = async |revision, restarts| {
+        let service = jaco_types::ServiceSpec { restarts, ..testing::service("app:latest") };
+        let service = jaco_types::ServiceSpec { pull_policy: jaco_types::PullPolicy::PreferRemote, ..service };
+        let desired = jaco_types::ReplicaDesired { generation: revision, ..testing::desired("shop", "web", &service) };
+        tokio::time::sleep(SOON).await;
+        fixture.bench.want(testing::deployment("shop", [("web", service)]), revision, vec![desired]);
+        fixture.until(|observed| observed.generation == revision).await;
+        fixture.running().await;
+        let engine = fixture.engine.state();
+        engine.image_id(&engine.containers.values().next().unwrap().image).unwrap()
+    };
+    tag_means(&fixture, "sha256:1");
+    assert_eq!(run(1, 0).await, "app@sha256:1");
+    tag_means(&fixture, "sha256:2");
+    assert_eq!(run(2, 1).await, "app@sha256:2", "a restart takes the newer image");
+    assert_eq!(run(3, 0).await, "app@sha256:1", "the way back does not");
+    assert_eq!(fixture.engine.state().pulled, ["app", "app"]);
+}

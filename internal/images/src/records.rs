@@ -1,0 +1,27 @@
+//! Deletes the records about images that no kept revision needs.
+
+use jaco_state::{Transaction, View};
+use jaco_types::{Actor, LatePin, Stored, UserError};
+
+use crate::images::Images;
+
+/// Far below the store's limit for one transaction.
+const AT_ONCE: usize = 1000;
+
+fn forget<'v, T: Stored + 'v>(transaction: &mut Transaction, view: &View, records: impl Iterator<Item = &'v T>) {
+    for key in records.map(Stored::key).take(AT_ONCE) {
+        transaction.check_unchanged::<T>(&key, view.version::<T>(&key)).delete::<T>(key);
+    }
+}
+
+impl Images {
+    /// Every node does so in its routine cleanup. The first one wins.
+    pub(crate) async fn forget_records(&self) -> Result<(), UserError> {
+        let (view, mut transaction) = (self.store.view(), Transaction::new(Actor::Runtime));
+        forget(&mut transaction, &view, view.list::<LatePin>().filter(|pin| !view.needs_late_pin(pin)));
+        if !transaction.is_empty() {
+            jaco_state::commit(&*self.store, transaction).await.map_err(|error| error.user_error())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,35 @@
+//! Brings the image of a service to this node, and pins a tag at its first pull.
+
+use jaco_state::Transaction;
+use jaco_types::{Actor, DeploymentName, LatePin, ServiceName, ServiceSpec, Stored};
+
+use super::Shared;
+use crate::engine::PullProgress;
+use crate::pull::{PullError, PullRequest};
+
+impl Shared {
+    /// `service` must be that of the stored revision: a [`LatePin`] is found by its hash. The callbacks are those of
+    /// [`crate::pull::Pulls::ensure`].
+    pub(super) async fn bring_image(
+        &self,
+        names: (&DeploymentName, &ServiceName),
+        service: &ServiceSpec,
+        on_progress: impl Fn(PullProgress),
+        on_begin: impl FnOnce(),
+    ) -> Result<(), PullError> {
+        let request = || PullRequest::of(&self.store.view().with_late_pin(names, service));
+        let login = || self.runner.specs.login(&service.container.image);
+        let pulled = self.pulls.ensure(request(), login(), &on_progress, on_begin).await?;
+        let Some(digest) = pulled.filter(|_| self.store.view().is_pinned_by_pull(service)) else { return Ok(()) };
+        let pin = LatePin { deployment: names.0.clone(), service: names.1.clone(), spec_hash: service.hash(), digest };
+        let mut transaction = Transaction::new(Actor::Runtime);
+        transaction.check_absent::<LatePin>(pin.key()).put(pin);
+        // A node without a leader must still start its replicas. A later pull gives the pin.
+        if let Err(error) = jaco_state::commit(&*self.store, transaction).await {
+            tracing::warn!(image = %service.container.image, %error, "the image that was pulled is not pinned");
+            return Ok(());
+        }
+        // Another node may have been first, with another image.
+        self.pulls.ensure(request(), login(), on_progress, || ()).await.map(drop)
+    }
+}
