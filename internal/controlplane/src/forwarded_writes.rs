@@ -16,8 +16,8 @@ use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
     Actor, AddressBlock, Claim, ClaimKind, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind, LatePin,
-    MeshPeer, Node, NodeId, NodeMark, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored, Subnet, Token,
-    VolumeCopy,
+    MeshPeer, Node, NodeId, NodeMark, PushedImage, ReplicaDesired, ReplicaObserved, Requester, Rights, Role, Stored,
+    Subnet, Token, VolumeCopy,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -114,6 +114,7 @@ fn is_within_limit(view: &View, by: &Requester, change: &Change<'_>) -> bool {
     let is_within = |record: &Entity| {
         record.deployment().is_some_and(|name| by.deployments.allows(name))
             || Claim::from_entity(record).is_some_and(|claim| claim.kind == ClaimKind::Domain)
+            || PushedImage::from_entity(record).is_some_and(|push| push.is_within(&by.deployments))
     };
     !by.deployments.is_limited() || before.into_iter().chain(&change.record).all(is_within)
 }
@@ -132,6 +133,9 @@ fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change
         && !by.rights.covers(token.rights())
     {
         return Err(format!("{:?} may not issue a token with more rights than its own", by.identity));
+    }
+    if change.put::<PushedImage>().is_some_and(|push| push.pusher() != *by) {
+        return Err(format!("{:?} may push an image only with its own name and rights", by.identity));
     }
     let judge = |revision: &DeploymentRevision| {
         // The lists of allowed binds count only if the nodes check them again before they start a container.
@@ -219,6 +223,10 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         }
         Kind::Claim => is_own_range(view, from, change, all),
         Kind::VolumeCopy => is_own_copy(view, from, change),
+        // The time of the view stands still in an idle cluster, so the node's clock decides about the age.
+        Kind::PushedImage => {
+            change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
+        }
         Kind::LatePin => match change.put::<LatePin>() {
             Some(pin) => change.is_new && view.needs_late_pin(pin),
             None => change.is_delete && view.get::<LatePin>(change.key).is_none_or(|pin| !view.needs_late_pin(pin)),

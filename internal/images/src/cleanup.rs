@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
 use jaco_state::View;
-use jaco_types::{DeploymentRevision, UserError};
+use jaco_types::{DeploymentRevision, PushedImage, Stored, UserError};
 
 use crate::copies::Tree;
 use crate::digest::Digest;
@@ -60,11 +60,15 @@ impl Images {
     /// The images that an apply is about to name.
     pub fn promised(&self, view: &View) -> BTreeSet<Digest> {
         let named_since = |digest: Digest, index: u64| {
-            view.list::<DeploymentRevision>().any(|revision| {
-                let key = DeploymentRevision::key_of(&revision.deployment, revision.revision);
-                let mut images = revision.spec.services.values().filter_map(Image::of);
-                view.version::<DeploymentRevision>(&key) > Some(index) && images.any(|image| image.digest == digest)
-            })
+            let is_pushed = |push: &PushedImage| {
+                view.version::<PushedImage>(&push.key()) > Some(index) && push.digest == digest.to_string()
+            };
+            view.list::<PushedImage>().any(is_pushed)
+                || view.list::<DeploymentRevision>().any(|revision| {
+                    let key = DeploymentRevision::key_of(&revision.deployment, revision.revision);
+                    let mut images = revision.spec.services.values().filter_map(Image::of);
+                    view.version::<DeploymentRevision>(&key) > Some(index) && images.any(|image| image.digest == digest)
+                })
         };
         let (mut memory, now) = (self.memory(), self.clock.monotonic());
         memory.promises.retain(|digest, promise| now < promise.until && !named_since(*digest, promise.index));

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_origin::Repository;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, ErrorCode, ImageSource, Node, NodeId, NodeStatus, PullPolicy, ReplicaObserved, ServiceSpec,
-    own_architecture,
+    Deployment, ErrorCode, ImageSource, Node, NodeId, NodeStatus, PullPolicy, PushedImage, ReplicaObserved,
+    ServiceSpec, own_architecture,
 };
 
 use crate::digest::Digest;
@@ -45,7 +45,7 @@ pub struct Needed {
     pub is_active: bool,
 }
 
-/// The images of all kept revisions.
+/// The images of all kept revisions, and the pushed ones that wait for an apply.
 pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
     let mut all = BTreeMap::new();
     for (revision, _, service) in view.kept_services() {
@@ -57,6 +57,11 @@ pub fn needed_images(view: &View) -> BTreeMap<Digest, Needed> {
         if image.repository.is_none() {
             needed.image = image;
         }
+    }
+    for digest in view.list::<PushedImage>().filter_map(|push| push.digest.parse().ok()) {
+        let image = Image { digest, repository: None };
+        let needed = all.entry(digest).or_insert(Needed { image: image.clone(), is_active: false });
+        needed.image = image;
     }
     all
 }

@@ -1,7 +1,7 @@
 //! Deletes the records about images that no kept revision needs.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, LatePin, Stored, UserError};
+use jaco_types::{Actor, LatePin, PushedImage, Stored, UserError};
 
 use crate::images::Images;
 
@@ -19,6 +19,8 @@ impl Images {
     pub(crate) async fn forget_records(&self) -> Result<(), UserError> {
         let (view, mut transaction) = (self.store.view(), Transaction::new(Actor::Runtime));
         forget(&mut transaction, &view, view.list::<LatePin>().filter(|pin| !view.needs_late_pin(pin)));
+        let expired = view.list::<PushedImage>().filter(|push| view.is_expired(push, self.clock.now_ms()));
+        forget(&mut transaction, &view, expired);
         if !transaction.is_empty() {
             jaco_state::commit(&*self.store, transaction).await.map_err(|error| error.user_error())?;
         }

@@ -22,6 +22,7 @@ mod networks;
 mod pending;
 mod pins;
 mod projects;
+mod pushes;
 mod put_back;
 mod reach;
 mod rollback;
@@ -43,6 +44,7 @@ pub use membership::{
 pub use networks::{create_network, remove_network};
 pub use pins::{Lookups, Pinning};
 pub use projects::{check_projects_level, find_secret, label_node};
+pub use pushes::{forget_pushes, judge_push, push_image, remove_image};
 pub use put_back::accept_data;
 pub use reach::{judge_image_names, judge_reach, judge_unpinned_images};
 pub use rollback::{RolledBack, rollback};

@@ -166,6 +166,7 @@ impl Planner {
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
                 Kind::Route
                 | Kind::LatePin
+                | Kind::PushedImage
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock

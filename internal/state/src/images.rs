@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 
 use jaco_types::{
-    ClusterMeta, DeploymentName, DeploymentRevision, ImageSource, LatePin, Node, PullPolicy, ServiceName, ServiceSpec,
+    ClusterMeta, DeploymentName, DeploymentRevision, ImageSource, LatePin, Node, PullPolicy, PushedImage, ServiceName,
+    ServiceSpec, Stored,
 };
 
 use crate::view::View;
@@ -59,5 +60,28 @@ impl View {
         let revisions = self.of_deployment::<DeploymentRevision>(&pin.deployment);
         let mut services = revisions.filter_map(|revision| revision.spec.services.get(&pin.service));
         services.any(|service| service.hash() == pin.spec_hash)
+    }
+
+    /// The images that were pushed under a tag, the last one first.
+    pub fn pushes_of(&self, image: &str) -> Vec<&PushedImage> {
+        let prefix = PushedImage::prefix_of(image);
+        let mut pushes = Vec::from_iter(self.list::<PushedImage>().filter(|push| push.key().starts_with(&prefix)));
+        // The clocks of the nodes may differ, and the log's order does not.
+        pushes.sort_by_cached_key(|push| std::cmp::Reverse(self.version::<PushedImage>(&push.key())));
+        pushes
+    }
+
+    /// Whether a kept revision runs a pushed image under this tag. Without the record its next apply would ask a registry for the tag.
+    pub fn uses_tag_of(&self, push: &PushedImage) -> bool {
+        let prefix = PushedImage::prefix_of(&push.image);
+        let revisions =
+            self.list::<DeploymentRevision>().filter(|revision| push.deployments.allows(&revision.deployment));
+        let mut services = revisions.flat_map(|revision| revision.spec.services.values());
+        services.any(|service| service.has_pushed_image() && PushedImage::prefix_of(&service.container.image) == prefix)
+    }
+
+    /// Whether a pushed image has waited long enough for an apply. `now_ms` is the time since the Unix epoch.
+    pub fn is_expired(&self, push: &PushedImage, now_ms: u64) -> bool {
+        now_ms.saturating_sub(push.pushed_at_ms) >= PushedImage::KEPT_UNUSED_MS && !self.uses_tag_of(push)
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use jaco_types::{DeploymentLimit, ExternalNetwork, NetworkName, Secret, SecretName, Subnet};
+use jaco_types::{DeploymentLimit, ExternalNetwork, NetworkName, PushedImage, Secret, SecretName, Subnet};
 
 use crate::record::Record;
 use crate::view::{Contents, View};
@@ -23,6 +23,8 @@ impl View {
             let Some(entity) = &record.entity else { return false };
             if let Some(deployment) = entity.deployment() {
                 limit.allows(deployment)
+            } else if let Some(push) = record.entity::<PushedImage>() {
+                push.is_within(limit)
             } else if let Some(secret) = record.entity::<Secret>() {
                 secrets.contains(&secret.name)
             } else if let Some(network) = record.entity::<ExternalNetwork>() {

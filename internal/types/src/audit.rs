@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 67] = [
+pub const AUDIT_TYPES: [&str; 69] = [
     "apply",
     "delete",
     "rollback",
@@ -55,6 +55,8 @@ pub const AUDIT_TYPES: [&str; 67] = [
     "secret_remove",
     "node_label",
     "build",
+    "image_push",
+    "image_remove",
     "volume_backup",
     "volume_restore",
     "volume_move",

@@ -35,7 +35,7 @@ pub use cluster::{
 };
 pub use credentials::{RegistryCredential, Secret};
 pub use deployment::{Deployment, DeploymentRevision, PortRoute, RevisionCounter, RevisionKind, Route};
-pub use image::LatePin;
+pub use image::{LatePin, PushedImage};
 pub use job::{Job, JobRun, JobTimer};
 pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
 pub use mark::{Mark, NodeMark};

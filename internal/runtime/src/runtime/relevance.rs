@@ -56,6 +56,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::Secret
         | Kind::HostPaths
         | Kind::LatePin
+        | Kind::PushedImage
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken

@@ -12,6 +12,7 @@ use jaco_types::{
     ReplicaDesired, Reschedule, ServiceName, ServiceSpec, UserError,
 };
 
+use super::pushes::pushed_for;
 use crate::data::written_by;
 
 /// For each tag the registry's answer, or why there is none.
@@ -39,6 +40,7 @@ impl Pinning {
     ///
     /// Errors: `image_pull_failed` if that happens with `--pull`; `validation_failed` for an image that fits no node.
     pub fn pin(self, view: &View, spec: &mut DeploymentSpec, lookups: &Lookups) -> Result<Vec<UserError>, UserError> {
+        self.take_pushed_images(view, spec);
         let (asked, mut warnings) = (spec.clone(), Vec::new());
         for (name, service) in &mut spec.services {
             let before = active_service(view, &asked, name);
@@ -62,16 +64,40 @@ impl Pinning {
         Ok(warnings)
     }
 
+    /// A push is a request for that image, so every apply takes it. A restart takes it for the services that it restarts, and their jobs.
+    fn take_pushed_images(self, view: &View, spec: &mut DeploymentSpec) {
+        let asked = spec.clone();
+        let is_restarted = |(name, service): (&ServiceName, &ServiceSpec)| {
+            service.has_pushed_image() && is_replaced(service, active_service(view, &asked, name))
+        };
+        for (name, service) in &mut spec.services {
+            let restart_takes_it = || {
+                let is_concerned = is_restarted((name, service)) || services_of_job(&asked, service).any(is_restarted);
+                is_concerned && !is_returning(view, &asked)
+            };
+            if let Some(push) = pushed_for(view, &asked, service)
+                && (self != Pinning::Restart || restart_takes_it())
+            {
+                service.image_source = ImageSource::Cluster;
+                set_pin(
+                    service,
+                    Some(ImageInfo { digest: push.digest.clone(), architectures: push.architectures.clone() }),
+                );
+            }
+        }
+    }
+
     fn looks_up(self, view: &View, spec: &DeploymentSpec, name: &ServiceName, service: &ServiceSpec) -> bool {
+        if self != Pinning::Restart && pushed_for(view, spec, service).is_some() {
+            return false;
+        }
         if !view.can_be_pinned(service) || services_of_job(spec, service).next().is_some() {
             return false;
         }
         let before = active_service(view, spec, name);
         if self == Pinning::Restart {
             // A first pin would pass for a new release, and run the migrations. On the way back a new image would get none.
-            let is_returning =
-                view.get::<Deployment>(spec.name.as_str()).is_some_and(|deployment| deployment.outcomes.is_returning);
-            if is_returning || before.is_none_or(|before| before.container.digest.is_none()) {
+            if is_returning(view, spec) || before.is_none_or(|before| before.container.digest.is_none()) {
                 return false;
             }
         }
@@ -99,6 +125,10 @@ impl Pinning {
             }
         }
     }
+}
+
+fn is_returning(view: &View, spec: &DeploymentSpec) -> bool {
+    view.get::<Deployment>(spec.name.as_str()).is_some_and(|deployment| deployment.outcomes.is_returning)
 }
 
 fn active_service<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> Option<&'v ServiceSpec> {
@@ -165,7 +195,7 @@ fn pin_for(service: &ServiceSpec, other: &ServiceSpec) -> Option<ImageInfo> {
     };
     let is_same =
         own.image == others.image && own.platform == others.platform && service.image_source == other.image_source;
-    if wants_local || !is_same {
+    if (wants_local && service.image_source == ImageSource::Registry) || !is_same {
         return None;
     }
     Some(ImageInfo { digest: other.container.digest.clone()?, architectures: other.architectures.clone() })

@@ -108,7 +108,7 @@ fn without_an_answer_a_service_stays_on_its_image_and_says_so() {
     assert_eq!(refused.code, ErrorCode::ImagePullFailed);
     let other_tag = apply(&world, Pinning::Apply, shop([("web", with_image(service, "app:2"))]), &away());
     let (digests, warnings) = other_tag.unwrap();
-    assert!(digests == "-" && warnings[0].message.contains("what each node has"), "{digests} {warnings:?}");
+    assert!(digests == "-" && warnings[0].message.contains("its first pull"), "{digests} {warnings:?}");
     let unpinned =
         apply(&world, Pinning::Pull, shop([("web", with_image(web(PullPolicy::Missing), "app:2"))]), &away());
     assert_eq!(unpinned.unwrap_err().code, ErrorCode::ImagePullFailed);
@@ -227,4 +227,62 @@ fn an_image_that_does_not_run_where_the_data_is_does_not_take_the_service_down()
     let refused = apply(&world, Pinning::Pull, shop([("db", db)]), &image("new", &["amd64"])).unwrap_err();
     assert!(refused.message.contains("its data is on b"), "{refused}");
     assert_eq!(placed(&world), ["db b"]);
+}
+
+fn push(world: &World, (tag, digest): (&str, &str), by: &jaco_types::Requester) {
+    world.commit(intent::push_image(&world.view(), (tag, image(digest, &[]).unwrap()), by, 0).unwrap()).unwrap();
+}
+
+fn deployer(limit: &[&str]) -> jaco_types::Requester {
+    let rights = jaco_types::Rights { role: jaco_types::Role::Deployer, allows_privileged: false };
+    let deployments = jaco_types::DeploymentLimit::to(limit).unwrap_or_default();
+    jaco_types::Requester { identity: format!("ci{}", limit.concat()), rights, deployments }
+}
+
+#[test]
+fn every_apply_takes_the_last_push_until_that_is_removed() {
+    let (world, admin) = (pinned_to_old(web(PullPolicy::PreferRemote)), jaco_types::Requester::local());
+    let applied = || apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::PreferRemote))]), &image("new", &[]));
+    for (tag, digest) in [("app", "one"), ("docker.io/library/app:latest", "two")] {
+        push(&world, (tag, digest), &admin);
+        assert_eq!(applied().unwrap().0, digest);
+    }
+    push(&world, ("app:other", "three"), &admin);
+    assert_eq!(applied().unwrap().0, "two");
+    let view = world.view();
+    let expired = view.list::<jaco_types::PushedImage>().filter(|push| view.is_expired(push, u64::MAX));
+    assert_eq!(Vec::from_iter(expired.map(|push| &push.digest)), ["three"]);
+    assert!(intent::remove_image(&view, "app", &deployer(&[])).is_err());
+    world.commit(intent::remove_image(&view, "app", &admin).unwrap()).unwrap();
+    assert_eq!(applied().unwrap().0, "new");
+}
+
+#[test]
+fn a_restart_takes_a_newer_push_for_its_own_service_only() {
+    let (world, admin) = (World::current(&["a"]), jaco_types::Requester::local());
+    push(&world, ("app", "one"), &admin);
+    let both = shop([("a", web(PullPolicy::Never)), ("b", web(PullPolicy::Never))]);
+    apply(&world, Pinning::Apply, both, &away()).unwrap();
+    push(&world, ("app", "two"), &admin);
+    let mut spec = world.view().active_spec(&"shop".parse().unwrap()).unwrap().clone();
+    spec.services.get_mut("a").unwrap().restarts = 1;
+    assert_eq!(apply(&world, Pinning::Restart, spec, &away()).unwrap().0, "two one");
+}
+
+#[test]
+fn a_push_reaches_only_the_services_that_its_identity_could_apply() {
+    let world = World::current(&["a"]);
+    let mut on_host = web(PullPolicy::PreferRemote);
+    on_host.container.cap_add = ["SYS_ADMIN".to_owned()].into();
+    let spec = shop([("on-host", on_host), ("web", web(PullPolicy::PreferRemote))]);
+    for (limit, expected) in [(&["blog"][..], "theirs theirs"), (&["shop"], "theirs pushed"), (&[], "theirs pushed")] {
+        push(&world, ("app", "pushed"), &deployer(limit));
+        assert_eq!(apply(&world, Pinning::Apply, spec.clone(), &image("theirs", &[])).unwrap().0, expected);
+    }
+    let refusal = intent::judge_image_names(&World::current(&["a"]).view(), &spec, &deployer(&["shop"]));
+    assert!(refusal.is_ok());
+    let other = World::current(&["a"]);
+    push(&other, ("app", "pushed"), &deployer(&[]));
+    let refusal = intent::judge_image_names(&other.view(), &spec, &deployer(&["shop"])).unwrap_err();
+    assert_eq!(refusal.code, jaco_types::ErrorCode::PermissionDenied);
 }

@@ -87,6 +87,8 @@ pub enum Kind {
     NodeMark = 38,
     /// [`LatePin`].
     LatePin = 39,
+    /// [`PushedImage`].
+    PushedImage = 40,
 }
 
 /// A record type of the store.
@@ -212,6 +214,7 @@ entities! {
     Upgrade, |_record| CLUSTER_KEY.to_owned();
     VolumeCopy, |record| VolumeCopy::key_of(&record.volume, record.node);
     NodeMark, |record| record.node.to_string();
+    PushedImage, |record| PushedImage::prefix_of(&record.image) + &record.identity;
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

@@ -86,7 +86,7 @@ impl Kind {
             Kind::InternalAuthority => (Admin, Hidden, &[Issuer, Rotation]),
             Kind::TicketSecrets => (Admin, Hidden, &[Ingress, Rotation]),
             Kind::Secret => (Deployer, Hidden, &[Files, Rotation]),
-            Kind::LatePin => (Deployer, Hidden, &[Files]),
+            Kind::LatePin | Kind::PushedImage => (Deployer, Hidden, &[Files]),
             Kind::RegistryCredential => (Admin, Hidden, &[Rotation]),
             Kind::HostPaths | Kind::VolumeCopy | Kind::NodeMark => (Admin, Hidden, &[Scheduler]),
             Kind::Upgrade => (Admin, Hidden, &[Part::Upgrade]),
@@ -147,6 +147,7 @@ impl Entity {
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
             | Entity::LatePin(_)
+            | Entity::PushedImage(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -192,6 +193,7 @@ impl Entity {
             | Entity::RegistryCredential(_)
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
+            | Entity::PushedImage(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

@@ -2,21 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::{ContainerSpec, ServiceSpec};
+use super::{ContainerSpec, ImageSource, ServiceSpec};
 
 /// The registry in the names that pinned images have on an engine. No such host exists: `.internal` is reserved.
 pub const OWN_IMAGES: &str = "jaco.internal";
-
-/// Where the image of a service comes from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ImageSource {
-    /// From the registry that its name has.
-    #[default]
-    Registry,
-    /// It exists only in the image stores of the nodes.
-    Cluster,
-}
 
 /// What a registry says of a tag.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,6 +85,11 @@ impl ContainerSpec {
 }
 
 impl ServiceSpec {
+    /// Whether its image has come by `jaco push`.
+    pub fn has_pushed_image(&self) -> bool {
+        self.image_source == ImageSource::Cluster && self.built_from.is_none()
+    }
+
     /// Whether a node of this architecture can run the image. An architecture that is not known is empty, and excludes nothing.
     pub fn runs_on(&self, architecture: &str) -> bool {
         // With `platform` the user has chosen, and may have set up an emulator.

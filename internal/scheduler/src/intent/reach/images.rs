@@ -9,8 +9,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use jaco_state::View;
 use jaco_types::{
-    Claim, ClaimKind, DeploymentRevision, DeploymentSpec, ErrorCode, PullPolicy, RegistryCredential, Requester,
-    ServiceSpec, UserError,
+    Claim, ClaimKind, DeploymentRevision, DeploymentSpec, ErrorCode, ImageSource, PullPolicy, PushedImage,
+    RegistryCredential, Requester, ServiceSpec, UserError,
 };
 
 use super::Reach;
@@ -121,13 +121,20 @@ impl<'a> Reach<'a> {
         if host == OWN_REGISTRY {
             return Some("as such names are the cluster's own");
         }
-        // An engine may find an image by its digest under any name.
-        let has_it = |service: &ServiceSpec| {
-            image.split_once('@').is_some_and(|(_, digest)| digest_of(service) == Some(digest))
-                && !is_in_repository(service, &repository)
-        };
-        if self.foreign_services().any(has_it) {
-            return Some("which is another deployment's");
+        // An engine may find an image by its digest under any name, and the image store does.
+        if let Some((_, digest)) = image.split_once('@') {
+            let has_it = |service: &ServiceSpec| {
+                let has_no_registry = service.image_source == ImageSource::Cluster;
+                digest_of(service) == Some(digest) && (has_no_registry || !is_in_repository(service, &repository))
+            };
+            if self.foreign_services().any(has_it) || self.view.list::<PushedImage>().any(|push| push.digest == digest)
+            {
+                return Some("which is another deployment's");
+            }
+        }
+        if let Some(push) = self.view.pushes_of(image).into_iter().find(|push| push.deployments.allows(&self.spec.name))
+        {
+            return (!push.deployments.is_limited()).then_some("which was pushed for all deployments");
         }
         if self.granted_services().any(|service| is_in_repository(service, &repository)) {
             return None;

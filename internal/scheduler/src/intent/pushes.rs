@@ -1,0 +1,87 @@
+//! Records and removes pushed images, and finds the one that a service runs. Pure.
+
+use jaco_state::{Growth, Transaction, View};
+use jaco_types::{
+    DeploymentSpec, ErrorCode, ImageInfo, ImageSource, PushedImage, Requester, ServiceSpec, Stored, UserError,
+};
+
+use super::host_access::could_apply;
+
+/// Maximum number of tags that one identity has pushed.
+const MAX_TAGS: usize = 500;
+
+/// The last image that was pushed under the tag of a service, by an identity that could have applied this service.
+pub(super) fn pushed_for<'v>(view: &'v View, spec: &DeploymentSpec, service: &ServiceSpec) -> Option<&'v PushedImage> {
+    let is_built = service.image_source == ImageSource::Cluster && !service.has_pushed_image();
+    if is_built || view.count::<PushedImage>() == 0 || !service.container.names_a_tag() {
+        return None;
+    }
+    view.pushes_of(&service.container.image).into_iter().find(|push| could_apply(view, spec, service, &push.pusher()))
+}
+
+/// Refuses a push before its layers are sent.
+///
+/// Errors: `validation_failed` for a name that is no tag; `request_too_large`.
+pub fn judge_push(view: &View, image: &str, by: &Requester) -> Result<(), UserError> {
+    let container = jaco_types::ContainerSpec { image: image.to_owned(), ..Default::default() };
+    if image.len() > 255 || !container.names_a_tag() || jaco_types::RegistryCredential::repository_of(image).is_none() {
+        let text = format!("{image:.80} is no name with a tag; give the image one with `docker tag`, and push that");
+        return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "image"));
+    }
+    let is_new = view.pushes_of(image).iter().all(|push| push.identity != by.identity);
+    if is_new && view.list::<PushedImage>().filter(|push| push.identity == by.identity).count() >= MAX_TAGS {
+        let text = format!("{} has pushed {MAX_TAGS} tags; remove some with `jaco image remove`", by.identity);
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_TAGS).with("unit", "tags"));
+    }
+    Ok(())
+}
+
+/// Records an image that a majority of the voters has. Errors: those of [`judge_push`].
+pub fn push_image(
+    view: &View,
+    (image, pushed): (&str, ImageInfo),
+    by: &Requester,
+    now_ms: u64,
+) -> Result<Transaction, UserError> {
+    judge_push(view, image, by)?;
+    let mut transaction = Transaction::new(by.identity.as_str());
+    transaction.within_quota(Growth::default());
+    transaction.audit("image_push", [("image", image), ("digest", pushed.digest.as_str())]).put(PushedImage {
+        image: image.to_owned(),
+        digest: pushed.digest,
+        architectures: pushed.architectures,
+        identity: by.identity.clone(),
+        role: by.rights.role,
+        allows_privileged: by.rights.allows_privileged,
+        deployments: by.deployments.clone(),
+        pushed_at_ms: now_ms,
+    });
+    Ok(transaction)
+}
+
+/// Forgets the pushes of a tag, so that an apply asks the registry for it again. Those of identities with more rights stay.
+///
+/// Errors: `validation_failed` if there is none to forget.
+pub fn remove_image(view: &View, image: &str, by: &Requester) -> Result<Transaction, UserError> {
+    let mut pushes = view.pushes_of(image);
+    pushes.retain(|push| push.is_within(&by.deployments) && by.rights.covers(push.pusher().rights));
+    if pushes.is_empty() {
+        let text = format!(
+            "{} may remove no image that was pushed as {image:.80}; other images go with their last revision",
+            by.identity
+        );
+        return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "image"));
+    }
+    Ok(forget_pushes(view, &pushes, &by.identity))
+}
+
+/// Deletes the records of these pushes, unless one has changed.
+pub fn forget_pushes(view: &View, pushes: &[&PushedImage], identity: &str) -> Transaction {
+    let mut transaction = Transaction::new(identity);
+    for push in pushes {
+        let key = push.key();
+        transaction.check_unchanged::<PushedImage>(&key, view.version::<PushedImage>(&key)).delete::<PushedImage>(key);
+        transaction.audit("image_remove", [("image", &push.image), ("digest", &push.digest)]);
+    }
+    transaction
+}
