@@ -100,6 +100,8 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Deploy/WatchStatus", Rule::Read, Limited::Filtered),
     ("/jaco.v1.Images/List", Rule::Read, Limited::Filtered),
     ("/jaco.v1.Images/Prune", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Images/Push", Rule::Deploy, Limited::Named),
+    ("/jaco.v1.Images/Remove", Rule::Deploy, Limited::Filtered),
     ("/jaco.v1.Internal/Admit", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/Build", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/BuilderStatus", Rule::Nobody, Limited::Refused),

@@ -85,8 +85,9 @@ impl Api {
     /// Returns the job without logins, and the view by which the operator may have it built.
     async fn permit_build(&self, identity: &str, start: &v1::BuildStart) -> Result<(View, Job), UserError> {
         let view = self.current_view().await.map_err(|status| from_status(&status))?;
-        check_level(&view)?;
         let by = requester(&view, identity)?;
+        by.deployments.check(identity, &start.deployment)?;
+        check_level(&view)?;
         let (jaco_yaml, compose_yaml) = (start.jaco_yaml.clone(), start.compose_yaml.clone());
         let spec =
             manifest::resolve(self.parts(), &v1::ApplyRequest { jaco_yaml, compose_yaml, ..Default::default() })?.spec;
@@ -140,8 +141,12 @@ impl Api {
         }
         let ((events, answers), api) = (mpsc::channel(QUEUED_EVENTS), self.clone());
         self.inner.sessions.spawn(async move {
-            let parts = api.parts();
-            let store = |tag: String| async move { parts.containers.store_image(&tag).await };
+            let (api, parts) = (&api, api.parts());
+            let store = |tag: String| async move {
+                let image = parts.containers.store_image(&tag).await?;
+                // The apply checks this again, but its deadline is too short for the copies of a large image.
+                api.replicate_image(&image).await.map(|()| image).map_err(|error| error.message)
+            };
             let built = Box::pin(parts.builder.build(job, (messages, &events), store)).await.map(|id| {
                 let ticket = v1::BuildTicket { node_id: parts.node.0, id };
                 v1::BuildEvent { event: Some(v1::build_event::Event::Built(ticket)) }

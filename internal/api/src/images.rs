@@ -1,6 +1,7 @@
 //! Serves `Images`, and the calls with which the image stores of two nodes talk.
 
 mod list;
+mod push;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,22 +11,25 @@ use jaco_images::{BlobRequest, Cleanup, Digest, Image, ImageError, Pieces, Repos
 use jaco_proto::to_status;
 use jaco_proto::v1::{self, images_server};
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, ErrorCode, Node, UserError};
-use tonic::Request;
+use jaco_types::{DeploymentSpec, ErrorCode, ImageInfo, Node, PushedImage, UserError};
+use tonic::{Request, Streaming};
 
 use crate::Api;
-use crate::answer_stream::{Answer, AnswerStream};
-use crate::caller::identity;
+use crate::answer_stream::{Answer, AnswerStream, answer};
+use crate::caller::{identity, operator};
 use crate::daemon::OtherNodes;
 use crate::questions::{Answerable, ask, open};
+use crate::session_rights::requester;
 
 /// A listing waits this long for the registries, and shows its images without their answers too.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(5);
+/// Far below the store's limit for one transaction.
+const FORGOTTEN_AT_ONCE: usize = 1000;
 
 #[tonic::async_trait]
 impl images_server::Images for Api {
-    async fn list(&self, _: Request<v1::ListImagesRequest>) -> Answer<v1::ListImagesResponse> {
-        let view = self.view()?;
+    async fn list(&self, request: Request<v1::ListImagesRequest>) -> Answer<v1::ListImagesResponse> {
+        let view = self.view_for(&operator(&request)?)?;
         let (nodes, lookups) = tokio::join!(
             self.ask_all(&view, v1::NodeImagesRequest {}),
             self.look_up_tags(list::active_tags(&view), LOOKUPS_LIMIT)
@@ -37,12 +41,37 @@ impl images_server::Images for Api {
         let (actor, request) = (identity(&request)?, request.into_inner());
         let view = self.current_view().await?;
         tracing::info!(%actor, dry_run = request.dry_run, "images are pruned");
+        let unused =
+            Vec::from_iter(view.list::<PushedImage>().filter(|push| !view.uses_tag_of(push)).take(FORGOTTEN_AT_ONCE));
+        if !request.dry_run && !unused.is_empty() {
+            let forgotten = self.parts().store.propose(jaco_controlplane::forget_pushes(&view, &unused, &actor)).await;
+            forgotten.map_err(|error| to_status(&error.user_error()))?;
+        }
+        let tags = unused.iter().map(|push| push.image.clone()).collect();
         let of_node = |(node, answer): (&Node, Result<v1::PrunedImages, UserError>)| v1::PrunedImages {
             hostname: node.hostname.to_string(),
             ..answer.unwrap_or_else(|error| v1::PrunedImages { error: error.message, ..Default::default() })
         };
         let nodes = self.ask_all(&view, request).await.into_iter().map(of_node).collect();
-        Ok(tonic::Response::new(v1::PruneImagesResponse { nodes }))
+        Ok(tonic::Response::new(v1::PruneImagesResponse { nodes, tags }))
+    }
+
+    type PushStream = AnswerStream<v1::PushEvent>;
+
+    async fn push(&self, request: Request<Streaming<v1::PushRequest>>) -> Answer<Self::PushStream> {
+        let caller = operator(&request)?;
+        answer(self.open_push(&caller, request.into_inner())).await
+    }
+
+    async fn remove(&self, request: Request<v1::RemoveImageRequest>) -> Answer<v1::RemoveImageResponse> {
+        let (actor, view) = (identity(&request)?, self.current_view().await?);
+        answer(async {
+            let transaction =
+                jaco_controlplane::remove_image(&view, &request.get_ref().image, &requester(&view, &actor)?)?;
+            self.parts().store.propose(transaction).await.map_err(|error| error.user_error())?;
+            Ok(v1::RemoveImageResponse {})
+        })
+        .await
     }
 }
 
@@ -58,6 +87,11 @@ impl Api {
             self.parts().images()?.replicate(*image).await?;
         }
         Ok(())
+    }
+
+    /// Returns once a majority of the voters has an image that this node has just got.
+    pub(crate) async fn replicate_image(&self, image: &ImageInfo) -> Result<(), UserError> {
+        self.parts().images()?.replicate(image.digest.parse()?).await
     }
 
     /// Answers [`read_image_blob`].

@@ -142,7 +142,7 @@ where
         .add_service(ClusterServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(deploy)
         .add_service(BlobsServer::new(api.clone()).max_decoding_message_size(largest))
-        .add_service(ImagesServer::new(api.clone()))
+        .add_service(ImagesServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(BuildsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SecretsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))

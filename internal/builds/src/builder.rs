@@ -249,7 +249,8 @@ impl Builder {
         }
     }
 
-    fn remember(&self, deployment: DeploymentName, fingerprint: String, image: ImageInfo) -> String {
+    /// Keeps the result of a build for the apply of its deployment, and returns the ticket.
+    pub fn remember(&self, deployment: DeploymentName, fingerprint: String, image: ImageInfo) -> String {
         let (mut results, ticket) = (self.results(), random_id());
         if results.len() >= KEPT_RESULTS {
             results.pop_front();

@@ -1,4 +1,4 @@
-//! Makes the calls that send and receive at the same time: a command in a container, a build, and the restore of a volume.
+//! Makes the calls that send and receive at the same time: a command in a container, a build, a push, and the restore of a volume.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,10 +8,11 @@ use futures_util::Stream;
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::builds_client::BuildsClient;
 use jaco_proto::v1::deploy_client::DeployClient;
+use jaco_proto::v1::images_client::ImagesClient;
 use jaco_proto::v1::volumes_client::VolumesClient;
 use jaco_proto::v1::{
-    BuildEvent, BuildRequest, BuildStart, ExecRequest, ExecResponse, ExecStart, RestoreVolumeRequest, VolumeEvent,
-    VolumeOnNode, build_request, exec_request, restore_volume_request,
+    BuildEvent, BuildRequest, BuildStart, ExecRequest, ExecResponse, ExecStart, PushEvent, PushRequest, PushStart,
+    RestoreVolumeRequest, VolumeEvent, VolumeOnNode, build_request, exec_request, push_request, restore_volume_request,
 };
 use jaco_types::UserError;
 use tokio::sync::mpsc;
@@ -63,6 +64,21 @@ impl Client {
             first,
             deadline,
             |channel, messages| async move { BuildsClient::new(channel).build(messages).await },
+        )
+        .await
+    }
+
+    /// Starts to push an image. The returned sender carries its layers. The deadline is for the start only.
+    pub async fn push(
+        &self,
+        start: PushStart,
+        deadline: Deadline,
+    ) -> Result<(mpsc::Sender<PushRequest>, Events<PushEvent>), UserError> {
+        let first = PushRequest { message: Some(push_request::Message::Start(start)) };
+        self.exchange(
+            first,
+            deadline,
+            |channel, messages| async move { ImagesClient::new(channel).push(messages).await },
         )
         .await
     }

@@ -120,6 +120,8 @@ calls! {
     pub image_list = ImagesClient.list(ListImagesRequest) -> ListImagesResponse, Read;
     /// Removes the images that no kept revision needs.
     pub image_prune = ImagesClient.prune(PruneImagesRequest) -> PruneImagesResponse, NotIdempotent;
+    /// Forgets the images that were pushed under a tag.
+    pub image_remove = ImagesClient.remove(RemoveImageRequest) -> RemoveImageResponse, NotIdempotent;
     /// The labels of a node.
     pub node_labels = NodeLabelsClient.get(NodeLabelsRequest) -> NodeLabelsResponse, Read;
     /// The volumes of all nodes.

@@ -104,6 +104,7 @@ impl Images {
         let freed = self.on_disk(move |disk| sweep.run(disk)).await;
         // The next pass of the copies looks at the disk again, and so finds what was damaged or deleted by hand.
         self.memory().whole.clear();
+        self.memory().diff_ids.retain(|layer, _| self.disk.size(*layer).is_some());
         Ok(freed?)
     }
 }

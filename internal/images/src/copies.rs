@@ -88,7 +88,7 @@ impl Images {
         let nodes = view.list::<Node>().filter(|node| voters.contains(&node.id));
         let mut asked = FuturesUnordered::from_iter(nodes.map(|node| keep(node).boxed()));
         let (mut copies, needed) = (0, voters.len() / 2 + 1);
-        let mut refusal = format!("image {image:.19} must be on {needed} of the voters, so nothing was applied");
+        let mut refusal = format!("image {image:.19} must be on {needed} of the voters before it is used");
         while copies < needed {
             match asked.next().await {
                 Some(Ok(())) => copies += 1,

@@ -186,6 +186,11 @@ impl Writer {
         self.written
     }
 
+    /// The digest of the bytes so far.
+    pub(crate) fn digest(&self) -> Digest {
+        Digest::from(self.hasher.clone())
+    }
+
     /// The file, for readers that follow the writer.
     pub(crate) fn share(&self) -> io::Result<File> {
         self.file.as_file().try_clone()

@@ -23,6 +23,9 @@ pub enum ImageError {
     /// The blob would take the last room of the disk.
     #[error("the node's disk has no room for it; free some space below its data_dir, or run `jaco image prune`")]
     NoRoom,
+    /// A layer is larger than any that an engine should unpack.
+    #[error("a layer unpacks to more than {}; keep such data in a volume", jaco_types::size_text(*.0))]
+    TooLarge(u64),
     /// The disk or a socket of this node failed.
     #[error("the node's image store fails: {0}")]
     Io(String),
@@ -57,6 +60,7 @@ impl From<ImageError> for UserError {
         let code = match error {
             ImageError::Mismatch(_) => ErrorCode::DigestMismatch,
             ImageError::NoRoom => ErrorCode::DiskFull,
+            ImageError::TooLarge(_) => ErrorCode::RequestTooLarge,
             ImageError::Missing
             | ImageError::Origin(_)
             | ImageError::BrokenOff(_)

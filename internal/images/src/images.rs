@@ -59,6 +59,8 @@ pub(crate) struct Memory {
     /// The images that were found whole, with the architectures of that time.
     pub(crate) whole: BTreeMap<Digest, BTreeSet<String>>,
     pub(crate) pauses: BTreeMap<Digest, Pause>,
+    /// The diff ids that this node has computed, by the digests of their layers.
+    pub(crate) diff_ids: BTreeMap<Digest, Digest>,
 }
 
 /// Keeps an image that an apply is about to name.
@@ -116,8 +118,13 @@ impl Images {
         self.memory.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The time by which images age, in milliseconds since the Unix epoch.
+    pub fn now_ms(&self) -> u64 {
+        self.clock.now_ms()
+    }
+
     pub(crate) fn now(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_millis(self.clock.now_ms())
+        UNIX_EPOCH + Duration::from_millis(self.now_ms())
     }
 
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {

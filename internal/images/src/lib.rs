@@ -25,6 +25,7 @@ mod registry;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod upload;
 
 pub use cleanup::{Cleanup, Freed};
 pub use cluster::{BlobRequest, Cluster, Pieces};
@@ -34,3 +35,4 @@ pub use images::{Images, Options};
 pub use jaco_origin::{Login, Origin, Repository};
 pub use needs::{Image, Needed, needed_images};
 pub use registry::{Form, Registry};
+pub use upload::Upload;

@@ -3,6 +3,7 @@
 mod copies;
 mod origin;
 mod registry;
+mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -10,7 +11,7 @@ use std::sync::{Arc, Mutex, Weak};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use jaco_origin::{Origin, Repository};
-use jaco_state::BoxFuture;
+use jaco_state::{BoxFuture, Store};
 use jaco_testkit::{TestStore, cluster_store, deployed, deployment_spec, ready_node, service};
 use jaco_types::{DeploymentRevision, ErrorCode, ImageSource, Node, NodeId, NodeState, UserError, own_architecture};
 use serde_json::json;

@@ -18,11 +18,14 @@ use crate::questions::Answerable;
 /// What a dry run shows in place of a digest.
 const NOT_BUILT: &str = "(to be built)";
 
-pub(super) fn check_level(view: &View) -> Result<(), UserError> {
+pub(crate) fn check_level(view: &View) -> Result<(), UserError> {
     if view.cluster().is_some_and(ClusterMeta::builds_images) {
         return Ok(());
     }
-    Err(UserError::new(ErrorCode::VersionIncompatible, "a node does not know `build`: upgrade every node first"))
+    Err(UserError::new(
+        ErrorCode::VersionIncompatible,
+        "a node knows neither `build` nor `push`: upgrade every node first",
+    ))
 }
 
 /// The architecture for which a service is built.
@@ -65,7 +68,8 @@ impl Api {
                 let text = format!("the client has sent nothing for the build of service {name:?}; upgrade `jaco`");
                 UserError::new(ErrorCode::VersionIncompatible, text)
             })?;
-            let fingerprint = build.fingerprint(&input.context_digest, &architecture(view, &spec.name, name, service));
+            let architecture = architecture(view, &spec.name, name, service);
+            let fingerprint = build.fingerprint(&input.context_digest, &architecture);
             let image = match &input.ticket {
                 Some(ticket) => {
                     let question =
@@ -82,7 +86,9 @@ impl Api {
             match image {
                 Some(image) => put(service, image),
                 None if request.dry_run && input.ticket.is_none() => {
-                    needed.entry(fingerprint.clone()).or_default().services.push(name.to_string());
+                    let first =
+                        v1::NeededBuild { services: Vec::new(), architecture, fingerprint: fingerprint.clone() };
+                    needed.entry(fingerprint.clone()).or_insert(first).services.push(name.to_string());
                     put(
                         service,
                         v1::BuiltImageResponse { fingerprint, digest: NOT_BUILT.to_owned(), ..Default::default() },

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_controlplane::Lookups;
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentRevision, ImageSource, Node, ServiceSpec, UserError};
+use jaco_types::{Deployment, DeploymentRevision, ImageSource, Node, PushedImage, ServiceSpec, UserError};
 
 fn is_pinned_tag(service: &ServiceSpec) -> bool {
     service.container.digest.is_some() && service.image_source == ImageSource::Registry
@@ -40,6 +40,18 @@ pub(super) fn render(
             Some(Ok(_)) | None => {}
         }
     }
+    for push in view.list::<PushedImage>() {
+        let waiting = || v1::ClusterImage {
+            image: push.image.clone(),
+            digest: push.digest.clone(),
+            is_only_in_cluster: true,
+            architectures: push.architectures.iter().cloned().collect(),
+            copies: copies(&push.digest, nodes),
+            ..Default::default()
+        };
+        images.entry((push.image.clone(), push.digest.clone())).or_insert_with(waiting).pushed_by =
+            push.identity.clone();
+    }
     let mut images = Vec::from_iter(images.into_values());
     let newest = |image: &v1::ClusterImage| image.users.iter().flat_map(|user| &user.revisions).max().copied();
     images.sort_by_key(|image| (image.image.clone(), std::cmp::Reverse(newest(image))));
@@ -51,16 +63,20 @@ fn unused(
     digest: &str,
     nodes: &[(&Node, Result<v1::NodeImages, UserError>)],
 ) -> v1::ClusterImage {
-    let has_it = |answer: &v1::NodeImages| answer.digests.iter().any(|whole| whole == digest);
-    let copies = nodes.iter().filter(|(_, answer)| answer.as_ref().is_ok_and(has_it));
     v1::ClusterImage {
         image: service.container.image.clone(),
         digest: digest.to_owned(),
         is_only_in_cluster: service.image_source == ImageSource::Cluster,
         architectures: service.architectures.iter().cloned().collect(),
-        copies: BTreeSet::from_iter(copies.map(|(node, _)| node.hostname.to_string())).into_iter().collect(),
+        copies: copies(digest, nodes),
         ..Default::default()
     }
+}
+
+fn copies(digest: &str, nodes: &[(&Node, Result<v1::NodeImages, UserError>)]) -> Vec<String> {
+    let has_it = |answer: &v1::NodeImages| answer.digests.iter().any(|whole| whole == digest);
+    let copies = nodes.iter().filter(|(_, answer)| answer.as_ref().is_ok_and(has_it));
+    BTreeSet::from_iter(copies.map(|(node, _)| node.hostname.to_string())).into_iter().collect()
 }
 
 fn add_user(image: &mut v1::ClusterImage, revision: &DeploymentRevision, service: &str, is_active: bool) {

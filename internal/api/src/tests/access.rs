@@ -62,6 +62,8 @@ Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
 Images/List             yes    yes    yes      yes   -    -        yes
 Images/Prune            yes    -      -        yes   -    -        -
+Images/Push             yes    -      yes      yes   -    -        yes
+Images/Remove           yes    -      yes      yes   -    -        yes
 Internal/Admit          -      -      -        -     -    -        -
 Internal/Build          -      -      -        -     -    -        -
 Internal/BuilderStatus  -      -      -        -     -    -        -
@@ -342,6 +344,8 @@ fn every_call_that_writes_needs_a_majority() {
         "Deploy/Delete",
         "Deploy/Exec",
         "Deploy/Rollback",
+        "Images/Push",
+        "Images/Remove",
         "Networks/Create",
         "Networks/Remove",
         "NodeLabels/Change",

@@ -66,7 +66,9 @@ impl Session {
             ImageError::Missing | ImageError::Origin(_) => (StatusCode::NOT_FOUND, "BLOB_UNKNOWN"),
             ImageError::Mismatch(_) => (StatusCode::BAD_REQUEST, "DIGEST_INVALID"),
             ImageError::Invalid(_) => (StatusCode::BAD_REQUEST, "MANIFEST_INVALID"),
-            ImageError::BrokenOff(_) | ImageError::NoRoom | ImageError::Io(_) => (StatusCode::FORBIDDEN, "DENIED"),
+            ImageError::BrokenOff(_) | ImageError::TooLarge(_) | ImageError::NoRoom | ImageError::Io(_) => {
+                (StatusCode::FORBIDDEN, "DENIED")
+            }
         };
         let refusal = Refusal::new(status, code, error.to_string());
         self.state().failure.get_or_insert(error);

@@ -76,6 +76,12 @@ fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
     let (deployment, id) = (name.to_owned(), format!("{name}-web-0"));
     let targets = [format!("{name}/web"), id.clone()];
     match path.trim_start_matches("/jaco.v1.") {
+        "Builds/Build" => {
+            let v1::ApplyRequest { jaco_yaml, .. } = project(name, [""; 3]);
+            let (service, compose_yaml) = ("web".into(), "services: {web: {build: .}}".into());
+            let start = v1::BuildStart { deployment, service, jaco_yaml, compose_yaml, ..Default::default() };
+            one(v1::BuildRequest { message: Some(v1::build_request::Message::Start(start)) })
+        }
         "Cluster/GetUsage" => one(v1::UsageRequest { deployment, ..Default::default() }),
         "Deploy/Apply" => one(v1::ApplyRequest { dry_run: true, ..project(name, [""; 3]) }),
         "Deploy/ChangeServices" => one(v1::ChangeServicesRequest {
@@ -104,6 +110,11 @@ fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
         "Deploy/Logs" => one(v1::LogsRequest { deployment, ..Default::default() }),
         "Deploy/Rollback" => one(v1::RollbackRequest { deployment, to: Some(1), dry_run: true, request_id: None }),
         "Deploy/Status" | "Deploy/WatchStatus" => one(v1::StatusRequest { deployment, ..Default::default() }),
+        "Images/Push" => {
+            let start = v1::PushStart { deployment, ..Default::default() };
+            one(v1::PushRequest { message: Some(v1::push_request::Message::Start(start)) })
+        }
+        "Images/Remove" => one(v1::RemoveImageRequest { image: format!("{name}-app") }),
         "Networks/ExplainConnection" => [("shop-web-0", &*id), (&id, "shop-web-0")]
             .map(|(from, to)| one(v1::ExplainConnectionRequest { from: from.into(), to: to.into(), port: None }))
             .concat(),
@@ -142,7 +153,16 @@ async fn scene() -> Scene {
         status.details.insert("waits_for".into(), desired.id.to_string());
         scene.write(|transaction| {
             let observed = ReplicaObserved { container_id: Some(format!("c-{name}")), ..observed };
-            transaction.put(desired).put(observed).put(subnet).put(status);
+            transaction.put(desired).put(observed).put(subnet).put(status).put(jaco_types::PushedImage {
+                image: format!("{name}-app"),
+                digest: "sha256:bb".into(),
+                architectures: Default::default(),
+                identity: format!("{name}-ci"),
+                role: Role::Deployer,
+                allows_privileged: false,
+                deployments: jaco_types::DeploymentLimit::to(&[name]).unwrap(),
+                pushed_at_ms: 0,
+            });
         });
         let volume =
             v1::Volume { engine_name: format!("jaco_{name}_data"), deployment: name.into(), ..Default::default() };
@@ -201,6 +221,9 @@ async fn every_call_about_its_own_deployment_is_answered_as_for_any_deployer() {
         for request in about(path, "shop") {
             let expected = match path {
                 "/jaco.v1.Scheduler/CommandRollout" => Some(ErrorCode::Conflict),
+                // These come as far as the builder and the image store, which this daemon lacks.
+                "/jaco.v1.Builds/Build" => Some(ErrorCode::BuildFailed),
+                "/jaco.v1.Images/Push" => Some(ErrorCode::ClusterUninitialized),
                 "/jaco.v1.Scheduler/RunJob" => Some(ErrorCode::UnknownService),
                 _ => None,
             };

@@ -1,0 +1,208 @@
+//! Receives an image from an operator's machine, without the layers that the cluster has.
+//!
+//! The sender knows a layer by its *diff id*, the digest of its plain archive; the store has it compressed, under another digest. A
+//! configuration only claims its diff ids, so this node unpacks each layer itself before it takes it for one. Otherwise one bad image
+//! would spoil that layer for every later push.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{BufReader, Read, Seek};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use flate2::bufread::MultiGzDecoder;
+use futures_util::{FutureExt, StreamExt, stream};
+use jaco_state::View;
+use jaco_types::ImageInfo;
+use serde::Deserialize;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+use tokio::sync::OwnedRwLockReadGuard;
+
+use crate::cluster::Pieces;
+use crate::digest::Digest;
+use crate::disk::blocking;
+use crate::error::ImageError;
+use crate::fetch::Wanted;
+use crate::images::Images;
+use crate::manifest::Descriptor;
+use crate::needs::needed_images;
+use crate::transfer::write_all;
+
+/// An engine stacks at most 127 layers.
+const MAX_LAYERS: usize = 127;
+const MAX_UNPACKED_BYTES: u64 = 32 << 30;
+/// The time to read what the cluster's images consist of. The layers of those that take longer are sent again.
+const SEARCH_LIMIT: Duration = Duration::from_secs(10);
+const SEARCHED_AT_ONCE: usize = 8;
+
+/// The part of an image's configuration that says what it consists of.
+#[derive(Deserialize)]
+struct Configuration {
+    architecture: String,
+    os: String,
+    rootfs: RootFs,
+}
+
+#[derive(Deserialize)]
+struct RootFs {
+    #[serde(default)]
+    diff_ids: Vec<Digest>,
+}
+
+impl Configuration {
+    fn parse(bytes: &[u8]) -> Result<Self, ImageError> {
+        let invalid = |text: &str| Err(ImageError::Invalid(text.to_owned()));
+        let Ok(read) = serde_json::from_slice::<Configuration>(bytes) else {
+            return invalid("its configuration is not that of an image");
+        };
+        if read.os != "linux" || read.architecture.len() > 16 || !read.architecture.chars().all(char::is_alphanumeric) {
+            return invalid("it is no image for Linux");
+        }
+        if read.rootfs.diff_ids.len() > MAX_LAYERS {
+            return invalid("it has more layers than an engine can stack");
+        }
+        Ok(read)
+    }
+}
+
+/// An image that is being received. No cleanup runs meanwhile; the layers of one that is dropped go with a later cleanup.
+pub struct Upload {
+    images: Arc<Images>,
+    text: Bytes,
+    configuration: Configuration,
+    /// The digests and sizes of the layers that are here, by their diff ids.
+    layers: BTreeMap<Digest, (Digest, u64)>,
+    pub(crate) max_unpacked_bytes: u64,
+    _arriving: OwnedRwLockReadGuard<()>,
+}
+
+impl Images {
+    /// Begins an image with this configuration. It takes layers only from the images in `known`, the sender's view.
+    pub async fn begin_upload(self: &Arc<Self>, text: Bytes, known: &View) -> Result<Upload, ImageError> {
+        let configuration = Configuration::parse(&text)?;
+        let arriving = Arc::clone(&self.arriving).read_owned().await;
+        let mut layers = BTreeMap::new();
+        for (diff_id, layer) in self.claimed_layers(known, Digest::of(&text)).await {
+            let is_wanted = configuration.rootfs.diff_ids.contains(&diff_id) && !layers.contains_key(&diff_id);
+            if is_wanted && self.diff_id_of(&layer).await.is_ok_and(|computed| computed == diff_id) {
+                layers.insert(diff_id, (layer.digest, layer.size));
+            }
+        }
+        let images = Arc::clone(self);
+        Ok(Upload { images, text, configuration, layers, max_unpacked_bytes: MAX_UNPACKED_BYTES, _arriving: arriving })
+    }
+
+    /// The layers of the known images, with the diff ids that they claim. Those of an image with the same configuration come first, so
+    /// that the same image gets the same digest again.
+    async fn claimed_layers(self: &Arc<Self>, known: &View, own: Digest) -> Vec<(Digest, Descriptor)> {
+        let searches = Vec::from_iter(needed_images(known).into_keys().map(|image| self.parts_of(image).boxed()));
+        let found =
+            stream::iter(searches).buffer_unordered(SEARCHED_AT_ONCE).take_until(tokio::time::sleep(SEARCH_LIMIT));
+        let mut found = Vec::from_iter(found.collect::<Vec<_>>().boxed().await.into_iter().flatten());
+        found.sort_by_key(|(configuration, _)| (*configuration != own, *configuration));
+        found.into_iter().flat_map(|(_, layers)| layers).collect()
+    }
+
+    /// For each manifest of an image that a node has: the digest of its configuration, and its layers.
+    async fn parts_of(self: &Arc<Self>, image: Digest) -> Vec<(Digest, Vec<(Digest, Descriptor)>)> {
+        let Ok((top, _)) = self.manifest(image, None).await else { return Vec::new() };
+        let children = top.children_for(&crate::needs::architectures(&self.store.view()));
+        let (children, mut manifests) = (Vec::from_iter(children.iter().map(|child| child.digest)), vec![top]);
+        for child in children {
+            manifests.extend(self.manifest(child, None).await.ok().map(|(manifest, _)| manifest));
+        }
+        let mut parts = Vec::new();
+        for manifest in manifests {
+            let Some(Descriptor { digest, size, .. }) = manifest.config else { continue };
+            let read = async {
+                self.fetch(&Wanted { digest, size: Some(size), repository: None }).await?;
+                self.on_disk(move |disk| Configuration::parse(&disk.read_small(digest).ok_or(ImageError::Missing)?))
+                    .await
+            };
+            if let Ok(configuration) = read.await {
+                let layers = manifest.blobs().skip(1).cloned();
+                parts.push((digest, configuration.rootfs.diff_ids.into_iter().zip(layers).collect()));
+            }
+        }
+        parts
+    }
+
+    async fn diff_id_of(self: &Arc<Self>, layer: &Descriptor) -> Result<Digest, ImageError> {
+        let (digest, now) = (layer.digest, self.now());
+        self.fetch(&Wanted { digest, size: Some(layer.size), repository: None }).await?;
+        let (file, size) = self.disk.use_blob(digest, now).ok_or(ImageError::Missing)?;
+        if size != layer.size {
+            return Err(ImageError::Mismatch(format!("{digest:.19}")));
+        }
+        if let Some(computed) = self.memory().diff_ids.get(&digest) {
+            return Ok(*computed);
+        }
+        let computed = blocking(move || unpacked_digest(file, MAX_UNPACKED_BYTES)).await?;
+        self.memory().diff_ids.insert(digest, computed);
+        Ok(computed)
+    }
+}
+
+impl Upload {
+    /// The diff ids of the layers that are still missing, each once.
+    pub fn wanted(&self) -> Vec<Digest> {
+        let diff_ids = self.configuration.rootfs.diff_ids.iter().copied();
+        Vec::from_iter(BTreeSet::from_iter(diff_ids.filter(|diff_id| !self.layers.contains_key(diff_id))))
+    }
+
+    /// Stores a layer that is compressed with gzip, if it has this diff id.
+    pub async fn receive(&mut self, diff_id: Digest, pieces: Pieces) -> Result<(), ImageError> {
+        let (most, now) = (self.max_unpacked_bytes, self.images.now());
+        let writer = self.images.on_disk(|disk| disk.writer(0)).await?;
+        let writer = write_all(writer, pieces, u64::MAX, |_| ()).await?;
+        let (digest, size) = (writer.digest(), writer.written());
+        blocking(move || {
+            if unpacked_digest(writer.share()?, most)? != diff_id {
+                return Err(ImageError::Mismatch(format!("the layer {diff_id:.19}")));
+            }
+            writer.finish(digest, now)
+        })
+        .await?;
+        self.images.memory().diff_ids.insert(digest, diff_id);
+        self.layers.insert(diff_id, (digest, size));
+        Ok(())
+    }
+
+    /// Stores the image on this node, and keeps it for the record or the revision that is about to name it.
+    pub async fn finish(self) -> Result<ImageInfo, ImageError> {
+        let descriptor = |kind: &str, (digest, size): (Digest, u64)| json!({"mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest.to_string(), "size": size});
+        let layer = |diff_id| self.layers.get(diff_id).map(|layer| descriptor("layer.v1.tar+gzip", *layer));
+        let layers: Option<Vec<_>> = self.configuration.rootfs.diff_ids.iter().map(layer).collect();
+        let layers = layers.ok_or_else(|| ImageError::BrokenOff("a layer was not sent".to_owned()))?;
+        let configuration = self.images.store_manifest(self.text.clone()).await?;
+        let manifest = json!({
+            "schemaVersion": 2,
+            "mediaType": "application/vnd.oci.image.manifest.v1+json",
+            "config": descriptor("config.v1+json", (configuration, self.text.len() as u64)),
+            "layers": layers,
+        });
+        let digest = self.images.store_manifest(manifest.to_string().into()).await?;
+        self.images.promise(digest);
+        Ok(ImageInfo { digest: digest.to_string(), architectures: [self.configuration.architecture].into() })
+    }
+}
+
+/// The digest of what a file unpacks to, if that is at most `most` bytes. It blocks.
+fn unpacked_digest(mut file: File, most: u64) -> Result<Digest, ImageError> {
+    file.rewind()?;
+    let mut unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file));
+    let (mut hasher, mut buffer, mut size) = (Sha256::new(), vec![0; 1 << 16], 0);
+    loop {
+        let count = unpacked.read(&mut buffer).map_err(|_| ImageError::Mismatch("a compressed layer".to_owned()))?;
+        size += count as u64;
+        if size > most {
+            return Err(ImageError::TooLarge(most));
+        }
+        if count == 0 {
+            return Ok(Digest::from(hasher));
+        }
+        hasher.update(&buffer[..count]);
+    }
+}
