@@ -13,8 +13,8 @@ use jaco_types::{ErrorCode, UserError};
 use crate::command::version::VERSION;
 use crate::command::{
     apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec, explain,
-    get, history, image, job, logs, network, node, port_forward, ps, registry, restore, rollback, rollout, secret,
-    self_upgrade, services, status, token, top, validate, version, volume,
+    get, history, image, job, logs, network, node, port_forward, ps, push, registry, restore, rollback, rollout,
+    secret, self_upgrade, services, status, token, top, validate, version, volume,
 };
 use crate::global::Global;
 use crate::names;
@@ -105,6 +105,8 @@ pub enum Command {
     /// Images: their copies and users, and freeing disk space.
     #[command(subcommand)]
     Image(image::Command),
+    /// Send an image of this machine to the cluster.
+    Push(push::Arguments),
     /// Logins for private registries.
     #[command(subcommand)]
     Registry(registry::Command),

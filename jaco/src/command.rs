@@ -25,6 +25,7 @@ pub mod node;
 pub mod node_label;
 pub mod port_forward;
 pub mod ps;
+pub mod push;
 pub mod recover;
 pub mod registry;
 pub mod restore;
@@ -102,6 +103,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::PortForward(arguments) => port_forward::run(arguments, invocation).await,
         Command::Secret(command) => secret::run(command, invocation).await,
         Command::Image(command) => image::run(command, invocation).await,
+        Command::Push(arguments) => push::run(arguments, invocation).await,
         Command::Registry(command) => registry::run(command, invocation).await,
         Command::Volume(command) => volume::run(command, invocation).await,
         Command::Top(arguments) => top::run(arguments, invocation).await,

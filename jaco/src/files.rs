@@ -1,8 +1,11 @@
 //! Finds, reads and checks the user's files: `jaco.yaml` and compose files.
 
 pub mod builds;
+mod local_build;
 pub mod manifest;
 pub mod paths;
 pub mod project;
+pub mod push;
+mod saved_image;
 mod second_name;
 pub mod upload;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use jaco_types::secret::SecretText;
-use jaco_types::{BuildContext, BuildNetwork, BuildSpec};
+use jaco_types::{BuildContext, BuildSpec};
 use serde_json::json;
 
 use crate::job::{Job, Login};
@@ -37,18 +37,7 @@ pub(crate) fn arguments(job: &Job, Names { dockerfile, tag, namespace }: &Names<
         // same Dockerfile would get a layer that was made with the secret of another.
         format!("--add-host={namespace}.jaco.invalid:127.0.0.1"),
     ];
-    arguments.extend(build.target.iter().map(|target| format!("--target={target}")));
-    arguments.extend(build.args.iter().map(|(name, value)| format!("--build-arg={name}={}", value.reveal())));
-    arguments.extend(build.labels.iter().map(|(name, value)| format!("--label={name}={value}")));
-    let secret = |(index, id)| format!("--secret=id={id},src={}", secret_file(index));
-    arguments.extend(build.secrets.keys().enumerate().map(secret));
-    arguments.extend(match build.network {
-        BuildNetwork::Default => None,
-        BuildNetwork::None => Some("--network=none".to_owned()),
-        BuildNetwork::Host => Some("--network=host".to_owned()),
-    });
-    arguments.extend((build.pull || job.pull).then(|| "--pull".to_owned()));
-    arguments.extend(build.no_cache.then(|| "--no-cache".to_owned()));
+    arguments.extend(build.docker_flags(job.pull, |index| format!("src={}", secret_file(index))));
     let context = match &build.context {
         BuildContext::Directory(_) => "-",
         BuildContext::Url(url) => url,
@@ -77,7 +66,7 @@ pub(crate) fn configuration(folder: &Path, logins: &[Login]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use jaco_types::{DeploymentName, SecretSource};
+    use jaco_types::{BuildNetwork, DeploymentName, SecretSource};
 
     use super::*;
 

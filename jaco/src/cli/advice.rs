@@ -16,7 +16,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
         "`jaco get deployment <deployment>` and `jaco get replica <replica>` tell everything about one",
     ),
     (
-        &["service", "services", "svc", "container", "containers", "pods", "replicas", "images"],
+        &["service", "services", "svc", "container", "containers", "pods", "replicas"],
         "`jaco get replicas` shows services, images and nodes",
     ),
     (&["deployment", "deployments", "projects"], "`jaco get deployments` lists them"),
@@ -27,9 +27,9 @@ const COMMANDS: &[(&[&str], &str)] = &[
         "`jaco validate` checks the files, `jaco apply --dry-run` says what would change, `jaco context list` shows the clusters",
     ),
     (&["diff", "plan"], "`jaco apply --dry-run` says what would change"),
-    (&["build"], "images are built elsewhere: `docker build`, `docker push`, then `jaco apply`"),
-    (&["push"], "`docker push` does it; the nodes pull images by themselves"),
-    (&["pull"], "the nodes pull images by themselves, and `jaco apply --wait` shows how far they are"),
+    (&["build"], "`jaco apply` builds what has changed, and `jaco apply --build` everything"),
+    (&["pull"], "`jaco apply --pull` takes the images that the tags have now"),
+    (&["images"], "`jaco image list` lists them"),
     (&["attach", "log"], "`jaco logs <deployment>/<service> -f` follows what the containers print"),
     (&["wait", "watch"], "`jaco apply --wait` waits until everything runs, `jaco status --watch` shows every change"),
     (
@@ -57,7 +57,7 @@ const COMMANDS: &[(&[&str], &str)] = &[
 const OPTIONS: &[(&[&str], &str)] = &[
     (&["-n", "--namespace", "-A", "--all-namespaces"], "there are no namespaces: a deployment is found by its name"),
     (&["--scale"], "`jaco scale <deployment>/<service>=<number>` changes the number of replicas"),
-    (&["--build"], "images are built elsewhere: `docker build`, `docker push`, then `jaco apply`"),
+    (&["--build"], "only `jaco apply` builds images"),
     (
         &["-p"],
         "only `apply` and `validate` take -p; other commands \

@@ -9,7 +9,7 @@ use jaco_types::{ErrorCode, UserError};
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
-use crate::files::builds::Builds;
+use crate::files::builds::{BuildPlace, Builds};
 use crate::files::manifest::{Texts, compose_project, read};
 use crate::files::paths::{PathChoices, described, survey, to_wire};
 use crate::files::project::Selection;
@@ -43,9 +43,10 @@ pub struct Arguments {
     /// Take the images that the tags have now.
     #[arg(long)]
     pull: bool,
-    /// Build every service that has `build`, changed or not.
-    #[arg(long)]
-    build: bool,
+    /// Build all services, changed or not; =local: on this machine.
+    #[arg(long, value_name = "WHERE", num_args = 0..=1, require_equals = true, default_missing_value = "node")]
+    #[arg(hide_possible_values = true)]
+    build: Option<BuildPlace>,
     #[command(flatten)]
     paths: PathChoices,
     /// At the first apply: copy the volumes of docker compose.
@@ -186,7 +187,7 @@ async fn request(
         is_second,
         pull: arguments.pull,
         compose_data: compose_data.into(),
-        build: arguments.build,
+        build: arguments.build.is_some(),
         builds: Default::default(),
         jaco_yaml: texts.jaco_yaml.clone(),
         compose_yaml: texts.compose_yaml.clone(),

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use jaco_proto::v1::{ListImagesRequest, PruneImagesRequest};
+use jaco_proto::v1::{ListImagesRequest, PruneImagesRequest, RemoveImageRequest};
 use jaco_types::{ErrorCode, UserError};
 
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
+use crate::view::facts::RemovedImage;
 use crate::view::image;
+use crate::view::simple::Sentence;
 
 /// A node has four minutes for its part.
 const PRUNE: Duration = Duration::from_secs(300);
@@ -26,19 +28,30 @@ pub enum Command {
         #[arg(long)]
         dry_run: bool,
     },
+    /// Forget a pushed image; revisions keep theirs.
+    #[command(alias = "rm")]
+    Remove {
+        /// The tag under which it was pushed.
+        image: String,
+    },
 }
 
 pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     match *command {
+        Command::Remove { ref image } => {
+            client.image_remove(RemoveImageRequest { image: image.clone() }, invocation.deadline(NORMAL)).await?;
+            let text = crate::text::one_line(&format!("Removed {image}; the next apply asks its registry for it."));
+            invocation.printer().show(&Sentence::new(text, image, &RemovedImage { image: image.clone() }))
+        }
         Command::List => {
             let listed = client.image_list(ListImagesRequest {}, invocation.deadline(NORMAL)).await?;
             invocation.printer().show(&image::list(listed))
         }
         Command::Prune { dry_run } => {
-            let nodes = client.image_prune(PruneImagesRequest { dry_run }, invocation.deadline(PRUNE)).await?.nodes;
-            invocation.printer().show(&image::pruned(&nodes, dry_run))?;
-            let errors = Vec::from_iter(nodes.iter().filter(|node| !node.error.is_empty()).map(|node| {
+            let pruned = client.image_prune(PruneImagesRequest { dry_run }, invocation.deadline(PRUNE)).await?;
+            invocation.printer().show(&image::pruned(&pruned, dry_run))?;
+            let errors = Vec::from_iter(pruned.nodes.iter().filter(|node| !node.error.is_empty()).map(|node| {
                 let text = format!("{} is not fully pruned: {}", node.hostname, node.error);
                 UserError::new(ErrorCode::DockerError, text).with("hostname", &node.hostname)
             }));

@@ -12,12 +12,14 @@ use jaco_proto::v1::build_event::Event;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{
     ApplyRequest, ApplyResponse, BuildEvent, BuildInput, BuildRequest, BuildStart, BuildTicket, ContextListing,
-    SecretValues,
+    NeededBuild, PushStart, SecretValues,
 };
 use jaco_types::{ContextEntry, ErrorCode, UserError, size_text};
 use tokio::sync::mpsc;
 
+use super::local_build::LocalBuild;
 use super::manifest::Texts;
+use super::push::push;
 use crate::blocking::in_thread;
 use crate::failure::write_stderr;
 use crate::invocation::Invocation;
@@ -29,10 +31,18 @@ const LISTED_AT_ONCE: usize = 100;
 /// The deadline of the plan, and of the start of each build. The node limits the build itself.
 const CALL: Duration = Duration::from_secs(30);
 
+/// Where images are built.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum BuildPlace {
+    Node,
+    Local,
+}
+
 /// The files of a project's builds.
 pub struct Builds {
     texts: Texts,
     choices: BuildChoices,
+    place: BuildPlace,
     /// By service; `None` for a URL.
     contexts: BTreeMap<String, Option<Arc<Context>>>,
 }
@@ -42,20 +52,21 @@ fn project(texts: &Texts) -> Option<Project<'_>> {
 }
 
 impl Builds {
-    /// Reads the contexts. With `all`, also those of services that have an `image`.
+    /// Reads the contexts. With the value of `--build`, also those of services that have an `image`.
     pub async fn read(
         texts: Texts,
-        all: bool,
+        asked: Option<BuildPlace>,
         allow_outside: bool,
         invocation: &Invocation<'_>,
     ) -> Result<Self, UserError> {
         let variable = |name| invocation.environment()(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let cache = variable("XDG_CACHE_HOME").or_else(|| Some(variable("HOME")?.join(".cache")));
-        let choices = BuildChoices { all, allow_outside, cache: cache.map(|cache| cache.join("jaco/contexts")) };
+        let choices =
+            BuildChoices { all: asked.is_some(), allow_outside, cache: cache.map(|cache| cache.join("jaco/contexts")) };
         in_thread(move || {
             let found = project(&texts).map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
             let contexts = found.into_iter().map(|(name, context)| (name.to_string(), context)).collect();
-            Ok(Builds { texts, choices, contexts })
+            Ok(Builds { texts, choices, place: asked.unwrap_or(BuildPlace::Node), contexts })
         })
         .await?
     }
@@ -80,14 +91,12 @@ impl Builds {
             return Ok(());
         }
         for needed in plan(client, request, invocation).await?.needed_builds {
-            let (Some(service), all) = (needed.services.first(), one_line(&needed.services.join(", "))) else {
-                continue;
-            };
+            let all = one_line(&needed.services.join(", "));
             if request.dry_run {
                 invocation.note(&format!("Would build {all}"));
                 continue;
             }
-            let built = self.build(client, request, (service, &all), invocation).await;
+            let built = self.build(client, request, (&needed, &all), invocation).await;
             let ticket = built.map_err(|error| failure(error, &all, invocation))?;
             for (_, input) in request.builds.iter_mut().filter(|(name, _)| needed.services.contains(name)) {
                 input.ticket = Some(ticket.clone());
@@ -100,20 +109,33 @@ impl Builds {
         &self,
         client: &Client,
         request: &ApplyRequest,
-        (service, all): (&str, &str),
+        (needed, all): (&NeededBuild, &str),
         invocation: &Invocation<'_>,
     ) -> Result<BuildTicket, UserError> {
+        let service = needed.services.first().map_or("", String::as_str);
         let unknown = || UserError::internal("the daemon asks for a build that the files do not have", service);
         let project = project(&self.texts).ok_or_else(unknown)?;
         let build =
             project.spec.services.get(service).and_then(|service| service.build.as_ref()).ok_or_else(unknown)?;
         let context = self.contexts.get(service).ok_or_else(unknown)?;
+        let (deployment, secrets) = (project.spec.name.to_string(), build_secrets(project, build, &self.choices)?);
+        if self.place == BuildPlace::Local {
+            invocation.note(&format!("Building {all} on this machine"));
+            let (architecture, is_quiet) = (needed.architecture.clone(), invocation.is_quiet());
+            let (build, context) = ((**build).clone(), context.clone());
+            let local = LocalBuild { build, context, secrets, architecture, pull: request.pull, is_quiet };
+            let built = in_thread(move || local.run()).await??;
+            let start = PushStart { deployment, fingerprint: needed.fingerprint.clone(), ..Default::default() };
+            let sent = push(client, &built.tag, start, invocation).await?;
+            invocation.note(&sent.to_string());
+            return sent.pushed.ticket.ok_or_else(|| UserError::internal("the daemon has given no ticket", service));
+        }
         let start = BuildStart {
-            deployment: project.spec.name.to_string(),
+            deployment,
             service: service.to_owned(),
             jaco_yaml: request.jaco_yaml.clone(),
             compose_yaml: request.compose_yaml.clone(),
-            secrets: Some(SecretValues { values: build_secrets(project, build, &self.choices)? }),
+            secrets: Some(SecretValues { values: secrets }),
             pull: request.pull,
         };
         let (input, events) = client.build(start, invocation.deadline(CALL)).await?;

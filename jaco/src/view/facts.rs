@@ -239,6 +239,8 @@ pub struct ImageFacts {
     pub copies: Vec<String>,
     pub users: Vec<ImageUserFacts>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub pushed_by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub moved_to: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lookup_error: Option<String>,
@@ -270,6 +272,23 @@ pub struct ImageStoreFacts {
 pub struct ImagePrune {
     pub dry_run: bool,
     pub nodes: Vec<PrunedNode>,
+    pub tags: Vec<String>,
+}
+
+/// Of `image remove`.
+#[derive(Serialize)]
+pub struct RemovedImage {
+    pub image: String,
+}
+
+/// Of `push`.
+#[derive(Serialize)]
+pub struct Push {
+    pub image: String,
+    pub digest: String,
+    pub layers: usize,
+    pub sent_layers: usize,
+    pub sent_bytes: u64,
 }
 
 /// What `image prune` has removed on a node.

@@ -1,6 +1,6 @@
 //! Formats the list of images, and what a prune has removed.
 
-use jaco_proto::v1::{ClusterImage, ImageStore, ListImagesResponse, PrunedImages};
+use jaco_proto::v1::{ClusterImage, ImageStore, ListImagesResponse, PruneImagesResponse, PrunedImages};
 use jaco_types::size_text;
 
 use super::facts::{ImageFacts, ImagePrune, ImageStoreFacts, ImageUserFacts, Images, PrunedNode};
@@ -55,6 +55,7 @@ fn row(image: ClusterImage) -> (ImageFacts, [String; 5]) {
         architectures: image.architectures,
         copies: image.copies,
         users: users.collect(),
+        pushed_by: text_or_none(image.pushed_by),
         moved_to: text_or_none(image.moved_to),
         lookup_error: text_or_none(image.lookup_error),
     };
@@ -76,7 +77,7 @@ fn node_note(node: &ImageStore) -> Option<(bool, String)> {
     (!node.error.is_empty()).then(|| (true, format!("the copies on {} are not counted: {}", node.hostname, node.error)))
 }
 
-pub fn pruned(nodes: &[PrunedImages], dry_run: bool) -> Listing {
+pub fn pruned(PruneImagesResponse { nodes, tags }: &PruneImagesResponse, dry_run: bool) -> Listing {
     let row = |node: &PrunedImages| {
         let PrunedImages { hostname, names, blobs, bytes: freed, error } = node.clone();
         let cells = [hostname.clone(), names.len().to_string(), blobs.to_string(), size_text(freed)];
@@ -84,7 +85,9 @@ pub fn pruned(nodes: &[PrunedImages], dry_run: bool) -> Listing {
     };
     let note = dry_run.then(|| (false, "nothing was removed; `-o json` has the names".to_owned()));
     let headings = ["NODE", "ENGINE_NAMES", "BLOBS", "SIZE"];
-    Listing::new(|nodes| ImagePrune { dry_run, nodes }, headings, nodes.iter().map(row)).with_notes(note.into_iter())
+    let of_tags = (!tags.is_empty()).then(|| (false, format!("pushed, and used by no revision: {}", listed(tags))));
+    let facts = |nodes| ImagePrune { dry_run, nodes, tags: tags.clone() };
+    Listing::new(facts, headings, nodes.iter().map(row)).with_notes(of_tags.into_iter().chain(note))
 }
 
 #[cfg(test)]

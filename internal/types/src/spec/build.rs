@@ -70,6 +70,24 @@ impl BuildSpec {
     /// The argument that keeps the cache mounts of deployments apart. A manifest may not set it.
     pub const CACHE_NAMESPACE: &str = "BUILDKIT_CACHE_MOUNT_NS";
 
+    /// The flags of `docker build` for its settings, each joined to its value. `secret_source` says where the secret with an index is.
+    pub fn docker_flags(&self, pull: bool, secret_source: impl Fn(usize) -> String) -> Vec<String> {
+        let mut flags = Vec::from_iter(self.target.iter().map(|target| format!("--target={target}")));
+        flags.extend(self.args.iter().map(|(name, value)| format!("--build-arg={name}={}", value.reveal())));
+        flags.extend(self.labels.iter().map(|(name, value)| format!("--label={name}={value}")));
+        flags.extend(
+            self.secrets.keys().enumerate().map(|(index, id)| format!("--secret=id={id},{}", secret_source(index))),
+        );
+        flags.extend(match self.network {
+            BuildNetwork::Default => None,
+            BuildNetwork::None => Some("--network=none".to_owned()),
+            BuildNetwork::Host => Some("--network=host".to_owned()),
+        });
+        flags.extend((self.pull || pull).then(|| "--pull".to_owned()));
+        flags.extend(self.no_cache.then(|| "--no-cache".to_owned()));
+        flags
+    }
+
     /// A hash of all inputs of the build. `files` is the [`context_digest`](super::context_digest), and empty for a URL.
     ///
     /// The values of secrets are no input, as for Docker's own cache. Revisions store the result, so a change of its form would

@@ -1,0 +1,37 @@
+//! `push`: sends an image of this machine's Docker to the cluster.
+
+use clap::Args;
+use jaco_proto::v1::PushStart;
+use jaco_types::{UserError, repository_and_tag};
+
+use crate::failure::Failure;
+use crate::files::push::push;
+use crate::invocation::Invocation;
+use crate::text::one_line;
+use crate::view::facts::Push;
+use crate::view::simple::Sentence;
+
+/// Arguments of `push`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    /// The image, as the compose file names it.
+    image: String,
+}
+
+pub async fn run(Arguments { image }: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let client = invocation.connect().await?;
+    let (repository, tag) = repository_and_tag(image);
+    let start = PushStart { image: image.clone(), ..Default::default() };
+    let sent = push(&client, &format!("{repository}:{tag}"), start, invocation).await.map_err(|error| {
+        UserError { message: format!("{image:.80} was not pushed: {}", error.message), ..error }.with("image", image)
+    })?;
+    let text = format!("{sent}\nPushed {} as {:.19}; the next apply takes it.", one_line(image), sent.pushed.digest);
+    let facts = Push {
+        image: image.clone(),
+        digest: sent.pushed.digest,
+        layers: sent.layers,
+        sent_layers: sent.sent_layers,
+        sent_bytes: sent.sent_bytes,
+    };
+    invocation.printer().show(&Sentence::new(text, &facts.digest, &facts))
+}

@@ -1,0 +1,126 @@
+//! Builds an image with this machine's Docker, from the same files that a node would get. Everything here blocks.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use jaco_project::Context;
+use jaco_types::{ADDED_DOCKERFILE, BuildContext, BuildSpec, ContextContent, Dockerfile, ErrorCode, UserError};
+
+use super::saved_image::no_docker;
+
+/// What Docker builds.
+pub struct LocalBuild {
+    pub build: BuildSpec,
+    /// `None` for a URL.
+    pub context: Option<Arc<Context>>,
+    /// The values of the secrets, by their ids.
+    pub secrets: BTreeMap<String, Vec<u8>>,
+    /// That of the nodes.
+    pub architecture: String,
+    /// Base images are looked up again.
+    pub pull: bool,
+    /// Docker prints nothing unless it fails.
+    pub is_quiet: bool,
+}
+
+/// An image under a tag that nobody else uses. The tag goes when this is dropped, and Docker's cache keeps the steps.
+pub struct Built {
+    pub tag: String,
+}
+
+impl Drop for Built {
+    fn drop(&mut self) {
+        // A build that has failed has no tag.
+        drop(Command::new("docker").args(["image", "rm", &self.tag]).stdin(Stdio::null()).output());
+    }
+}
+
+fn secret_variable(index: usize) -> String {
+    format!("JACO_BUILD_SECRET_{index}")
+}
+
+impl LocalBuild {
+    pub fn run(&self) -> Result<Built, UserError> {
+        let built = Built { tag: format!("jaco.invalid/local:{:032x}", rand::random::<u128>()) };
+        let mut docker = Command::new("docker");
+        docker.args(self.arguments(&built.tag)).stdin(Stdio::piped());
+        docker.stdout(if self.is_quiet { Stdio::null() } else { io::stderr().into() });
+        // An attestation has the time in it, so the same build would give another image.
+        docker.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1");
+        for (index, value) in self.secrets.values().enumerate() {
+            docker.env(secret_variable(index), OsStr::from_bytes(value));
+        }
+        let mut child = docker.spawn().map_err(|error| no_docker(&error))?;
+        let fed = self.context.as_ref().zip(child.stdin.take()).map(|(context, input)| write_archive(context, input));
+        let status = child.wait().map_err(|error| no_docker(&error))?;
+        // Docker reports why it has stopped reading.
+        if let Some(Err(error)) = fed
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            return Err(UserError::new(ErrorCode::ProjectFileInvalid, error.to_string()));
+        }
+        if !status.success() {
+            return Err(UserError::new(
+                ErrorCode::BuildFailed,
+                format!("this machine's Docker has ended with {status}"),
+            ));
+        }
+        Ok(built)
+    }
+
+    fn arguments(&self, tag: &str) -> Vec<String> {
+        let is_added =
+            self.context.iter().flat_map(|context| &context.entries).any(|entry| entry.path == ADDED_DOCKERFILE);
+        let dockerfile = match &self.build.dockerfile {
+            Dockerfile::Path(path) if !is_added => path,
+            Dockerfile::Path(_) | Dockerfile::Inline(_) => ADDED_DOCKERFILE,
+        };
+        let mut arguments = vec!["build".to_owned(), format!("--tag={tag}"), format!("--file={dockerfile}")];
+        arguments.extend((!self.architecture.is_empty()).then(|| format!("--platform=linux/{}", self.architecture)));
+        arguments.extend(self.is_quiet.then(|| "--quiet".to_owned()));
+        arguments.extend(self.build.docker_flags(self.pull, |index| format!("env={}", secret_variable(index))));
+        let context = match &self.build.context {
+            BuildContext::Directory(_) => "-",
+            BuildContext::Url(url) => url,
+        };
+        arguments.extend(["--".to_owned(), context.to_owned()]);
+        arguments
+    }
+}
+
+fn write_archive(context: &Context, output: impl Write) -> io::Result<()> {
+    let mut archive = tar::Builder::new(BufWriter::with_capacity(1 << 16, output));
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    for entry in &context.entries {
+        let mut header = tar::Header::new_gnu();
+        header.set_mode(entry.mode);
+        header.set_uid(0);
+        header.set_gid(0);
+        header.set_mtime(now);
+        header.set_size(entry.bytes());
+        match &entry.content {
+            ContextContent::Directory => {
+                header.set_entry_type(tar::EntryType::Directory);
+                archive.append_data(&mut header, &entry.path, io::empty())?;
+            }
+            ContextContent::Link(target) => {
+                header.set_entry_type(tar::EntryType::Symlink);
+                archive.append_link(&mut header, &entry.path, target)?;
+            }
+            ContextContent::File { bytes, .. } => {
+                let mut file =
+                    context.open(entry).map_err(jaco_archive::at_path(std::path::Path::new(&entry.path)))?.take(*bytes);
+                archive.append_data(&mut header, &entry.path, &mut file)?;
+                if file.limit() > 0 {
+                    return Err(io::Error::other(format!("{}: it changed while it was read", entry.path)));
+                }
+            }
+        }
+    }
+    archive.into_inner()?.flush()
+}

@@ -1,0 +1,105 @@
+//! Sends an image of this machine's Docker to the cluster, without the layers that the cluster has.
+
+use std::io::{self, BufWriter, Write};
+use std::time::Duration;
+
+use jaco_client::Client;
+use jaco_proto::v1::push_event::Event;
+use jaco_proto::v1::push_request::Message;
+use jaco_proto::v1::{PushRequest, PushStart, Pushed};
+use jaco_types::{ErrorCode, UserError};
+use tokio::sync::mpsc;
+
+use super::saved_image::SavedImage;
+use crate::blocking::in_thread;
+use crate::invocation::Invocation;
+use crate::transfer::Meter;
+
+const PIECE_BYTES: usize = 256 * 1024;
+/// The deadline of the start. The push as a whole has none.
+const START: Duration = Duration::from_secs(30);
+
+/// A push that has ended.
+pub struct Sent {
+    pub pushed: Pushed,
+    /// The different layers of the image.
+    pub layers: usize,
+    pub sent_layers: usize,
+    pub sent_bytes: u64,
+}
+
+impl std::fmt::Display for Sent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Layers sent: {} of {}, {}", self.sent_layers, self.layers, jaco_types::size_text(self.sent_bytes))
+    }
+}
+
+/// Pushes the image with this name and tag. `start` says what it is for.
+pub async fn push(
+    client: &Client,
+    reference: &str,
+    start: PushStart,
+    invocation: &Invocation<'_>,
+) -> Result<Sent, UserError> {
+    let reference = reference.to_owned();
+    let image = in_thread(move || SavedImage::of(&reference)).await??;
+    let (layers, start) = (image.layer_count(), PushStart { configuration: image.configuration.clone(), ..start });
+    let (input, mut events) = client.push(start, invocation.deadline(START)).await?;
+    let ended = || UserError::new(ErrorCode::Unreachable, "the node has ended the push without a result; try again");
+    let Some(Event::Wanted(wanted)) = events.next().await?.and_then(|event| event.event) else { return Err(ended()) };
+    let (sent_layers, mut sent_bytes) = (wanted.diff_ids.len(), 0);
+    let (progress, mut reports) = mpsc::unbounded_channel();
+    drop(in_thread(move || {
+        let mut pieces = Pieces { input, progress };
+        let sent = wanted.diff_ids.iter().try_for_each(|diff_id| pieces.send_layer(&image, diff_id));
+        // When the node takes no more, its answer tells why.
+        if let Some(error) = sent.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe) {
+            drop(pieces.progress.send(Err(error)));
+        }
+    }));
+    let mut meter = Meter::new("layers", invocation);
+    let answer = loop {
+        tokio::select! {
+            biased;
+            Some(report) = reports.recv() => {
+                let unreadable = |error| UserError::new(ErrorCode::DockerError, format!("a layer cannot be read: {error}"));
+                sent_bytes += report.map_err(unreadable)? as u64;
+                meter.show("sending", sent_bytes);
+            }
+            answer = events.next() => break answer?,
+        }
+    };
+    meter.finish();
+    let Some(Event::Pushed(pushed)) = answer.and_then(|event| event.event) else { return Err(ended()) };
+    Ok(Sent { pushed, layers, sent_layers, sent_bytes })
+}
+
+/// Cuts layers into messages, and reports the size of each. It blocks.
+struct Pieces {
+    input: mpsc::Sender<PushRequest>,
+    progress: mpsc::UnboundedSender<io::Result<usize>>,
+}
+
+impl Pieces {
+    fn send_layer(&mut self, image: &SavedImage, diff_id: &str) -> io::Result<()> {
+        let mut buffered = BufWriter::with_capacity(PIECE_BYTES, &mut *self);
+        image.write_layer(diff_id, &mut buffered)?;
+        buffered.into_inner()?.send(&[])
+    }
+
+    fn send(&self, piece: &[u8]) -> io::Result<()> {
+        let message = PushRequest { message: Some(Message::Data(piece.to_vec())) };
+        self.input.blocking_send(message).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        self.progress.send(Ok(piece.len())).map_err(|_| io::ErrorKind::BrokenPipe.into())
+    }
+}
+
+impl Write for Pieces {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        bytes.chunks(PIECE_BYTES).try_for_each(|piece| self.send(piece)).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

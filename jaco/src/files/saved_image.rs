@@ -1,0 +1,178 @@
+//! Takes an image out of this machine's Docker with `docker save`, and reads the archive. Everything here blocks.
+//!
+//! The archive has folders with a `layer.tar` up to engine 24, and an OCI layout after that. Both have a `manifest.json` that names the
+//! files. Layers are plain, or compressed if the engine has the containerd image store.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::process::{Command, Stdio};
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use jaco_types::{ErrorCode, UserError};
+use serde::Deserialize;
+
+/// The configuration travels in one message.
+const MAX_JSON_BYTES: u64 = 900_000;
+const GZIP: [u8; 2] = [0x1f, 0x8b];
+const ZSTD: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+/// An image in an archive.
+pub struct SavedImage {
+    archive: File,
+    /// The image's configuration.
+    pub configuration: Vec<u8>,
+    /// By diff id.
+    layers: BTreeMap<String, Place>,
+}
+
+/// Where the content of a file is in the archive.
+#[derive(Clone, Copy)]
+struct Place {
+    offset: u64,
+    size: u64,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Listed {
+    config: String,
+    layers: Option<Vec<String>>,
+}
+
+#[derive(Deserialize)]
+struct Configuration {
+    rootfs: RootFs,
+}
+
+#[derive(Deserialize)]
+struct RootFs {
+    #[serde(default)]
+    diff_ids: Vec<String>,
+}
+
+/// The error for a `docker` that does not start.
+pub fn no_docker(error: &io::Error) -> UserError {
+    UserError::new(
+        ErrorCode::DockerError,
+        format!("`docker` cannot be started on this machine: {error}; install Docker"),
+    )
+}
+
+impl SavedImage {
+    /// Saves an image into a temporary file. `reference` must have a tag, or Docker would save all tags of the repository.
+    pub fn of(reference: &str) -> Result<SavedImage, UserError> {
+        let failed = |text: String| UserError::new(ErrorCode::DockerError, text);
+        let no_file = |error| failed(format!("no temporary file can be made: {error}; TMPDIR names another folder"));
+        let archive = tempfile::tempfile().map_err(no_file)?;
+        let mut docker = Command::new("docker");
+        docker.args(["save", "--", reference]).stdin(Stdio::null()).stdout(archive.try_clone().map_err(no_file)?);
+        let ended = docker.stderr(Stdio::piped()).output().map_err(|error| no_docker(&error))?;
+        if !ended.status.success() {
+            let reason = String::from_utf8_lossy(&ended.stderr);
+            return Err(failed(format!("this machine's Docker cannot save it: {:.300}", reason.trim())));
+        }
+        SavedImage::read(archive).map_err(|error| failed(format!("what `docker save` wrote cannot be read: {error}")))
+    }
+
+    fn read(mut archive: File) -> io::Result<SavedImage> {
+        let files = list(&mut archive)?;
+        let place = |name: &str| files.get(name).copied().ok_or_else(|| io::Error::other(format!("it lacks {name}")));
+        let listed: Vec<Listed> = serde_json::from_slice(&small_file(&archive, place("manifest.json")?)?)?;
+        let Listed { config, layers } = listed.first().ok_or_else(|| io::Error::other("it has no image"))?;
+        let configuration = small_file(&archive, place(config)?)?;
+        let diff_ids = serde_json::from_slice::<Configuration>(&configuration)?.rootfs.diff_ids;
+        let layers = diff_ids.into_iter().zip(layers.iter().flatten()).map(|(id, name)| Ok((id, place(name)?)));
+        Ok(SavedImage { layers: layers.collect::<io::Result<_>>()?, archive, configuration })
+    }
+
+    /// The number of its different layers.
+    pub fn layer_count(&self) -> usize {
+        self.layers.len()
+    }
+
+    /// Writes a layer, compressed with gzip: the oldest engine reads nothing else.
+    pub fn write_layer(&self, diff_id: &str, mut output: impl Write) -> io::Result<()> {
+        let place = self.layers.get(diff_id).ok_or_else(|| io::Error::other("the image has no such layer"))?;
+        let mut layer = BufReader::with_capacity(1 << 16, open(&self.archive, *place)?);
+        let start = layer.fill_buf()?;
+        if start.starts_with(&GZIP) {
+            return io::copy(&mut layer, &mut output).map(drop);
+        }
+        let mut plain: Box<dyn Read> =
+            if start.starts_with(&ZSTD) { Box::new(zstd::Decoder::with_buffer(layer)?) } else { Box::new(layer) };
+        let mut encoder = GzEncoder::new(output, Compression::fast());
+        io::copy(&mut plain, &mut encoder)?;
+        encoder.finish().map(drop)
+    }
+}
+
+/// The files of an archive by their names. A layer that an image has twice is a link to the first one.
+fn list(archive: &mut File) -> io::Result<BTreeMap<String, Place>> {
+    archive.rewind()?;
+    let (mut files, mut links) = (BTreeMap::new(), Vec::new());
+    for entry in tar::Archive::new(archive).entries_with_seek()? {
+        let entry = entry?;
+        let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        match entry.link_name_bytes() {
+            Some(target) => links.push((name, String::from_utf8_lossy(&target).trim_start_matches("../").to_owned())),
+            None => _ = files.insert(name, Place { offset: entry.raw_file_position(), size: entry.size() }),
+        }
+    }
+    for (name, target) in links {
+        if let Some(place) = files.get(&target).copied() {
+            files.insert(name, place);
+        }
+    }
+    Ok(files)
+}
+
+fn open(mut archive: &File, place: Place) -> io::Result<impl Read> {
+    archive.seek(SeekFrom::Start(place.offset))?;
+    Ok(archive.take(place.size))
+}
+
+fn small_file(archive: &File, place: Place) -> io::Result<Vec<u8>> {
+    if place.size > MAX_JSON_BYTES {
+        return Err(io::Error::other(format!("a description has more than {MAX_JSON_BYTES} bytes")));
+    }
+    let mut bytes = Vec::new();
+    open(archive, place)?.read_to_end(&mut bytes).map(|_| bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_linked_and_compressed_layers_all_leave_as_gzip() {
+        let mut gzip = GzEncoder::new(Vec::new(), Compression::best());
+        gzip.write_all(b"gzip").unwrap();
+        let mut archive = tar::Builder::new(tempfile::tempfile().unwrap());
+        let mut link = tar::Header::new_gnu();
+        link.set_entry_type(tar::EntryType::Symlink);
+        link.set_size(0);
+        archive.append_link(&mut link, "a/layer.tar", "../b/layer.tar").unwrap();
+        for (name, bytes) in [
+            ("b/layer.tar", b"plain".to_vec()),
+            ("blobs/sha256/1", gzip.finish().unwrap()),
+            ("blobs/sha256/2", zstd::encode_all(&b"zstd"[..], 1).unwrap()),
+            ("c.json", br#"{"rootfs": {"diff_ids": ["plain", "gzip", "zstd"]}}"#.to_vec()),
+            (
+                "manifest.json",
+                br#"[{"Config": "c.json", "Layers": ["a/layer.tar", "blobs/sha256/1", "blobs/sha256/2"]}]"#.to_vec(),
+            ),
+        ] {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(bytes.len() as u64);
+            archive.append_data(&mut header, name, &bytes[..]).unwrap();
+        }
+        let image = SavedImage::read(archive.into_inner().unwrap()).unwrap();
+        for layer in ["zstd", "plain", "gzip"] {
+            let mut sent = Vec::new();
+            image.write_layer(layer, &mut sent).unwrap();
+            assert_eq!(io::read_to_string(flate2::read::GzDecoder::new(&sent[..])).unwrap(), layer);
+        }
+    }
+}
