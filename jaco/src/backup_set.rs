@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 pub const STATE: &str = "cluster.tar.gz";
 pub const INDEX: &str = "index.json";
+/// The folder with the blobs of images, each under its SHA-256.
+pub const IMAGES: &str = "images";
 const PREFIX: &str = "jaco-";
 
 /// The file `index.json` of a set.
@@ -18,7 +20,9 @@ pub struct Index {
     pub cluster_id: String,
     pub has_volumes: bool,
     pub volumes: Vec<SavedVolume>,
-    /// The volumes and nodes that could not be read, each with the reason.
+    #[serde(default)]
+    pub images: Vec<SavedImage>,
+    /// The volumes, images and nodes that could not be read, each with the reason.
     pub missing: Vec<String>,
     /// Data that no backup has, in words. It does not make the set incomplete.
     #[serde(default)]
@@ -32,6 +36,15 @@ pub struct SavedVolume {
     /// Its name in the set's folder.
     pub file: String,
     pub sha256: String,
+}
+
+/// An image of an active revision that no registry has.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SavedImage {
+    pub image: String,
+    pub digest: String,
+    /// The names of its files in [`IMAGES`].
+    pub blobs: Vec<String>,
 }
 
 impl Index {

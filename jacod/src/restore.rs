@@ -21,6 +21,9 @@ pub(crate) struct RestoreArguments {
     /// The backup.
     #[arg(long, value_name = "PATH")]
     input: PathBuf,
+    /// The folder `images` of the backup set.
+    #[arg(long, value_name = "PATH")]
+    images: Option<PathBuf>,
     /// Name of this node in the restored cluster.
     #[arg(long, value_name = "HOSTNAME")]
     name: String,
@@ -76,7 +79,15 @@ pub(crate) fn run(arguments: &RestoreArguments, config: &Config) -> Result<Resto
         now_ms,
         old_nodes_are_off: arguments.old_nodes_are_off,
     };
-    let backup = restore.run(input)?;
+    let add_images = |data_dir: &Path| {
+        let Some(folder) = &arguments.images else { return Ok(()) };
+        jaco_images::restore_blobs(folder, data_dir).map_err(|error| {
+            let (folder, state) = (folder.display(), arguments.input.display());
+            let text = format!("{folder} cannot be restored: {error}; `--input {state}` restores all but the images");
+            UserError { message: text, ..error.into() }
+        })
+    };
+    let backup = restore.run_with_images(input, add_images)?;
     Ok(Restored {
         data_dir: config.data_dir.clone(),
         cluster_id: backup.cluster_id,

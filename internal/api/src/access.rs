@@ -98,6 +98,7 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Deploy/Rollback", Rule::Deploy, Limited::Named),
     ("/jaco.v1.Deploy/Status", Rule::Read, Limited::Filtered),
     ("/jaco.v1.Deploy/WatchStatus", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Images/Export", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Images/List", Rule::Read, Limited::Filtered),
     ("/jaco.v1.Images/Prune", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Images/Push", Rule::Deploy, Limited::Named),
@@ -236,6 +237,8 @@ pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Deploy/Exec",
     "/jaco.v1.Deploy/Logs",
     "/jaco.v1.Deploy/WatchStatus",
+    "/jaco.v1.Images/Export",
+    "/jaco.v1.Images/Push",
     "/jaco.v1.Volumes/Backup",
     "/jaco.v1.Volumes/CopyFromCompose",
     "/jaco.v1.Volumes/Move",
@@ -245,7 +248,8 @@ pub(crate) const STREAMS: &[&str] = &[
 ];
 
 /// The calls that stream their request, too.
-pub(crate) const UPLOADS: &[&str] = &["/jaco.v1.Builds/Build", "/jaco.v1.Deploy/Exec", "/jaco.v1.Volumes/Restore"];
+pub(crate) const UPLOADS: &[&str] =
+    &["/jaco.v1.Builds/Build", "/jaco.v1.Deploy/Exec", "/jaco.v1.Images/Push", "/jaco.v1.Volumes/Restore"];
 
 /// The credentials of a caller, without any secret: they are kept while a stream is open.
 #[derive(Debug, Clone)]

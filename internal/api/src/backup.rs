@@ -121,9 +121,18 @@ impl Backup {
             snapshot_index: summary.meta.snapshot_index,
             cluster_id: summary.meta.cluster_id,
             sha256: summary.sha256,
+            images: own_images(&self.view).into_iter().collect(),
         };
         Ok(v1::BackupResponse { part: Some(v1::backup_response::Part::Done(done)) })
     }
+}
+
+/// The digests and names of the images that a restored cluster needs, and that no registry has.
+fn own_images(view: &View) -> Vec<(String, String)> {
+    let specs = view.list::<jaco_types::Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+    let services = specs.flat_map(|spec| spec.services.values());
+    let own = services.filter(|service| service.image_source == jaco_types::ImageSource::Cluster);
+    own.filter_map(|service| Some((service.container.digest.clone()?, service.container.image.clone()))).collect()
 }
 
 /// Cuts the archive into messages. Blocks its thread until the client takes them.

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
-use jaco_images::{BlobRequest, Cleanup, Digest, Image, ImageError, Pieces, Repository};
+use jaco_images::{BlobRequest, Cleanup, Digest, Exported, Image, ImageError, Pieces, Repository};
 use jaco_proto::to_status;
 use jaco_proto::v1::{self, images_server};
 use jaco_state::View;
@@ -61,6 +61,23 @@ impl images_server::Images for Api {
     async fn push(&self, request: Request<Streaming<v1::PushRequest>>) -> Answer<Self::PushStream> {
         let caller = operator(&request)?;
         answer(self.open_push(&caller, request.into_inner())).await
+    }
+
+    type ExportStream = AnswerStream<v1::ExportedPiece>;
+
+    async fn export(&self, request: Request<v1::ExportImageRequest>) -> Answer<Self::ExportStream> {
+        use v1::exported_piece::Piece;
+        let v1::ExportImageRequest { digest, known } = request.into_inner();
+        answer(async {
+            let known = known.iter().map(|digest| digest.parse()).collect::<Result<_, _>>()?;
+            let pieces = self.parts().images()?.export(digest.parse()?, known).map(|exported| match exported {
+                Ok(Exported::Blob(digest)) => Ok(v1::ExportedPiece { piece: Some(Piece::Blob(digest.to_string())) }),
+                Ok(Exported::Data(data)) => Ok(v1::ExportedPiece { piece: Some(Piece::Data(data.into())) }),
+                Err(error) => Err(to_status(&error.into())),
+            });
+            Ok(pieces.boxed())
+        })
+        .await
     }
 
     async fn remove(&self, request: Request<v1::RemoveImageRequest>) -> Answer<v1::RemoveImageResponse> {

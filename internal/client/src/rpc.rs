@@ -153,6 +153,7 @@ calls! {
     pub(crate) set_settings_with_id = SettingsClient.set(SetSettingsRequest) -> SettingsResponse, Deduplicated;
     pub(crate) network_create_with_id = NetworksClient.create(ChangeNetworkRequest) -> ChangeNetworkResponse, Deduplicated;
     pub(crate) network_remove_with_id = NetworksClient.remove(ChangeNetworkRequest) -> ChangeNetworkResponse, Deduplicated;
+    pub(crate) open_image_export = ImagesClient.export(ExportImageRequest) -> tonic::Streaming<ExportedPiece>, Stream;
     pub(crate) open_backup = ClusterClient.backup(BackupRequest) -> tonic::Streaming<BackupResponse>, Stream;
     pub(crate) rotate_ca_with_id = ClusterClient.rotate_ca(RotateCaRequest) -> RotateCaResponse, Deduplicated;
     pub(crate) rotate_key_with_id = ClusterClient.rotate_key(RotateKeyRequest) -> RotateKeyResponse, Deduplicated;
@@ -258,6 +259,15 @@ impl Client {
     /// A backup in parts; the last part has its size and hash. The deadline is for the first part only.
     pub async fn backup(&self, deadline: Deadline) -> Result<Events<BackupResponse>, UserError> {
         Ok(Events::new(self.open_backup(BackupRequest {}, deadline).await?, self))
+    }
+
+    /// The blobs of an image that exists only in the cluster. The deadline is for the start only.
+    pub async fn image_export(
+        &self,
+        request: ExportImageRequest,
+        deadline: Deadline,
+    ) -> Result<Events<ExportedPiece>, UserError> {
+        Ok(Events::new(self.open_image_export(request, deadline).await?, self))
     }
 
     /// Makes a new data key. The request id is made here.

@@ -164,7 +164,7 @@ impl Images {
     }
 
     /// Gets all blobs of an image that the nodes' architectures use.
-    async fn fetch_tree(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
+    pub(crate) async fn fetch_tree(self: &Arc<Self>, image: &Image) -> Result<(), ImageError> {
         let architectures = architectures(&self.store.view());
         let (mut unread, mut seen) = (vec![image.digest], BTreeSet::new());
         while let Some(digest) = unread.pop() {

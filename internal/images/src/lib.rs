@@ -10,6 +10,7 @@
 //! - no node deletes a blob of such an image while a view that the leader has confirmed names it, or while an apply is about to;
 //! - no blob takes the room that the store of the cluster needs.
 
+mod backup;
 mod cleanup;
 mod cluster;
 mod copies;
@@ -27,6 +28,7 @@ mod tests;
 mod transfer;
 mod upload;
 
+pub use backup::{Exported, restore_blobs};
 pub use cleanup::{Cleanup, Freed};
 pub use cluster::{BlobRequest, Cluster, Pieces};
 pub use digest::Digest;

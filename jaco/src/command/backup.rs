@@ -2,10 +2,12 @@
 //!
 //! The file appears under its name only when it is complete and its checksum is right.
 
+mod images;
 mod schedule;
 mod set;
 mod verify;
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
@@ -54,7 +56,11 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         (Some(Command::Verify(arguments)), _) => verify::run(arguments, invocation).await,
         (None, Some(file)) => {
             let deadline = invocation.deadline(WHOLE);
-            let backup = write(&invocation.connect().await?, file, deadline).await?;
+            let (backup, images) = write(&invocation.connect().await?, file, deadline).await?;
+            for image in images.values() {
+                invocation
+                    .warn(&format!("the backup leaves out the image {image}, which no registry has; --dir saves it"));
+            }
             invocation.printer().show(&backup)
         }
         (None, None) => {
@@ -64,7 +70,12 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
 }
 
-async fn write(client: &Client, file: &Path, deadline: Deadline) -> Result<Backup, UserError> {
+/// Also returns the names of the images that the state needs and no registry has, by their digests.
+async fn write(
+    client: &Client,
+    file: &Path,
+    deadline: Deadline,
+) -> Result<(Backup, BTreeMap<String, String>), UserError> {
     let mut partial = Partial::begin(file)?;
     let mut pieces = client.backup(deadline).await?;
     let done = loop {
@@ -86,13 +97,14 @@ async fn write(client: &Client, file: &Path, deadline: Deadline) -> Result<Backu
         return Err(broken("what arrived is not what was sent"));
     }
     partial.finish()?;
-    Ok(Backup {
+    let backup = Backup {
         path: file.display().to_string(),
         bytes,
         snapshot_index: done.snapshot_index,
         cluster_id: done.cluster_id,
         sha256,
-    })
+    };
+    Ok((backup, done.images.into_iter().collect()))
 }
 
 fn broken(reason: &str) -> UserError {

@@ -48,6 +48,10 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     name.push(&arguments.name);
     words.push(name);
     words.extend(["--recovery-key-file".into(), arguments.recovery_key_file.clone().into()]);
+    let images = found.path.join(crate::backup_set::IMAGES);
+    if found.is_set && images.is_dir() {
+        words.extend(["--images".into(), images.into()]);
+    }
     if arguments.old_nodes_are_off {
         words.push("--old-nodes-are-off".into());
     }

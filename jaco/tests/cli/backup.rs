@@ -20,7 +20,13 @@ fn data(bytes: &[u8]) -> BackupResponse {
 }
 
 fn done(bytes: u64, sha256: &str) -> BackupResponse {
-    let done = BackupDone { bytes, snapshot_index: 9, cluster_id: "c0ffee".into(), sha256: sha256.into() };
+    let done = BackupDone {
+        bytes,
+        snapshot_index: 9,
+        cluster_id: "c0ffee".into(),
+        sha256: sha256.into(),
+        ..Default::default()
+    };
     BackupResponse { part: Some(Part::Done(done)) }
 }
 

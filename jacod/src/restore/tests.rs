@@ -95,8 +95,14 @@ fn target(backup: &[u8], recovery: &str) -> Target {
     let (input, key) = (files.path().join("backup"), files.path().join("key"));
     fs::write(&input, backup).unwrap();
     fs::write(&key, format!("{recovery}\n")).unwrap();
-    let arguments =
-        RestoreArguments { input, name: "fresh".into(), recovery_key_file: key, old_nodes_are_off: false, json: false };
+    let arguments = RestoreArguments {
+        input,
+        images: None,
+        name: "fresh".into(),
+        recovery_key_file: key,
+        old_nodes_are_off: false,
+        json: false,
+    };
     Target { config: config(data.path(), "node-z"), _files: files, data, arguments }
 }
 

@@ -60,10 +60,11 @@ Deploy/Logs             yes    yes    yes      yes   -    -        -
 Deploy/Rollback         yes    -      yes      yes   -    -        -
 Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
+Images/Export           yes    -      -        yes   -    -        -
 Images/List             yes    yes    yes      yes   -    -        yes
 Images/Prune            yes    -      -        yes   -    -        -
-Images/Push             yes    -      yes      yes   -    -        yes
-Images/Remove           yes    -      yes      yes   -    -        yes
+Images/Push             yes    -      yes      yes   -    -        -
+Images/Remove           yes    -      yes      yes   -    -        -
 Internal/Admit          -      -      -        -     -    -        -
 Internal/Build          -      -      -        -     -    -        -
 Internal/BuilderStatus  -      -      -        -     -    -        -
@@ -344,6 +345,8 @@ fn every_call_that_writes_needs_a_majority() {
         "Deploy/Delete",
         "Deploy/Exec",
         "Deploy/Rollback",
+        "Images/Export",
+        "Images/Prune",
         "Images/Push",
         "Images/Remove",
         "Networks/Create",

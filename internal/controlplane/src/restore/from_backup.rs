@@ -37,6 +37,18 @@ impl Restore<'_> {
     /// `backup_incompatible`, `restore_not_empty`, `validation_failed` for the recovery key, `conflict` while the daemon runs; nothing has
     /// changed on disk then.
     pub fn run(self, backup: impl Read) -> Result<BackupMeta, UserError> {
+        self.run_with_images(backup, |_| Ok(()))
+    }
+
+    /// The same for a backup set. `add_images` fills the image store of the folder that becomes the data directory.
+    ///
+    /// # Errors
+    /// Those of [`Restore::run`] and of `add_images`.
+    pub fn run_with_images(
+        self,
+        backup: impl Read,
+        add_images: impl FnOnce(&Path) -> Result<(), UserError>,
+    ) -> Result<BackupMeta, UserError> {
         let backup = read_backup(backup, self.reader).map_err(|error| error.user_error())?;
         let keys = open_with_recovery_key(&backup.machine.view(), self.recovery_key)?;
         let lock = lock(self.data_dir)?;
@@ -62,6 +74,7 @@ impl Restore<'_> {
         };
         let blobs = jaco_blobs::BlobDisk::new(staging.path());
         backup.blobs.iter().try_for_each(|piece| piece.restore(&blobs, &keys))?;
+        add_images(staging.path())?;
         first.build(staging.path(), backup.machine)?;
         staging.commit().map_err(|error| internal("the restored state cannot be put in place", error))?;
         Ok(backup.meta)

@@ -21,7 +21,7 @@ const KEPT: &str = "kept";
 const DISCARDED: &str = "discarded";
 const BACKUP: &str = "before-recover";
 /// The parts of a state. The node's own files go first: the daemon takes the machine for a node because of them.
-const PARTS: [&str; 3] = ["node", "raft", "blobs"];
+const PARTS: [&str; 4] = ["node", "raft", "blobs", "images"];
 
 /// What happens to the old state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

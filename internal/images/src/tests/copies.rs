@@ -145,11 +145,31 @@ async fn every_node_tries_the_origin_of_an_image_that_a_replica_has_failed_to_pu
     let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
     let image = origin.add(&sample);
     fixture.deploy("shop", &image);
-    let view = fixture.store.view();
+    let view = fixture.store.store.view();
     let (revision, node) = (view.list().next().unwrap(), view.list().next().unwrap());
     let desired = jaco_testkit::replica_desired(revision, "web", 0, node);
     let mut observed = jaco_testkit::replica_observed(&desired, jaco_types::ReplicaState::Pending);
     observed.code = Some(ErrorCode::ImagePullFailed);
     fixture.store.write(|transaction| _ = transaction.put(observed)).unwrap();
     assert_eq!(fixture.copies(image.digest).await.len(), 4);
+}
+
+#[tokio::test]
+async fn an_export_of_any_node_restores_the_image_and_a_damaged_one_is_refused() {
+    let (fixture, sample, folder) = (Fixture::new(), Sample::new("one"), tempfile::tempdir().unwrap());
+    let image = push(&fixture.nodes[0], &sample).await;
+    let (mut files, base) = (Vec::new(), Digest::of(&sample.blobs[1]));
+    for part in fixture.nodes[3].export(image.digest, [base].into()).collect::<Vec<_>>().await {
+        match part.unwrap() {
+            crate::Exported::Blob(digest) => files.push((folder.path().join(digest.hex()), Vec::new())),
+            crate::Exported::Data(data) => files.last_mut().unwrap().1.extend(data),
+        }
+    }
+    files.iter().for_each(|(path, bytes)| std::fs::write(path, bytes).unwrap());
+    let restored = Fixture::new();
+    let restore = || crate::restore_blobs(folder.path(), &restored.folder.path().join("1"));
+    assert!(matches!(restore(), Err(ImageError::Mismatch(_))), "the known blob came without its bytes");
+    std::fs::write(folder.path().join(base.hex()), &sample.blobs[1]).unwrap();
+    restore().unwrap();
+    assert_eq!(pull(&restored.nodes[1], &image, Form::Original).await.unwrap(), sample.blobs);
 }

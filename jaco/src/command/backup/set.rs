@@ -1,4 +1,4 @@
-//! `backup --dir`: writes a backup set, which is a folder with the cluster's state and its volumes, and removes old sets.
+//! `backup --dir`: writes a backup set, which is a folder with the cluster's state, its own images and its volumes, and removes old sets.
 //!
 //! A set appears under its name only when it is on disk. Old sets go only after that, and an incomplete set never pushes out a complete one.
 
@@ -16,7 +16,7 @@ use jaco_proto::v1::{ClusterStatusRequest, ListRequest, Volume};
 use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, PUT_BACK_DETAIL, UserError};
 use sha2::{Digest, Sha256};
 
-use crate::backup_set::{INDEX, Index, STATE, SavedVolume, folder_for_now, folders};
+use crate::backup_set::{INDEX, Index, STATE, SavedImage, SavedVolume, folder_for_now, folders};
 use crate::command::cluster_upgrade::until_all_work;
 use crate::command::{NORMAL, volume};
 use crate::failure::Failure;
@@ -30,6 +30,7 @@ const NODES_RETURN: Duration = Duration::from_secs(60);
 const NOBODY: u32 = 65534;
 /// Time for all volumes, below the limit of the timer's service. Each may take half of what is left, so that one that hangs costs no other.
 const VOLUMES_LIMIT: Duration = Duration::from_secs(18 * 3600);
+const IMAGE_LIMIT: Duration = Duration::from_secs(30 * 60);
 const PARTIAL: &str = ".jaco-partial";
 /// Keeps two backups out of one directory. It also marks a directory as one for backups.
 pub(super) const LOCK: &str = ".jaco-lock";
@@ -129,8 +130,15 @@ async fn fill(
     settings: &Settings,
     invocation: &Invocation<'_>,
 ) -> Result<Index, UserError> {
-    let state = super::write(client, &set.join(STATE), invocation.deadline(super::WHOLE)).await?;
+    let (state, images) = super::write(client, &set.join(STATE), invocation.deadline(super::WHOLE)).await?;
     let mut index = Index { cluster_id: state.cluster_id, has_volumes: !settings.no_volumes, ..Index::default() };
+    for (digest, image) in images {
+        let saved = Deadline::after(IMAGE_LIMIT).limit(super::images::save(client, &digest, set, &index.images)).await;
+        match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
+            Ok(blobs) => index.images.push(SavedImage { image, digest, blobs }),
+            Err(error) => index.missing.push(format!("the image {image}: {}", error.message)),
+        }
+    }
     if index.has_volumes {
         let listed = client.volume_list(ListRequest {}, invocation.deadline(NORMAL)).await?;
         index.missing.extend(listed.unanswered.iter().map(|(node, reason)| format!("the volumes of {node}: {reason}")));

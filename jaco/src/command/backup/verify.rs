@@ -1,4 +1,4 @@
-//! `backup verify`: has `jacod` restore the state of a backup into a throw-away directory, and reads each of its volumes to the end.
+//! `backup verify`: has `jacod` restore the state of a backup into a throw-away directory, and reads its images and volumes to the end.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,7 +10,7 @@ use jaco_types::{ErrorCode, UserError, size_text};
 use serde::{Deserialize, Serialize};
 
 use super::set;
-use crate::backup_set::{Found, Index, SavedVolume};
+use crate::backup_set::{Found, IMAGES, Index, SavedImage, SavedVolume};
 use crate::command::restore;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -27,7 +27,7 @@ pub(super) struct Arguments {
     recovery_key_file: Option<PathBuf>,
 }
 
-/// The content of a backup. `jacod` reports all but the path and the volumes.
+/// The content of a backup. `jacod` reports all but the path, the images and the volumes.
 #[derive(Debug, Serialize, Deserialize)]
 struct Content {
     #[serde(default)]
@@ -40,6 +40,8 @@ struct Content {
     deployments: BTreeMap<String, u64>,
     counts: BTreeMap<String, u64>,
     recovery_key_checked: bool,
+    #[serde(default)]
+    images: Vec<String>,
     #[serde(default)]
     volumes: Vec<VolumeContent>,
 }
@@ -68,6 +70,7 @@ impl Printable for Content {
             "Records:      {}",
             Vec::from_iter(self.counts.iter().map(|(kind, count)| format!("{kind} {count}"))).join(", ")
         ));
+        lines.extend(self.images.iter().map(|image| format!("Image:        {image}")));
         for VolumeContent { volume, node, file, files, bytes: size } in &self.volumes {
             lines.push(format!("Volume:       {volume} of {node}: {}, files {files}", size_text(*size)));
             lines.push(format!("              {file}"));
@@ -93,8 +96,16 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
     let mut words: Vec<OsString> = vec!["verify-backup".into(), "--input".into(), state.into()];
     words.extend(arguments.recovery_key_file.iter().flat_map(|file| ["--recovery-key-file".into(), file.into()]));
     let mut content: Content = restore::ask(words).await?;
-    let Index { volumes, missing, left_out, .. } = index.unwrap_or_default();
+    let Index { volumes, images, missing, left_out, .. } = index.unwrap_or_default();
     left_out.iter().for_each(|data| invocation.warn(&format!("the backup leaves out {data}")));
+    for SavedImage { image, blobs, .. } in images {
+        let folder = path.join(IMAGES);
+        let is_intact = move |name: &String| set::digest(&folder.join(name)).is_ok_and(|digest| digest == *name);
+        if !crate::blocking::in_thread(move || blobs.iter().all(is_intact)).await? {
+            return Err(damaged(&format!("a file of the image {image} is missing or damaged")).into());
+        }
+        content.images.push(image);
+    }
     for saved in volumes {
         invocation.note(&one_line(&format!("Reading {}", saved.file)));
         let (folder, file) = (path.clone(), saved.file.clone());

@@ -1,0 +1,68 @@
+//! Hands out the blobs of an image for a backup, and puts those of a backup into a data directory.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+
+use crate::copies::Tree;
+use crate::digest::Digest;
+use crate::disk::Disk;
+use crate::error::ImageError;
+use crate::images::Images;
+use crate::needs::{Image, architectures};
+
+/// A part of an export.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Exported {
+    /// A blob begins.
+    Blob(Digest),
+    /// Its next bytes.
+    Data(Bytes),
+}
+
+impl Images {
+    /// All blobs of an image without an origin, from whichever nodes have them. The `known` ones come without their bytes.
+    pub fn export(
+        self: &Arc<Self>,
+        digest: Digest,
+        known: BTreeSet<Digest>,
+    ) -> BoxStream<'static, Result<Exported, ImageError>> {
+        let (images, reader) = (Arc::clone(self), Arc::clone(self));
+        let blobs = async move {
+            images.fetch_tree(&Image { digest, repository: None }).await?;
+            let architectures = architectures(&images.store.view());
+            let tree = images.on_disk(move |disk| Ok(Tree::read(disk, digest, &architectures))).await?;
+            let blobs = Vec::from_iter(tree.blobs.into_iter().map(Ok::<_, ImageError>));
+            if tree.is_whole { Ok(stream::iter(blobs)) } else { Err(ImageError::Missing) }
+        };
+        let parts = move |blob: Result<Digest, ImageError>| {
+            let blob = blob?;
+            let pieces = if known.contains(&blob) { Some(stream::empty().boxed()) } else { reader.read_here(blob, 0) };
+            let pieces = pieces.ok_or(ImageError::Missing)?.map_ok(Exported::Data);
+            Ok::<_, ImageError>(stream::iter([Ok(Exported::Blob(blob))]).chain(pieces))
+        };
+        stream::once(blobs).try_flatten().map(parts).try_flatten().boxed()
+    }
+}
+
+/// Copies the files of a folder that are named after their SHA-256 into the image store of a data directory. It blocks.
+pub fn restore_blobs(folder: &Path, data_dir: &Path) -> Result<(), ImageError> {
+    let (disk, mut buffer) = (Arc::new(Disk::open(data_dir, |_| 0)), vec![0; 1 << 20]);
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let Some(digest) = entry.file_name().to_str().and_then(Digest::from_hex) else { continue };
+        let (mut file, mut writer) = (File::open(entry.path())?, disk.writer(entry.metadata()?.len())?);
+        while let count @ 1.. = file.read(&mut buffer)? {
+            writer.write(&buffer[..count])?;
+        }
+        writer.finish(digest, SystemTime::now())?;
+    }
+    Ok(())
+}

@@ -1,0 +1,73 @@
+//! Writes the images of a backup set. Images that share a layer share its file.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+use jaco_archive::at_path;
+use jaco_client::{Client, Deadline};
+use jaco_proto::v1::ExportImageRequest;
+use jaco_proto::v1::exported_piece::Piece;
+use jaco_types::UserError;
+use sha2::{Digest, Sha256};
+use tempfile::NamedTempFile;
+
+use crate::backup_set::{IMAGES, SavedImage};
+use crate::command::NORMAL;
+use crate::private_file;
+use crate::text::hex;
+use crate::transfer::local;
+
+/// Writes the blobs of an image that the `saved` ones lack, and returns the names of all its files.
+pub(super) async fn save(
+    client: &Client,
+    digest: &str,
+    set: &Path,
+    saved: &[SavedImage],
+) -> Result<Vec<String>, UserError> {
+    let folder = set.join(IMAGES);
+    private_file::make_directory(&folder)?;
+    let known = Vec::from_iter(saved.iter().flat_map(|image| &image.blobs).map(|name| format!("sha256:{name}")));
+    let request = ExportImageRequest { digest: digest.to_owned(), known: known.clone() };
+    let mut pieces = client.image_export(request, Deadline::after(NORMAL)).await?;
+    let (mut names, mut open) = (Vec::new(), None::<Blob>);
+    while let Some(message) = pieces.next().await? {
+        match message.piece {
+            Some(Piece::Blob(digest)) => {
+                open.take().map_or(Ok(()), |blob| blob.finish(&folder))?;
+                let name = digest.trim_start_matches("sha256:").to_owned();
+                if !known.contains(&digest) {
+                    let file = NamedTempFile::new_in(&folder).map_err(at_path(&folder)).map_err(local)?;
+                    open = Some(Blob { name: name.clone(), file, hash: Sha256::new() });
+                }
+                names.push(name);
+            }
+            Some(Piece::Data(data)) => {
+                let blob = open.as_mut().ok_or_else(|| local("the node has sent bytes of no blob"))?;
+                blob.hash.update(&data);
+                blob.file.write_all(&data).map_err(local)?;
+            }
+            None => {}
+        }
+    }
+    open.map_or(Ok(()), |blob| blob.finish(&folder))?;
+    File::open(&folder).and_then(|folder| folder.sync_all()).map_err(local)?;
+    Ok(names)
+}
+
+struct Blob {
+    name: String,
+    file: NamedTempFile,
+    hash: Sha256,
+}
+
+impl Blob {
+    /// The name comes from the node. Only one that is the hash is used, so none leads out of the folder.
+    fn finish(self, folder: &Path) -> Result<(), UserError> {
+        if hex(&self.hash.finalize()) != self.name {
+            return Err(local("what arrived is not what was sent"));
+        }
+        self.file.as_file().sync_all().map_err(local)?;
+        self.file.persist(folder.join(self.name)).map(drop).map_err(local)
+    }
+}
