@@ -1,15 +1,40 @@
-//! Gives the builder its folders, and the means to measure the machine's memory.
+//! Gives the builder its folders and the means to measure the machine's memory, and runs the cleanup of its cache.
 
-use jaco_builds::{Builder, Memory, Options};
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_builds::{Builder, CacheCleanup, Memory, Options};
 use jaco_controlplane::HostSampler;
+use jaco_task::{OnExit, Supervisor};
 
 use crate::config::Config;
+
+pub(crate) const CACHE_TASK: &str = "build-cache";
+const CLEANUP_TICK: Duration = Duration::from_secs(300);
 
 pub(crate) fn builder(config: &Config) -> Builder {
     let layout = crate::files::layout(config);
     let (directory, private) = (layout.files.with_file_name("builds"), layout.secrets.with_extension("builds"));
     let socket = std::path::absolute(&config.docker_socket).unwrap_or_else(|_| config.docker_socket.clone());
     Builder::new(Options { memory, ..Options::new(config.hostname.clone(), directory, private, socket) })
+}
+
+/// A service, as an old engine may take longer for its answer than a pass of a loop may.
+pub(crate) fn spawn(supervisor: &Supervisor, builder: &Arc<Builder>) {
+    let builder = Arc::clone(builder);
+    supervisor.spawn_service(CACHE_TASK, OnExit::Restart(Default::default()), move |context| {
+        let builder = Arc::clone(&builder);
+        async move {
+            let mut ticks = tokio::time::interval(CLEANUP_TICK);
+            while context.shutdown.run_until_cancelled(ticks.tick()).await.is_some() {
+                let cleanup = context.shutdown.run_until_cancelled(builder.clean_up_cache(CacheCleanup::Routine));
+                if let Some(Err(error)) = cleanup.await {
+                    tracing::warn!(%error, "the cleanup is tried again later");
+                }
+            }
+            Ok::<(), std::convert::Infallible>(())
+        }
+    });
 }
 
 fn memory() -> Option<Memory> {

@@ -110,6 +110,7 @@ struct Built {
     runtime: Arc<Runtime>,
     blobs: Arc<jaco_blobs::Blobs>,
     images: Arc<jaco_images::Images>,
+    builder: Arc<jaco_builds::Builder>,
     discovery: Arc<Discovery>,
     ingress: Arc<Ingress>,
     api: Api,

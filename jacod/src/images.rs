@@ -19,8 +19,8 @@ use crate::files::spawn_woken;
 use crate::other_nodes::OtherDaemons;
 use crate::runtime::StoredSpecs;
 
-pub(crate) const IMAGE_TASKS: [&str; 5] =
-    ["image-copies", "pulled-images", "engine-images", "image-cleanup", "image-transfers"];
+pub(crate) const IMAGE_TASKS: [&str; 6] =
+    [crate::builds::CACHE_TASK, "image-copies", "pulled-images", "engine-images", "image-cleanup", "image-transfers"];
 const CLEANUP_TICK: Duration = Duration::from_secs(300);
 /// The room that images leave for the snapshots and the log of the store. On a small disk it is a tenth.
 const RESERVE_BYTES: u64 = 1 << 30;
@@ -106,7 +106,7 @@ pub(crate) fn options(config: &Config, images: &Arc<Images>) -> ImageOptions {
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, images: &Arc<Images>) {
-    let [copies, pulled, engine, cleanup, transfers] = IMAGE_TASKS;
+    let [_, copies, pulled, engine, cleanup, transfers] = IMAGE_TASKS;
     spawn_woken(supervisor, store, copies, &Arc::new(Arc::clone(images)), |images| Box::pin(images.make_copies()));
     spawn_woken(supervisor, store, engine, runtime, |runtime| {
         Box::pin(async { runtime.clean_up_images(Cleanup::Routine).await.map(drop).or_else(can_wait) })

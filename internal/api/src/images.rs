@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_builds::CacheCleanup;
 use jaco_images::{BlobRequest, Cleanup, Digest, Exported, Image, ImageError, Pieces, Repository};
 use jaco_proto::to_status;
 use jaco_proto::v1::{self, images_server};
@@ -182,13 +183,17 @@ impl Answerable for v1::PruneImagesRequest {
         // An engine that is away must not keep the store from being pruned, nor the other way round.
         let names = api.parts().containers.clean_up_images(cleanup).await;
         let freed = api.parts().images()?.clean_up(cleanup).await;
-        let error = names.as_ref().err().or(freed.as_ref().err()).map(|error| error.message.clone());
+        let of_cache = if self.dry_run { CacheCleanup::Preview } else { CacheCleanup::Prune };
+        let cache = api.parts().builder.clean_up_cache(of_cache).await;
+        let error = names.as_ref().err().or(freed.as_ref().err()).or(cache.as_ref().err());
+        let error = error.map(|error| error.message.clone());
         let freed = freed.unwrap_or_default();
         Ok(v1::PrunedImages {
             hostname: String::new(),
             names: names.unwrap_or_default(),
             blobs: freed.blobs,
             bytes: freed.bytes,
+            cache_bytes: cache.unwrap_or_default(),
             error: error.unwrap_or_default(),
         })
     }

@@ -110,7 +110,7 @@ pub struct Parts {
     /// The containers of this node.
     pub containers: Arc<dyn Containers>,
     /// Builds images on this node.
-    pub builder: jaco_builds::Builder,
+    pub builder: Arc<jaco_builds::Builder>,
     /// The volumes of this node.
     pub volumes: jaco_volumes::Volumes,
     /// The mesh and the ingress of this node.

@@ -64,7 +64,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         other_nodes: fake.clone(),
         containers: fake.clone(),
         volumes: jaco_volumes::Volumes::new(NodeId(1), store.clone(), fake.clone(), fake.clone()),
-        builder: builds::builder(),
+        builder: builds::builder().into(),
         network: fake.clone(),
         limits,
         reserved_ports: vec![7000],

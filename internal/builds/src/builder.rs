@@ -23,6 +23,7 @@ use tokio::sync::Semaphore;
 use crate::arguments::{Names, arguments};
 use crate::cache::Cache;
 use crate::docker::{Docker, Places};
+use crate::engine_cache::{CacheCleanup, EngineCache, now_ms};
 use crate::job::{Events, Job, client_gone, failed, on_node, report};
 use crate::reserve::{Memory, shortage};
 use crate::tarball;
@@ -77,6 +78,7 @@ pub struct Builder {
     options: Options,
     places: Places,
     cache: Cache,
+    engine_cache: EngineCache,
     queue: Semaphore,
     turn: Arc<Semaphore>,
     /// By deployment and ticket, the oldest first.
@@ -95,6 +97,7 @@ impl Builder {
                 private: options.private.clone(),
             },
             cache: Cache { root: options.directory.join("contexts"), quota_bytes: options.quota_bytes },
+            engine_cache: EngineCache::new(options.docker_socket.clone(), options.directory.join("times.json")),
             queue: Semaphore::new(MAX_QUEUED),
             turn: Arc::new(Semaphore::new(1)),
             results: Mutex::default(),
@@ -142,6 +145,7 @@ impl Builder {
         let docker = Docker::find(&self.places).await.map_err(failed)?;
         let tag = self.new_tag(&docker).await.map_err(on_node)?;
         let transfer = Transfer { messages, events, patience: self.options.patience };
+        let began_at = now_ms();
         let built = tokio::select! {
             biased;
             () = events.closed() => Err(client_gone()),
@@ -159,8 +163,18 @@ impl Builder {
                 .map_err(|why| failed(format!("the node cannot store its image: {why}"))),
             Err(error) => Err(error),
         };
+        self.engine_cache.note_build(began_at).await;
         self.remove_tags(&docker).await;
         stored.map(|(fingerprint, image)| self.remember(job.deployment, fingerprint, image))
+    }
+
+    /// Removes what this node's builds have left in the engine's build cache, and returns the bytes.
+    ///
+    /// Errors: `docker_error`.
+    pub async fn clean_up_cache(&self, cleanup: CacheCleanup) -> Result<u64, UserError> {
+        let failed =
+            |error| UserError::new(ErrorCode::DockerError, format!("the build cache cannot be cleaned up: {error}"));
+        self.engine_cache.clean_up(cleanup).await.map_err(failed)
     }
 
     async fn take_turn(&self, events: &Events) -> Result<Turn, UserError> {

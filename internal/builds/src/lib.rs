@@ -11,6 +11,7 @@ mod builder;
 mod cache;
 mod choice;
 mod docker;
+mod engine_cache;
 mod job;
 mod listing;
 mod reserve;
@@ -19,5 +20,6 @@ mod transfer;
 
 pub use builder::{Builder, Options};
 pub use choice::{Candidate, architecture_for, choose, may_build};
+pub use engine_cache::CacheCleanup;
 pub use job::{Events, Job, Login};
 pub use reserve::Memory;

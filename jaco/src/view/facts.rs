@@ -298,6 +298,7 @@ pub struct PrunedNode {
     pub names: Vec<String>,
     pub blobs: u64,
     pub bytes: u64,
+    pub cache_bytes: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }

@@ -79,12 +79,13 @@ fn node_note(node: &ImageStore) -> Option<(bool, String)> {
 
 pub fn pruned(PruneImagesResponse { nodes, tags }: &PruneImagesResponse, dry_run: bool) -> Listing {
     let row = |node: &PrunedImages| {
-        let PrunedImages { hostname, names, blobs, bytes: freed, error } = node.clone();
-        let cells = [hostname.clone(), names.len().to_string(), blobs.to_string(), size_text(freed)];
-        (PrunedNode { hostname, names, blobs, bytes: freed, error: text_or_none(error) }, cells)
+        let PrunedImages { hostname, names, blobs, bytes: freed, cache_bytes, error } = node.clone();
+        let cells =
+            [hostname.clone(), names.len().to_string(), blobs.to_string(), size_text(freed), size_text(cache_bytes)];
+        (PrunedNode { hostname, names, blobs, bytes: freed, cache_bytes, error: text_or_none(error) }, cells)
     };
     let note = dry_run.then(|| (false, "nothing was removed; `-o json` has the names".to_owned()));
-    let headings = ["NODE", "ENGINE_NAMES", "BLOBS", "SIZE"];
+    let headings = ["NODE", "ENGINE_NAMES", "BLOBS", "SIZE", "BUILD_CACHE"];
     let of_tags = (!tags.is_empty()).then(|| (false, format!("pushed, and used by no revision: {}", listed(tags))));
     let facts = |nodes| ImagePrune { dry_run, nodes, tags: tags.clone() };
     Listing::new(facts, headings, nodes.iter().map(row)).with_notes(of_tags.into_iter().chain(note))

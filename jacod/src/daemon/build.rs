@@ -74,6 +74,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         Arc::clone(&clock),
         Arc::new(others.clone()),
     ));
+    let builder = Arc::new(crate::builds::builder(&config));
     let images = crate::images::build(&config, &replicated_store, &clock, others.clone(), sealing.clone());
     let disk = (crate::files::options(&config, Arc::clone(&blobs))?, crate::images::options(&config, &images));
     let runtime =
@@ -139,7 +140,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
             Arc::new(OwnDisk(Arc::clone(&runtime))),
             Arc::new(others),
         ),
-        builder: crate::builds::builder(&config),
+        builder: Arc::clone(&builder),
         blobs: trust.as_ref().map(|_| Arc::clone(&blobs)),
         images: trust.as_ref().map(|_| Arc::clone(&images)),
         limits: Limits::default(),
@@ -162,6 +163,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         runtime,
         blobs,
         images,
+        builder,
         discovery,
         ingress,
         api,

@@ -61,6 +61,7 @@ impl Built {
         let store: Arc<dyn Store> = Arc::new(self.replicated_store.clone());
         crate::files::spawn(&self.supervisor, &store, &self.runtime, &self.blobs);
         crate::images::spawn(&self.supervisor, &store, &self.runtime, &self.images);
+        crate::builds::spawn(&self.supervisor, &self.builder);
         let raft = Arc::new(self.replicated_store.clone());
         LeaderLoops::new(store, cluster.sessions.clone(), raft).spawn(&self.supervisor);
     }

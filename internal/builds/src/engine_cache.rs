@@ -1,0 +1,235 @@
+//! Keeps the part of the engine's build cache that JACO's builds have made within bounds.
+//!
+//! The cache is shared with everybody who builds on the machine, and its records have no owner. So the node notes when its builds ran, and
+//! takes the records that were made in those times for its own. The engine's client library does not read them from older engines, so this
+//! module makes its two calls itself.
+
+use std::io;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::body::Bytes;
+use hyper::{Method, Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use jiff::Timestamp;
+use serde::Deserialize;
+use tokio::net::UnixStream;
+use tokio::sync::Mutex;
+
+const DAY_MS: i64 = 24 * 3600 * 1000;
+/// A record stays this long after its last use.
+const UNUSED_FOR_MS: i64 = 7 * DAY_MS;
+/// The records may take a tenth of their disk, and at most this.
+const MOST_BYTES: u64 = 10 << 30;
+/// On a disk with less than this share free, they may take nothing. Images go early from the same share on.
+const SHORT_BELOW_PERCENT: u64 = 15;
+/// Engine 20.10 measures all volumes for its answer.
+const CALL_LIMIT: Duration = Duration::from_secs(180);
+const MAX_ANSWER_BYTES: usize = 64 << 20;
+const REMOVED_AT_ONCE: usize = 200;
+
+/// Why the cache is cleaned up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CacheCleanup {
+    /// It is time: old records go, and those beyond the quota.
+    Routine,
+    /// All records of JACO's builds go.
+    Prune,
+    /// They are only measured.
+    Preview,
+}
+
+/// The time of a build, in milliseconds since the Unix epoch.
+type Span = RangeInclusive<i64>;
+
+/// A record of the cache. Times are in milliseconds since the Unix epoch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Record {
+    id: String,
+    bytes: u64,
+    made_at: i64,
+    used_at: i64,
+}
+
+pub(crate) struct EngineCache {
+    socket: PathBuf,
+    /// Has the spans of the builds whose records may still exist.
+    file: PathBuf,
+    /// Held while the file changes.
+    writing: Mutex<()>,
+    /// Held during a cleanup. It has the time of the last one, and whether the disk was short of room then.
+    last_look: Mutex<(i64, bool)>,
+    /// Where the engine keeps its cache, once a call has told that.
+    root: std::sync::OnceLock<PathBuf>,
+}
+
+pub(crate) fn now_ms() -> i64 {
+    Timestamp::now().as_millisecond()
+}
+
+impl EngineCache {
+    pub(crate) fn new(socket: PathBuf, file: PathBuf) -> Self {
+        EngineCache { socket, file, writing: Mutex::default(), last_look: Mutex::default(), root: Default::default() }
+    }
+
+    fn spans(&self) -> Vec<Span> {
+        std::fs::read(&self.file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
+    async fn change_spans(&self, change: impl FnOnce(&mut Vec<Span>)) -> io::Result<()> {
+        let (_writing, mut spans) = (self.writing.lock().await, self.spans());
+        change(&mut spans);
+        let temporary = self.file.with_extension("new");
+        std::fs::write(&temporary, serde_json::to_vec(&spans)?)?;
+        std::fs::rename(temporary, &self.file)
+    }
+
+    /// Notes a build that has just ended, well or not.
+    pub(crate) async fn note_build(&self, began_at: i64) {
+        if let Err(error) = self.change_spans(|spans| spans.push(began_at..=now_ms())).await {
+            tracing::warn!(%error, "no cleanup will remove the cache of this build");
+        }
+    }
+
+    /// Removes records, and returns their bytes. A node that has never built asks its engine nothing.
+    pub(crate) async fn clean_up(&self, cleanup: CacheCleanup) -> io::Result<u64> {
+        let (mut last_look, spans, now) = (self.last_look.lock().await, self.spans(), now_ms());
+        if spans.is_empty() {
+            return Ok(0);
+        }
+        let quota = if cleanup == CacheCleanup::Routine { quota(self.root().await?) } else { 0 };
+        let is_known = spans.iter().all(|span| *span.end() < last_look.0) && now - last_look.0 < DAY_MS;
+        if cleanup == CacheCleanup::Routine && is_known && last_look.1 == (quota == 0) {
+            return Ok(0);
+        }
+        let records = self.records().await?;
+        let unwanted = unwanted(&records, &spans, quota, now);
+        if cleanup == CacheCleanup::Preview {
+            return Ok(unwanted.iter().map(|record| record.bytes).sum());
+        }
+        let mut freed = 0;
+        for some in unwanted.chunks(REMOVED_AT_ONCE) {
+            freed += self.remove(some).await?;
+        }
+        let is_needed =
+            |span: &Span| !spans.contains(span) || records.iter().any(|record| span.contains(&record.made_at));
+        self.change_spans(|spans| spans.retain(is_needed)).await?;
+        *last_look = (now, quota == 0);
+        Ok(freed)
+    }
+
+    async fn root(&self) -> io::Result<&Path> {
+        if let Some(root) = self.root.get() {
+            return Ok(root);
+        }
+        let info: serde_json::Value = serde_json::from_slice(&self.call(Method::GET, "/info").await?)?;
+        Ok(self.root.get_or_init(|| info["DockerRootDir"].as_str().unwrap_or_default().into()))
+    }
+
+    async fn records(&self) -> io::Result<Vec<Record>> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Usage {
+            build_cache: Option<Vec<Listed>>,
+        }
+        #[derive(Deserialize)]
+        #[serde(rename_all = "PascalCase")]
+        struct Listed {
+            #[serde(rename = "ID")]
+            id: String,
+            size: i64,
+            created_at: String,
+            last_used_at: Option<String>,
+        }
+        let usage: Usage = serde_json::from_slice(&self.call(Method::GET, "/system/df?type=build-cache").await?)?;
+        let time = |text: &str| text.parse().ok().map(Timestamp::as_millisecond);
+        let record = |Listed { id, size, created_at, last_used_at }| {
+            let (made_at, bytes) = (time(&created_at)?, size.try_into().unwrap_or_default());
+            let used_at = last_used_at.as_deref().and_then(time).unwrap_or(made_at);
+            // The id becomes a part of a pattern.
+            id.bytes().all(|c| c.is_ascii_alphanumeric()).then_some(Record { id, bytes, made_at, used_at })
+        };
+        Ok(usage.build_cache.into_iter().flatten().filter_map(record).collect())
+    }
+
+    /// The engine keeps a record that a running build or another record needs.
+    async fn remove(&self, records: &[&Record]) -> io::Result<u64> {
+        // `{"id":["^(a|b)$"]}`: the engine takes one pattern.
+        let ids = Vec::from_iter(records.iter().map(|record| record.id.as_str())).join("%7C");
+        let path = format!("/build/prune?all=true&filters=%7B%22id%22%3A%5B%22%5E%28{ids}%29%24%22%5D%7D");
+        let answer: serde_json::Value = serde_json::from_slice(&self.call(Method::POST, &path).await?)?;
+        Ok(answer["SpaceReclaimed"].as_u64().unwrap_or_default())
+    }
+
+    /// Engine 20.10 knows no API after 1.41, and engine 29 none before 1.44.
+    async fn call(&self, method: Method, path: &str) -> io::Result<Bytes> {
+        let mut answer = self.send(method.clone(), &format!("/v1.44{path}")).await?;
+        if answer.0 == StatusCode::BAD_REQUEST {
+            answer = self.send(method, &format!("/v1.41{path}")).await?;
+        }
+        let (status, body) = answer;
+        if !status.is_success() {
+            return Err(io::Error::other(format!(
+                "the engine answers {status}: {:.200}",
+                String::from_utf8_lossy(&body)
+            )));
+        }
+        Ok(body)
+    }
+
+    async fn send(&self, method: Method, path: &str) -> io::Result<(StatusCode, Bytes)> {
+        let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
+        let request = Request::builder().method(method).uri(path).header("host", "docker").body(Empty::<Bytes>::new());
+        // The connection ends when the sender is dropped.
+        let exchange = async move {
+            let response = sender.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
+            let status = response.status();
+            let body =
+                Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await.map_err(io::Error::other)?;
+            Ok((status, body.to_bytes()))
+        };
+        tokio::time::timeout(CALL_LIMIT, async { tokio::join!(exchange, connection).0 }).await?
+    }
+}
+
+/// The bytes that the records may take on the disk of this folder.
+fn quota(engine_root: &Path) -> u64 {
+    let Ok(disk) = rustix::fs::statvfs(engine_root) else { return MOST_BYTES };
+    if disk.f_bavail < disk.f_blocks / 100 * SHORT_BELOW_PERCENT {
+        return 0;
+    }
+    MOST_BYTES.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 10)
+}
+
+/// The records of JACO's builds that are too old or beyond the quota. The newest come first, as they keep their parents. Pure.
+fn unwanted<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> Vec<&'r Record> {
+    let mut own =
+        Vec::from_iter(records.iter().filter(|record| spans.iter().any(|span| span.contains(&record.made_at))));
+    own.sort_by_key(|record| std::cmp::Reverse(record.used_at));
+    let mut total = 0;
+    own.retain(|record| {
+        total += record.bytes;
+        total >= quota || now - record.used_at >= UNUSED_FOR_MS
+    });
+    own.sort_by_key(|record| std::cmp::Reverse(record.made_at));
+    own
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_records_of_own_builds_go_and_the_longest_unused_first() {
+        let records = [("foreign", 5, 0), ("old", 10, 1), ("busy", 11, 9), ("idle", 30, 8), ("later", 50, 2)]
+            .map(|(id, made_at, day)| Record { id: id.to_owned(), bytes: 100, made_at, used_at: day * DAY_MS });
+        let gone = |quota| {
+            let unwanted = unwanted(&records, &[10..=20, 30..=40], quota, 10 * DAY_MS);
+            Vec::from_iter(unwanted.iter().map(|record| record.id.as_str())).join(" ")
+        };
+        assert_eq!([1000, 150, 0].map(gone), ["old", "idle old", "idle busy old"]);
+    }
+}
