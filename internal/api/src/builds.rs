@@ -112,6 +112,7 @@ impl Api {
             build: *build,
             secrets: start.secrets.clone().unwrap_or_default().values,
             logins: Vec::new(),
+            closed_repositories: jaco_controlplane::closed_repositories(&view, &spec, &by)?,
             pull: start.pull,
         };
         Ok((view, job))
@@ -122,7 +123,10 @@ impl Api {
         let mut answers = Vec::new();
         for node in may_build(&Vec::from_iter(view.list::<Node>()), &job.architecture) {
             answers.push(async move {
-                let question = v1::BuilderStatusRequest { deployment: job.deployment.to_string() };
+                let question = v1::BuilderStatusRequest {
+                    deployment: job.deployment.to_string(),
+                    has_closed_images: !job.closed_repositories.is_empty(),
+                };
                 let status = if is_lost(view, node.id) {
                     Err("it is down".to_owned())
                 } else {
@@ -171,6 +175,6 @@ fn to_wire(events: Answers<v1::BuildEvent>) -> AnswerStream<v1::BuildEvent> {
 
 impl Answerable for v1::BuilderStatusRequest {
     async fn answer(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
-        Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?).await)
+        Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, self.has_closed_images).await)
     }
 }

@@ -1,6 +1,6 @@
 //! Writes the arguments and the configuration of `docker build`. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use jaco_types::secret::SecretText;
@@ -46,6 +46,13 @@ pub(crate) fn arguments(job: &Job, Names { dockerfile, tag, namespace }: &Names<
     arguments
 }
 
+/// The source policy that keeps a build from these repositories. BuildKit applies it to every image that a build names, in whatever way.
+pub(crate) fn source_policy(closed: &BTreeSet<String>) -> String {
+    let names = closed.iter().flat_map(|repository| [format!("{repository}:*"), format!("{repository}@*")]);
+    let rule = |name| json!({"action": "DENY", "selector": {"identifier": format!("docker-image://{name}")}});
+    json!({ "rules": Vec::from_iter(names.map(rule)) }).to_string()
+}
+
 /// The `config.json` of the program in `folder`, where its plugin may lie too.
 ///
 /// Docker knows one login for each host: that for the whole host, or else the only one.
@@ -88,6 +95,7 @@ mod tests {
             architecture: String::new(),
             secrets: [("npm".to_owned(), b"hidden".to_vec())].into(),
             logins: Vec::new(),
+            closed_repositories: BTreeSet::new(),
             pull: true,
         };
         assert_eq!(

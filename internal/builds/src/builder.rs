@@ -106,12 +106,12 @@ impl Builder {
     }
 
     /// Whether this node can build, and how well it suits a deployment.
-    pub async fn status(&self, deployment: &DeploymentName) -> v1::BuilderStatusResponse {
+    pub async fn status(&self, deployment: &DeploymentName, has_closed_images: bool) -> v1::BuilderStatusResponse {
         let (cache, deployment) = (self.cache.clone(), deployment.clone());
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
         let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
         v1::BuilderStatusResponse {
-            problem: Docker::find(&self.places).await.err().unwrap_or_default(),
+            problem: Docker::find(&self.places, has_closed_images).await.err().unwrap_or_default(),
             last_build_ms: since_epoch.and_then(|time| time.as_millis().try_into().ok()).unwrap_or_default(),
             available_memory_bytes: (self.options.memory)().map_or(0, |memory| memory.available_bytes),
             is_busy: self.turn.available_permits() == 0,
@@ -142,7 +142,7 @@ impl Builder {
             UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_QUEUED).with("unit", "builds")
         })?;
         let turn = self.take_turn(events).await?;
-        let docker = Docker::find(&self.places).await.map_err(failed)?;
+        let docker = Docker::find(&self.places, !job.closed_repositories.is_empty()).await.map_err(failed)?;
         let tag = self.new_tag(&docker).await.map_err(on_node)?;
         let transfer = Transfer { messages, events, patience: self.options.patience };
         let began_at = now_ms();

@@ -15,11 +15,14 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
-use crate::arguments::{configuration, secret_file};
+use crate::arguments::{configuration, secret_file, source_policy};
 use crate::job::{Events, Job, failed, on_node, report};
 
 /// From this version on, the program reaches BuildKit only through its plugin buildx.
 const FIRST_WITHOUT_BUILDKIT: u32 = 23;
+/// From this version on, the engine applies a source policy also when it reads the configuration of an image. Older ones ignore it.
+const FIRST_WITH_POLICY: u32 = 25;
+const POLICY_FILE: &str = "policy.json";
 /// The time for a command that builds nothing.
 const SHORT: Duration = Duration::from_secs(10);
 /// A longer line of output is split.
@@ -51,13 +54,19 @@ pub(crate) struct Docker {
 
 impl Docker {
     /// The first `docker` on the search path that supports BuildKit. The error says why the node cannot build.
-    pub(crate) async fn find(places: &Places) -> Result<Docker, String> {
+    pub(crate) async fn find(places: &Places, needs_policy: bool) -> Result<Docker, String> {
         let mut problem = "it has no `docker` program; install docker-cli and docker-buildx there";
         for folder in std::env::split_paths(&places.search_path).filter(|folder| folder.join("docker").is_file()) {
             let mut docker = Docker::in_folder(folder, places).map_err(|error| on_node(error).message)?;
             if docker.supports_buildkit().await {
                 let root = docker.ask(&["info", "--format={{.DockerRootDir}}"]).await;
                 docker.engine_root = root.filter(|root| !root.is_empty()).ok_or("its engine does not answer")?.into();
+                if needs_policy && !docker.supports_policy().await {
+                    return Err(
+                        "a limited token needs Docker 25 or later there, to keep it from other deployments' images"
+                            .into(),
+                    );
+                }
                 return Ok(docker);
             }
             problem = "its `docker` lacks the plugin buildx; install docker-buildx or docker-buildx-plugin there";
@@ -73,11 +82,19 @@ impl Docker {
         Ok(Docker { folder, home, places: places.clone(), engine_root: PathBuf::new() })
     }
 
+    /// The major version that a command prints.
+    async fn major(&self, arguments: &[&str]) -> Option<u32> {
+        self.ask(arguments).await?.trim_start_matches("Docker version ").split('.').next()?.parse().ok()
+    }
+
     async fn supports_buildkit(&self) -> bool {
-        let version = self.ask(&["--version"]).await.unwrap_or_default();
-        let major = version.strip_prefix("Docker version ").and_then(|rest| rest.split('.').next()?.parse().ok());
-        major.is_some_and(|major: u32| major < FIRST_WITHOUT_BUILDKIT)
+        self.major(&["--version"]).await.is_some_and(|major| major < FIRST_WITHOUT_BUILDKIT)
             || self.ask(&["buildx", "version"]).await.is_some()
+    }
+
+    async fn supports_policy(&self) -> bool {
+        let (program, engine) = (self.major(&["--version"]), self.major(&["version", "--format={{.Server.Version}}"]));
+        program.await.min(engine.await).is_some_and(|major| major >= FIRST_WITH_POLICY)
     }
 
     /// Removes a tag, and its image if that has no other name. Returns whether the engine has no such tag now.
@@ -97,6 +114,9 @@ impl Docker {
     pub(crate) fn entrust(&self, job: &Job) -> Result<(), UserError> {
         let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content).map_err(on_node);
         write("config.json", configuration(&self.folder, &job.logins).as_bytes())?;
+        if !job.closed_repositories.is_empty() {
+            write(POLICY_FILE, source_policy(&job.closed_repositories).as_bytes())?;
+        }
         job.build.secrets.keys().enumerate().try_for_each(|(index, id)| {
             let missing = || failed(format!("the client has sent no value for the secret {id}"));
             write(&secret_file(index), job.secrets.get(id).ok_or_else(missing)?)
@@ -132,6 +152,9 @@ impl Docker {
     fn start(&self, arguments: &[String], input: Stdio) -> io::Result<(Group, pipe::Receiver)> {
         let (reader, writer) = io::pipe()?;
         let mut command = self.command();
+        if self.home.path().join(POLICY_FILE).exists() {
+            command.env("EXPERIMENTAL_BUILDKIT_SOURCE_POLICY", POLICY_FILE);
+        }
         command.args(arguments).stdin(input).stdout(writer.try_clone()?).stderr(writer).process_group(0);
         Ok((Group(command.spawn()?), pipe::Receiver::from_owned_fd(reader.into())?))
     }

@@ -1,6 +1,6 @@
 //! Defines what a build is given, and how it reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
 use jaco_types::secret::SecretText;
@@ -19,6 +19,8 @@ pub struct Job {
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// The logins for base images.
     pub logins: Vec<Login>,
+    /// The repositories whose images it must not read.
+    pub closed_repositories: BTreeSet<String>,
     /// Base images are looked up again, whatever the build says.
     pub pull: bool,
 }

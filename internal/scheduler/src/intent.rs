@@ -46,7 +46,7 @@ pub use pins::{Lookups, Pinning};
 pub use projects::{check_projects_level, find_secret, label_node};
 pub use pushes::{forget_pushes, judge_push, push_image, remove_image};
 pub use put_back::accept_data;
-pub use reach::{judge_image_names, judge_reach, judge_unpinned_images};
+pub use reach::{closed_repositories, judge_image_names, judge_reach, judge_unpinned_images};
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};

@@ -41,6 +41,7 @@ fn job(deployment: &str) -> Job {
         secrets: Default::default(),
         logins: Vec::new(),
         pull: false,
+        closed_repositories: Default::default(),
     }
 }
 
@@ -161,9 +162,9 @@ async fn only_changed_files_travel_and_each_deployment_has_its_own_caches() {
     assert_eq!(node.build(job("shop"), &files("one")).await.wanted, ["Dockerfile", "a", "b"]);
     let second = node.build(job("shop"), &files("two")).await;
     assert_eq!((second.wanted, second.output), (vec!["b".to_owned()], vec!["two".to_owned()]));
-    assert_eq!(node.builder.status(&name("blog")).await.last_build_ms, 0);
+    assert_eq!(node.builder.status(&name("blog"), false).await.last_build_ms, 0);
     assert_eq!(node.build(job("blog"), &files("two")).await.wanted, ["Dockerfile", "a", "b"]);
-    assert!(node.builder.status(&name("blog")).await.last_build_ms > 0);
+    assert!(node.builder.status(&name("blog"), false).await.last_build_ms > 0);
     let calls = node.calls();
     let namespaces = Vec::from_iter(calls.split(' ').filter(|word| word.contains(BuildSpec::CACHE_NAMESPACE)));
     assert!(namespaces[0] == namespaces[1] && namespaces[1] != namespaces[2], "{namespaces:?}");
@@ -257,6 +258,14 @@ async fn a_build_that_never_ends_is_stopped() {
 #[tokio::test]
 async fn a_node_says_why_it_cannot_build() {
     let node = Node::new(|options| options.search_path = options.directory.clone().into());
-    assert!(node.builder.status(&name("shop")).await.problem.contains("install docker-cli"));
+    assert!(node.builder.status(&name("shop"), false).await.problem.contains("install docker-cli"));
     assert_eq!(crate::reserve::check_disk(node.folder.path(), u64::MAX).unwrap_err().code, ErrorCode::DiskFull);
+}
+
+#[tokio::test]
+async fn an_engine_that_would_ignore_the_closed_images_builds_nothing() {
+    let (node, closed_repositories) = (Node::new(|_| ()), ["r.test/blog".to_owned()].into());
+    assert!(node.builder.status(&name("shop"), true).await.problem.contains("Docker 25"));
+    let seen = node.build(Job { closed_repositories, ..job("shop") }, &[("Dockerfile", "echo built")]).await;
+    assert_eq!((seen.result.unwrap_err().code, seen.output.len()), (ErrorCode::BuildFailed, 0));
 }

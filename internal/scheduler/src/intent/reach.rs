@@ -17,7 +17,7 @@ use jaco_types::{
 
 use super::{AllowedBinds, judge_host_access};
 
-pub use images::{judge_image_names, judge_unpinned_images};
+pub use images::{closed_repositories, judge_image_names, judge_unpinned_images};
 
 /// Checks that a requester with a limit may make this spec active. A refusal names nothing of another deployment.
 ///

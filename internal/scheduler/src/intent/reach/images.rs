@@ -5,6 +5,7 @@
 //!
 //! Only an apply is judged. The images of a stored revision were allowed for its deployment once.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use jaco_state::View;
@@ -66,6 +67,30 @@ pub fn judge_unpinned_images(
         return Err(refusal.with("service", name).with("image", image));
     }
     Ok(())
+}
+
+/// The repositories that a build of this requester may not read, such as by `FROM`. They are those of other deployments that a node
+/// gets by the cluster's login or has a copy of, unless the requester's own deployments run them too.
+///
+/// Errors: `permission_denied` for a deployment outside the limit.
+pub fn closed_repositories(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<BTreeSet<String>, UserError> {
+    let Some(reach) = Reach::of(view, spec, by)? else { return Ok(BTreeSet::new()) };
+    let is_private = |service: &&ServiceSpec| {
+        let image = &service.container.image;
+        service.image_source == ImageSource::Registry
+            && (digest_of(service).is_none()
+                || RegistryCredential::for_image(view.list(), image).is_some()
+                || reach.is_reached_by_nodes_only(&host_of(image)))
+    };
+    let is_closed = |repository: &String| {
+        !repository.starts_with(OFFICIAL_IMAGES)
+            && !reach.granted_services().any(|own| is_in_repository(own, repository))
+    };
+    let private = reach.foreign_services().filter(is_private);
+    Ok(private
+        .filter_map(|service| RegistryCredential::repository_of(&service.container.image))
+        .filter(is_closed)
+        .collect())
 }
 
 /// The cluster's own images are left out: a manifest cannot name them, so they are in a spec as the result of its build.
