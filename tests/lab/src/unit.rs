@@ -33,8 +33,10 @@ const OWN: &[&str] = &[
 const LEFT_OUT: &[&str] = &[
     "LogsDirectory",
     "LogsDirectoryMode",
+    "CPUWeight",
     "DeviceAllow",
     "FileDescriptorStoreMax",
+    "IOWeight",
     "KillMode",
     "LockPersonality",
     "MemoryDenyWriteExecute",

@@ -65,12 +65,19 @@ pub struct DockerEngine {
     /// Replaced by every [`Engine::version`]: after an upgrade of the engine the API version must be negotiated again.
     client: RwLock<Option<Docker>>,
     processes: Processes,
+    /// The folder of the engine's data.
+    root: tokio::sync::OnceCell<Option<String>>,
 }
 
 impl DockerEngine {
     /// A driver for the engine at this socket path; connects on first use.
     pub fn new(socket: impl Into<String>) -> Self {
-        DockerEngine { socket: socket.into(), client: RwLock::new(None), processes: Processes::default() }
+        DockerEngine {
+            socket: socket.into(),
+            client: RwLock::new(None),
+            processes: Processes::default(),
+            root: Default::default(),
+        }
     }
 
     fn known_client(&self) -> Option<Docker> {

@@ -70,6 +70,9 @@ pub enum EngineError {
 }
 
 impl EngineError {
+    /// The status of a pull that JACO has stopped to save the engine's disk.
+    pub(crate) const NO_ROOM: u16 = 507;
+
     /// Whether the engine itself is away, and did not only refuse this call.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, EngineError::Unreachable { .. })
@@ -88,7 +91,12 @@ impl EngineError {
 
     /// Whether a pull has failed because of the image's name or the login, so that it will fail again.
     pub fn is_image_unavailable(&self) -> bool {
-        self.is_refusal_with(&NO_IMAGE) || self.is_login_refused()
+        self.is_refusal_with(&NO_IMAGE) || self.is_login_refused() || self.lacks_room()
+    }
+
+    /// Whether a pull was stopped because the image does not fit the engine's disk.
+    pub fn lacks_room(&self) -> bool {
+        matches!(self, EngineError::Refused { status: EngineError::NO_ROOM, .. })
     }
 
     /// Whether a pull has failed because the registry wants a login, or another one.

@@ -64,7 +64,10 @@ fn login_of(registry: &Registry) -> Login {
 
 /// The engine only knows that a request to the registry on loopback has failed. The image store knows why.
 fn cause(registry: &Registry, error: EngineError) -> PinnedError {
-    registry.failure().filter(|_| !error.is_unreachable()).map_or(PinnedError::Engine(error), PinnedError::from)
+    registry
+        .failure()
+        .filter(|_| !error.is_unreachable() && !error.lacks_room())
+        .map_or(PinnedError::Engine(error), PinnedError::from)
 }
 
 impl NodeImages {
@@ -106,6 +109,9 @@ impl NodeImages {
                     Ok(registry) => (self.pull_offer(&registry, pinned, platform, &progress).await, registry.failure()),
                     Err(error) => (Err(error.clone().into()), Some(error)),
                 };
+                if matches!(&pulled, Err(PinnedError::Engine(error)) if error.lacks_room()) {
+                    return pulled;
+                }
                 is_rate_limited |= failure.is_some_and(|failure| failure.is_rate_limited());
                 // That there is no stand-in either says less than the first failure.
                 if pulled.is_ok() || form == Form::Original {

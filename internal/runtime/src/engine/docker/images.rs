@@ -21,7 +21,36 @@ const PULL_SILENCE: Duration = Duration::from_secs(120);
 /// Time limit of a push. The engine compresses each new layer on one processor.
 const PUSH_LIMIT: Duration = Duration::from_secs(30 * 60);
 
+/// An engine unpacks at most a few hundred megabytes in this time.
+const DISK_LOOK: Duration = Duration::from_millis(100);
+
+/// The free bytes at which a pull is stopped: a twentieth of the disk, at most 1 GiB. On a disk that is fuller it may take half of the rest.
+fn floor(free: u64, size: u64) -> u64 {
+    (size / 20).min(1 << 30).min(free / 2)
+}
+
 impl DockerEngine {
+    /// Returns when a pull must give way. A manifest does not tell how large its layers become, and a full disk would stop every
+    /// container of the node. Where the engine's folder cannot be measured it never returns.
+    async fn disk_runs_full(&self) -> EngineError {
+        let ask =
+            async || self.bounded("info", SHORT, self.client().await?.info()).await.map(|info| info.docker_root_dir);
+        let root = self.root.get_or_try_init(ask).await.ok().cloned().flatten().unwrap_or_default();
+        let space = || {
+            let disk = rustix::fs::statvfs(&root).ok()?;
+            Some((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
+        };
+        let Some(floor) = space().map(|(free, size)| floor(free, size)) else { return std::future::pending().await };
+        let mut looks = tokio::time::interval(DISK_LOOK);
+        while space().is_none_or(|(free, _)| free >= floor) {
+            looks.tick().await;
+        }
+        let message = format!(
+            "it was stopped, because it would fill the disk of {root}; make room there, or run `jaco image prune`"
+        );
+        EngineError::Refused { status: EngineError::NO_ROOM, message }
+    }
+
     async fn pull_image(
         &self,
         reference: &str,
@@ -63,7 +92,13 @@ impl EngineImages for DockerEngine {
         login: Option<Login>,
         progress: ProgressSink,
     ) -> BoxFuture<'a, Result<(), EngineError>> {
-        async move { self.pull_image(reference, platform, login, &progress).await }.boxed()
+        async move {
+            tokio::select! {
+                pulled = self.pull_image(reference, platform, login, &progress) => pulled,
+                error = self.disk_runs_full() => Err(error),
+            }
+        }
+        .boxed()
     }
 
     fn look_up<'a>(
