@@ -5,7 +5,7 @@ CARGO ?= cargo
 PREFIX ?= /usr/local
 export CARGO_TERM_COLOR ?= auto
 
-.PHONY: help build optimised package release systemd test quick case demo lab sim soak kernel bench install clean
+.PHONY: help build optimised package release systemd test quick case demo lab sim soak kernel conformance bench install clean
 
 help:
 	@echo "make demo     a cluster of one node with an example; NODES=3: three, one dies"
@@ -95,6 +95,12 @@ soak:
 	awk '!/^#/ { print $$1 }' tests/released/commits | xargs -n 1 tests/released/build
 	CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=true JACO_SOAK=1 JACO_LANES=1 JACO_SIM_SEEDS=300 \
 		JACO_SOAK_CUTS=$(CUTS) JACO_SOAK_MINUTES=$(MINUTES) JACO_SOAK_PULLS=$(PULLS) tests/run
+
+# The OCI distribution suite against the registry on loopback. It needs Go 1.24 or later.
+CONFORMANCE = github.com/opencontainers/distribution-spec/conformance@v0.0.0-20260831232431-97274622c111
+conformance:
+	GOBIN=$(CURDIR)/target/go go install $(CONFORMANCE)
+	JACO_CONFORMANCE=$(CURDIR)/target/go/conformance cargo test --locked --workspace --lib -- --ignored the_oci_conformance
 
 kernel:
 	@.ci/install kernel

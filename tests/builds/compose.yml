@@ -9,6 +9,7 @@ services:
       args: [GREETING]
       labels: {team: web}
       secrets: [token]
-    deploy: {replicas: 0}
+    stop_signal: SIGKILL
+    deploy: {mode: global}
 secrets:
   token: {environment: TOKEN}

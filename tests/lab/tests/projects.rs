@@ -1,4 +1,5 @@
-//! Runs the projects of `tests/projects` on a cluster of three hosts. Host 2 has the newest engine.
+//! Runs the projects of `tests/projects` on a cluster of three hosts. Hosts 2 and 3 have the newest engine, host 3 with the
+//! containerd image store.
 
 mod builds;
 mod faults;
@@ -29,9 +30,12 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     outside::a_revision_keeps_its_image_when_the_tag_moves,
     outside::images_outlive_their_registry_and_go_with_their_revisions,
     outside::every_node_pulls_with_the_stored_login,
-    builds::both_engines_build_what_has_changed,
+    builds::every_engine_builds_what_has_changed,
+    builds::every_engine_pushes_only_the_layers_that_the_cluster_lacks,
+    builds::a_limited_token_builds_from_no_image_of_another_deployment,
+    faults::a_built_image_outlives_its_builder,
     faults::files_need_a_majority_of_disks_and_are_made_up_later,
     faults::a_node_loses_power_during_an_upload_and_a_move,
     faults::secrets_are_on_no_disk_and_come_back_without_a_leader,
-    faults::a_restored_cluster_has_the_files,
+    faults::a_restored_cluster_has_the_files_and_the_images,
 ];

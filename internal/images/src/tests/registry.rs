@@ -118,3 +118,19 @@ async fn a_push_that_is_wrong_or_half_done_stores_nothing() {
     fixture.nodes[0].stop().await;
     assert_eq!(fixture.nodes[0].stored_bytes().await.unwrap(), 0);
 }
+
+/// `make conformance` builds the suite, and runs this. The registry has no deletes, tag lists, referrers or SHA-512.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "it needs the program of the suite"]
+async fn the_oci_conformance_suite_passes() {
+    let fixture = Fixture::new();
+    let registry = fixture.nodes[0].accept().await.unwrap();
+    let mut suite = tokio::process::Command::new(std::env::var_os("JACO_CONFORMANCE").unwrap());
+    suite.current_dir(fixture.folder.path()).env("OCI_TLS", "disabled");
+    suite.env("OCI_REGISTRY", registry.reference().split('/').next().unwrap());
+    suite.env("OCI_USERNAME", &registry.login().username).env("OCI_PASSWORD", &registry.login().password);
+    for part in ["BLOBS_DELETE", "MANIFESTS_DELETE", "TAGS_DELETE", "TAGS_LIST", "REFERRER"] {
+        suite.env(format!("OCI_API_{part}"), "false");
+    }
+    assert!(suite.env("OCI_DATA_SHA512", "false").status().await.unwrap().success());
+}

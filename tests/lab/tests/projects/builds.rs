@@ -1,12 +1,41 @@
-//! Builds images with the oldest and the newest engine.
+//! Builds and pushes images with the oldest engine, and with both image stores of the newest.
+
+use jaco_e2e::skip;
+use jaco_lab::NEWEST_PROGRAMS;
 
 use super::fixture::Fixture;
+use crate::support::hosts::has_newest_engine;
 
-/// Host 3 gets the commands, so every build is passed on to another node.
-pub(crate) fn both_engines_build_what_has_changed(fixture: &mut Fixture) -> anyhow::Result<()> {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../builds");
-    [1, 2].into_iter().try_for_each(|number| {
-        let builder = fixture.lab.host(number).name();
-        fixture.script(3, &format!("built{number}"), &format!("cp -r '{source}/.' .; builder={builder}; . ./check.sh"))
-    })
+const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../builds");
+
+fn run(fixture: &Fixture, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
+    let config = format!(r#"{{"cliPluginsExtraDirs": ["{NEWEST_PROGRAMS}"]}}"#);
+    let programs = if host > 1 && has_newest_engine() { NEWEST_PROGRAMS } else { "/usr/bin" };
+    let start = format!(
+        "cp -r '{SOURCES}/.' .; ln -sf {programs}/docker .; export PATH=$PWD:$PATH DOCKER_CONFIG=$PWD; echo '{config}' >config.json"
+    );
+    fixture.script(host, project, &format!("{start}; {script}"))
+}
+
+/// Host 1 gets the commands, so the builds of the others are passed on.
+pub(crate) fn every_engine_builds_what_has_changed(fixture: &mut Fixture) -> anyhow::Result<()> {
+    for number in 1..=3 {
+        run(fixture, 1, &format!("built{number}"), &format!("builder=host{number}; . ./check.sh"))?;
+    }
+    fixture.script(1, "built1", "soon says host3 jaco image prune")?;
+    (1..=3).try_for_each(|host| run(fixture, host, "built1", ". ./pruned.sh"))
+}
+
+pub(crate) fn every_engine_pushes_only_the_layers_that_the_cluster_lacks(fixture: &mut Fixture) -> anyhow::Result<()> {
+    (1..=3).try_for_each(|host| run(fixture, host, &format!("pushed{host}"), ". ./push.sh"))
+}
+
+pub(crate) fn a_limited_token_builds_from_no_image_of_another_deployment(fixture: &mut Fixture) -> anyhow::Result<()> {
+    if !has_newest_engine() {
+        return Err(skip("Debian sid has no engine today"));
+    }
+    (1..=3).try_for_each(|host| fixture.script(host, "limited", "docker tag jaco.test/web:1 jaco.test/private:1"))?;
+    let fingerprint = fixture.founded["ca_fingerprint"].as_str().unwrap_or_default();
+    let server = format!("export JACO_SERVER={}:7000 JACO_CA_FINGERPRINT={fingerprint}", fixture.lab.host(1).address());
+    run(fixture, 1, "limited", &format!("as_ci() {{ {server} JACO_TOKEN=$token; }}; . ./limited.sh"))
 }

@@ -126,21 +126,55 @@ fn has_no_secret(host: &Host) -> anyhow::Result<()> {
     Ok(())
 }
 
-pub(crate) fn a_restored_cluster_has_the_files(fixture: &mut Fixture) -> anyhow::Result<()> {
-    fixture.write_project("saved", "volumes: [./note.txt:/note:ro], deploy: {replicas: 0}", "")?;
+/// The base image is only on the node that builds, and that is off when the others need the images.
+pub(crate) fn a_built_image_outlives_its_builder(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.script(
+        3,
+        "orphan",
+        r#"
+        docker tag jaco.test/web:1 jaco.test/base:1
+        jaco node label host3 builder=true
+        release() {
+            echo "services: {web: {
+                build: {dockerfile_inline: \"FROM jaco.test/base:1\\nRUN echo $1 >/release\"}, stop_signal: SIGKILL,
+                deploy: {replicas: 0, update_config: {monitor: 10ms}}}}" >compose.yml
+            apply
+        }
+        release one; release two
+        jaco node label host3 builder-"#,
+    )?;
+    fixture.lab.host(3).kill()?;
+    let result = fixture.script(
+        1,
+        "orphan",
+        "soon says DOWN jaco node list; lacks Building apply
+        jaco scale orphan/web=1 --wait; says two inside web 'cat /release'
+        jaco rollback orphan --to 1 --wait; says one jaco run orphan cat /release
+        jaco delete orphan",
+    );
+    fixture.boot(3)?;
+    result.and(fixture.settled())
+}
+
+pub(crate) fn a_restored_cluster_has_the_files_and_the_images(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let build = r#"build: {dockerfile_inline: "FROM jaco.test/web:1\nRUN echo built >/built"}"#;
+    fixture.write_project("saved", &format!("{build}, volumes: [./note.txt:/note:ro], deploy: {{replicas: 0}}"), "")?;
     std::fs::write(fixture.folder("saved/key"), fixture.founded["recovery_key"].as_str().context("no recovery key")?)?;
     fixture.script(
         1,
         "saved",
         "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; \
-         echo remembered >note.txt; apply; jaco backup --file all.gz; exits 1 '' zgrep -a remembered all.gz",
+         echo remembered >note.txt; apply --build; says 'leaves out the image' jaco backup --file all.gz; \
+         exits 1 '' zgrep -a remembered all.gz; \
+         jaco backup --dir sets --no-volumes; says Image: jaco backup verify sets",
     )?;
     fixture.lab.each(erase)?;
+    fixture.script(1, "saved", "jaco restore --input sets --name host1 --recovery-key-file key --old-nodes-are-off")?;
+    fixture.lab.host(1).start_jacod(&options())?;
     fixture.script(
         1,
         "saved",
-        "jaco restore --input all.gz --name host1 --recovery-key-file key --old-nodes-are-off",
-    )?;
-    fixture.lab.host(1).start_jacod(&options())?;
-    fixture.script(1, "saved", "soon says ready jaco node list -o json; says remembered jaco run saved cat /note")
+        "docker rmi $(docker images --format '{{.Repository}}:{{.Tag}}' 'jaco.internal/*') || true
+        soon says ready jaco node list -o json; says 'remembered*built' jaco run saved cat /note /built",
+    )
 }

@@ -8,7 +8,7 @@ use jaco_lab::{Capability, DataDisk, Lab, LabOptions, need};
 use serde_json::Value;
 
 use crate::support::cluster::{Cluster, options};
-use crate::support::hosts::upgrade_engine;
+use crate::support::hosts::{has_newest_engine, upgrade_engine};
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../projects");
 
@@ -23,8 +23,13 @@ impl Shared for Fixture {
     fn start() -> anyhow::Result<Self> {
         need(&[Capability::Docker, Capability::Busybox, Capability::Ext4])?;
         let lab = Lab::start(LabOptions { data_disk: DataDisk::Ext4 { mib: 512 }, ..LabOptions::default() })?;
+        if has_newest_engine() {
+            let settings = r#"mkdir -p /etc/docker; echo '{"features": {"containerd-snapshotter": true}}' >/etc/docker/daemon.json"#;
+            lab.host(3).wait_for_docker(Duration::from_secs(60))?;
+            lab.host(3).run(&["sh", "-ec", settings])?.ok()?;
+        }
+        lab.each(|host| if host.number() == 1 { Ok(()) } else { upgrade_engine(host) })?;
         lab.build_web_image()?;
-        upgrade_engine(lab.host(2))?;
         let (founded, tree) = (Cluster::form(&lab, 3)?.founded, tempfile::tempdir()?);
         std::fs::create_dir(tree.path().join(".git"))?;
         Ok(Fixture { lab, founded, tree })
