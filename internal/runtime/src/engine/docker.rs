@@ -5,6 +5,7 @@ mod data;
 mod exec;
 mod exec_process;
 mod images;
+mod incomplete_images;
 mod login;
 mod past;
 mod processes;
@@ -65,6 +66,7 @@ pub struct DockerEngine {
     /// Replaced by every [`Engine::version`]: after an upgrade of the engine the API version must be negotiated again.
     client: RwLock<Option<Docker>>,
     processes: Processes,
+    known_settings: incomplete_images::KnownSettings,
     /// The folder of the engine's data.
     root: tokio::sync::OnceCell<Option<String>>,
 }
@@ -76,6 +78,7 @@ impl DockerEngine {
             socket: socket.into(),
             client: RwLock::new(None),
             processes: Processes::default(),
+            known_settings: Default::default(),
             root: Default::default(),
         }
     }

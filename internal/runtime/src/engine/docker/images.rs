@@ -126,7 +126,13 @@ impl EngineImages for DockerEngine {
     fn image<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Option<Image>, EngineError>> {
         async move {
             let docker = self.client().await?;
-            let found = self.bounded("inspect image", SHORT, docker.inspect_image(reference)).await;
+            let found = self.bounded("inspect image", SHORT, docker.inspect_image(reference).map(Ok)).await?;
+            if let Err(bollard::errors::Error::JsonDataError { contents, .. }) = &found
+                && let Ok(names) = serde_json::from_str(contents)
+            {
+                return present(self.describe_incomplete(names).await);
+            }
+            let found = found.map_err(|error| convert::error(&self.socket, "inspect image", &error));
             present(found.map(|image| Image {
                 id: image.id.unwrap_or_default(),
                 tags: image.repo_tags.unwrap_or_default(),
