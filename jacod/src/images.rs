@@ -54,6 +54,10 @@ impl Cluster for Surroundings {
         Box::pin(jaco_api::keep_image(&self.others, node, image))
     }
 
+    fn whole_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>> {
+        Box::pin(jaco_api::whole_images(&self.others, node))
+    }
+
     fn voters(&self) -> Vec<NodeId> {
         self.replicated_store.status().voters
     }

@@ -114,6 +114,9 @@ impl Cluster for Api {
         let actor = identity(&request)?;
         let request = request.into_inner();
         let id = request_id(request.request_id)?;
+        if !request.force {
+            self.refuse_last_copies(&request.hostname).await.map_err(|error| to_status(&error))?;
+        }
         let answer = self.operate_node(&request.hostname, NodeOperationKind::Remove, request.force, &actor, id).await;
         answer.map(Response::new).map_err(|error| to_status(&error))
     }

@@ -1,5 +1,6 @@
 //! Serves `Images`, and the calls with which the image stores of two nodes talk.
 
+mod last_copies;
 mod list;
 mod push;
 
@@ -151,6 +152,12 @@ pub async fn read_image_blob(nodes: &dyn OtherNodes, node: &Node, request: BlobR
 pub async fn keep_image(nodes: &dyn OtherNodes, node: &Node, image: Digest) -> Result<(), UserError> {
     let request = v1::KeepImageRequest { digest: image.to_string() };
     ask(nodes, node, request, v1::KeepImageRequest::DEADLINE).await.map(drop)
+}
+
+/// Asks another node which of the needed images it has.
+pub async fn whole_images(nodes: &dyn OtherNodes, node: &Node) -> Result<Vec<Digest>, UserError> {
+    let answer = ask(nodes, node, v1::NodeImagesRequest {}, v1::NodeImagesRequest::DEADLINE).await?;
+    Ok(answer.digests.iter().filter_map(|digest| digest.parse().ok()).collect())
 }
 
 impl Answerable for v1::KeepImageRequest {

@@ -74,7 +74,7 @@ pub use daemon::{
     Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, LogOptions, NodeNetwork,
     OtherNodes, ReplicaLogLine, Subject,
 };
-pub use images::{keep_image, read_image_blob};
+pub use images::{keep_image, read_image_blob, whole_images};
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
 pub use marks::is_copy;
 pub use peer_port::serve_nodes;

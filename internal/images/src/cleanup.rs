@@ -1,6 +1,7 @@
 //! Deletes the blobs that this node need not keep.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 use jaco_state::View;
@@ -11,7 +12,7 @@ use crate::digest::Digest;
 use crate::disk::Disk;
 use crate::error::ImageError;
 use crate::images::Images;
-use crate::needs::{Image, architectures, is_keeper, needed_images};
+use crate::needs::{Image, architectures, is_keeper, keepers, needed_images};
 
 /// A blob stays this long after its last use: a deployment that was deleted often comes back, and a keeper may still be copying.
 const UNUSED_FOR: Duration = Duration::from_secs(3600);
@@ -43,7 +44,7 @@ pub struct Freed {
 /// One pass over the disk.
 struct Sweep {
     kept: BTreeSet<Digest>,
-    /// Images whose keepers are other nodes. This node may have had the only copy for a moment, so a prune does not hurry them.
+    /// Images that other nodes keep. A pull may be reading them here, so a prune does not hurry them.
     passing: BTreeSet<Digest>,
     architectures: BTreeSet<String>,
     now: SystemTime,
@@ -75,6 +76,27 @@ impl Images {
         memory.promises.keys().copied().collect()
     }
 
+    /// The needed images that other nodes keep, and have confirmed to have: a keeper may lack the room. An image without an origin is never
+    /// among them, as a node that has lost its vote may have its last copy.
+    async fn kept_elsewhere(&self, view: &View) -> BTreeSet<Digest> {
+        let (voters, mut answers, mut confirmed) = (self.cluster.voters(), BTreeMap::new(), BTreeSet::new());
+        for (digest, needed) in needed_images(view) {
+            let Some(repository) = &needed.image.repository else { continue };
+            if is_keeper(view, self.node, &voters, &needed.image) {
+                continue;
+            }
+            let mut all_have_it = true;
+            for keeper in keepers(view, self.node, repository) {
+                if let Entry::Vacant(unasked) = answers.entry(keeper.id) {
+                    unasked.insert(self.cluster.whole_images(keeper).await.unwrap_or_default());
+                }
+                all_have_it &= answers.get(&keeper.id).is_some_and(|whole| whole.contains(&digest));
+            }
+            confirmed.extend(all_have_it.then_some(digest));
+        }
+        confirmed
+    }
+
     /// Deletes the blobs that no kept revision needs on this node. It needs a leader.
     pub async fn clean_up(&self, cleanup: Cleanup) -> Result<Freed, UserError> {
         if cleanup == Cleanup::Routine {
@@ -90,15 +112,8 @@ impl Images {
         // The promises come first: one that ends meanwhile has its revision in the later view.
         let mut kept = self.promised(&self.store.view());
         let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
-        let (voters, mut passing) = (self.cluster.voters(), BTreeSet::new());
-        for (digest, needed) in needed_images(&view) {
-            // A node that has lost its vote may have the last copy of an image without an origin.
-            if needed.image.repository.is_none() || is_keeper(&view, self.node, &voters, &needed.image) {
-                kept.insert(digest);
-            } else {
-                passing.insert(digest);
-            }
-        }
+        let passing = self.kept_elsewhere(&view).await;
+        kept.extend(needed_images(&view).into_keys().filter(|digest| !passing.contains(digest)));
         let unused_for = if self.is_short_of_room() { UNUSED_FOR_IF_SHORT } else { UNUSED_FOR };
         let sweep = Sweep { kept, passing, architectures: architectures(&view), now: self.now(), unused_for, cleanup };
         let freed = self.on_disk(move |disk| sweep.run(disk)).await;

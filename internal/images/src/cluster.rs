@@ -30,6 +30,8 @@ pub trait Cluster: Send + Sync + 'static {
     fn read<'a>(&'a self, node: &'a Node, request: BlobRequest) -> BoxFuture<'a, Result<Pieces, UserError>>;
     /// [`crate::Images::keep_for_apply`] on that node.
     fn keep<'a>(&'a self, node: &'a Node, image: Digest) -> BoxFuture<'a, Result<(), UserError>>;
+    /// [`crate::Images::whole_images`] on that node.
+    fn whole_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>>;
     /// The nodes with a vote.
     fn voters(&self) -> Vec<NodeId>;
     /// How to ask for a repository; `None` if only the engine should, because it has a mirror for it.

@@ -112,8 +112,8 @@ impl Images {
         self.memory().promises.insert(image, promise);
     }
 
-    /// Gets the images that this node must keep and lacks. That is an error only for an image that exists nowhere else and that an active
-    /// revision needs: the engines may well reach an origin that this daemon does not.
+    /// Gets the images that this node must keep and lacks. That is an error only for an image of an active revision, and not if
+    /// just its origin fails: the engines may well reach one that this daemon does not.
     pub async fn make_copies(self: &Arc<Self>) -> Result<(), UserError> {
         let (view, voters) = (self.store.view(), self.cluster.voters());
         let (needed, architectures) = (needed_images(&view), architectures(&view));
@@ -140,7 +140,7 @@ impl Images {
             let length = pause.map_or(SHORTEST_PAUSE, |pause| LONGEST_PAUSE.min(pause.length * 2));
             self.memory().pauses.insert(digest, Pause { length, until: self.clock.monotonic() + length });
             tracing::debug!(%digest, %error, "this node has no copy of an image yet");
-            if needed.is_active && needed.image.repository.is_none() {
+            if needed.is_active && (needed.image.repository.is_none() || error.is_local()) {
                 result = Err(UserError::from(error).with("digest", digest));
             }
         }

@@ -77,10 +77,19 @@ pub(crate) fn ranked<'v>(view: &'v View, own: NodeId, key: &str) -> Vec<&'v Node
     nodes
 }
 
-/// Whether this node must have a whole copy. Images of one repository have the same keepers, because they share layers.
+/// Whether this node must have a whole copy. The only voter of a cluster may be the machine that is about to be replaced.
 pub(crate) fn is_keeper(view: &View, own: NodeId, voters: &[NodeId], image: &Image) -> bool {
-    let Some(repository) = &image.repository else { return voters.contains(&own) };
-    ranked(view, own, &repository.to_string()).iter().take(COPIES_WITH_ORIGIN).any(|node| node.id == own)
+    let Some(repository) = &image.repository else { return voters.contains(&own) || voters.len() < 2 };
+    keepers(view, own, repository).any(|node| node.id == own)
+}
+
+/// The nodes that keep the images of an origin. Images of one repository have the same keepers, because they share layers.
+pub(crate) fn keepers<'v>(
+    view: &'v View,
+    own: NodeId,
+    repository: &Repository,
+) -> impl Iterator<Item = &'v Node> + use<'v> {
+    ranked(view, own, &repository.to_string()).into_iter().take(COPIES_WITH_ORIGIN)
 }
 
 /// The images that replicas have failed to pull. Their keepers may not reach the origin either, while another node does.

@@ -52,6 +52,10 @@ impl Cluster for Links {
         Box::pin(async move { Ok(self.reach(node)?.keep_for_apply(image).await?) })
     }
 
+    fn whole_images<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<Vec<Digest>, UserError>> {
+        Box::pin(async move { Ok(self.reach(node)?.whole_images().await?) })
+    }
+
     fn voters(&self) -> Vec<NodeId> {
         [1, 2, 3].map(NodeId).into()
     }

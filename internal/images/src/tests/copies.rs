@@ -173,3 +173,29 @@ async fn an_export_of_any_node_restores_the_image_and_a_damaged_one_is_refused()
     restore().unwrap();
     assert_eq!(pull(&restored.nodes[1], &image, Form::Original).await.unwrap(), sample.blobs);
 }
+
+#[tokio::test]
+async fn a_node_holds_on_to_an_image_until_its_keepers_have_it() {
+    let (fixture, origin, sample) = (Fixture::new(), MockOrigin::start().await, Sample::new("one"));
+    let (image, view) = (origin.add(&sample), fixture.store.store.view());
+    fixture.deploy("shop", &image);
+    let other = fixture.nodes.iter().find(|node| !crate::needs::is_keeper(&view, node.node, &[], &image)).unwrap();
+    pull(other, &image, Form::Original).await.unwrap();
+    drop(origin);
+    for node in fixture.nodes.iter().filter(|node| node.node != other.node) {
+        sample.blobs.iter().for_each(|blob| drop(node.disk.remove(Digest::of(blob))));
+    }
+    let freed = async || {
+        fixture.store.clock.advance(HOUR);
+        other.clean_up(Cleanup::Routine).await.unwrap().blobs
+    };
+    assert_eq!(freed().await, 0);
+    assert_eq!(fixture.copies(image.digest).await.len(), 3);
+    assert_eq!(freed().await, 5);
+}
+
+#[test]
+fn the_second_node_of_a_cluster_keeps_built_images_without_a_vote() {
+    let (view, built) = (cluster_store(&["a", "b"]).store.view(), Image { digest: Digest::of(b""), repository: None });
+    assert!(crate::needs::is_keeper(&view, NodeId(2), &[NodeId(1)], &built));
+}
