@@ -39,6 +39,12 @@ impl Deploy for Api {
         let view = self.current_view().await?;
         let id = request_id(request.request_id)?;
         let (deployments, by) = (&self.parts().deployments, caller.requester());
+        // After a restore the history is whole, but only the last revisions have their images. The rollback reports its own refusals.
+        if !request.dry_run
+            && let Ok(planned) = deployments.preview_rollback(&view, &request.deployment, request.to, &by)
+        {
+            self.replicate_images(&view, &planned.after).await.map_err(|error| to_status(&error))?;
+        }
         let applied: Applied = if request.dry_run {
             deployments.preview_rollback(&view, &request.deployment, request.to, &by)
         } else {

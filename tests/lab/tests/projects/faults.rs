@@ -164,7 +164,8 @@ pub(crate) fn a_restored_cluster_has_the_files_and_the_images(fixture: &mut Fixt
         1,
         "saved",
         "for old in $(jaco ls -q); do jaco delete $old --wait & done; wait; \
-         echo remembered >note.txt; apply --build; says 'leaves out the image' jaco backup --file all.gz; \
+         echo remembered >note.txt; apply --build; sed -i 's/echo built/echo built again/' compose.yml; \
+         apply --build; says 'leaves out the image' jaco backup --file all.gz; \
          exits 1 '' zgrep -a remembered all.gz; \
          jaco backup --dir sets --no-volumes; says Image: jaco backup verify sets",
     )?;
@@ -175,6 +176,7 @@ pub(crate) fn a_restored_cluster_has_the_files_and_the_images(fixture: &mut Fixt
         1,
         "saved",
         "docker rmi $(docker images --format '{{.Repository}}:{{.Tag}}' 'jaco.internal/*') || true
-        soon says ready jaco node list -o json; says 'remembered*built' jaco run saved cat /note /built",
+        soon says ready jaco node list -o json; says 'remembered*built again' jaco run saved cat /note /built
+        refuses 'no reachable node has it' jaco rollback saved --to 1",
     )
 }
