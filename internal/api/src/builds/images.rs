@@ -50,6 +50,9 @@ impl Api {
         request: &v1::ApplyRequest,
     ) -> Result<Vec<v1::NeededBuild>, UserError> {
         let active = view.active_spec(&spec.name);
+        let without_build = Vec::from_iter(
+            spec.services.iter().filter(|(_, service)| service.build.is_none()).map(|(name, _)| name.clone()),
+        );
         let mut needed: BTreeMap<String, v1::NeededBuild> = BTreeMap::new();
         for (name, service) in &mut spec.services {
             let Some(build) = service.build.take() else { continue };
@@ -101,9 +104,22 @@ impl Api {
                 }
             }
         }
+        share_built_images(spec, &without_build);
         let mut needed = Vec::from_iter(needed.into_values());
         needed.sort_by(|a, b| a.services.cmp(&b.services));
         Ok(needed)
+    }
+}
+
+/// A build gives its image the service's tag, so under compose the other services with that tag run it too.
+fn share_built_images(spec: &mut DeploymentSpec, without_build: &[ServiceName]) {
+    let built =
+        spec.services.values().filter_map(|service| Some((service.container.image.clone(), built_image(service)?)));
+    let built = BTreeMap::from_iter(built);
+    for (_, service) in spec.services.iter_mut().filter(|(name, _)| without_build.contains(name)) {
+        if let Some(image) = built.get(&service.container.image) {
+            put(service, image.clone());
+        }
     }
 }
 

@@ -11,6 +11,26 @@ pub(super) fn builder() -> jaco_builds::Builder {
 }
 
 #[tokio::test]
+async fn a_service_with_the_tag_of_a_built_one_gets_its_image() {
+    let server = Server::cluster().await;
+    let cluster = server.store.view().cluster().unwrap().clone();
+    server.write(|transaction| _ = transaction.put(jaco_types::ClusterMeta { feature_level: 7, ..cluster }));
+    server.fake.tags.lock().unwrap().insert("app".into(), "sha256:old".into());
+    let request = |build| v1::ApplyRequest {
+        jaco_yaml: "deployment: shop".into(),
+        compose_yaml: "services: {web: {image: app, build: .}, worker: {image: app}}".into(),
+        builds: [("web".to_owned(), v1::BuildInput::default())].into(),
+        build,
+        dry_run: build,
+        ..Default::default()
+    };
+    server.deploy().apply(request(false)).await.unwrap();
+    let diff = format!("{:?}", server.deploy().apply(request(true)).await.unwrap().into_inner().diff);
+    assert_eq!(diff.matches("(to be built)").count(), 2, "{diff}");
+    server.end().await;
+}
+
+#[tokio::test]
 async fn services_with_the_same_inputs_need_one_build_and_an_unknown_ticket_gives_no_image() {
     let server = Server::cluster().await;
     let apply = async |dry_run, ticket: Option<v1::BuildTicket>| {
