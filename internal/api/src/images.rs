@@ -25,6 +25,8 @@ use crate::session_rights::requester;
 
 /// A listing waits this long for the registries, and shows its images without their answers too.
 const LOOKUPS_LIMIT: Duration = Duration::from_secs(5);
+/// A prune spares younger pushes: their apply would take the registry's image instead.
+const AWAITS_APPLY_MS: u64 = 3600 * 1000;
 /// Far below the store's limit for one transaction.
 const FORGOTTEN_AT_ONCE: usize = 1000;
 
@@ -43,8 +45,13 @@ impl images_server::Images for Api {
         let (actor, request) = (identity(&request)?, request.into_inner());
         let view = self.current_view().await?;
         tracing::info!(%actor, dry_run = request.dry_run, "images are pruned");
-        let unused =
-            Vec::from_iter(view.list::<PushedImage>().filter(|push| !view.uses_tag_of(push)).take(FORGOTTEN_AT_ONCE));
+        let now_ms = self.parts().images().map_err(|error| to_status(&error))?.now_ms();
+        let is_recent = |push: &PushedImage| now_ms.saturating_sub(push.pushed_at_ms) < AWAITS_APPLY_MS;
+        let unused = Vec::from_iter(
+            view.list::<PushedImage>()
+                .filter(|push| !is_recent(push) && !view.uses_tag_of(push))
+                .take(FORGOTTEN_AT_ONCE),
+        );
         if !request.dry_run && !unused.is_empty() {
             let forgotten = self.parts().store.propose(jaco_controlplane::forget_pushes(&view, &unused, &actor)).await;
             forgotten.map_err(|error| to_status(&error.user_error()))?;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jaco_state::{Growth, Transaction, View};
 use jaco_types::{
-    Authority, ClusterMeta, DataKey, DeploymentLimit, ErrorCode, OperatorName, RecoveryRecipient, Requester, Rights,
-    Role, SealedValue, Token, UserError,
+    Authority, ClusterMeta, DataKey, DeploymentLimit, ErrorCode, OperatorName, PushedImage, RecoveryRecipient,
+    Requester, Rights, Role, SealedValue, Stored, Token, UserError,
 };
 
 /// How long the record of a revoked token is kept. Until then the token is listed, and refused with an error code of
@@ -188,6 +188,13 @@ pub fn revoke_token(view: &View, identity: &str, now_ms: u64, actor: &str) -> Re
             .into_iter()
             .chain(audited(&known.deployments)),
     );
+    // The token may have leaked, and the next apply would take what it has pushed.
+    let is_deployed = |push: &PushedImage| {
+        view.kept_services().any(|(.., service)| service.container.digest.as_ref() == Some(&push.digest))
+    };
+    for push in view.list::<PushedImage>().filter(|push| push.identity == identity && !is_deployed(push)) {
+        transaction.delete::<PushedImage>(push.key());
+    }
     transaction.put(Token { revoked_at_ms: Some(now_ms), certificate_keys: BTreeSet::new(), ..known.clone() });
     Ok((transaction, now_ms))
 }

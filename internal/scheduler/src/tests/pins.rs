@@ -286,3 +286,17 @@ fn a_push_reaches_only_the_services_that_its_identity_could_apply() {
     let refusal = intent::judge_image_names(&other.view(), &spec, &deployer(&["shop"])).unwrap_err();
     assert_eq!(refusal.code, jaco_types::ErrorCode::PermissionDenied);
 }
+
+#[test]
+fn a_revoked_token_leaves_only_the_pushes_that_were_deployed() {
+    let (world, ci) = (World::current(&["a"]), deployer(&[]));
+    let (identity, hash) = (ci.identity.parse().unwrap(), "0".repeat(64));
+    let (role, deployments, certificate_keys) = (ci.rights.role, Default::default(), Default::default());
+    let token = intent::NewToken { identity, hash, role, allows_privileged: false, deployments, certificate_keys };
+    world.commit(intent::issue_token(&world.view(), token, 0, &jaco_types::Requester::local()).unwrap()).unwrap();
+    push(&world, ("app", "deployed"), &ci);
+    apply(&world, Pinning::Apply, shop([("web", web(PullPolicy::Never))]), &away()).unwrap();
+    push(&world, ("postgres", "waiting"), &ci);
+    world.commit(intent::revoke_token(&world.view(), &ci.identity, 0, "local").unwrap().0).unwrap();
+    assert_eq!(Vec::from_iter(world.view().list::<jaco_types::PushedImage>().map(|push| &push.digest)), ["deployed"]);
+}
