@@ -54,7 +54,7 @@ impl Pinning {
                     check_fits(view, (&asked.name, name), service)?;
                 }
                 Some(Err(why)) => {
-                    set_pin(service, fallback(view.active_spec(&asked.name), service, before));
+                    set_pin(service, fallback(view, (&asked, name), service));
                     warnings.push(self.failed_lookup(name, service, why)?);
                 }
                 None => set_pin(service, before.and_then(|before| pin_for(service, before))),
@@ -136,7 +136,8 @@ fn active_service<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName)
 }
 
 /// The pin of a service whose tag could not be looked up: one that the active revision has for that tag.
-fn fallback(active: Option<&DeploymentSpec>, service: &ServiceSpec, before: Option<&ServiceSpec>) -> Option<ImageInfo> {
+fn fallback(view: &View, (spec, name): (&DeploymentSpec, &ServiceName), service: &ServiceSpec) -> Option<ImageInfo> {
+    let before = active_service(view, spec, name);
     if !is_replaced(service, before) {
         return pin_for(service, before?);
     }
@@ -144,7 +145,9 @@ fn fallback(active: Option<&DeploymentSpec>, service: &ServiceSpec, before: Opti
     if service.pull_policy == PullPolicy::Always {
         return None;
     }
-    before.into_iter().chain(active?.services.values()).find_map(|other| pin_for(service, other))
+    // The containers are replaced anyway, so a pin from their first pull can become a part of the spec.
+    let mut others = before.map(|before| (name, before)).into_iter().chain(&view.active_spec(&spec.name)?.services);
+    others.find_map(|(name, other)| pin_for(service, &view.with_late_pin((&spec.name, name), other)))
 }
 
 /// The services whose image a job runs: the one that it is a copy of, or else those with its tag. Empty for a service.

@@ -300,3 +300,13 @@ fn a_revoked_token_leaves_only_the_pushes_that_were_deployed() {
     world.commit(intent::revoke_token(&world.view(), &ci.identity, 0, "local").unwrap().0).unwrap();
     assert_eq!(Vec::from_iter(world.view().list::<jaco_types::PushedImage>().map(|push| &push.digest)), ["deployed"]);
 }
+
+#[test]
+fn the_pin_of_a_first_pull_restarts_nothing_and_stays_while_the_registry_is_away() {
+    let (world, service) = (World::current(&["a"]), web(PullPolicy::PreferRemote));
+    let applied = |service| apply(&world, Pinning::Apply, shop([("web", service)]), &away()).unwrap().0;
+    applied(service.clone());
+    let (deployment, name, digest) = ("shop".parse().unwrap(), "web".parse().unwrap(), "first".to_owned());
+    world.put(jaco_types::LatePin { deployment, service: name, spec_hash: service.hash(), digest });
+    assert_eq!([applied(service.clone()), applied(edited(service))], ["-", "first"]);
+}
