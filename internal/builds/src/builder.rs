@@ -145,7 +145,8 @@ impl Builder {
         let docker = Docker::find(&self.places, !job.closed_repositories.is_empty()).await.map_err(failed)?;
         let tag = self.new_tag(&docker).await.map_err(on_node)?;
         let transfer = Transfer { messages, events, patience: self.options.patience };
-        let began_at = now_ms();
+        let (began_at, limit) = (now_ms(), self.options.time_limit.as_millis().try_into().unwrap_or(i64::MAX));
+        self.engine_cache.note_build(began_at..=began_at.saturating_add(limit)).await;
         let built = tokio::select! {
             biased;
             () = events.closed() => Err(client_gone()),
@@ -156,6 +157,7 @@ impl Builder {
             }
             built = self.run(&turn, &docker, (&job, &tag), transfer) => built,
         };
+        self.engine_cache.note_build(began_at..=now_ms()).await;
         let stored = match built {
             Ok(fingerprint) => store(tag)
                 .await
@@ -163,7 +165,6 @@ impl Builder {
                 .map_err(|why| failed(format!("the node cannot store its image: {why}"))),
             Err(error) => Err(error),
         };
-        self.engine_cache.note_build(began_at).await;
         self.remove_tags(&docker).await;
         stored.map(|(fingerprint, image)| self.remember(job.deployment, fingerprint, image))
     }

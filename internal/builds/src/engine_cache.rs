@@ -70,8 +70,17 @@ pub(crate) fn now_ms() -> i64 {
 }
 
 impl EngineCache {
+    /// Ends the span of a build that a crash has cut off.
     pub(crate) fn new(socket: PathBuf, file: PathBuf) -> Self {
-        EngineCache { socket, file, writing: Mutex::default(), last_look: Mutex::default(), root: Default::default() }
+        let (writing, last_look, root) = Default::default();
+        let (cache, now) = (EngineCache { socket, file, writing, last_look, root }, now_ms());
+        let spans = cache.spans();
+        if spans.iter().any(|span| *span.end() > now) {
+            let ended = Vec::from_iter(spans.iter().map(|span| *span.start()..=now.min(*span.end())));
+            // At worst the span keeps its latest end.
+            drop(cache.write_spans(&ended));
+        }
+        cache
     }
 
     fn spans(&self) -> Vec<Span> {
@@ -81,14 +90,22 @@ impl EngineCache {
     async fn change_spans(&self, change: impl FnOnce(&mut Vec<Span>)) -> io::Result<()> {
         let (_writing, mut spans) = (self.writing.lock().await, self.spans());
         change(&mut spans);
+        self.write_spans(&spans)
+    }
+
+    fn write_spans(&self, spans: &[Span]) -> io::Result<()> {
         let temporary = self.file.with_extension("new");
-        std::fs::write(&temporary, serde_json::to_vec(&spans)?)?;
+        std::fs::write(&temporary, serde_json::to_vec(spans)?)?;
         std::fs::rename(temporary, &self.file)
     }
 
-    /// Notes a build that has just ended, well or not.
-    pub(crate) async fn note_build(&self, began_at: i64) {
-        if let Err(error) = self.change_spans(|spans| spans.push(began_at..=now_ms())).await {
+    /// Notes the time of a build: before it with its latest end, so that a crash leaves a note too, and after it with the real one.
+    pub(crate) async fn note_build(&self, build: Span) {
+        let note = |spans: &mut Vec<Span>| {
+            spans.retain(|span| span.start() != build.start());
+            spans.push(build);
+        };
+        if let Err(error) = self.change_spans(note).await {
             tracing::warn!(%error, "no cleanup will remove the cache of this build");
         }
     }
@@ -113,8 +130,7 @@ impl EngineCache {
         for some in unwanted.chunks(REMOVED_AT_ONCE) {
             freed += self.remove(some).await?;
         }
-        let is_needed =
-            |span: &Span| !spans.contains(span) || records.iter().any(|record| span.contains(&record.made_at));
+        let is_needed = |span: &Span| *span.end() >= now || records.iter().any(|record| span.contains(&record.made_at));
         self.change_spans(|spans| spans.retain(is_needed)).await?;
         *last_look = (now, quota == 0);
         Ok(freed)
@@ -221,6 +237,17 @@ fn unwanted<'r>(records: &'r [Record], spans: &[Span], quota: u64, now: i64) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_build_of_a_daemon_that_was_killed_counts_until_the_next_start() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || EngineCache::new(PathBuf::new(), folder.path().join("times.json"));
+        for span in [1..=i64::MAX, 1..=2, 5..=i64::MAX] {
+            open().note_build(span).await;
+        }
+        let spans = open().spans();
+        assert!(spans.len() == 2 && spans[0] == (1..=2) && *spans[1].end() <= now_ms(), "{spans:?}");
+    }
 
     #[test]
     fn only_records_of_own_builds_go_and_the_longest_unused_first() {

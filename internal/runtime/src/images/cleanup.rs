@@ -48,11 +48,9 @@ impl Needs {
 impl NodeImages {
     /// Removes names from the engine, and returns them. An image goes with its last name.
     pub(crate) async fn clean_up(&self, cleanup: Cleanup) -> Result<Vec<String>, UserError> {
-        let view = self.store.view();
-        let promised = self.images.iter().flat_map(|images| images.promised(&view));
-        let promised = BTreeSet::from_iter(promised.map(|digest| digest.to_string()));
+        let promised = self.promised();
         // Mostly there is nothing to do, and neither the leader nor the engine is asked.
-        if self.due(&Needs::of(&view, promised.clone()), cleanup).await.is_empty() {
+        if self.due(&Needs::of(&self.store.view(), promised.clone()), cleanup).await.is_empty() {
             return Ok(Vec::new());
         }
         let view = self.store.linearizable_view().await.map_err(|error| error.user_error())?;
@@ -75,6 +73,11 @@ impl NodeImages {
             };
             let image = self.engine.image(&name).await?.filter(is_ours);
             let is_used = image.as_ref().is_some_and(|image| used.contains(&image.id));
+            // The engine is slow, and an apply or a build may have come meanwhile.
+            let promised = self.promised();
+            if Needs::of(&self.store.view(), promised).include(&name, &entry) {
+                continue;
+            }
             if cleanup == Cleanup::Preview {
                 removed.extend(image.filter(|_| !is_used).map(|_| name));
             } else if image.is_none() {
@@ -87,6 +90,12 @@ impl NodeImages {
             }
         }
         Ok(removed)
+    }
+
+    /// The digests of the images that an apply is about to name.
+    fn promised(&self) -> BTreeSet<String> {
+        let promised = self.images.iter().flat_map(|images| images.promised(&self.store.view()));
+        promised.map(|digest| digest.to_string()).collect()
     }
 
     /// The entries whose time has come.

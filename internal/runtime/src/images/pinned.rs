@@ -128,6 +128,8 @@ impl NodeImages {
             result = Ok(self.adopt(pinned, reference).await?);
         }
         result?;
+        // A cleanup during the pull has found no such name, and may have forgotten it.
+        self.ledger.change(|entries| _ = entries.entry(pinned.name.clone()).or_insert_with(|| pinned.entry())).await;
         if let Err(error) = self.move_tag(pinned).await {
             tracing::warn!(image = %pinned.name, %error, "the image is here, but has not got its tag");
         }
