@@ -146,6 +146,7 @@ impl Docker {
         let lines = || last.iter().rev().filter(|line| !line.is_empty() && status.code().is_some());
         let reason = lines().find_map(|line| line.strip_prefix("ERROR: ")).or(lines().next().map(String::as_str));
         let reason = reason.map_or_else(|| format!("docker has ended with {status}"), |line| format!("{line:.500}"));
+        let reason = format!("{reason}{}", advice(&reason));
         Err(failed(reason).with("output", Vec::from(last).join("\n")))
     }
 
@@ -171,6 +172,18 @@ impl Docker {
         confine(&mut command);
         command
     }
+}
+
+/// What to do about a failure whose cause is on the node. The builder's message does not tell that.
+fn advice(reason: &str) -> &'static str {
+    let says = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));
+    if says(&["401 Unauthorized", "pull access denied", "no basic auth credentials", "failed to authorize"]) {
+        return "; if the base image is private, store a login with `jaco registry login`";
+    }
+    if says(&[r#""git": executable file not found"#]) {
+        return "; install git on that node";
+    }
+    ""
 }
 
 /// Makes the program end with the daemon, whose unit kills no children, and keeps the daemon's capabilities from it.

@@ -269,3 +269,17 @@ async fn an_engine_that_would_ignore_the_closed_images_builds_nothing() {
     let seen = node.build(Job { closed_repositories, ..job("shop") }, &[("Dockerfile", "echo built")]).await;
     assert_eq!((seen.result.unwrap_err().code, seen.output.len()), (ErrorCode::BuildFailed, 0));
 }
+
+#[tokio::test]
+async fn a_refused_base_image_and_a_missing_git_say_what_to_do() {
+    let node = Node::new(|_| ());
+    for (said, ending) in [
+        ("unexpected status: 401 Unauthorized", "`jaco registry login`"),
+        (r#"exec: "git": executable file not found"#, "install git on that node"),
+        ("exit code: 1", "exit code: 1"),
+    ] {
+        let step = format!("echo 'ERROR: {said}'; exit 1");
+        let error = node.build(job("shop"), &[("Dockerfile", &step)]).await.result.unwrap_err();
+        assert!(error.message.ends_with(ending), "{error}");
+    }
+}
