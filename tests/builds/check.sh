@@ -1,4 +1,5 @@
 # Builds on the node $builder, and runs the image on all nodes.
+# shellcheck shell=bash disable=SC2154 # The case sets `builder`, and common.sh `name`.
 jaco node label "$builder" builder=true
 printf 'GREETING=hello\nTOKEN=one\n' >.env
 echo world >app/text
@@ -17,6 +18,7 @@ before=$(container)
 says 'Building web' apply --build
 test "$(container)" = "$before"
 
+# shellcheck disable=SC2016 # The step expands it.
 echo 'echo "no $((6 * 7))"; exit 3' >app/step
 exits 9 'files to send: 1,*no 42*build_failed*nothing was applied' jaco apply
 echo true >app/step

@@ -1,4 +1,5 @@
 # Pushes from this host's Docker, and builds with it.
+# shellcheck shell=bash disable=SC2154 # common.sh sets `name`.
 head -c 3M /dev/urandom >app/large
 printf 'FROM jaco.test/web:1\nCOPY large /\nCOPY text /\nVOLUME /kept\n' >app/Dockerfile
 service='stop_signal: SIGKILL, deploy: {mode: global, update_config: {monitor: 10ms}}'
