@@ -11,9 +11,11 @@ refuses 'was not pushed' jaco push "$name"
 release "$name one"
 says 'MB' sent
 says '0 layers' sent
+# With the containerd store, a build that takes the last tag of its forerunner races with the removal of their common layers.
+docker tag "$name" "$name:one"
 release "$name two"
 says '1 layers, 0 MB' sent
-docker rmi "$name"
+docker rmi "$name" "$name:one"
 apply
 for host in host1 host2 host3; do says "$name two" jaco exec "$name-web-$host" sh -c 'tee /kept/text </text'; done
 
