@@ -106,9 +106,12 @@ impl Consensus for ClusterConsensus {
         let last_seen = |heard: Duration| now_ms.saturating_sub(as_millis(now.saturating_sub(heard)));
         let quorum = knows_leader && self.since_majority() <= CUT_OFF_AFTER;
         let mut sightings = self.replicated_store.sightings();
-        if *self.replicated_store.self_check().borrow() == SelfCheck::PutBack {
-            sightings.push((self.replicated_store.node_id(), Sighting::PutBack));
-        }
+        let own = match *self.replicated_store.self_check().borrow() {
+            SelfCheck::PutBack => Some(Sighting::PutBack),
+            SelfCheck::Unanswered => Some(Sighting::Unconfirmed),
+            SelfCheck::Pending | SelfCheck::Passed | SelfCheck::CaughtUp | SelfCheck::Copy { .. } => None,
+        };
+        sightings.extend(own.map(|sighting| (self.replicated_store.node_id(), sighting)));
         ConsensusStatus {
             // Without a majority no leader is reported, even if raft still names one.
             leader: status.leader.filter(|_| quorum),

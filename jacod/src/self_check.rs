@@ -34,11 +34,9 @@ pub(crate) fn must_give_up(first: &SelfCheck, now: &SelfCheck) -> bool {
 /// Waits until the node may run containers, and returns the outcome then; `None` when it turns out to be a copy after it has opened a
 /// session. On any other copy it never returns.
 pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_id: &str) -> Option<SelfCheck> {
-    let has_ended = |check: &SelfCheck| *check != SelfCheck::Pending;
+    let has_ended = |check: &SelfCheck| !matches!(check, SelfCheck::Pending | SelfCheck::Unanswered);
     if tokio::time::timeout(SLOW, until(checks, has_ended)).await.is_err() {
-        tracing::warn!(
-            "this node has a new address, and no other node answers: it may be a copy, so its containers wait"
-        );
+        tracing::warn!("this node has {}", jaco_api::UNCONFIRMED);
     }
     match until(checks, has_ended).await {
         SelfCheck::Copy { original } => {
@@ -56,7 +54,8 @@ pub(crate) async fn until_cleared(checks: &mut Checks, config: &Config, cluster_
             let check = until(checks, |check| *check != SelfCheck::PutBack).await;
             (check == SelfCheck::CaughtUp).then_some(check)
         }
-        check @ (SelfCheck::Pending | SelfCheck::Passed | SelfCheck::Unanswered) => Some(check),
+        SelfCheck::Passed => Some(SelfCheck::Passed),
+        SelfCheck::Pending | SelfCheck::Unanswered => None,
     }
 }
 

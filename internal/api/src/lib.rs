@@ -76,7 +76,7 @@ pub use daemon::{
 };
 pub use images::{keep_image, read_image_blob, whole_images};
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
-pub use marks::is_copy;
+pub use marks::{UNCONFIRMED, is_copy};
 pub use peer_port::serve_nodes;
 pub use peer_service::{InternalApi, InternalParts};
 pub use questions::{ask, open};

@@ -8,6 +8,10 @@ const PUT_BACK: &str = "it was put back to an earlier state, and counts for no m
                         answered it and it has caught up";
 const KEPT_OUT: &str = "and is kept out; run `sudo jaco node reset` there, or switch it off";
 
+/// What a machine has that can reach no other node from its new address.
+pub const UNCONFIRMED: &str = "a new address, and no other node answers; it may be a copy, so it starts nothing until one does. \
+                               If the others are gone for good, use `sudo jaco cluster recover`";
+
 /// The answer of a copy of the node that runs at `original`.
 pub fn is_copy(original: &str) -> UserError {
     let text = format!(
@@ -25,6 +29,7 @@ pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node
     let ahead = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::why_left_out(hostname)));
     let seen = sightings.iter().filter(|(seen, _)| *seen == node.id).map(|(_, sighting)| match sighting {
         Sighting::PutBack => (PUT_BACK_DETAIL, PUT_BACK.to_owned()),
+        Sighting::Unconfirmed => ("unconfirmed", format!("it has {UNCONFIRMED}")),
         Sighting::Copy(address) => ("copy", format!("a copy of it runs at {address}, {KEPT_OUT}")),
     });
     seen.chain(waits).chain(ahead).map(|(key, text)| (key.to_owned(), text)).collect()

@@ -26,7 +26,7 @@ pub enum SelfCheck {
     Pending,
     /// No node that has answered knows more of it than it does.
     Passed,
-    /// It has a new address, and no other node has answered for a long time. It may run its containers, but must not announce the address.
+    /// It has a new address, and no other node has answered for a long time. It may be a copy, so it starts nothing until one does.
     Unanswered,
     /// It knows less than it once acknowledged, and is catching up. It must start nothing yet.
     PutBack,
@@ -51,8 +51,8 @@ impl SelfCheck {
     /// Whether the node may run containers and the mesh.
     pub fn may_work(&self) -> bool {
         match self {
-            SelfCheck::Passed | SelfCheck::Unanswered | SelfCheck::CaughtUp => true,
-            SelfCheck::Pending | SelfCheck::PutBack | SelfCheck::Copy { .. } => false,
+            SelfCheck::Passed | SelfCheck::CaughtUp => true,
+            SelfCheck::Pending | SelfCheck::Unanswered | SelfCheck::PutBack | SelfCheck::Copy { .. } => false,
         }
     }
 }
@@ -64,4 +64,6 @@ pub enum Sighting {
     PutBack,
     /// A copy of the node runs at this address, `host:port`.
     Copy(String),
+    /// The machine has a new address, which no other node has confirmed. Only the machine itself can know that.
+    Unconfirmed,
 }

@@ -28,12 +28,15 @@ async fn the_status_names_a_copy_and_data_that_waits() {
     server.write(|transaction| {
         transaction.put(NodeMark { data_waits: true, ..NodeMark::unmarked(node) });
     });
-    *server.fake.sightings.lock().unwrap() =
-        vec![(node, Sighting::Copy("192.0.2.9:7001".to_owned())), (NodeId(2), Sighting::PutBack)];
+    *server.fake.sightings.lock().unwrap() = vec![
+        (node, Sighting::Copy("192.0.2.9:7001".to_owned())),
+        (node, Sighting::Unconfirmed),
+        (NodeId(2), Sighting::PutBack),
+    ];
     let status =
         ClusterClient::new(server.channel.clone()).status(v1::ClusterStatusRequest {}).await.unwrap().into_inner();
     let details = &status.nodes[0].status_details;
-    assert_eq!(details.keys().collect::<Vec<_>>(), ["copy", "data_waits"]);
+    assert_eq!(details.keys().collect::<Vec<_>>(), ["copy", "data_waits", "unconfirmed"]);
     assert!(
         details["copy"].contains("192.0.2.9:7001") && details["data_waits"].contains("accept-data node-a"),
         "{details:?}"

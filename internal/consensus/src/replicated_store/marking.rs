@@ -19,7 +19,7 @@ use crate::runtime::Runtime;
 const TICK: Duration = Duration::from_millis(500);
 /// A node asks the others again when no leader has called for this long: another machine may have taken its place.
 const LEADERLESS: Duration = Duration::from_secs(2);
-/// A node with a new address waits this long for any answer before it starts its containers. The network of a copy may come up late.
+/// The only voter waits this long for any answer at a new address, as the network of a copy may come up late. Other nodes go on waiting.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How often a copy tells the nodes that it still runs.
 const REMINDER: Duration = Duration::from_secs(10);

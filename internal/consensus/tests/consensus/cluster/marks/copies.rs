@@ -53,7 +53,7 @@ async fn a_copy_stays_one_while_its_original_is_off_and_gives_no_majority() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_copy_without_a_network_gets_no_vote_and_learns_it_from_any_node_later() {
+async fn a_copy_without_a_network_starts_nothing_and_learns_it_from_any_node_later() {
     let mut cluster = marked(3, 0).await;
     cluster.network.isolate(node(COPY), [1, 2, 3].map(node));
     let disk = image(&cluster, 2);
@@ -61,6 +61,8 @@ async fn a_copy_without_a_network_gets_no_vote_and_learns_it_from_any_node_later
     sleep(Duration::from_secs(20)).await;
     assert_eq!(check(&cluster, COPY), SelfCheck::Pending);
     becomes(&cluster, COPY, SelfCheck::Unanswered).await;
+    sleep(Duration::from_secs(600)).await;
+    assert!(!check(&cluster, COPY).may_work());
     cluster.network.heal();
     cluster.network.isolate(node(COPY), [1, 2].map(node));
     becomes(&cluster, COPY, copy_of(2)).await;
@@ -68,6 +70,19 @@ async fn a_copy_without_a_network_gets_no_vote_and_learns_it_from_any_node_later
     cluster.crash(node(1)).await;
     write_again(&store(&cluster, 3), "a").await;
     agree(&cluster, &["a"]).await;
+    shutdown(&mut cluster).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_at_a_new_address_works_as_soon_as_one_other_node_is_back() {
+    let mut cluster = marked(3, 0).await;
+    shutdown(&mut cluster).await;
+    let disk = image(&cluster, 2);
+    boot(&mut cluster, 9, 2, disk).await;
+    sleep(Duration::from_secs(20)).await;
+    becomes(&cluster, 9, SelfCheck::Unanswered).await;
+    cluster.open(node(3)).await.unwrap();
+    becomes(&cluster, 9, SelfCheck::Passed).await;
     shutdown(&mut cluster).await;
 }
 
