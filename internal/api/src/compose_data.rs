@@ -1,5 +1,6 @@
 //! Keeps a first apply from starting on empty volumes beside those that docker compose has made for the same project.
 
+mod fixed_names;
 #[cfg(test)]
 mod tests;
 
@@ -12,6 +13,8 @@ use jaco_types::{
     Deployment, DeploymentSpec, ErrorCode, HostPaths, Hostname, Mount, Node, Placement, RevisionCounter, UserError,
     VolumeCopy, derived_volume_name, store_key,
 };
+
+pub(crate) use fixed_names::follow_fixed_names;
 
 use crate::Api;
 
@@ -100,13 +103,6 @@ fn objection(
         let meant = volumes.iter().filter(|volume| volume.copy.as_ref().is_some_and(|copy| is_meant(volume, copy)));
         Some(Vec::from_iter(meant.cloned())).filter(|meant| !meant.is_empty())
     };
-    // The node of such a volume could run the service neither on a copy nor on an empty volume.
-    if let Some(names) = those(&|volume, copy| volume.name == copy.engine_name).as_deref().map(described) {
-        return Some(format!(
-            "docker compose has made {names} under the `name:` of the compose file; remove that line, so that the cluster gets a \
-             volume of its own, or declare the volume external and pin its services to that node"
-        ));
-    }
     let is_copied = |copy: &v1::VolumeOnNode| {
         let node = Hostname::new(&copy.host).ok().and_then(|host| Some(find_node(view, &host).ok()?.id));
         node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
@@ -194,14 +190,16 @@ fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
 }
 
 impl Api {
+    /// A volume of the spec that has the name of one of compose's gets another.
+    ///
     /// Errors: `data_choice_needed`. A dry run without a choice gets a warning instead.
     pub(crate) async fn guard_compose_data(
         &self,
         view: &View,
-        spec: &DeploymentSpec,
+        spec: &mut DeploymentSpec,
         request: &v1::ApplyRequest,
     ) -> Result<FoundData, UserError> {
-        let (name, choice, mut found) = (spec.name.as_str(), request.compose_data(), FoundData::default());
+        let (name, choice, mut found) = (&spec.name.to_string(), request.compose_data(), FoundData::default());
         if choice == ComposeData::Copy && !view.records_volumes() {
             return Err(UserError::new(
                 ErrorCode::VersionIncompatible,
@@ -226,11 +224,14 @@ impl Api {
         for (node, answer) in self.ask_all(view, v1::ComposeVolumesRequest { projects: projects.clone() }).await {
             let host = node.hostname.to_string();
             match answer {
-                Ok(answer) => found.volumes.extend(answer.volumes.into_iter().filter_map(|volume| {
-                    let engine_name = counterpart(spec, &volume)?;
-                    let copy = Some(v1::VolumeOnNode { engine_name, host: host.clone(), ..Default::default() });
-                    Some(ComposeVolume { deployment: name.to_owned(), copy, ..volume })
-                })),
+                Ok(answer) => {
+                    fixed_names::make_way(spec, &answer.volumes);
+                    found.volumes.extend(answer.volumes.into_iter().filter_map(|volume| {
+                        let engine_name = counterpart(spec, &volume)?;
+                        let copy = Some(v1::VolumeOnNode { engine_name, host: host.clone(), ..Default::default() });
+                        Some(ComposeVolume { deployment: name.clone(), copy, ..volume })
+                    }));
+                }
                 Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
             }
         }

@@ -88,6 +88,14 @@ pub fn volume_name(deployment: &DeploymentName, key: &VolumeName, spec: &VolumeS
     spec.literal_name.clone().unwrap_or_else(|| format!("jaco_{deployment}_{key}"))
 }
 
+/// Comes before a volume's `name:` in the engine, if docker compose has a volume of that name. Compose's own stays as a way back.
+pub const BESIDE_COMPOSE_PREFIX: &str = "jaco-own-";
+
+/// The `name:` of a volume, from its name in the engine.
+pub fn given_volume_name(engine_name: &str) -> &str {
+    engine_name.strip_prefix(BESIDE_COMPOSE_PREFIX).unwrap_or(engine_name)
+}
+
 /// A name of the form that anonymous volumes have, which is always the same for one text.
 pub fn derived_volume_name(text: &str) -> String {
     hex::encode(Sha256::digest(text))

@@ -107,18 +107,34 @@ fn a_silent_node_stops_a_copy_and_an_apply_beside_data_that_it_has_reported() {
     assert_eq!(choices.map(outcome), ["refuses", "refuses", "goes on"]);
 }
 
+fn with_fixed_name(deployment: &str, external: bool) -> DeploymentSpec {
+    let fixed = jaco_types::VolumeSpec { literal_name: Some("pg".into()), external, ..Default::default() };
+    let volumes = [(VolumeName::new("pgdata").unwrap(), fixed)].into();
+    DeploymentSpec { name: jaco_testkit::deployment_name(deployment), volumes, ..notes() }
+}
+
 #[test]
-fn a_volume_that_compose_has_made_under_its_fixed_name_is_refused_with_every_choice() {
-    let (cluster, mut spec) = (cluster_store(&["a"]), notes());
-    let fixed = jaco_types::VolumeSpec { literal_name: Some("pg".into()), ..Default::default() };
-    spec.volumes.insert(VolumeName::new("pgdata").unwrap(), fixed);
-    let mut found = ComposeVolume { name: "pg".into(), ..named("pgdata") };
-    found.copy.as_mut().unwrap().engine_name = counterpart(&spec, &found).unwrap();
-    for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {
-        let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
-        let text = objection(&cluster.store.view(), &spec, &request, std::slice::from_ref(&found)).unwrap();
-        for part in ["has made pg on a under the `name:`", "remove that line", "declare the volume external"] {
-            assert!(text.contains(part), "{choice:?}: {text}");
-        }
-    }
+fn a_volume_that_compose_has_under_its_fixed_name_is_copied_beside_that() {
+    let (mut spec, key) = (with_fixed_name("notes", false), VolumeName::new("pgdata").unwrap());
+    fixed_names::make_way(&mut spec, &[named("pgdata")]);
+    assert_eq!(spec.engine_volume(&key), "pg");
+    let found = ComposeVolume { name: "pg".into(), ..named("pgdata") };
+    fixed_names::make_way(&mut spec, std::slice::from_ref(&found));
+    assert_eq!((counterpart(&spec, &found).unwrap().as_str(), spec.volume_source(&key)), ("jaco-own-pg", "pg"));
+}
+
+#[test]
+fn later_applies_keep_to_the_copy_unless_they_have_worked_on_composes_volume() {
+    let (cluster, key) = (cluster_store(&["a"]), VolumeName::new("pgdata").unwrap());
+    let mounted = |deployment, external| {
+        let mut spec = with_fixed_name(deployment, external);
+        follow_fixed_names(&cluster.store.view(), &mut spec);
+        spec.engine_volume(&key)
+    };
+    assert_eq!(mounted("notes", false), "pg");
+    let early = VolumeCopy::of_spec(&with_fixed_name("early", true), &key, NodeId(1));
+    let copy = VolumeCopy { volume: "jaco-own-pg".into(), ..record() };
+    cluster.write(|transaction| _ = transaction.put(copy).put(early)).unwrap();
+    assert_eq!([mounted("notes", false), mounted("late", true)], ["jaco-own-pg"; 2]);
+    assert_eq!(mounted("early", true), "pg");
 }

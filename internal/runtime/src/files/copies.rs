@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, DeploymentName, DeploymentSpec, ErrorCode, ReplicaDesired, Reschedule, UserError, VolumeCopy, label,
+    Actor, DeploymentName, DeploymentSpec, ErrorCode, ReplicaDesired, Reschedule, UserError, VolumeCopy,
+    given_volume_name, label,
 };
 
 use super::Files;
@@ -17,7 +18,7 @@ impl Volume {
     /// Its deployment, and what commands call it after that.
     pub fn origin(&self) -> (&str, &str) {
         let deployment = self.labels.get(label::DEPLOYMENT).map_or("", String::as_str);
-        let key = self.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(&self.name);
+        let key = self.name.strip_prefix(&format!("jaco_{deployment}_")).unwrap_or(given_volume_name(&self.name));
         (deployment, self.labels.get(label::PROJECT_PATH).map_or(key, String::as_str))
     }
 }

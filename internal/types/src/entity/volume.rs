@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::spec::serde_help::is_default;
-use crate::{BlobId, DeploymentName, DeploymentSpec, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName};
+use crate::{
+    BlobId, DeploymentName, DeploymentSpec, Hostname, NodeId, ReplicaDesired, ReplicaIndex, ServiceName, VolumeName,
+};
 
 /// A volume on one node. The record outlives services, revisions, deployments and the node, until an operator removes the copy or gives it
 /// up. A volume has several valid copies when several replicas write to it, each on its own node.
@@ -63,6 +65,19 @@ pub struct DataOwner {
 impl DataOwner {
     /// Stands for the paths of data of which a cluster without records knew only that a replica has some.
     pub const UNKNOWN_PATH: &str = "unknown";
+    /// Stands for the index of a container that no later one continues. It has the time at which that was made, in UTC.
+    const RUN_FORMAT: &str = "run-%Y%m%d-%H%M%S";
+
+    /// The index of the run of a job, of `jaco run` or of a spare. No replica has it, and later ones sort after it.
+    pub fn index_of_run(created_at_ms: u64) -> Option<ReplicaIndex> {
+        let time = jiff::Timestamp::from_millisecond(created_at_ms.try_into().ok()?).ok()?;
+        Hostname::new(time.strftime(Self::RUN_FORMAT).to_string()).ok().map(ReplicaIndex::Host)
+    }
+
+    /// Whether it has such an index.
+    pub fn is_run(&self) -> bool {
+        jiff::civil::DateTime::strptime(Self::RUN_FORMAT, self.index.to_string()).is_ok()
+    }
 }
 
 /// Whether a name has the form that the engine makes up for anonymous volumes: 64 hexadecimal digits.
@@ -158,7 +173,7 @@ impl VolumeCopy {
         self.owner.as_ref().is_some_and(|owner| owner.is_file)
     }
 
-    /// Whether it is data without a name that this replica of the spec would mount. The runs of jobs keep no such data.
+    /// Whether it is data without a name that this replica of the spec would mount. Each run of a job begins without any.
     pub fn is_taken_by(&self, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
         self.owner.as_ref().is_some_and(|owner| owner.index == replica.index)
             && !replica.is_run()
@@ -242,8 +257,8 @@ impl DeploymentSpec {
     /// What commands call a volume after the deployment's name.
     pub fn volume_source<'a>(&'a self, key: &'a VolumeName) -> &'a str {
         let volume = self.volumes.get(key);
-        let path = volume.and_then(|volume| Some(&volume.project.as_ref()?.path));
-        path.or_else(|| volume?.literal_name.as_ref()).map_or(key.as_str(), String::as_str)
+        let path = volume.and_then(|volume| Some(volume.project.as_ref()?.path.as_str()));
+        path.or_else(|| volume?.literal_name.as_deref().map(crate::given_volume_name)).unwrap_or(key.as_str())
     }
 
     /// Whether the engine's volume is all there is of the data: it is neither made by others, nor the mount of a share or a path.
