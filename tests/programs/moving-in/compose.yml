@@ -15,4 +15,4 @@ services:
     command: sleep 1d
     volumes: ["./app.db:/app.db", "/empty", "/srv/moving-in/logs:/logs"]
 volumes:
-  data:
+  data: {name: moving-in-rows}

@@ -16,7 +16,7 @@ pub(crate) struct Holding {
     index: ReplicaIndex,
     /// The anonymous volumes that it mounts, by their path.
     pub(super) mounted: BTreeMap<String, String>,
-    /// Those that its label remembers from before feature level 7.
+    /// Those that no replica mounts: its label remembers them from before feature level 7, or it is a run that has ended.
     pub(super) remembered: BTreeMap<String, String>,
     /// The directories of its copies of project files, changed or not.
     pub(super) files: BTreeSet<PathBuf>,
@@ -26,7 +26,7 @@ pub(crate) struct Holding {
 }
 
 impl Holding {
-    /// `None` below feature level 7, and for a container whose data ends with it: a spare, the run of a job, or that of `jaco run`.
+    /// `None` below feature level 7, and for a container that no later one continues: a spare, the run of a job, or that of `jaco run`.
     pub(crate) fn of(view: &View, node: NodeId, container: &Container) -> Option<Self> {
         if !view.records_volumes() {
             return None;
@@ -49,6 +49,26 @@ impl Holding {
             files: container.files.copies.clone(),
             borrows_volumes: container.borrows_volumes,
             is_up: container.is_up(),
+        })
+    }
+
+    /// The same for a container that is being removed. A run leaves its anonymous volumes behind then.
+    pub(crate) fn at_removal(view: &View, node: NodeId, container: &Container) -> Option<Self> {
+        if !view.records_volumes() {
+            return None;
+        }
+        if let Some(of_replica) = Holding::of(view, node, container) {
+            return Some(of_replica);
+        }
+        Some(Holding {
+            deployment: DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?,
+            service: ServiceName::new(container.label(label::SERVICE)).ok()?,
+            index: DataOwner::index_of_run(container.created_at_ms)?,
+            mounted: BTreeMap::new(),
+            remembered: container.anonymous.clone(),
+            files: BTreeSet::new(),
+            borrows_volumes: container.borrows_volumes,
+            is_up: false,
         })
     }
 

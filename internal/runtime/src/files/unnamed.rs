@@ -126,7 +126,7 @@ impl Files {
         self.forget_unwritten(name).await
     }
 
-    async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {
+    pub(super) async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {
         let view = self.store.view();
         if view.copy_on(name, self.node).is_some_and(|copy| copy.is_older || !copy.is_written) {
             self.commit_record(&view, name, None).await?;

@@ -52,16 +52,18 @@ pub(super) fn job(world: &World<'_>, cluster: &ClusterMeta, api: ApiVersion, id:
         None
     };
     let pre_stop = stopped.map(crate::hooks::pre_stop).unwrap_or_default();
-    let holding = if let Step::Start { container, .. } | Step::Retire { container, .. } = &step {
-        holding(world, container)
+    let holding = if let Step::Start { container, .. } = &step {
+        world.facts.containers.get(container).and_then(|own| Holding::of(world.records.view, world.records.node, own))
+    } else if let Step::Retire { container, .. } = &step {
+        left_by(world, container)
     } else {
         None
     };
     Job { id, step, cluster: cluster.clone(), api, target, addresses, kept_volumes, holding, pre_stop }
 }
 
-fn holding(world: &World<'_>, container: &str) -> Option<Holding> {
-    Holding::of(world.records.view, world.records.node, world.facts.containers.get(container)?)
+fn left_by(world: &World<'_>, container: &str) -> Option<Holding> {
+    Holding::at_removal(world.records.view, world.records.node, world.facts.containers.get(container)?)
 }
 
 /// The addresses of a container that is up.
@@ -98,7 +100,7 @@ fn volumes_of_previous(world: &World<'_>, id: &ReplicaId) -> BTreeMap<String, St
 fn kept_volumes(world: &World<'_>, id: &ReplicaId, removed: &str) -> BTreeSet<String> {
     // A forced drain moves replicas without their data, and promises that the data stays.
     let operation = world.records.view.get::<NodeOperation>(&world.records.node.to_string());
-    let keeps_all = holding(world, removed).is_some()
+    let keeps_all = left_by(world, removed).is_some()
         || operation.is_some_and(|operation| operation.force && operation.kind == NodeOperationKind::Drain);
     let mounted = world.facts.containers.get(removed).into_iter().flat_map(|container| container.anonymous.values());
     let recorded = mounted.filter(|volume| world.records.view.copy_on(volume, world.records.node).is_some());

@@ -9,6 +9,7 @@ mod helpers;
 mod histories;
 mod holds;
 mod host_access;
+mod left_by_runs;
 mod pins;
 mod put_back;
 mod replaced;
