@@ -9,7 +9,7 @@ use jaco_scheduler::replace_by_tombstone;
 use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transaction, View, Write};
 use jaco_types::{
     Actor, Claim, ClaimKind, ClusterMeta, DataKey, DataOwner, DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken,
-    Node, NodeId, NodeMark, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient,
+    Mount, Node, NodeId, NodeMark, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient,
     ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState, Stored, Subnet, UserError, VolumeCopy,
     derived_volume_name,
 };
@@ -222,10 +222,17 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
     }
     let has_data = |replica: &&ReplicaDesired| {
         let seen = view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| seen.node == replica.node);
+        let service =
+            view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
+        // The observations of feature level 1 do not tell of anonymous volumes.
+        let names_one = service.is_some_and(|service| {
+            service.container.mounts.iter().any(|mount| matches!(mount, Mount::Anonymous { read_only: false, .. }))
+        });
         replica.role == ReplicaRole::Current
             && replica.node != new.node.id
             && replica.index.number().is_some()
-            && seen.is_some_and(|seen| seen.has_anonymous_volumes && seen.state != ReplicaState::Completed)
+            && seen
+                .is_some_and(|seen| (seen.has_anonymous_volumes || names_one) && seen.state != ReplicaState::Completed)
     };
     let record = |replica: &ReplicaDesired| {
         let (service, index, path) =

@@ -265,3 +265,16 @@ fn a_replica_of_which_an_old_backup_knows_only_that_it_had_anonymous_volumes_wai
     assert!(waits.contains("was on b") && waits.contains("`jaco volume start-empty shop/web-1:unknown`"), "{waits}");
     assert_eq!((view.records_volumes(), view.count::<jaco_types::VolumeCopy>()), (true, 1));
 }
+
+#[test]
+fn an_anonymous_volume_that_only_the_spec_of_an_old_backup_names_waits_too() {
+    let mut old = old_cluster();
+    let mut revision = old.view().list::<jaco_types::DeploymentRevision>().last().unwrap().clone();
+    let mounts = &mut std::sync::Arc::make_mut(&mut revision.spec).services.get_mut("web").unwrap().container.mounts;
+    mounts.push(jaco_types::Mount::Anonymous { target: "/data".into(), read_only: false });
+    old.commit(Transaction::new("test").put(revision).clone());
+    let view = restored(&old, true).view;
+    let mut names = Vec::from_iter(view.list::<jaco_types::VolumeCopy>().map(jaco_types::VolumeCopy::name));
+    names.sort();
+    assert_eq!(names, ["shop/web-0:unknown", "shop/web-1:unknown"]);
+}
