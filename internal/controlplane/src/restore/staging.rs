@@ -21,7 +21,9 @@ const KEPT: &str = "kept";
 const DISCARDED: &str = "discarded";
 const BACKUP: &str = "before-recover";
 /// The parts of a state. The node's own files go first: the daemon takes the machine for a node because of them.
-const PARTS: [&str; 4] = ["node", "raft", "blobs", "images"];
+const PARTS: [&str; 4] = ["node", "raft", "blobs", IMAGES];
+/// Its files are named after their content, so the old ones fit beside the new. They may be the last copies of built images.
+const IMAGES: &str = "images";
 
 /// What happens to the old state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +75,9 @@ impl<'a> Staging<'a> {
     /// The disk or the permissions.
     pub(super) fn commit(self) -> io::Result<()> {
         let data_dir = self.lock.path();
+        if self.path.join(IMAGES).try_exists()? && data_dir.join(IMAGES).try_exists()? {
+            link_missing(&data_dir.join(IMAGES), &self.path.join(IMAGES))?;
+        }
         give_and_sync(&self.path, owner(data_dir)?)?;
         fs::rename(&self.path, data_dir.join(DECIDED))?;
         sync_directory(data_dir)?;
@@ -139,6 +144,21 @@ fn remove_tree(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         Ok(()) | Err(_) => Ok(()),
     }
+}
+
+/// Adds to a tree the files of another that it lacks.
+fn link_missing(from: &Path, to: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let (kind, place) = (entry.file_type()?, to.join(entry.file_name()));
+        if kind.is_dir() {
+            link_missing(&entry.path(), &place)?;
+        } else if kind.is_file() && !place.try_exists()? {
+            fs::hard_link(entry.path(), place)?;
+        }
+    }
+    Ok(())
 }
 
 /// Gives a tree its owner and syncs it to disk.

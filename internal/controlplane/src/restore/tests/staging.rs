@@ -53,6 +53,22 @@ fn a_new_state_takes_the_place_of_the_old_one() {
 }
 
 #[test]
+fn the_images_that_the_machine_has_stay_beside_the_new_ones() {
+    let folder = tempfile::tempdir().unwrap();
+    let lock = DataDirLock::acquire(folder.path()).unwrap();
+    let staging = Staging::begin(&lock, Replaced::Discard).unwrap();
+    for name in ["sha256/old", "sha256/both", "engine.json"] {
+        write(&folder.path().join("images").join(name), "old");
+    }
+    for name in ["sha256/new", "sha256/both"] {
+        write(&staging.path().join("images").join(name), "new");
+    }
+    staging.commit().unwrap();
+    let found = ["sha256/old", "sha256/both", "sha256/new", "engine.json"];
+    assert_eq!(found.map(|name| read(folder.path().join("images").join(name))), ["old", "new", "new", "old"]);
+}
+
+#[test]
 fn a_state_that_is_not_committed_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let lock = DataDirLock::acquire(folder.path()).unwrap();
