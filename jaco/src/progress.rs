@@ -157,7 +157,7 @@ fn block(steps: &[Step], elapsed: &str, screen: &Screen) -> Vec<String> {
         0 => String::new(),
         hidden => format!(", {hidden} not shown"),
     };
-    let summary = format!("{done} of {} ready after {elapsed}{hidden}", steps.len());
+    let summary = format!("{done} of {} steps done after {elapsed}{hidden}", steps.len());
     lines.push(truncate_str(&summary, screen.columns, "…").into_owned());
     lines
 }
@@ -195,7 +195,7 @@ mod tests {
         assert!(lines.iter().all(|line| console::measure_text_width(line) <= 80), "{lines:?}");
         assert!(lines[0].starts_with("✗ web-40 no such image"), "{lines:?}");
         assert_eq!(lines[1..4], ["… web-41 starting", "✓ web-0 running", "✓ web-1 running"]);
-        assert_eq!(lines[22], "40 of 42 ready after 12s, 20 not shown");
+        assert_eq!(lines[22], "40 of 42 steps done after 12s, 20 not shown");
         assert_eq!(block(&steps[..1], "1s", &Screen::plain(80, 1)).len(), 2);
     }
 }

@@ -6,7 +6,8 @@ use jaco_proto::v1::RollbackRequest;
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::view::change::{DryRun, RolledBack};
+use crate::text::one_line;
+use crate::view::change::{Diff, DryRun, RolledBack};
 use crate::wait::Target;
 
 /// Arguments of `rollback`.
@@ -45,6 +46,13 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         invocation.printer().show(&view)?;
         print_remarks(invocation, &view.remarks);
         return Ok(());
+    }
+    if Diff::from(answer.diff.clone()).is_empty() {
+        let (revision, name) = (answer.revision, one_line(&answer.deployment));
+        invocation.note(&format!(
+            "Revision {revision} is the same as the one that was active.\n\
+             `jaco history {name}` shows earlier ones for `--to`."
+        ));
     }
     if !arguments.wait {
         let view = RolledBack::new(answer, None)?;

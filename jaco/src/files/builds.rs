@@ -90,7 +90,12 @@ impl Builds {
         if self.contexts.is_empty() {
             return Ok(());
         }
-        for needed in plan(client, request, invocation).await?.needed_builds {
+        let builds = plan(client, request, invocation).await?.needed_builds;
+        let is_needed = |service: &String| builds.iter().any(|needed| needed.services.contains(service));
+        for (service, _) in self.contexts.iter().filter(|(service, context)| context.is_none() && !is_needed(service)) {
+            invocation.note(&format!("{service} keeps its image; `--build` fetches its URL again"));
+        }
+        for needed in builds {
             let all = one_line(&needed.services.join(", "));
             if request.dry_run {
                 invocation.note(&format!("Would build {all}"));

@@ -100,7 +100,7 @@ impl Diff {
             .collect()
     }
 
-    fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.adds.is_empty() && self.updates.is_empty() && self.removes.is_empty() && self.restarts.is_empty()
     }
 }

@@ -234,6 +234,7 @@ fn rollback_and_delete_say_what_they_did() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["rollback", "shop", "--to", "3"]));
     assert_eq!((end.code, end.stdout.as_str()), (0, "Rolled back to revision: 3\n"));
+    assert!(end.stderr.starts_with("Revision 3 is the same as"), "the fake's diff is empty: {end:?}");
     let end = run(&mut jaco_at(&fake.socket(), &["delete", "shop"]));
     assert_eq!((end.code, end.stdout.as_str()), (0, "Deleted deployment: shop\n"));
 }
