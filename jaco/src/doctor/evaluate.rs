@@ -28,6 +28,7 @@ pub fn evaluate(facts: &Facts) -> Vec<Check> {
     checks.extend([apparmor(facts.apparmor), cgroup(facts.cgroup), pool::check(&facts.addresses, &facts.config)]);
     checks.extend(facts.ports.iter().map(|listed| port(listed, &facts.config)));
     checks.extend([sync(&facts.sync), clock(facts.clock), space(&facts.space), tun(facts.tun), nft(facts.nft)]);
+    checks.push(builds(facts.can_build));
     checks.extend(installation::checks(&facts.installation));
     checks
 }
@@ -232,6 +233,19 @@ fn tun(present: bool) -> Check {
         Severity::Warning,
         "/dev/net/tun is missing: the mesh between nodes needs it where the kernel has no WireGuard",
         "modprobe tun",
+    )
+}
+
+fn builds(can_build: bool) -> Check {
+    let name = "builds";
+    if can_build {
+        return ok(name, "this node can build images");
+    }
+    bad(
+        name,
+        Severity::Warning,
+        "no `docker` with buildx: only other nodes can run `build:`",
+        "install docker-buildx, or docker-buildx-plugin with Docker's own packages",
     )
 }
 

@@ -21,6 +21,8 @@ pub struct Facts {
     pub tun: bool,
     /// Whether `nft` is there.
     pub nft: bool,
+    /// Whether there is a `docker` that builds with BuildKit.
+    pub can_build: bool,
     pub installation: Installation,
 }
 

@@ -74,6 +74,7 @@ pub async fn gather(paths: &Paths) -> Facts {
         space: space(&directory),
         tun: fs::metadata("/dev/net/tun").is_ok_and(|metadata| metadata.file_type().is_char_device()),
         nft: has_program("nft"),
+        can_build: can_build().await,
         installation: installation(data_dir).await,
     }
 }
@@ -148,6 +149,18 @@ fn sync_samples(mut file: File) -> io::Result<Vec<Duration>> {
 async fn clock() -> Clock {
     let built = humantime::parse_rfc3339(env!("JACO_BUILT_AT")).unwrap_or(SystemTime::UNIX_EPOCH);
     Clock { synchronized: synchronized().await, before_build: SystemTime::now() < built }
+}
+
+/// Before version 23 the program needs no plugin for BuildKit.
+async fn can_build() -> bool {
+    let ask = async |arguments: &[&str]| {
+        let mut command = Command::new("docker");
+        let output = command.args(arguments).kill_on_drop(true).output();
+        let output = tokio::time::timeout(Duration::from_secs(5), output).await.ok()?.ok()?;
+        output.status.success().then_some(output.stdout)
+    };
+    let is_old = ask(&["--version"]).await.is_some_and(|version| version.starts_with(b"Docker version 20."));
+    is_old || ask(&["buildx", "version"]).await.is_some()
 }
 
 /// Whether a time service keeps the clock correct, according to systemd.

@@ -32,6 +32,7 @@ fn healthy() -> Facts {
         space: Ok(Space { directory: "/var/lib".into(), available: 50_000_000_000, total: 100_000_000_000 }),
         tun: true,
         nft: true,
+        can_build: true,
         installation: Installation {
             has_daemon: true,
             has_systemd: true,
@@ -167,7 +168,7 @@ fn slow_or_small_disks_are_reported() {
 }
 
 #[test]
-fn clock_tun_and_nft_are_warnings() {
+fn clock_tun_nft_and_buildx_are_warnings() {
     let clock =
         |synchronized, before_build| move |facts: &mut Facts| facts.clock = Clock { synchronized, before_build };
     assert_eq!(verdict("clock", clock(Some(false), false)), Severity::Warning);
@@ -175,6 +176,7 @@ fn clock_tun_and_nft_are_warnings() {
     assert_eq!(verdict("clock", clock(Some(true), true)), Severity::Warning);
     assert_eq!(verdict("tun", |facts| facts.tun = false), Severity::Warning);
     assert_eq!(verdict("nft", |facts| facts.nft = false), Severity::Warning);
+    assert_eq!(verdict("builds", |facts| facts.can_build = false), Severity::Warning);
 }
 
 #[test]

@@ -85,6 +85,7 @@ fn doctor_reports_every_check_and_exits_by_them() {
         "disk space",
         "tun",
         "nft",
+        "builds",
         "jacod",
         "service",
     ];
