@@ -30,6 +30,14 @@ pub(crate) fn every_engine_pushes_only_the_layers_that_the_cluster_lacks(fixture
     (1..=3).try_for_each(|host| run(fixture, host, &format!("pushed{host}"), ". ./push.sh"))
 }
 
+pub(crate) fn a_git_url_is_fetched_when_a_build_is_asked_for(fixture: &mut Fixture) -> anyhow::Result<()> {
+    run(fixture, 1, "fetched", &format!("address={}; . ./git.sh", fixture.lab.host(1).address()))
+}
+
+pub(crate) fn a_busy_build_on_the_leader_elects_nobody(fixture: &mut Fixture) -> anyhow::Result<()> {
+    run(fixture, 1, "busy", ". ./busy.sh")
+}
+
 pub(crate) fn a_limited_token_builds_from_no_image_of_another_deployment(fixture: &mut Fixture) -> anyhow::Result<()> {
     if !has_newest_engine() {
         return Err(skip("Debian sid has no engine today"));

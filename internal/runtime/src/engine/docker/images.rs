@@ -29,6 +29,15 @@ fn floor(free: u64, size: u64) -> u64 {
     (size / 20).min(1 << 30).min(free / 2)
 }
 
+/// `space` measures the free and the whole bytes of a disk.
+async fn until_below_floor(space: impl Fn() -> Option<(u64, u64)>) {
+    let Some(floor) = space().map(|(free, size)| floor(free, size)) else { return std::future::pending().await };
+    let mut looks = tokio::time::interval(DISK_LOOK);
+    while space().is_none_or(|(free, _)| free >= floor) {
+        looks.tick().await;
+    }
+}
+
 impl DockerEngine {
     /// Returns when a pull must give way. A manifest does not tell how large its layers become, and a full disk would stop every
     /// container of the node. Where the engine's folder cannot be measured it never returns.
@@ -40,11 +49,7 @@ impl DockerEngine {
             let disk = rustix::fs::statvfs(&root).ok()?;
             Some((disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_blocks.saturating_mul(disk.f_frsize)))
         };
-        let Some(floor) = space().map(|(free, size)| floor(free, size)) else { return std::future::pending().await };
-        let mut looks = tokio::time::interval(DISK_LOOK);
-        while space().is_none_or(|(free, _)| free >= floor) {
-            looks.tick().await;
-        }
+        until_below_floor(space).await;
         let message = format!(
             "it was stopped, because it would fill the disk of {root}; make room there, or run `jaco image prune`"
         );
@@ -183,5 +188,26 @@ impl EngineImages for DockerEngine {
                 has_mirror: config.mirrors.is_some_and(|mirrors| !mirrors.is_empty()),
             })
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pull_gives_way_before_the_disk_is_full() {
+        const MIB: u64 = 1 << 20;
+        for (free, size, left) in [(900, 1000, 49), (40, 1000, 19), (5000, 100_000, 1023)] {
+            let begun = Instant::now();
+            // The engine unpacks a mebibyte between two looks.
+            let now_free = || free - u64::try_from(begun.elapsed().as_millis() / DISK_LOOK.as_millis()).unwrap();
+            until_below_floor(|| Some((now_free() * MIB, size * MIB))).await;
+            assert_eq!(now_free(), left);
+        }
+        let unmeasured = tokio::time::timeout(Duration::from_secs(600), until_below_floor(|| None));
+        assert!(unmeasured.await.is_err());
     }
 }
