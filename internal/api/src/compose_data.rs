@@ -103,6 +103,13 @@ fn objection(
         let meant = volumes.iter().filter(|volume| volume.copy.as_ref().is_some_and(|copy| is_meant(volume, copy)));
         Some(Vec::from_iter(meant.cloned())).filter(|meant| !meant.is_empty())
     };
+    if let Some(names) = those(&|volume, _| fixed_names::is_shared(view, spec, &volume.name)).as_deref().map(described)
+    {
+        return Some(format!(
+            "another deployment has used compose's volume {names}, and would stay on it; to share it, declare it external and pin \
+             its services to that node, or else remove its `name:`"
+        ));
+    }
     let is_copied = |copy: &v1::VolumeOnNode| {
         let node = Hostname::new(&copy.host).ok().and_then(|host| Some(find_node(view, &host).ok()?.id));
         node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
@@ -137,7 +144,9 @@ fn objection(
         )),
         ComposeData::Copy => {
             if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
-                return Some(format!("containers of docker compose run on {names}; run `docker compose stop` first"));
+                return Some(format!(
+                    "containers run on {names}; run `docker compose stop` first, in each project that has it"
+                ));
             }
             if let Some(meant) = those(&is_own) {
                 return Some(in_the_way(meant));

@@ -2,7 +2,7 @@
 
 use jaco_proto::v1::ComposeVolume;
 use jaco_state::View;
-use jaco_types::{BESIDE_COMPOSE_PREFIX, DeploymentSpec, VolumeCopy};
+use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentSpec};
 
 fn beside_compose(name: &str) -> String {
     format!("{BESIDE_COMPOSE_PREFIX}{name}")
@@ -18,20 +18,30 @@ pub(super) fn make_way(spec: &mut DeploymentSpec, found: &[ComposeVolume]) {
     }
 }
 
+fn has_volume(spec: &DeploymentSpec, name: &str) -> bool {
+    spec.volumes.keys().any(|key| spec.engine_volume(key) == name)
+}
+
+fn active_specs(view: &View) -> impl Iterator<Item = &DeploymentSpec> {
+    view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name))
+}
+
+/// Whether another deployment has data in a volume of compose. If the spec made way, the two would part unnoticed.
+pub(super) fn is_shared(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
+    has_volume(spec, &beside_compose(name))
+        && (view.copies_of(name).any(|copy| copy.deployment != spec.name)
+            || active_specs(view).any(|other| has_volume(other, name)))
+}
+
 /// Renames the volumes that have made way before. An external volume follows too, as it means the data that is in use.
 pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec) {
-    let (deployment, active) = (&spec.name, view.active_spec(&spec.name));
-    let is_active =
-        |name: &str| active.is_some_and(|spec| spec.volumes.keys().any(|key| spec.engine_volume(key) == name));
-    let is_own = |copy: &VolumeCopy| {
-        copy.deployment == *deployment || copy.writers.iter().any(|writer| writer.deployment == *deployment)
-    };
+    let active = view.active_spec(&spec.name);
     let plain = spec.volumes.values_mut().filter(|volume| volume.driver_opts.is_empty());
     for name in plain.filter_map(|volume| volume.literal_name.as_mut()) {
         let other = beside_compose(name);
-        // A deployment that has worked on the volume of the plain name must not change to other data.
-        let has_plain = is_active(name) || view.copies_of(name).any(is_own);
-        if is_active(&other) || (!has_plain && view.copies_of(&other).next().is_some()) {
+        let has_made_way =
+            view.copies_of(&other).next().is_some() || active_specs(view).any(|spec| has_volume(spec, &other));
+        if has_made_way && !active.is_some_and(|active| has_volume(active, name)) {
             *name = other;
         }
     }

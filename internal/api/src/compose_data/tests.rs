@@ -124,7 +124,7 @@ fn a_volume_that_compose_has_under_its_fixed_name_is_copied_beside_that() {
 }
 
 #[test]
-fn later_applies_keep_to_the_copy_unless_they_have_worked_on_composes_volume() {
+fn later_applies_keep_to_the_copy() {
     let (cluster, key) = (cluster_store(&["a"]), VolumeName::new("pgdata").unwrap());
     let mounted = |deployment, external| {
         let mut spec = with_fixed_name(deployment, external);
@@ -132,9 +132,23 @@ fn later_applies_keep_to_the_copy_unless_they_have_worked_on_composes_volume() {
         spec.engine_volume(&key)
     };
     assert_eq!(mounted("notes", false), "pg");
-    let early = VolumeCopy::of_spec(&with_fixed_name("early", true), &key, NodeId(1));
+    let early = VolumeCopy::of_spec(&with_fixed_name("notes", true), &key, NodeId(1));
     let copy = VolumeCopy { volume: "jaco-own-pg".into(), ..record() };
     cluster.write(|transaction| _ = transaction.put(copy).put(early)).unwrap();
     assert_eq!([mounted("notes", false), mounted("late", true)], ["jaco-own-pg"; 2]);
-    assert_eq!(mounted("early", true), "pg");
+    assert_eq!(mounted("notes", true), "jaco-own-pg", "its record of compose's volume is from before the copy");
+}
+
+#[test]
+fn a_volume_in_which_another_deployment_has_data_is_not_left() {
+    let (cluster, mut spec) = (cluster_store(&["a"]), with_fixed_name("notes", false));
+    let found = [ComposeVolume { name: "pg".into(), ..named("pgdata") }];
+    fixed_names::make_way(&mut spec, &found);
+    let used = VolumeCopy::of_spec(&with_fixed_name("other", true), &VolumeName::new("pgdata").unwrap(), NodeId(1));
+    cluster.write(|transaction| _ = transaction.put(used)).unwrap();
+    for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {
+        let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
+        let text = objection(&cluster.store.view(), &spec, &request, &found).unwrap();
+        assert!(text.starts_with("another deployment has used compose's volume pg on a"), "{choice:?}: {text}");
+    }
 }

@@ -34,6 +34,8 @@ pub trait EngineData {
     fn volumes<'a>(&'a self, label: &'a str, value: &'a str) -> Call<'a, Vec<Volume>>;
     /// The values that volumes, and containers with a volume, have for this label. The containers of a cluster are left out: they have the labels of their images.
     fn label_values<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>>;
+    /// The ids of all containers that mount a volume, whoever has made them.
+    fn containers_on<'a>(&'a self, volume: &'a str) -> Call<'a, Vec<String>>;
     /// Removes a volume that no container mounts. No error when it does not exist.
     fn remove_volume<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Whether a container has a directory at this path.

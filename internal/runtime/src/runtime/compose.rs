@@ -25,7 +25,7 @@ pub struct ComposeVolume {
     pub name: String,
     /// What it is to the project.
     pub used_as: ComposeUse,
-    /// Whether a container of the project runs on it.
+    /// Whether a container runs on it, also one of another project.
     pub is_in_use: bool,
 }
 
@@ -43,10 +43,6 @@ pub enum ComposeUse {
         /// The volume's path in it.
         path: String,
     },
-}
-
-fn mounts(container: &Container, volume: &str) -> bool {
-    container.sources.contains(volume) || container.anonymous.values().any(|own| own == volume)
 }
 
 fn conflict(text: String) -> UserError {
@@ -85,17 +81,26 @@ impl Runtime {
                 uses.entry(name.clone()).or_insert(ComposeUse::Anonymous { service, number, path });
             }
         }
-        let is_in_use = |name: &str| containers.iter().any(|container| container.is_up() && mounts(container, name));
-        Ok(uses
-            .into_iter()
-            .map(|(name, used_as)| ComposeVolume { is_in_use: is_in_use(&name), name, used_as })
-            .collect())
+        let mut volumes = Vec::new();
+        for (name, used_as) in uses {
+            let is_in_use = self.users_of(&name).await?.iter().any(Container::is_up);
+            volumes.push(ComposeVolume { name, used_as, is_in_use });
+        }
+        Ok(volumes)
     }
 
-    /// The last start of any container on a volume of a project. Errors: `conflict` while one runs.
-    async fn last_start(&self, project: &str, volume: &str) -> Result<Option<u64>, UserError> {
-        let mut containers = self.compose_containers(project).await?;
-        containers.retain(|container| mounts(container, volume));
+    /// The containers on a volume, but for the helpers that read it.
+    async fn users_of(&self, volume: &str) -> Result<Vec<Container>, UserError> {
+        let mut containers = Vec::new();
+        for id in self.engine().containers_on(volume).await? {
+            containers.extend(self.engine().inspect(&id).await?.filter(|found| found.label(label::HELPER).is_empty()));
+        }
+        Ok(containers)
+    }
+
+    /// The last start of any container on a volume. Errors: `conflict` while one runs.
+    async fn last_start(&self, volume: &str) -> Result<Option<u64>, UserError> {
+        let containers = self.users_of(volume).await?;
         match containers.iter().find(|container| container.is_up()) {
             Some(running) => Err(conflict(format!(
                 "the container {} runs on {volume}, so a copy would be torn; run `docker compose stop` first",
@@ -121,7 +126,7 @@ impl Runtime {
             let text = format!("the compose project {project} has no volume {source} on this node");
             return Err(UserError::new(ErrorCode::VolumeNotFound, text));
         }
-        let started_at_ms = self.last_start(project, source).await?;
+        let started_at_ms = self.last_start(source).await?;
         let writing = files.writing.lock(name).await;
         if files
             .find(name)
@@ -145,7 +150,7 @@ impl Runtime {
         let mut reader = files.start_helper(vec![Location::Volume(source.to_owned())]).await?;
         let room = reader.measure(0).await?;
         files.copy_into(&location, &mut reader, room).await?;
-        if self.last_start(project, source).await? > started_at_ms {
+        if self.last_start(source).await? > started_at_ms {
             return Err(conflict(format!("a container has run on {source} during the copy; try again")));
         }
         let _writing = files.writing.lock(name).await;

@@ -86,7 +86,7 @@ impl<'a> Reach<'a> {
                 continue;
             }
             let prefixes = [format!("jaco_{name}_"), format!("{name}_"), format!("{name}-")];
-            if !prefixes.iter().any(|prefix| wanted.starts_with(prefix)) {
+            if !prefixes.iter().any(|prefix| jaco_types::given_volume_name(&wanted).starts_with(prefix)) {
                 let what = format!("the volume {wanted}, whose `name` begins with neither `{name}_` nor `{name}-`");
                 return Err(self.refusal("volumes", &what));
             }

@@ -69,6 +69,16 @@ impl EngineData for DockerEngine {
         })
     }
 
+    fn containers_on<'a>(&'a self, volume: &'a str) -> Call<'a, Vec<String>> {
+        Box::pin(async move {
+            let filters = HashMap::from([("volume", vec![volume])]);
+            let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+            let found =
+                self.bounded("list containers", SHORT, self.client().await?.list_containers(Some(options))).await?;
+            Ok(found.into_iter().filter_map(|container| container.id).collect())
+        })
+    }
+
     fn label_values<'a>(&'a self, label: &'a str) -> Call<'a, BTreeSet<String>> {
         Box::pin(async move {
             let filters = HashMap::from([("label", vec![label])]);

@@ -7,20 +7,21 @@ use futures_util::stream::BoxStream;
 
 use super::FakeEngine;
 use crate::engine::data::Call;
-use crate::engine::{EngineData, EngineError, StartedExec, TerminalSize, Volume};
+use crate::engine::{Container, EngineData, EngineError, StartedExec, TerminalSize, Volume};
 
 fn refused<'a, T>() -> Call<'a, T> {
     Box::pin(async { Err(EngineError::Refused { status: 501, message: "the fake engine has no files".to_owned() }) })
 }
 
+fn mounts(container: &Container, volume: &str) -> bool {
+    container.sources.iter().chain(container.anonymous.values()).any(|own| own == volume)
+}
+
 impl EngineData for FakeEngine {
     fn attach(&self, container: &str, _: bool) -> Call<'_, StartedExec> {
         let state = &mut *self.state();
-        let mounts = |name: &String| {
-            let found = state.containers.get(container);
-            found.is_some_and(|found| found.sources.iter().chain(found.anonymous.values()).any(|own| own == name))
-        };
-        let volume = state.volumes.values_mut().find(|volume| mounts(&volume.name));
+        let found = state.containers.get(container);
+        let volume = state.volumes.values_mut().find(|volume| found.is_some_and(|found| mounts(found, &volume.name)));
         let Some((helper, volume)) = state.helper.as_ref().zip(volume) else { return refused() };
         let attached = helper(volume);
         Box::pin(async { Ok(attached) })
@@ -48,8 +49,21 @@ impl EngineData for FakeEngine {
         let found = self.state().volumes.values().filter_map(|volume| volume.labels.get(label).cloned()).collect();
         Box::pin(async { Ok(found) })
     }
+    fn containers_on(&self, volume: &str) -> Call<'_, Vec<String>> {
+        let state = self.state();
+        let mounting = state.containers.values().filter(|container| mounts(container, volume));
+        let found = mounting.map(|container| container.id.clone()).collect();
+        Box::pin(async { Ok(found) })
+    }
     fn remove_volume(&self, name: &str) -> Call<'_, ()> {
-        self.state().volumes.remove(name);
+        let mut state = self.state();
+        // A real helper is removed when it ends.
+        let mut others =
+            state.containers.values().filter(|container| container.label(jaco_types::label::HELPER).is_empty());
+        if others.any(|container| mounts(container, name)) {
+            return Box::pin(async { Err(EngineError::Conflict { message: "volume is in use".to_owned() }) });
+        }
+        state.volumes.remove(name);
         Box::pin(async { Ok(()) })
     }
     fn is_directory(&self, _: &str, _: &str) -> Call<'_, bool> {
