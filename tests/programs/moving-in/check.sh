@@ -11,34 +11,43 @@ service=notes
 
 # What `docker compose up` would have made.
 project=com.docker.compose.project=$name
-docker volume create --label "$project" --label com.docker.compose.volume=data "$name-rows"
+docker volume create --label "$project" --label com.docker.compose.volume=data "${name}_data"
+docker volume create --label "$project" --label com.docker.compose.volume=dumps "$name-dumps"
 as_compose() {
     docker run --detach --network none --name "$name-$1-1" --label "$project" --label "com.docker.compose.service=$1" \
         --label com.docker.compose.container-number=1 "${@:2}"
 }
-as_compose db --env POSTGRES_PASSWORD=sesame --volume "$name-rows:/var/lib/postgresql/data" postgres:15
+as_compose db --env POSTGRES_PASSWORD=sesame --volume "${name}_data:/var/lib/postgresql/data" postgres:15
 as_compose cache redis:7
+docker run --detach --network none --name stranger --volume "$name-dumps:/dumps" python:3.11 sh -c 'echo shared >/dumps/note; sleep 1d'
 soon docker exec "$name-db-1" psql --host localhost --username postgres --command "CREATE TABLE notes AS SELECT 'from compose' AS text"
 soon says OK docker exec "$name-cache-1" redis-cli set key first
 docker exec "$name-cache-1" redis-cli save
 touch app.db
 
-exits 3 "$name-rows on host1*--copy-compose-data" apply
+exits 3 "${name}_data on host1*--copy-compose-data" apply
 exits 3 'docker compose stop' apply --copy-compose-data
 docker stop "$name-db-1" "$name-cache-1"
+exits 3 "containers run on $name-dumps on host1;" apply --copy-compose-data
+docker rm --force stranger
 apply --copy-compose-data
+says shared inside db 'cat /dumps/note'
 says 'from compose' sql 'SELECT * FROM notes'
 says first redis get key
 inside notes 'test -d /logs'
-exits 7 'would write to' jaco apply -p staging
+exits 7 "would write to jaco-own-$name-dumps" jaco apply -p staging
+exits 7 'would write to /srv/moving-in/logs' jaco apply -p staging -e DUMPS=staging-dumps
 says 'No changes' jaco apply --dry-run
-says "$name/$name-rows" sources
+says "$name/$name-dumps" sources
 
-# What a run has written to its anonymous volume stays.
+# What a run has written to its anonymous volume or its file stays.
 jaco run "$name/cache" sh -c 'echo result >/data/of-run'
 soon says "$name/cache-run-" sources
 jaco volume backup "$(sources | grep -o "$name/cache-run-[^ ]*")" run.tar.gz
 says of-run tar -tf run.tar.gz
+jaco run "$name/notes" sh -c 'echo result >/app.db'
+soon says "$name/notes-run-*:./app.db" sources
+jaco volume remove "$(sources | grep -o "$name/notes-run-[^ ]*app.db")"
 
 # The anonymous volume is backed up, and outlives a stop. The one that is empty goes at once.
 lite "CREATE TABLE notes (text); INSERT INTO notes VALUES ('in a file')"

@@ -2,7 +2,7 @@ services:
   db:
     image: postgres:15
     environment: {POSTGRES_PASSWORD: sesame}
-    volumes: ["data:/var/lib/postgresql/data"]
+    volumes: ["data:/var/lib/postgresql/data", "dumps:/dumps"]
     healthcheck:
       test: [CMD, pg_isready, --host, localhost]
       interval: 1s
@@ -15,4 +15,5 @@ services:
     command: sleep 1d
     volumes: ["./app.db:/app.db", "/empty", "/srv/moving-in/logs:/logs"]
 volumes:
-  data: {name: moving-in-rows}
+  data:
+  dumps: {name: "${DUMPS:-moving-in-dumps}"}

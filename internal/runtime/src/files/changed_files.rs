@@ -112,7 +112,7 @@ impl Files {
     }
 
     /// The ledger is at the new place before the directory, so that a crash in between leaves no data without one.
-    async fn move_file(&self, from: &Path, to: &Path) -> Result<(), UserError> {
+    pub(super) async fn move_file(&self, from: &Path, to: &Path) -> Result<(), UserError> {
         let layout = &self.options.layout;
         let ledger = self.ledger_of(from).await?.unwrap_or_default();
         ledger.write(layout, &Location::Directory(to.to_owned())).await?;

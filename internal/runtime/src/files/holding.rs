@@ -20,6 +20,8 @@ pub(crate) struct Holding {
     pub(super) remembered: BTreeMap<String, String>,
     /// The directories of its copies of project files, changed or not.
     pub(super) files: BTreeSet<PathBuf>,
+    /// The same for a run that has ended.
+    pub(super) left_files: BTreeSet<PathBuf>,
     borrows_volumes: bool,
     /// It runs, or is about to.
     pub(crate) is_up: bool,
@@ -47,12 +49,13 @@ impl Holding {
             mounted: container.anonymous.clone(),
             remembered: container.left_volumes.clone(),
             files: container.files.copies.clone(),
+            left_files: BTreeSet::new(),
             borrows_volumes: container.borrows_volumes,
             is_up: container.is_up(),
         })
     }
 
-    /// The same for a container that is being removed. A run leaves its anonymous volumes behind then.
+    /// The same for a container that is being removed. A run leaves its data behind then.
     pub(crate) fn at_removal(view: &View, node: NodeId, container: &Container) -> Option<Self> {
         if !view.records_volumes() {
             return None;
@@ -60,13 +63,20 @@ impl Holding {
         if let Some(of_replica) = Holding::of(view, node, container) {
             return Some(of_replica);
         }
+        let deployment = DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?;
+        let service = ServiceName::new(container.label(label::SERVICE)).ok()?;
+        let spec = view.active_spec(&deployment).and_then(|spec| spec.services.get(&service));
+        // A container of `jaco run` has a name in place of a number.
+        let is_job =
+            spec.is_some_and(|spec| spec.job.is_some()) && container.label(label::REPLICA_INDEX).parse::<u32>().is_ok();
         Some(Holding {
-            deployment: DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?,
-            service: ServiceName::new(container.label(label::SERVICE)).ok()?,
-            index: DataOwner::index_of_run(container.created_at_ms)?,
+            deployment,
+            service,
+            index: DataOwner::index_of_run(container.created_at_ms, is_job)?,
             mounted: BTreeMap::new(),
             remembered: container.anonymous.clone(),
             files: BTreeSet::new(),
+            left_files: container.files.copies.clone(),
             borrows_volumes: container.borrows_volumes,
             is_up: false,
         })

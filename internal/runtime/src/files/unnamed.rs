@@ -1,11 +1,12 @@
 //! Keeps the records of this node's anonymous volumes and changed files, and deletes the anonymous volumes that are left empty.
 //!
 //! The rule: **nothing deletes written data unasked.** An anonymous volume counts as written from its first start until a look with its
-//! containers stopped finds it empty. No container is removed before its data has a record.
+//! containers stopped finds it empty. No container is removed before its data has a record. The one exception is in
+//! [`super::left_by_jobs`].
 
 use std::time::Duration;
 
-use jaco_types::{ReplicaDesired, UserError, VolumeCopy};
+use jaco_types::{ReplicaDesired, UserError, VolumeCopy, label};
 
 use super::Files;
 use super::holding::{Holding, is_passed_over};
@@ -40,6 +41,13 @@ impl Files {
             let Some((name, path)) = self.name_changed_file(holding, directory).await? else { continue };
             let _writing = self.writing.lock(&name).await;
             self.report_own(holding, first(&name, &path, true).attached()).await?;
+        }
+        for directory in &holding.left_files {
+            let Some((name, path)) = self.name_changed_file(holding, directory).await? else { continue };
+            let _writing = self.writing.lock(&name).await;
+            self.report_own(holding, first(&name, &path, true)).await?;
+            // No replica's directory leads to it.
+            self.move_file(directory, &layout.parked_file(&name)).await?;
         }
         Ok(())
     }
@@ -121,9 +129,26 @@ impl Files {
         if !look.is_empty || is_needed {
             return Ok(());
         }
-        self.delete_data(&location).await?;
+        // The removal waits for the end of the helper. A replica may have come during the look, and its start needs the lock.
+        tokio::select! {
+            deleted = self.delete_data(&location) => deleted?,
+            mounted = self.until_mounted(name) => return mounted,
+        }
         drop(writing);
         self.forget_unwritten(name).await
+    }
+
+    /// Returns if a container that is no helper mounts the volume. Creations take no lock, so it polls.
+    async fn until_mounted(&self, name: &str) -> Result<(), UserError> {
+        let mut looks = tokio::time::interval(Duration::from_millis(250));
+        loop {
+            looks.tick().await;
+            for id in self.engine.containers_on(name).await? {
+                if self.engine.inspect(&id).await?.is_some_and(|found| found.label(label::HELPER).is_empty()) {
+                    return Ok(());
+                }
+            }
+        }
     }
 
     pub(super) async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {

@@ -65,18 +65,28 @@ pub struct DataOwner {
 impl DataOwner {
     /// Stands for the paths of data of which a cluster without records knew only that a replica has some.
     pub const UNKNOWN_PATH: &str = "unknown";
-    /// Stands for the index of a container that no later one continues. It has the time at which that was made, in UTC.
+    /// These stand for the index of a container that no later one continues. They have the time at which it was made, in UTC.
+    const JOB_FORMAT: &str = "job-%Y%m%d-%H%M%S";
     const RUN_FORMAT: &str = "run-%Y%m%d-%H%M%S";
 
-    /// The index of the run of a job, of `jaco run` or of a spare. No replica has it, and later ones sort after it.
-    pub fn index_of_run(created_at_ms: u64) -> Option<ReplicaIndex> {
+    /// The index of the run of a job, or else of `jaco run` or a spare. No replica has it, and later ones sort after it.
+    pub fn index_of_run(created_at_ms: u64, is_job: bool) -> Option<ReplicaIndex> {
         let time = jiff::Timestamp::from_millisecond(created_at_ms.try_into().ok()?).ok()?;
-        Hostname::new(time.strftime(Self::RUN_FORMAT).to_string()).ok().map(ReplicaIndex::Host)
+        let format = if is_job { Self::JOB_FORMAT } else { Self::RUN_FORMAT };
+        Hostname::new(time.strftime(format).to_string()).ok().map(ReplicaIndex::Host)
     }
 
-    /// Whether it has such an index.
-    pub fn is_run(&self) -> bool {
-        jiff::civil::DateTime::strptime(Self::RUN_FORMAT, self.index.to_string()).is_ok()
+    /// Whether it is the run of a job.
+    pub fn is_job(&self) -> bool {
+        self.has_format(Self::JOB_FORMAT)
+    }
+
+    fn is_run(&self) -> bool {
+        self.is_job() || self.has_format(Self::RUN_FORMAT)
+    }
+
+    fn has_format(&self, format: &str) -> bool {
+        matches!(&self.index, ReplicaIndex::Host(host) if jiff::civil::DateTime::strptime(format, host.as_str()).is_ok())
     }
 }
 
@@ -184,7 +194,9 @@ impl VolumeCopy {
     ///
     /// A file is known by its path in the project, so a renamed service finds it. Nothing tells whose heir an anonymous volume would be.
     pub fn is_for(&self, spec: &DeploymentSpec, service: &ServiceName) -> bool {
-        let Some(owner) = self.owner.as_ref().filter(|_| self.deployment == spec.name) else { return false };
+        let Some(owner) = self.owner.as_ref().filter(|owner| self.deployment == spec.name && !owner.is_run()) else {
+            return false;
+        };
         if !owner.is_file {
             return owner.service == *service;
         }

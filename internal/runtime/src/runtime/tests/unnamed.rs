@@ -132,3 +132,19 @@ async fn a_replica_waits_when_its_anonymous_volume_has_gone_back_with_the_node()
     fixture.until(|seen| seen.code == Some(ErrorCode::DataMissing)).await;
     assert!(fixture.engine.state().containers.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_removal_of_an_empty_volume_gives_way_to_a_container_that_was_made_during_the_look() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut fixture = Fixture::with(|options| options.files.layout.files = folder.path().join("files"));
+    set_level(&fixture, ClusterMeta::VOLUME_COPIES_LEVEL);
+    fixture.engine.state().helper = Some(helpers::below(folder.path().to_owned()));
+    fixture.engine.state().image_volumes.insert("image".to_owned(), vec!["/data".to_owned()]);
+    run(&fixture, "image", 1).await;
+    // The look knows neither of the container nor of its replica. Its start would wait for the volume's lock.
+    fixture.tasks.shutdown().await;
+    fixture.bench.drop_replica("shop-web-0");
+    let begun = tokio::time::Instant::now();
+    fixture.runtime.shared.runner.files.look_into_idle(&[]).await.unwrap();
+    assert!(begun.elapsed() < Duration::from_secs(1) && fixture.engine.state().volumes.len() == 1);
+}
