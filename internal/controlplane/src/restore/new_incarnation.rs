@@ -220,14 +220,16 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
     if view.records_volumes() || new.feature_level < ClusterMeta::VOLUME_COPIES_LEVEL {
         return Vec::new();
     }
+    // The observations of feature level 1 say nothing of anonymous volumes.
+    let only_specs_tell = view.cluster().is_some_and(|cluster| cluster.feature_level == 1);
     let has_data = |replica: &&ReplicaDesired| {
         let seen = view.get::<ReplicaObserved>(replica.id.as_str()).filter(|seen| seen.node == replica.node);
         let service =
             view.spec(&replica.deployment, replica.revision).and_then(|spec| spec.services.get(&replica.service));
-        // The observations of feature level 1 do not tell of anonymous volumes.
-        let names_one = service.is_some_and(|service| {
-            service.container.mounts.iter().any(|mount| matches!(mount, Mount::Anonymous { read_only: false, .. }))
-        });
+        let names_one = only_specs_tell
+            && service.is_some_and(|service| {
+                service.container.mounts.iter().any(|mount| matches!(mount, Mount::Anonymous { read_only: false, .. }))
+            });
         replica.role == ReplicaRole::Current
             && replica.node != new.node.id
             && replica.index.number().is_some()

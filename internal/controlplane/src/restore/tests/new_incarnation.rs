@@ -272,7 +272,8 @@ fn an_anonymous_volume_that_only_the_spec_of_an_old_backup_names_waits_too() {
     let mut revision = old.view().list::<jaco_types::DeploymentRevision>().last().unwrap().clone();
     let mounts = &mut std::sync::Arc::make_mut(&mut revision.spec).services.get_mut("web").unwrap().container.mounts;
     mounts.push(jaco_types::Mount::Anonymous { target: "/data".into(), read_only: false });
-    old.commit(Transaction::new("test").put(revision).clone());
+    let cluster = ClusterMeta { feature_level: 1, ..old.view().cluster().unwrap().clone() };
+    old.commit(Transaction::new("test").put(revision).put(cluster).clone());
     let view = restored(&old, true).view;
     let mut names = Vec::from_iter(view.list::<jaco_types::VolumeCopy>().map(jaco_types::VolumeCopy::name));
     names.sort();
