@@ -24,6 +24,13 @@ exits 9 'files to send: 1,*no 42*build_failed*nothing was applied' jaco apply
 echo true >app/step
 says 'No changes' jaco apply --dry-run
 
+# A link that leads out makes the context travel as an archive.
+ln -s /etc/hostname app/link
+echo 'readlink /app/link; exit 3' >app/step
+exits 9 '/etc/hostname*build_failed' jaco apply
+rm app/link
+echo true >app/step
+
 # Another deployment gets neither the layer that was made with the first one's secret, nor its cache mount.
 sed -i 's/mode: global/replicas: 0/' compose.yml
 says 'token two, cache ?]' jaco apply -p "other-$name" -e TOKEN=two

@@ -3,15 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use jaco_types::BuildSpec;
 use jaco_types::secret::SecretText;
-use jaco_types::{BuildContext, BuildSpec};
 use serde_json::json;
 
 use crate::job::{Job, Login};
 
 /// What the node adds to a job.
 pub(crate) struct Names<'a> {
-    /// The Dockerfile's path in the context.
+    /// A folder, a URL, or `-` for an archive on standard input.
+    pub(crate) context: &'a str,
+    /// The Dockerfile's path in the context; for a folder, its path on the node.
     pub(crate) dockerfile: &'a str,
     /// The tag of the result.
     pub(crate) tag: &'a str,
@@ -25,7 +27,7 @@ pub(crate) fn secret_file(index: usize) -> String {
 }
 
 /// Every value is joined to its flag, so that none can be taken for a flag itself.
-pub(crate) fn arguments(job: &Job, Names { dockerfile, tag, namespace }: &Names<'_>) -> Vec<String> {
+pub(crate) fn arguments(job: &Job, Names { context, dockerfile, tag, namespace }: &Names<'_>) -> Vec<String> {
     let build = &job.build;
     let mut arguments = vec![
         "build".to_owned(),
@@ -38,11 +40,7 @@ pub(crate) fn arguments(job: &Job, Names { dockerfile, tag, namespace }: &Names<
         format!("--add-host={namespace}.jaco.invalid:127.0.0.1"),
     ];
     arguments.extend(build.docker_flags(job.pull, |index| format!("src={}", secret_file(index))));
-    let context = match &build.context {
-        BuildContext::Directory(_) => "-",
-        BuildContext::Url(url) => url,
-    };
-    arguments.extend(["--".to_owned(), context.to_owned()]);
+    arguments.extend(["--".to_owned(), (*context).to_owned()]);
     arguments
 }
 
@@ -80,7 +78,6 @@ mod tests {
     #[test]
     fn each_setting_is_one_argument_and_no_secret_is_among_them() {
         let build = BuildSpec {
-            context: BuildContext::Url("git://git.test/a#b".into()),
             target: Some("--help".into()),
             args: [("A".to_owned(), "$(b); 'c'".to_owned().into()), ("HOME".to_owned(), String::new().into())].into(),
             labels: [("l".to_owned(), "1,2".to_owned())].into(),
@@ -99,7 +96,11 @@ mod tests {
             pull: true,
         };
         assert_eq!(
-            arguments(&job, &Names { dockerfile: "d/File", tag: "t:1", namespace: "ns" }).join("|"),
+            arguments(
+                &job,
+                &Names { context: "git://git.test/a#b", dockerfile: "d/File", tag: "t:1", namespace: "ns" }
+            )
+            .join("|"),
             "build|--progress=plain|--tag=t:1|--file=d/File|\
              --build-arg=BUILDKIT_CACHE_MOUNT_NS=ns|--add-host=ns.jaco.invalid:127.0.0.1|--target=--help|\
              --build-arg=A=$(b); 'c'|--build-arg=HOME=|--label=l=1,2|--secret=id=npm,src=secret-0|--network=none|\

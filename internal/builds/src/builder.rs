@@ -14,20 +14,20 @@ use std::time::{Duration, SystemTime};
 use jaco_proto::v1;
 use jaco_proto::v1::build_event::Event;
 use jaco_types::{
-    ADDED_DOCKERFILE, BuildContext, ContextContent, DeploymentName, Dockerfile, ErrorCode, Hostname, ImageInfo,
-    UserError, context_digest,
+    ADDED_DOCKERFILE, BuildContext, ContextContent, ContextEntry, DeploymentName, Dockerfile, ErrorCode, Hostname,
+    ImageInfo, UserError, context_digest,
 };
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 
 use crate::arguments::{Names, arguments};
 use crate::cache::Cache;
-use crate::docker::{Docker, Places};
+use crate::docker::{Docker, Found, Places};
 use crate::engine_cache::{CacheCleanup, EngineCache, now_ms};
 use crate::job::{Events, Job, client_gone, failed, on_node, report};
 use crate::reserve::{Memory, shortage};
-use crate::tarball;
 use crate::transfer::{Messages, Transfer, Turn};
+use crate::{tarball, tree};
 
 /// Maximum number of builds that run or wait on a node.
 const MAX_QUEUED: usize = 16;
@@ -79,6 +79,8 @@ pub struct Builder {
     places: Places,
     cache: Cache,
     engine_cache: EngineCache,
+    /// The search for the program takes longer than a small build. It is repeated after a build has failed.
+    found: Mutex<Option<Found>>,
     queue: Semaphore,
     turn: Arc<Semaphore>,
     /// By deployment and ticket, the oldest first.
@@ -96,8 +98,9 @@ impl Builder {
                 socket: options.docker_socket.clone(),
                 private: options.private.clone(),
             },
-            cache: Cache { root: options.directory.join("contexts"), quota_bytes: options.quota_bytes },
+            cache: Cache::new(options.directory.join("contexts"), options.quota_bytes),
             engine_cache: EngineCache::new(options.docker_socket.clone(), options.directory.join("times.json")),
+            found: Mutex::default(),
             queue: Semaphore::new(MAX_QUEUED),
             turn: Arc::new(Semaphore::new(1)),
             results: Mutex::default(),
@@ -111,7 +114,7 @@ impl Builder {
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
         let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
         v1::BuilderStatusResponse {
-            problem: Docker::find(&self.places, has_closed_images).await.err().unwrap_or_default(),
+            problem: self.docker(has_closed_images).await.err().unwrap_or_default(),
             last_build_ms: since_epoch.and_then(|time| time.as_millis().try_into().ok()).unwrap_or_default(),
             available_memory_bytes: (self.options.memory)().map_or(0, |memory| memory.available_bytes),
             is_busy: self.turn.available_permits() == 0,
@@ -142,7 +145,7 @@ impl Builder {
             UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_QUEUED).with("unit", "builds")
         })?;
         let turn = self.take_turn(events).await?;
-        let docker = Docker::find(&self.places, !job.closed_repositories.is_empty()).await.map_err(failed)?;
+        let docker = self.docker(!job.closed_repositories.is_empty()).await.map_err(failed)?;
         let tag = self.new_tag(&docker).await.map_err(on_node)?;
         let transfer = Transfer { messages, events, patience: self.options.patience };
         let (began_at, limit) = (now_ms(), self.options.time_limit.as_millis().try_into().unwrap_or(i64::MAX));
@@ -158,6 +161,9 @@ impl Builder {
             built = self.run(&turn, &docker, (&job, &tag), transfer) => built,
         };
         self.engine_cache.note_build(began_at..=now_ms()).await;
+        if built.is_err() {
+            *self.found() = None;
+        }
         let stored = match built {
             Ok(fingerprint) => store(tag)
                 .await
@@ -165,7 +171,11 @@ impl Builder {
                 .map_err(|why| failed(format!("the node cannot store its image: {why}"))),
             Err(error) => Err(error),
         };
-        self.remove_tags(&docker).await;
+        let root = self.tree_root();
+        let ((), removed) = tokio::join!(self.remove_tags(&docker), turn.blocking(move || tree::remove(&root)));
+        if let Err(error) = removed {
+            tracing::warn!(%error, "the context of a build stays laid out until the next build");
+        }
         stored.map(|(fingerprint, image)| self.remember(job.deployment, fingerprint, image))
     }
 
@@ -176,6 +186,23 @@ impl Builder {
         let failed =
             |error| UserError::new(ErrorCode::DockerError, format!("the build cache cannot be cleaned up: {error}"));
         self.engine_cache.clean_up(cleanup).await.map_err(failed)
+    }
+
+    /// An engine may have been replaced by one that ignores the policy, so a build that needs it never relies on an earlier search.
+    async fn docker(&self, needs_policy: bool) -> Result<Docker, String> {
+        let known = self.found().clone().filter(|_| !needs_policy);
+        if let Some(known) = known
+            && self.engine_cache.engine_answers().await
+        {
+            return Docker::again(known, &self.places);
+        }
+        let docker = Docker::find(&self.places, needs_policy).await;
+        *self.found() = docker.as_ref().ok().map(Docker::found);
+        docker
+    }
+
+    fn found(&self) -> MutexGuard<'_, Option<Found>> {
+        self.found.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn take_turn(&self, events: &Events) -> Result<Turn, UserError> {
@@ -197,7 +224,7 @@ impl Builder {
         mut transfer: Transfer<'_>,
     ) -> Result<String, UserError> {
         let (events, namespace) = (transfer.events, &self.namespace(&job.deployment).map_err(on_node)?);
-        docker.entrust(job)?;
+        docker.entrust(job, namespace)?;
         report(events, Event::Ready(self.options.hostname.to_string())).await?;
         let named = match &job.build.dockerfile {
             Dockerfile::Path(path) => path,
@@ -207,11 +234,10 @@ impl Builder {
             BuildContext::Directory(context) => context,
             BuildContext::Url(url) => {
                 // The empty folder brings the deployment's next build to this node, and so to the engine's cache.
-                let (cache, deployment, url) = (self.cache.clone(), job.deployment.clone(), url.clone());
-                turn.blocking(move || cache.prepare(&deployment, &url, &[])).await?;
-                docker
-                    .build(&arguments(job, &Names { dockerfile: named, tag, namespace }), Stdio::null(), events)
-                    .await?;
+                let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
+                turn.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
+                let arguments = arguments(job, &Names { context: url, dockerfile: named, tag, namespace });
+                past_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;
                 return Ok(job.build.fingerprint("", &job.architecture));
             }
         };
@@ -220,17 +246,25 @@ impl Builder {
         let is_file = |name: &&str| *name != "-" && matches!(listing.find(name), Some(ContextContent::File { .. }));
         let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
         let dockerfile = dockerfile.ok_or_else(|| failed(format!("the context has no file {named:?}")))?;
-        let arguments = arguments(job, &Names { dockerfile, tag, namespace });
-        let (reader, writer) = io::pipe().map_err(on_node)?;
-        let feeding = turn.blocking(move || match tarball::write(&folder, &listing.entries, writer) {
-            // The builder reports why it has stopped reading.
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-            Ok(()) | Err(_) => Ok(context_digest(&listing.entries)),
-        });
-        // A failure of the builder must not hide the damaged file that has caused it.
-        let building = async { Ok(docker.build(&arguments, reader.into(), events).await) };
-        let (files, built) = tokio::try_join!(feeding, building)?;
-        built.map(|()| job.build.fingerprint(&files, &job.architecture))
+        let entries: Arc<[ContextEntry]> = listing.entries.into();
+        if tree::suits(&entries) {
+            let (root, listed, dockerfile) = (self.tree_root(), Arc::clone(&entries), dockerfile.to_owned());
+            let tree = turn.blocking(move || tree::lay_out(&root, &folder, &listed, &dockerfile)).await?;
+            let (context, dockerfile) = (&*tree.context.to_string_lossy(), &*tree.dockerfile.to_string_lossy());
+            let arguments = arguments(job, &Names { context, dockerfile, tag, namespace });
+            past_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;
+        } else {
+            let arguments = arguments(job, &Names { context: "-", dockerfile, tag, namespace });
+            let from_archive =
+                || build_from_archive(turn, docker, &arguments, (folder.clone(), Arc::clone(&entries)), events);
+            past_lost_layer(from_archive).await?;
+        }
+        let files = turn.blocking(move || Ok(context_digest(&entries))).await?;
+        Ok(job.build.fingerprint(&files, &job.architecture))
+    }
+
+    fn tree_root(&self) -> PathBuf {
+        self.options.directory.join("tree")
     }
 
     /// A Dockerfile can name any cache through a frontend of its own, so the name of a deployment's cache must not be guessable.
@@ -278,6 +312,35 @@ impl Builder {
 
     fn results(&self) -> MutexGuard<'_, VecDeque<((DeploymentName, String), v1::BuiltImageResponse)>> {
         self.results.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn build_from_archive(
+    turn: &Turn,
+    docker: &Docker,
+    arguments: &[String],
+    (folder, entries): (PathBuf, Arc<[ContextEntry]>),
+    events: &Events,
+) -> Result<(), UserError> {
+    let (reader, writer) = io::pipe().map_err(on_node)?;
+    let feeding = turn.blocking(move || match tarball::write(&folder, &entries, writer) {
+        // The builder reports why it has stopped reading.
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+        Ok(()) | Err(_) => Ok(()),
+    });
+    // A failure of the builder must not hide the damaged file that has caused it.
+    let building = async { Ok(docker.build(arguments, reader.into(), events).await) };
+    tokio::try_join!(feeding, building)?.1
+}
+
+/// With the containerd store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If the cleanup removes their
+/// last image just then, the build fails at its very end. The second attempt unpacks them anew.
+async fn past_lost_layer<Built: Future<Output = Result<(), UserError>>>(
+    build: impl Fn() -> Built,
+) -> Result<(), UserError> {
+    match build().await {
+        Err(error) if error.message.contains("failed to prepare extraction snapshot") => build().await,
+        result => result,
     }
 }
 

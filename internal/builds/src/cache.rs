@@ -5,8 +5,9 @@
 
 use std::collections::{HashSet, VecDeque};
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use jaco_types::{ContextContent, ContextEntry, DeploymentName, ErrorCode, UserError};
@@ -23,8 +24,10 @@ const MAX_FOLDERS: u64 = 256;
 /// The contexts of all deployments.
 #[derive(Clone)]
 pub(crate) struct Cache {
-    pub(crate) root: PathBuf,
-    pub(crate) quota_bytes: u64,
+    root: PathBuf,
+    quota_bytes: u64,
+    /// The folders whose files this process has read or written. They are not synced, so a power cut may have damaged any others.
+    checked: Arc<Mutex<HashSet<PathBuf>>>,
 }
 
 struct Folder {
@@ -47,6 +50,10 @@ pub(crate) fn file_name(digest: &[u8; 32]) -> String {
 }
 
 impl Cache {
+    pub(crate) fn new(root: PathBuf, quota_bytes: u64) -> Self {
+        Cache { root, quota_bytes, checked: Arc::default() }
+    }
+
     /// When a context of the deployment was last used.
     pub(crate) fn last_use(&self, deployment: &DeploymentName) -> Option<SystemTime> {
         let is_its = |folder: &Folder| folder.path.file_stem().is_some_and(|stem| stem == deployment.as_str());
@@ -62,6 +69,11 @@ impl Cache {
     ) -> io::Result<(PathBuf, Vec<Wanted>)> {
         let folder = self.root.join(format!("{deployment}.{:.16}", hex::encode(Sha256::digest(context))));
         fs::create_dir_all(&folder)?;
+        let checked = || self.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        if !checked().contains(&folder) {
+            remove_damaged(&folder)?;
+            checked().insert(folder.clone());
+        }
         let (mut names, mut wanted, mut total) = (HashSet::new(), Vec::new(), 0);
         for (index, entry) in (0..).zip(entries) {
             let ContextContent::File { bytes, digest } = entry.content else { continue };
@@ -92,7 +104,8 @@ impl Cache {
         for folder in others {
             total = total.saturating_add(folder.bytes);
             if total > self.quota_bytes {
-                fs::remove_dir_all(folder.path)?;
+                fs::remove_dir_all(&folder.path)?;
+                self.checked.lock().unwrap_or_else(PoisonError::into_inner).remove(&folder.path);
             }
         }
         Ok(())
@@ -109,6 +122,22 @@ impl Cache {
         };
         fs::read_dir(&self.root).into_iter().flatten().flatten().map(|entry| read(entry.path())).collect()
     }
+}
+
+/// Removes every file that is not named after its content.
+fn remove_damaged(folder: &Path) -> io::Result<()> {
+    let mut buffer = vec![0; 60 << 10];
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let (mut file, mut hash) = (File::open(entry.path())?, Sha256::new());
+        while let count @ 1.. = file.read(&mut buffer)? {
+            hash.update(&buffer[..count]);
+        }
+        if entry.file_name() != *file_name(&hash.finalize().into()) {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 /// Cuts a stream of bytes into the wanted files. A file gets its name only when it has its digest.

@@ -43,6 +43,13 @@ pub(crate) struct Places {
     pub(crate) private: PathBuf,
 }
 
+/// What a search for the program has found out.
+#[derive(Clone)]
+pub(crate) struct Found {
+    folder: PathBuf,
+    engine_root: PathBuf,
+}
+
 /// A program that can build. Its configuration, and the secrets in it, are removed when this is dropped.
 pub(crate) struct Docker {
     folder: PathBuf,
@@ -72,6 +79,15 @@ impl Docker {
             problem = "its `docker` lacks the plugin buildx; install docker-buildx or docker-buildx-plugin there";
         }
         Err(problem.to_owned())
+    }
+
+    pub(crate) fn found(&self) -> Found {
+        Found { folder: self.folder.clone(), engine_root: self.engine_root.clone() }
+    }
+
+    /// The program that an earlier search has found.
+    pub(crate) fn again(Found { folder, engine_root }: Found, places: &Places) -> Result<Docker, String> {
+        Ok(Docker { engine_root, ..Docker::in_folder(folder, places).map_err(|error| on_node(error).message)? })
     }
 
     fn in_folder(folder: PathBuf, places: &Places) -> io::Result<Docker> {
@@ -110,10 +126,14 @@ impl Docker {
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
-    /// Writes the logins and secrets of a job to where its arguments name them.
-    pub(crate) fn entrust(&self, job: &Job) -> Result<(), UserError> {
+    /// Writes the logins and secrets of a job to where its arguments name them. The engine keeps the contexts of each `namespace` apart.
+    pub(crate) fn entrust(&self, job: &Job, namespace: &str) -> Result<(), UserError> {
         let write = |name: &str, content: &[u8]| std::fs::write(self.home.path().join(name), content).map_err(on_node);
         write("config.json", configuration(&self.folder, &job.logins).as_bytes())?;
+        std::fs::create_dir(self.home.path().join("buildx")).map_err(on_node)?;
+        for name in [".buildNodeID", "buildx/.buildNodeID"] {
+            write(name, namespace.as_bytes())?;
+        }
         if !job.closed_repositories.is_empty() {
             write(POLICY_FILE, source_policy(&job.closed_repositories).as_bytes())?;
         }
@@ -169,6 +189,8 @@ impl Docker {
         command.env("HOME", home).env("DOCKER_CONFIG", home).current_dir(home);
         // An attestation has the time in it, so the same build would give another digest, and restart its service.
         command.env("DOCKER_BUILDKIT", "1").env("BUILDX_NO_DEFAULT_ATTESTATIONS", "1").kill_on_drop(true);
+        // Buildx would run git in the context, whose `.git/config` can name any program.
+        command.env("BUILDX_GIT_INFO", "0").env("GIT_DIR", "/dev/null");
         confine(&mut command);
         command
     }

@@ -2,7 +2,7 @@
 //!
 //! The cache is shared with everybody who builds on the machine, and its records have no owner. So the node notes when its builds ran, and
 //! takes the records that were made in those times for its own. The engine's client library does not read them from older engines, so this
-//! module makes its two calls itself.
+//! module makes its calls itself.
 
 use std::io;
 use std::ops::RangeInclusive;
@@ -27,6 +27,7 @@ const MOST_BYTES: u64 = 10 << 30;
 const SHORT_BELOW_PERCENT: u64 = 15;
 /// Engine 20.10 measures all volumes for its answer.
 const CALL_LIMIT: Duration = Duration::from_secs(180);
+const PING_LIMIT: Duration = Duration::from_secs(1);
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 const REMOVED_AT_ONCE: usize = 200;
 
@@ -134,6 +135,11 @@ impl EngineCache {
         self.change_spans(|spans| spans.retain(is_needed)).await?;
         *last_look = (now, quota == 0);
         Ok(freed)
+    }
+
+    pub(crate) async fn engine_answers(&self) -> bool {
+        let ping = tokio::time::timeout(PING_LIMIT, self.send(Method::GET, "/_ping")).await;
+        matches!(ping, Ok(Ok((StatusCode::OK, _))))
     }
 
     async fn root(&self) -> io::Result<&Path> {

@@ -17,6 +17,7 @@ mod listing;
 mod reserve;
 mod tarball;
 mod transfer;
+mod tree;
 
 pub use builder::{Builder, Options};
 pub use choice::{Candidate, architecture_for, choose, may_build};

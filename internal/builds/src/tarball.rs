@@ -1,12 +1,11 @@
 //! Writes a context as a tar archive. It blocks.
 
-use std::fs::{self, File};
-use std::io::{self, BufWriter, Read, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use jaco_types::{ContextContent, ContextEntry, ErrorCode, UserError};
-use sha2::{Digest, Sha256};
 use tar::{EntryType, Header};
 
 use crate::cache::file_name;
@@ -36,21 +35,15 @@ pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write)
             }
             ContextContent::File { bytes: 0, .. } => archive.append_data(&mut header, path, io::empty())?,
             ContextContent::File { bytes, digest } => {
-                let kept = folder.join(file_name(digest));
-                let mut file = Hashed { file: File::open(&kept)?, hash: Sha256::new() };
-                let metadata = file.file.metadata()?;
+                let file = File::open(folder.join(file_name(digest)))?;
+                let metadata = file.metadata()?;
                 // Otherwise the rest of the file would pass for further entries.
                 if metadata.len() != *bytes {
                     return Err(damaged(path));
                 }
                 header.set_size(*bytes);
                 header.set_mtime(metadata.mtime().unsigned_abs());
-                archive.append_data(&mut header, path, &mut file)?;
-                // The files are not synced, so a power cut may have damaged them.
-                if file.hash.finalize()[..] != *digest {
-                    fs::remove_dir_all(folder)?;
-                    return Err(damaged(path));
-                }
+                archive.append_data(&mut header, path, file)?;
             }
         }
     }
@@ -60,17 +53,4 @@ pub(crate) fn write(folder: &Path, entries: &[ContextEntry], output: impl Write)
 fn damaged(path: &str) -> io::Error {
     let text = format!("the node's copy of {path:?} was damaged; apply again to send it anew");
     io::Error::other(UserError::new(ErrorCode::DigestMismatch, text))
-}
-
-struct Hashed {
-    file: File,
-    hash: Sha256,
-}
-
-impl Read for Hashed {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let count = self.file.read(buffer)?;
-        self.hash.update(&buffer[..count]);
-        Ok(count)
-    }
 }

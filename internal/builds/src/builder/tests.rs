@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::StreamExt;
 use jaco_proto::v1::build_request::Message;
-use jaco_types::{BuildSpec, ContextEntry, SecretSource};
+use jaco_types::{BuildSpec, SecretSource};
 use tokio::sync::mpsc;
 
 use super::*;
@@ -216,8 +216,9 @@ async fn wrong_missing_and_damaged_files_are_never_built() {
     node.build(job("shop"), &files).await.result.unwrap();
     let kept = fs::read_dir(node.folder.path().join("builds/contexts")).unwrap().next().unwrap().unwrap().path();
     fs::write(kept.join(hex::encode(Sha256::digest("echo built"))), "echo wrong").unwrap();
-    assert_eq!(node.build(job("shop"), &files).await.result.unwrap_err().code, ErrorCode::DigestMismatch);
-    assert_eq!(node.build(job("shop"), &files).await.output, ["built"]);
+    let restarted = Node::new(|options| options.directory = node.folder.path().join("builds"));
+    let seen = restarted.build(job("shop"), &files).await;
+    assert_eq!((seen.wanted, seen.output), (vec!["Dockerfile".to_owned()], vec!["built".to_owned()]));
 }
 
 #[tokio::test]
@@ -282,4 +283,57 @@ async fn a_refused_base_image_and_a_missing_git_say_what_to_do() {
         let error = node.build(job("shop"), &[("Dockerfile", &step)]).await.result.unwrap_err();
         assert!(error.message.ends_with(ending), "{error}");
     }
+}
+
+#[tokio::test]
+async fn a_context_is_a_folder_in_which_each_content_has_a_time_of_its_own() {
+    let node = Node::new(|_| ());
+    let step = "stat -c '%h %a' a copy empty d; readlink link; stat -c %y a b copy";
+    let files =
+        [("Dockerfile", step), ("a", "1"), ("b", "2"), ("copy", "1"), ("d", "/"), ("empty", ""), ("link", "->d")];
+    let first = node.build(job("shop"), &files).await.output;
+    assert_eq!(first[..5], ["1 750", "1 750", "1 750", "2 750", "d"]);
+    assert!(first[5] != first[6] && first[5] == first[7], "{first:?}");
+    assert_eq!(node.build(job("shop"), &files).await.output, first);
+    assert!(!node.calls().contains("-- -\n") && !node.folder.path().join("builds/tree").exists());
+}
+
+#[test]
+fn a_link_that_may_lead_out_and_a_mode_that_the_daemon_cannot_keep_need_an_archive() {
+    let suits = |text, mode| tree::suits(&[ContextEntry { mode, ..entry(&("a", text)) }]);
+    assert!(suits("x", 0o444) && suits("/", 0o755) && suits("->b/c", 0o777));
+    for (text, mode) in [("->/etc", 0o777), ("->b/../..", 0o777), ("x", 0o4755), ("x", 0o044), ("/", 0o555)] {
+        assert!(!suits(text, mode), "{text} {mode:o}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_build_whose_layer_the_engine_has_lost_runs_again() {
+    for (said, runs) in [("failed to prepare extraction snapshot", 2), ("exit code: 1", 1)] {
+        let (node, step) =
+            (Node::new(|_| ()), format!("test -e ../tried || {{ touch ../tried; echo 'ERROR: {said}'; exit 1; }}"));
+        let seen = node.build(job("shop"), &[("Dockerfile", &step)]).await;
+        assert_eq!((seen.result.is_ok(), node.calls().matches("\nbuild ").count()), (runs == 2, runs));
+    }
+}
+
+#[tokio::test]
+async fn the_program_is_looked_for_again_only_after_a_failure_or_without_an_engine() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let node = Node::new(|_| ());
+    let listener = tokio::net::UnixListener::bind(node.folder.path().join("docker.sock")).unwrap();
+    let mut engine = tokio::task::JoinSet::new();
+    engine.spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            assert!(stream.read(&mut [0; 1000]).await.unwrap() > 0);
+            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+        }
+    });
+    let searches = async |step| {
+        node.build(job("shop"), &[("Dockerfile", step)]).await;
+        node.calls().matches("info --format").count()
+    };
+    assert_eq!([searches("true").await, searches("false").await, searches("true").await], [1, 1, 2]);
+    engine.shutdown().await;
+    assert_eq!(searches("true").await, 3);
 }

@@ -1,0 +1,80 @@
+//! Lays a context out as a folder, from which the engine reads only what has changed since its last build. Everything here blocks.
+
+use std::collections::HashSet;
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
+
+use jaco_types::{ContextContent, ContextEntry};
+
+use crate::cache::file_name;
+
+/// Whether a context may be a folder. Any other goes to the engine as an archive.
+///
+/// The daemon can neither read a file that shuts out its owner, nor set the special bits. And no link may lead to the node's own files.
+pub(crate) fn suits(entries: &[ContextEntry]) -> bool {
+    let has_mode = |entry: &ContextEntry, needed: u32| entry.mode <= 0o777 && entry.mode & needed == needed;
+    entries.iter().all(|entry| match &entry.content {
+        ContextContent::Directory => has_mode(entry, 0o700),
+        ContextContent::File { .. } => has_mode(entry, 0o400),
+        ContextContent::Link(target) => !target.starts_with('/') && target.split('/').all(|part| part != ".."),
+    })
+}
+
+/// The places of a context that is laid out.
+pub(crate) struct Tree {
+    pub(crate) context: PathBuf,
+    pub(crate) dockerfile: PathBuf,
+}
+
+/// Removes what [`lay_out`] has made.
+pub(crate) fn remove(root: &Path) -> io::Result<()> {
+    if root.try_exists()? { fs::remove_dir_all(root) } else { Ok(()) }
+}
+
+/// Replaces the content of `root`. `folder` has the files under their digests, and `dockerfile` is the path of one of them.
+pub(crate) fn lay_out(root: &Path, folder: &Path, entries: &[ContextEntry], dockerfile: &str) -> io::Result<Tree> {
+    remove(root)?;
+    // The engine finds its copy of a context by the folder's name.
+    let (context, apart) = (root.join(folder.file_name().unwrap_or_default()), root.join("dockerfile"));
+    for path in [&context, &apart] {
+        DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    }
+    let (mut linked, last_change) = (HashSet::new(), folder.metadata()?.mtime());
+    for ContextEntry { path, mode, content } in entries {
+        let place = context.join(path);
+        match content {
+            ContextContent::Link(target) => {
+                symlink(target, place)?;
+                continue;
+            }
+            ContextContent::Directory => fs::create_dir(&place)?,
+            ContextContent::File { bytes: 0, digest } => {
+                File::create(&place)?.set_modified(time(last_change, digest))?
+            }
+            ContextContent::File { digest, .. } => {
+                let kept = folder.join(file_name(digest));
+                // Two links to one file would be hard links in the image too.
+                if linked.insert(digest) {
+                    fs::hard_link(&kept, &place)?;
+                } else {
+                    fs::copy(&kept, &place)?;
+                }
+                File::open(&place)?.set_modified(time(kept.metadata()?.mtime(), digest))?;
+            }
+        }
+        fs::set_permissions(place, Permissions::from_mode(*mode))?;
+    }
+    // The client has applied `.dockerignore`. A list beside the Dockerfile keeps the builder from applying one again.
+    let copy = apart.join(Path::new(dockerfile).file_name().unwrap_or_default());
+    fs::copy(context.join(dockerfile), &copy)?;
+    fs::write(copy.with_added_extension("dockerignore"), "#\n")?;
+    Ok(Tree { context, dockerfile: copy })
+}
+
+/// The engine tells a change by size and time, and many files arrive within one tick of the clock. So the nanoseconds stand for the content.
+fn time(seconds: i64, [a, b, c, d, ..]: &[u8; 32]) -> std::time::SystemTime {
+    UNIX_EPOCH + Duration::new(seconds.unsigned_abs(), u32::from_le_bytes([*a, *b, *c, *d]) % 1_000_000_000)
+}
