@@ -15,6 +15,7 @@ use crate::fetch::Wanted;
 use crate::images::{Images, Pause, Promise};
 use crate::manifest::Manifest;
 use crate::needs::{Image, Needed, architectures, is_keeper, missed_images, needed_images};
+use crate::order::earlier;
 
 /// As many as an engine downloads at once.
 const BLOBS_AT_ONCE: usize = 3;
@@ -173,10 +174,15 @@ impl Images {
             }
             let (manifest, _) = self.manifest(digest, image.repository.as_ref()).await?;
             unread.extend(manifest.children_for(&architectures).iter().map(|child| child.digest));
+            let large_layers = &manifest.large_layers();
             let fetches = Vec::from_iter(manifest.blobs().map(|blob| {
                 let wanted =
                     Wanted { digest: blob.digest, size: Some(blob.size), repository: image.repository.clone() };
-                async move { self.fetch(&wanted).await }.boxed()
+                async move {
+                    self.await_turn(wanted.digest, earlier(large_layers, wanted.digest)).await;
+                    self.fetch(&wanted).await
+                }
+                .boxed()
             }));
             stream::iter(fetches).buffer_unordered(BLOBS_AT_ONCE).boxed().try_collect::<()>().await?;
         }

@@ -21,6 +21,7 @@ mod fetch;
 mod images;
 mod manifest;
 mod needs;
+mod order;
 mod records;
 mod registry;
 #[cfg(test)]

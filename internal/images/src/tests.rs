@@ -1,6 +1,7 @@
 //! Tests the image stores of a cluster in one process, with a registry on loopback as their origin.
 
 mod copies;
+mod order;
 mod origin;
 mod registry;
 mod upload;

@@ -15,7 +15,10 @@ use crate::digest::Digest;
 use crate::disk::{Disk, Writer, blocking};
 use crate::error::ImageError;
 
-const PIECE_BYTES: u64 = 256 << 10;
+/// The allocator keeps blocks of over 64 KiB in pages of several MiB, for each size and each thread. A frame must fit around a piece.
+const PIECE_BYTES: u64 = 60 << 10;
+/// The most that one change of threads writes.
+const BATCH_BYTES: u64 = 256 << 10;
 /// A source that sends nothing for this long is given up. It is above the waits of the origin's client, which another node may be in.
 const SILENCE: Duration = Duration::from_secs(300);
 
@@ -139,16 +142,18 @@ pub(crate) async fn write_all(
     let silent = |_| ImageError::BrokenOff(format!("nothing came for {} s", SILENCE.as_secs()));
     while let Some(first) = tokio::time::timeout(SILENCE, pieces.next()).await.map_err(silent)? {
         // A network gives small pieces, and each write costs a change of threads.
-        let mut batch = BytesMut::from(first?);
-        while (batch.len() as u64) < PIECE_BYTES
-            && let Some(Some(next)) = pieces.next().now_or_never()
+        let first = first?;
+        let (mut bytes, mut batch) = (first.len() as u64, vec![first]);
+        while bytes < BATCH_BYTES
+            && let Some(next) = pieces.next().now_or_never().flatten().transpose()?
         {
-            batch.extend_from_slice(&next?);
+            bytes += next.len() as u64;
+            batch.push(next);
         }
-        if writer.written() + batch.len() as u64 > most {
+        if writer.written() + bytes > most {
             return Err(ImageError::Mismatch(format!("a blob of {most} bytes")));
         }
-        writer = blocking(move || writer.write(&batch).map(|()| writer)).await?;
+        writer = blocking(move || batch.iter().try_for_each(|piece| writer.write(piece)).map(|()| writer)).await?;
         on_written(writer.written());
     }
     Ok(writer)

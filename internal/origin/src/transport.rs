@@ -22,6 +22,9 @@ use url::{Position, Url};
 
 use crate::expiring::Expiring;
 
+/// The limit of an answer's head, and of each piece of its body. Larger blocks would stay with the allocator.
+const BUFFER_BYTES: usize = 64 << 10;
+
 /// Time for the addresses of a host together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time for name lookup, connection and handshake together. One dead name server alone costs 5 s.
@@ -118,8 +121,11 @@ async fn exchange(stream: Box<dyn Stream>, url: &Url, mut headers: HeaderMap) ->
     let request = Request::get(&url[Position::BeforePath..Position::AfterQuery]).body(Empty::<Bytes>::new());
     let mut request = request.map_err(io::Error::other)?;
     *request.headers_mut() = headers;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+    let (mut sender, connection) = hyper::client::conn::http1::Builder::new()
+        .max_buf_size(BUFFER_BYTES)
+        .handshake(TokioIo::new(stream))
+        .await
+        .map_err(io::Error::other)?;
     // The errors of the connection show in the answer.
     let mut connection = connection.map(drop).boxed().fuse();
     let (head, body) =

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use futures_util::{TryStreamExt, future};
+use futures_util::{StreamExt, TryStreamExt, future, stream};
 use http::{HeaderMap, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
@@ -11,6 +11,7 @@ use hyper::body::Frame;
 use super::session::{Answer, DIGEST_HEADER, Refusal, Session, empty, full, parse_digest};
 use crate::digest::Digest;
 use crate::fetch::Wanted;
+use crate::order::earlier;
 
 pub(super) async fn manifest(session: &Session, reference: &str) -> Answer {
     let unknown = || Refusal::new(StatusCode::NOT_FOUND, "MANIFEST_UNKNOWN", "manifest unknown");
@@ -27,6 +28,9 @@ pub(super) async fn manifest(session: &Session, reference: &str) -> Answer {
     let repository = session.offered.as_ref().and_then(|image| image.repository.as_ref());
     let (manifest, bytes) = session.images.manifest(digest, repository).await.map_err(|error| session.failed(error))?;
     session.state().sizes.extend(manifest.blobs().chain(manifest.children()).map(|blob| (blob.digest, blob.size)));
+    if let layers @ [_, ..] = &manifest.large_layers()[..] {
+        session.state().large_layers = layers.to_vec();
+    }
     let response = Response::builder()
         .header(header::CONTENT_TYPE, manifest.media_type())
         .header(header::CONTENT_LENGTH, bytes.len())
@@ -64,8 +68,18 @@ pub(super) async fn blob(session: &Arc<Session>, digest: &str, headers: &HeaderM
         response = response.status(StatusCode::PARTIAL_CONTENT).header(header::CONTENT_RANGE, sent);
     }
     let repository = session.offered.as_ref().and_then(|image| image.repository.clone());
-    let pieces = session.images.read(&Wanted { digest, size: Some(size), repository }, range.start).await;
-    let pieces = pieces.map_err(|error| session.failed(error))?;
+    let (images, earlier) = (Arc::clone(&session.images), earlier(&session.state().large_layers, digest).to_vec());
+    let is_first = earlier.is_empty();
+    let read = async move {
+        images.await_turn(digest, &earlier).await;
+        images.read(&Wanted { digest, size: Some(size), repository }, range.start).await
+    };
+    // An engine waits for the head of an answer only for a short time.
+    let pieces = if is_first {
+        read.await.map_err(|error| session.failed(error))?
+    } else {
+        stream::once(read).try_flatten().boxed()
+    };
     let (length, session) = (range.end - range.start, Arc::clone(session));
     let mut left = length;
     let frames =

@@ -34,6 +34,8 @@ pub(super) struct Session {
 pub(super) struct State {
     /// The sizes of the blobs that the served manifests name. Only these are fetched from elsewhere, and only up to that size.
     pub(super) sizes: BTreeMap<Digest, u64>,
+    /// Those of the last served manifest that has any.
+    pub(super) large_layers: Vec<Digest>,
     pub(super) tags: BTreeMap<String, Digest>,
     /// The uploads that wait for their next request.
     pub(super) uploads: BTreeMap<String, Writer>,

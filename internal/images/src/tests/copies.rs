@@ -181,6 +181,13 @@ async fn a_node_holds_on_to_an_image_until_its_keepers_have_it() {
     fixture.deploy("shop", &image);
     let other = fixture.nodes.iter().find(|node| !crate::needs::is_keeper(&view, node.node, &[], &image)).unwrap();
     pull(other, &image, Form::Original).await.unwrap();
+    // A pull has its last byte before the nodes on its way have stored that.
+    for node in &fixture.nodes {
+        let transfers = node.memory().transfers.clone();
+        for transfer in transfers.into_values() {
+            transfer.end().await.unwrap();
+        }
+    }
     drop(origin);
     for node in fixture.nodes.iter().filter(|node| node.node != other.node) {
         sample.blobs.iter().for_each(|blob| drop(node.disk.remove(Digest::of(blob))));
