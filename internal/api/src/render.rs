@@ -2,6 +2,7 @@
 
 mod certificate;
 mod deployment;
+mod left_data;
 mod network;
 mod outcome;
 mod ports;

@@ -10,7 +10,6 @@ pub(crate) mod holding;
 pub(crate) mod host_paths;
 pub(crate) mod layout;
 pub(crate) mod ledger;
-mod left_by_jobs;
 mod provide;
 pub(crate) mod replaced;
 mod secrets;

@@ -287,15 +287,11 @@ impl Runtime {
     }
 
     /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has. Deletes the content that
-    /// restores have replaced, once it has had its time, and what jobs have left beyond their limit.
+    /// restores have replaced, once it has had its time.
     pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
         let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
         let files = &self.shared.runner.files;
-        files
-            .look_into_idle(&holdings)
-            .await
-            .and(files.limit_data_of_jobs().await)
-            .and(files.remove_expired(self.shared.clock.monotonic()).await)
+        files.look_into_idle(&holdings).await.and(files.remove_expired(self.shared.clock.monotonic()).await)
     }
 
     /// Removes helper containers that were never started.

@@ -50,8 +50,13 @@ pub(crate) async fn copy(
 ) -> Result<Copied, UserError> {
     let decision = Decision::new(&volumes.store.view(), name, volumes.node, to)?;
     let names = Vec::from_iter(decision.planned.volumes.iter().cloned());
-    let shown =
-        |name: &String| volumes.store.view().unnamed_copy(name).map_or_else(|| name.clone(), |copy| copy.name());
+    let shown = |name: &String| {
+        volumes
+            .store
+            .view()
+            .unnamed_copy(name)
+            .map_or_else(|| jaco_types::given_volume_name(name).to_owned(), |copy| copy.name())
+    };
     output.progress(&format!("preparing {} on {to}", Vec::from_iter(names.iter().map(shown)).join(", ")), 0);
     let mut transfers = begin(volumes, &names, &decision.to).await?;
     let mut previous = Duration::MAX;

@@ -7,6 +7,7 @@ use jaco_types::{
     ReplicaObserved, Reschedule, ServiceSpec, UserError,
 };
 
+use super::left_data::left_data_detail;
 use super::network::mesh_detail;
 use super::outcome::outcome;
 use super::ports::{add_taken_ports, client_address_detail};
@@ -18,6 +19,7 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
     let revision = view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&record.name, record.active_revision));
     status_details.extend(revision.and_then(|revision| client_address_detail(view, &revision.spec)));
     status_details.extend(mesh_detail(view, &record.name));
+    status_details.extend(revision.and_then(|revision| left_data_detail(view, &revision.spec)));
     let question = revision.and_then(|revision| jaco_controlplane::question_about_copies(view, &revision.spec));
     status_details.extend(question.map(|question| ("unassigned_copy".to_owned(), question)));
     v1::Deployment {

@@ -21,14 +21,15 @@ pub(crate) struct Holding {
     /// The directories of its copies of project files, changed or not.
     pub(super) files: BTreeSet<PathBuf>,
     /// The same for a run that has ended.
-    pub(super) left_files: BTreeSet<PathBuf>,
+    pub(crate) left_files: BTreeSet<PathBuf>,
     borrows_volumes: bool,
     /// It runs, or is about to.
     pub(crate) is_up: bool,
 }
 
 impl Holding {
-    /// `None` below feature level 7, and for a container that no later one continues: a spare, the run of a job, or that of `jaco run`.
+    /// `None` below feature level 7, and for a container that no later one continues: a spare, or that of `jaco run`.
+    /// The run of a job counts as a replica with the run's number.
     pub(crate) fn of(view: &View, node: NodeId, container: &Container) -> Option<Self> {
         if !view.records_volumes() {
             return None;
@@ -55,7 +56,7 @@ impl Holding {
         })
     }
 
-    /// The same for a container that is being removed. A run leaves its data behind then.
+    /// The same for a container that is being removed. A spare or a `jaco run` leaves its data behind then.
     pub(crate) fn at_removal(view: &View, node: NodeId, container: &Container) -> Option<Self> {
         if !view.records_volumes() {
             return None;
@@ -63,20 +64,16 @@ impl Holding {
         if let Some(of_replica) = Holding::of(view, node, container) {
             return Some(of_replica);
         }
-        let deployment = DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?;
-        let service = ServiceName::new(container.label(label::SERVICE)).ok()?;
-        let spec = view.active_spec(&deployment).and_then(|spec| spec.services.get(&service));
-        // A container of `jaco run` has a name in place of a number.
-        let is_job =
-            spec.is_some_and(|spec| spec.job.is_some()) && container.label(label::REPLICA_INDEX).parse::<u32>().is_ok();
+        // A spare has the number of its replica, and so the same files.
+        let has_own_files = container.label(label::REPLICA_INDEX).parse::<u32>().is_err();
         Some(Holding {
-            deployment,
-            service,
-            index: DataOwner::index_of_run(container.created_at_ms, is_job)?,
+            deployment: DeploymentName::new(container.label(label::DEPLOYMENT)).ok()?,
+            service: ServiceName::new(container.label(label::SERVICE)).ok()?,
+            index: DataOwner::index_of_run(container.created_at_ms)?,
             mounted: BTreeMap::new(),
             remembered: container.anonymous.clone(),
             files: BTreeSet::new(),
-            left_files: container.files.copies.clone(),
+            left_files: if has_own_files { container.files.copies.clone() } else { BTreeSet::new() },
             borrows_volumes: container.borrows_volumes,
             is_up: false,
         })

@@ -1,8 +1,7 @@
 //! Keeps the records of this node's anonymous volumes and changed files, and deletes the anonymous volumes that are left empty.
 //!
 //! The rule: **nothing deletes written data unasked.** An anonymous volume counts as written from its first start until a look with its
-//! containers stopped finds it empty. No container is removed before its data has a record. The one exception is in
-//! [`super::left_by_jobs`].
+//! containers stopped finds it empty. No container is removed before its data has a record.
 
 use std::time::Duration;
 
@@ -151,7 +150,7 @@ impl Files {
         }
     }
 
-    pub(super) async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {
+    async fn forget_unwritten(&self, name: &str) -> Result<(), UserError> {
         let view = self.store.view();
         if view.copy_on(name, self.node).is_some_and(|copy| copy.is_older || !copy.is_written) {
             self.commit_record(&view, name, None).await?;

@@ -65,28 +65,19 @@ pub struct DataOwner {
 impl DataOwner {
     /// Stands for the paths of data of which a cluster without records knew only that a replica has some.
     pub const UNKNOWN_PATH: &str = "unknown";
-    /// These stand for the index of a container that no later one continues. They have the time at which it was made, in UTC.
-    const JOB_FORMAT: &str = "job-%Y%m%d-%H%M%S";
+    /// Stands for the index of a container that no later one continues. It has the time at which that was made, in UTC.
     const RUN_FORMAT: &str = "run-%Y%m%d-%H%M%S";
 
-    /// The index of the run of a job, or else of `jaco run` or a spare. No replica has it, and later ones sort after it.
-    pub fn index_of_run(created_at_ms: u64, is_job: bool) -> Option<ReplicaIndex> {
+    /// The index of a `jaco run` or a spare. No replica has it.
+    pub fn index_of_run(created_at_ms: u64) -> Option<ReplicaIndex> {
         let time = jiff::Timestamp::from_millisecond(created_at_ms.try_into().ok()?).ok()?;
-        let format = if is_job { Self::JOB_FORMAT } else { Self::RUN_FORMAT };
-        Hostname::new(time.strftime(format).to_string()).ok().map(ReplicaIndex::Host)
+        Hostname::new(time.strftime(Self::RUN_FORMAT).to_string()).ok().map(ReplicaIndex::Host)
     }
 
-    /// Whether it is the run of a job.
-    pub fn is_job(&self) -> bool {
-        self.has_format(Self::JOB_FORMAT)
-    }
-
-    fn is_run(&self) -> bool {
-        self.is_job() || self.has_format(Self::RUN_FORMAT)
-    }
-
-    fn has_format(&self, format: &str) -> bool {
-        matches!(&self.index, ReplicaIndex::Host(host) if jiff::civil::DateTime::strptime(format, host.as_str()).is_ok())
+    /// Whether it has such an index.
+    pub fn is_run(&self) -> bool {
+        let is_time = |host: &Hostname| jiff::civil::DateTime::strptime(Self::RUN_FORMAT, host.as_str()).is_ok();
+        matches!(&self.index, ReplicaIndex::Host(host) if is_time(host))
     }
 }
 

@@ -1,0 +1,50 @@
+//! Says when the data that runs leave behind piles up. Nothing but an operator deletes it. Pure.
+
+use jaco_state::View;
+use jaco_types::{DataOwner, DeploymentSpec, VolumeCopy};
+
+const MANY: usize = 20;
+
+/// The detail of a deployment's status.
+pub(super) fn left_data_detail(view: &View, spec: &DeploymentSpec) -> Option<(String, String)> {
+    let is_of_run = |owner: &&DataOwner| {
+        owner.is_run() || spec.services.get(&owner.service).is_some_and(|service| service.job.is_some())
+    };
+    let written = view.list::<VolumeCopy>().filter(|copy| copy.deployment == spec.name && copy.is_written);
+    let owners = Vec::from_iter(written.filter_map(|copy| copy.owner.as_ref()).filter(is_of_run));
+    let DataOwner { service, path, .. } = owners.first().filter(|_| owners.len() >= MANY)?;
+    let text = format!(
+        "runs have left {} volumes or files, such as {path} of {service}; `jaco volume prune {}` deletes the volumes, and a \
+         tmpfs or a named volume at that path avoids them",
+        owners.len(),
+        spec.name
+    );
+    Some(("left_data".to_owned(), text))
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_state::Store;
+    use jaco_testkit::{cluster_store, deployment_spec, service, service_name};
+    use jaco_types::{NodeId, ReplicaIndex, ServiceSpec};
+
+    use super::*;
+
+    #[test]
+    fn only_the_data_of_many_runs_is_named() {
+        let job = ServiceSpec { job: Some(Default::default()), ..service("dump:1", 0) };
+        let (cluster, spec) =
+            (cluster_store(&["a"]), deployment_spec("shop", [("db", service("db:1", 1)), ("dump", job)]));
+        for number in 0..20 {
+            assert_eq!(left_data_detail(&cluster.store.view(), &spec), None);
+            for name in ["db", "dump"] {
+                let (service, index) = (service_name(name), ReplicaIndex::Index(number));
+                let owner = DataOwner { service, index, path: "/data".into(), is_file: false };
+                let copy = VolumeCopy::unnamed(format!("{name}{number}"), NodeId(1), spec.name.clone(), owner);
+                cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy })).unwrap();
+            }
+        }
+        let (_, text) = left_data_detail(&cluster.store.view(), &spec).unwrap();
+        assert!(text.starts_with("runs have left 20 volumes or files, such as /data of dump;"), "{text}");
+    }
+}
