@@ -247,9 +247,13 @@ impl Builder {
         let dockerfile = [ADDED_DOCKERFILE, named].into_iter().find(is_file);
         let dockerfile = dockerfile.ok_or_else(|| failed(format!("the context has no file {named:?}")))?;
         let entries: Arc<[ContextEntry]> = listing.entries.into();
+        let mut tree = None;
         if tree::suits(&entries) {
-            let (root, listed, dockerfile) = (self.tree_root(), Arc::clone(&entries), dockerfile.to_owned());
-            let tree = turn.blocking(move || tree::lay_out(&root, &folder, &listed, &dockerfile)).await?;
+            let (root, folder, entries) = (self.tree_root(), folder.clone(), Arc::clone(&entries));
+            let dockerfile = dockerfile.to_owned();
+            tree = turn.blocking(move || tree::lay_out(&root, &folder, &entries, &dockerfile)).await?;
+        }
+        if let Some(tree) = tree {
             let (context, dockerfile) = (&*tree.context.to_string_lossy(), &*tree.dockerfile.to_string_lossy());
             let arguments = arguments(job, &Names { context, dockerfile, tag, namespace });
             past_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;

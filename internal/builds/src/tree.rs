@@ -7,7 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use jaco_types::{ContextContent, ContextEntry};
+use jaco_types::{ADDED_DOCKERFILE, ContextContent, ContextEntry};
 
 use crate::cache::file_name;
 
@@ -35,12 +35,23 @@ pub(crate) fn remove(root: &Path) -> io::Result<()> {
 }
 
 /// Replaces the content of `root`. `folder` has the files under their digests, and `dockerfile` is the path of one of them.
-pub(crate) fn lay_out(root: &Path, folder: &Path, entries: &[ContextEntry], dockerfile: &str) -> io::Result<Tree> {
+///
+/// `None` on a file system without nanoseconds, where the engine could miss a change.
+pub(crate) fn lay_out(
+    root: &Path,
+    folder: &Path,
+    entries: &[ContextEntry],
+    dockerfile: &str,
+) -> io::Result<Option<Tree>> {
     remove(root)?;
     // The engine finds its copy of a context by the folder's name.
     let (context, apart) = (root.join(folder.file_name().unwrap_or_default()), root.join("dockerfile"));
     for path in [&context, &apart] {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    }
+    File::open(&apart)?.set_modified(UNIX_EPOCH + Duration::from_nanos(1))?;
+    if apart.metadata()?.mtime_nsec() != 1 {
+        return Ok(None);
     }
     let (mut linked, last_change) = (HashSet::new(), folder.metadata()?.mtime());
     for ContextEntry { path, mode, content } in entries {
@@ -70,8 +81,11 @@ pub(crate) fn lay_out(root: &Path, folder: &Path, entries: &[ContextEntry], dock
     // The client has applied `.dockerignore`. A list beside the Dockerfile keeps the builder from applying one again.
     let copy = apart.join(Path::new(dockerfile).file_name().unwrap_or_default());
     fs::copy(context.join(dockerfile), &copy)?;
+    if dockerfile == ADDED_DOCKERFILE {
+        fs::remove_file(context.join(dockerfile))?;
+    }
     fs::write(copy.with_added_extension("dockerignore"), "#\n")?;
-    Ok(Tree { context, dockerfile: copy })
+    Ok(Some(Tree { context, dockerfile: copy }))
 }
 
 /// The engine tells a change by size and time, and many files arrive within one tick of the clock. So the nanoseconds stand for the content.
