@@ -1,28 +1,62 @@
 //! Tests in which order the layers of an image are fetched.
 
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
-use super::origin::MockOrigin;
-use super::registry::pull;
-use super::*;
-use crate::Form;
+use futures_util::FutureExt;
 
-#[tokio::test]
-async fn a_large_layer_is_asked_for_only_when_the_one_below_it_has_arrived() {
-    let (fixture, origin) = (Fixture::new(), MockOrigin::start().await);
+use super::origin::MockOrigin;
+use super::registry::get;
+use super::*;
+use crate::{Form, Registry};
+
+/// A sample with two large layers, and their digests.
+fn large_sample() -> (Sample, [Digest; 2]) {
     let blobs = [Sample::new("one").blobs[0].clone(), vec![1; 16 << 20].into(), vec![2; 16 << 20].into()];
     let [config, lower, upper] = blobs.each_ref().map(|blob| descriptor(blob));
     let manifest = json!({"schemaVersion": 2, "config": config, "layers": [lower, upper]}).to_string().into();
-    let sample = Sample { blobs, manifest };
-    let (image, node) = (origin.add(&sample), &fixture.nodes[0]);
-    let [lower, upper] = [1, 2].map(|index| Digest::of(&sample.blobs[index]));
-    let has_lower = async {
-        while !origin.content.lock().unwrap().sent.contains(&upper) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
-        node.disk.size(lower).is_some()
-    };
-    let (fetched, has_lower) = tokio::join!(node.fetch_tree(&image), has_lower);
-    assert!(fetched.is_ok() && has_lower, "{fetched:?}");
-    assert_eq!(pull(&fixture.nodes[1], &image, Form::Original).await.unwrap(), sample.blobs);
+    let layers = [1, 2].map(|index| Digest::of(&blobs[index]));
+    (Sample { blobs, manifest }, layers)
+}
+
+async fn offer(node: &Arc<Images>, image: &Image, sample: &Sample) -> Registry {
+    let registry = node.offer(image, Form::Original).await.unwrap();
+    for manifest in [image.digest, sample.digest()] {
+        get(&registry, &format!("manifests/{manifest}")).await;
+    }
+    registry
+}
+
+#[tokio::test]
+async fn a_large_layer_is_asked_for_only_when_the_one_below_it_has_arrived() {
+    for is_engine in [false, true] {
+        let (fixture, origin, (sample, [lower, upper])) = (Fixture::new(), MockOrigin::start().await, large_sample());
+        let (image, node) = (origin.add(&sample), &fixture.nodes[0]);
+        let fetch = async {
+            if !is_engine {
+                return node.fetch_tree(&image).await.unwrap();
+            }
+            let (registry, paths) =
+                (offer(node, &image, &sample).await, [lower, upper].map(|layer| format!("blobs/{layer}")));
+            let (first, second) = tokio::join!(get(&registry, &paths[0]), get(&registry, &paths[1]));
+            assert!([first.into_body(), second.into_body()] == sample.blobs[1..]);
+        };
+        let has_lower = async {
+            while !origin.content.lock().unwrap().sent.contains(&upper) {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            node.disk.size(lower).is_some()
+        };
+        let both = tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(fetch, has_lower) });
+        assert!(both.await.unwrap().1, "for the engine: {is_engine}");
+    }
+}
+
+#[tokio::test]
+async fn a_later_layer_that_cannot_be_had_breaks_its_answer_off_and_the_cause_is_kept() {
+    let (fixture, origin, (sample, [_, upper])) = (Fixture::new(), MockOrigin::start().await, large_sample());
+    let registry = offer(&fixture.nodes[0], &origin.add(&sample), &sample).await;
+    origin.content.lock().unwrap().blobs.remove(&upper);
+    assert!(AssertUnwindSafe(get(&registry, &format!("blobs/{upper}"))).catch_unwind().await.is_err());
+    assert!(registry.failure().is_some());
 }

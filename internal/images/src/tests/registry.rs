@@ -27,7 +27,7 @@ async fn send(registry: &Registry, line: &str, headers: &[(&str, &str)], body: B
     tokio::join!(exchange, connection).0
 }
 
-async fn get(registry: &Registry, path: &str) -> Response<Bytes> {
+pub(super) async fn get(registry: &Registry, path: &str) -> Response<Bytes> {
     send(registry, &format!("GET {path}"), &[], Bytes::new()).await
 }
 
