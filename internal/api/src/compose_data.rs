@@ -33,8 +33,12 @@ fn warning(text: String) -> v1::Remark {
 /// The engine's name of the volume that a service of the spec would mount in place of this one, if there is one.
 fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Option<String> {
     if !found.key.is_empty() {
-        let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
-        let name = spec.engine_volume(keys.find(|key| key.as_str() == found.key && spec.holds_its_data(key))?);
+        let keys = || {
+            let mounted = spec.services.values().flat_map(|service| service.container.volumes());
+            mounted.filter(|key| spec.holds_its_data(key))
+        };
+        let by_name = keys().find(|key| spec.engine_volume(key) == fixed_names::beside_compose(&found.name));
+        let name = spec.engine_volume(by_name.or_else(|| keys().find(|key| key.as_str() == found.key))?);
         return (!jaco_types::Placeholder::is_in(&name)).then_some(name);
     }
     let (_, service) = spec.services.iter().find(|(name, _)| name.as_str() == found.service)?;
@@ -44,6 +48,25 @@ fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Option<String> {
     });
     let has_replica = service.placement != Placement::Global && found.number < service.replicas;
     (has_replica && !is_covered).then(|| derived_volume_name(&format!("{} {}", spec.name, found.name)))
+}
+
+/// Those of compose's volumes that the spec's services would miss, each with the place of its copy. `found` has each with its host.
+fn missed(spec: &mut DeploymentSpec, projects: &[String], found: Vec<(String, ComposeVolume)>) -> Vec<ComposeVolume> {
+    for (_, volume) in &found {
+        fixed_names::make_way(spec, &volume.name);
+    }
+    let placed = found.into_iter().filter_map(|(host, volume)| {
+        let copy = Some(v1::VolumeOnNode { engine_name: counterpart(spec, &volume)?, host, ..Default::default() });
+        Some(ComposeVolume { deployment: spec.name.to_string(), copy, ..volume })
+    });
+    let placed = Vec::from_iter(placed);
+    let place = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
+    // Compose mounts a volume with `name:` whichever project and key it was made for, and then no other under that key.
+    let is_by_name = |volume: &ComposeVolume| place(volume) == Some(fixed_names::beside_compose(&volume.name));
+    let taken = Vec::from_iter(placed.iter().filter(|volume| is_by_name(volume)).map(place));
+    let project = projects.iter().find(|project| placed.iter().any(|volume| volume.project == **project));
+    let is_by_key = |volume: &ComposeVolume| Some(&volume.project) == project && !taken.contains(&place(volume));
+    placed.into_iter().filter(|volume| is_by_name(volume) || is_by_key(volume)).collect()
 }
 
 /// Whether any volume of compose could have a [`counterpart`].
@@ -114,7 +137,19 @@ fn objection(
         let node = Hostname::new(&copy.host).ok().and_then(|host| Some(find_node(view, &host).ok()?.id));
         node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
     };
+    let has_other_writer = |volume: &ComposeVolume| {
+        let copies = volume.copy.iter().flat_map(|copy| view.copies_of(&copy.engine_name));
+        copies.flat_map(|copy| &copy.writers).any(|writer| writer.deployment != spec.name)
+    };
     let in_the_way = |meant: Vec<ComposeVolume>| {
+        let shared = Vec::from_iter(meant.iter().filter(|volume| has_other_writer(volume)).cloned());
+        if !shared.is_empty() {
+            return format!(
+                "another deployment has data in the place of {}; to share that, declare the volume external, or else give it \
+                 another `name:`",
+                described(&shared)
+            );
+        }
         format!(
             "the cluster has earlier data in the place of {}; if you need none of it, delete it with {}",
             described(&meant),
@@ -230,22 +265,16 @@ impl Api {
             return Ok(found);
         }
         let projects = projects(spec, request);
+        let mut on_hosts = Vec::new();
         for (node, answer) in self.ask_all(view, v1::ComposeVolumesRequest { projects: projects.clone() }).await {
-            let host = node.hostname.to_string();
             match answer {
                 Ok(answer) => {
-                    fixed_names::make_way(spec, &answer.volumes);
-                    found.volumes.extend(answer.volumes.into_iter().filter_map(|volume| {
-                        let engine_name = counterpart(spec, &volume)?;
-                        let copy = Some(v1::VolumeOnNode { engine_name, host: host.clone(), ..Default::default() });
-                        Some(ComposeVolume { deployment: name.clone(), copy, ..volume })
-                    }));
+                    on_hosts.extend(answer.volumes.into_iter().map(|volume| (node.hostname.to_string(), volume)))
                 }
                 Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
             }
         }
-        let project = projects.iter().find(|project| found.volumes.iter().any(|volume| volume.project == **project));
-        found.volumes.retain(|volume| Some(&volume.project) == project);
+        found.volumes = missed(spec, &projects, on_hosts);
         match objection(view, spec, request, &found.volumes) {
             Some(text) if request.dry_run && choice == ComposeData::Unspecified => found.remarks.push(warning(text)),
             Some(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),

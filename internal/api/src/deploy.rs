@@ -188,7 +188,7 @@ impl Api {
             return Err(to_status(&UserError::new(ErrorCode::VersionIncompatible, text)));
         }
         let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
-        crate::compose_data::follow_fixed_names(&view, &mut resolved.spec);
+        resolved.remarks.extend(crate::compose_data::follow_fixed_names(&view, &mut resolved.spec));
         // Each later step could tell something about what the spec names.
         let by = caller.requester();
         judge_reach(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;

@@ -1,20 +1,18 @@
 //! Gives a volume with `name:` another name in the engine where docker compose has that one, and keeps to it at later applies. Pure.
 
-use jaco_proto::v1::ComposeVolume;
+use jaco_proto::v1::Remark;
 use jaco_state::View;
 use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentSpec};
 
-fn beside_compose(name: &str) -> String {
+pub(super) fn beside_compose(name: &str) -> String {
     format!("{BESIDE_COMPOSE_PREFIX}{name}")
 }
 
-/// Renames the volumes that would be mounted in the place of compose's own.
-pub(super) fn make_way(spec: &mut DeploymentSpec, found: &[ComposeVolume]) {
+/// Renames the volumes that would be mounted in the place of this one of compose.
+pub(super) fn make_way(spec: &mut DeploymentSpec, of_compose: &str) {
     let made_here = spec.volumes.values_mut().filter(|volume| !volume.external && volume.driver_opts.is_empty());
-    for name in made_here.filter_map(|volume| volume.literal_name.as_mut()) {
-        if found.iter().any(|volume| volume.name == *name) {
-            *name = beside_compose(name);
-        }
+    for name in made_here.filter_map(|volume| volume.literal_name.as_mut()).filter(|name| *name == of_compose) {
+        *name = beside_compose(name);
     }
 }
 
@@ -34,15 +32,26 @@ pub(super) fn is_shared(view: &View, spec: &DeploymentSpec, name: &str) -> bool 
 }
 
 /// Renames the volumes that have made way before. An external volume follows too, as it means the data that is in use.
-pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec) {
-    let active = view.active_spec(&spec.name);
+///
+/// It warns when a deployment first follows another one, which may have started empty.
+pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec) -> Vec<Remark> {
+    let (active, mut remarks) = (view.active_spec(&spec.name), Vec::new());
+    let is_active = |name: &str| active.is_some_and(|active| has_volume(active, name));
     let plain = spec.volumes.values_mut().filter(|volume| volume.driver_opts.is_empty());
     for name in plain.filter_map(|volume| volume.literal_name.as_mut()) {
         let other = beside_compose(name);
         let has_made_way =
             view.copies_of(&other).next().is_some() || active_specs(view).any(|spec| has_volume(spec, &other));
-        if has_made_way && !active.is_some_and(|active| has_volume(active, name)) {
-            *name = other;
+        if !has_made_way || is_active(name) {
+            continue;
         }
+        if !is_active(&other) && view.copies_of(&other).all(|copy| copy.deployment != spec.name) {
+            remarks.push(super::warning(format!(
+                "the services get the cluster's volume {name}, and not docker compose's volume {name}. It has compose's data only if \
+                 the deployment that made it was applied with `--copy-compose-data`"
+            )));
+        }
+        *name = other;
     }
+    remarks
 }

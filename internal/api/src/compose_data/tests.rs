@@ -87,6 +87,18 @@ fn only_the_data_that_is_in_the_way_is_named_for_removal() {
 }
 
 #[test]
+fn data_that_another_deployment_writes_is_not_named_for_removal() {
+    let cluster = cluster_store(&["a"]);
+    let writer = Writer { deployment: jaco_testkit::deployment_name("other"), service: service_name("db"), number: 0 };
+    cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers: [writer].into(), ..record() })).unwrap();
+    for choice in [ComposeData::Copy, ComposeData::Leave] {
+        let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
+        let text = objection(&cluster.store.view(), &notes(), &request, &[named("pgdata")]).unwrap();
+        assert!(text.contains("another deployment") && !text.contains("volume remove"), "{text}");
+    }
+}
+
+#[test]
 fn a_silent_node_stops_a_copy_and_an_apply_beside_data_that_it_has_reported() {
     let cluster = cluster_store(&["a"]);
     let spec = DeploymentSpec { volumes: [(VolumeName::new("pgdata").unwrap(), Default::default())].into(), ..notes() };
@@ -116,11 +128,45 @@ fn with_fixed_name(deployment: &str, external: bool) -> DeploymentSpec {
 #[test]
 fn a_volume_that_compose_has_under_its_fixed_name_is_copied_beside_that() {
     let (mut spec, key) = (with_fixed_name("notes", false), VolumeName::new("pgdata").unwrap());
-    fixed_names::make_way(&mut spec, &[named("pgdata")]);
+    fixed_names::make_way(&mut spec, "notes_pgdata");
     assert_eq!(spec.engine_volume(&key), "pg");
     let found = ComposeVolume { name: "pg".into(), ..named("pgdata") };
-    fixed_names::make_way(&mut spec, std::slice::from_ref(&found));
+    fixed_names::make_way(&mut spec, "pg");
     assert_eq!((counterpart(&spec, &found).unwrap().as_str(), spec.volume_source(&key)), ("jaco-own-pg", "pg"));
+}
+
+#[test]
+fn a_fixed_name_counts_under_any_key_and_in_either_project() {
+    let missed = |found: &[(&str, &str, &str)]| {
+        let volume = |&(project, key, name): &(&str, &str, &str)| {
+            let volume =
+                ComposeVolume { project: project.into(), key: key.into(), name: name.into(), ..Default::default() };
+            ("a".to_owned(), ComposeVolume { service: "db".into(), path: "/cache".into(), ..volume })
+        };
+        let (mut spec, projects) = (with_fixed_name("notes", false), ["folder".into(), "notes".into()]);
+        let missed = missed(&mut spec, &projects, found.iter().map(volume).collect());
+        Vec::from_iter(missed.into_iter().map(|volume| volume.name))
+    };
+    assert_eq!(missed(&[("folder", "old-key", "pg")]), ["pg"]);
+    assert_eq!(missed(&[("folder", "", "anonymous"), ("notes", "pgdata", "pg")]), ["anonymous", "pg"]);
+    assert_eq!(missed(&[("folder", "pgdata", "folder_pgdata")]), ["folder_pgdata"], "the name is newer than the data");
+    assert_eq!(
+        missed(&[("folder", "pgdata", "folder_pgdata"), ("folder", "old-key", "pg")]),
+        ["pg"],
+        "compose mounts that"
+    );
+}
+
+#[test]
+fn a_deployment_that_follows_to_the_volume_of_another_is_told_so() {
+    let cluster = cluster_store(&["a"]);
+    let told = |deployment| {
+        let remarks = follow_fixed_names(&cluster.store.view(), &mut with_fixed_name(deployment, true));
+        format!("{remarks:?}").contains("not docker compose's volume pg")
+    };
+    assert!(!told("late"));
+    cluster.write(|transaction| _ = transaction.put(VolumeCopy { volume: "jaco-own-pg".into(), ..record() })).unwrap();
+    assert_eq!([told("late"), told("notes")], [true, false]);
 }
 
 #[test]
@@ -143,7 +189,7 @@ fn later_applies_keep_to_the_copy() {
 fn a_volume_in_which_another_deployment_has_data_is_not_left() {
     let (cluster, mut spec) = (cluster_store(&["a"]), with_fixed_name("notes", false));
     let found = [ComposeVolume { name: "pg".into(), ..named("pgdata") }];
-    fixed_names::make_way(&mut spec, &found);
+    fixed_names::make_way(&mut spec, "pg");
     let used = VolumeCopy::of_spec(&with_fixed_name("other", true), &VolumeName::new("pgdata").unwrap(), NodeId(1));
     cluster.write(|transaction| _ = transaction.put(used)).unwrap();
     for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {

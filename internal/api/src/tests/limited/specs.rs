@@ -138,6 +138,25 @@ async fn the_volume_of_a_deleted_deployment_is_not_taken_over_by_a_name_that_fit
 }
 
 #[tokio::test]
+async fn a_volume_that_has_made_way_for_compose_is_judged_by_its_given_name() {
+    let scene = Scene::start().await;
+    for (deployment, name) in [("shop", "shop-data"), ("blog", "shop-taken"), ("blog", "other")] {
+        let copy = VolumeCopy::of_spec(
+            &jaco_testkit::deployment_spec(deployment, []),
+            &VolumeName::new("data").unwrap(),
+            NodeId(1),
+        );
+        scene.write(|transaction| _ = transaction.put(VolumeCopy { volume: format!("jaco-own-{name}"), ..copy }));
+    }
+    scene.allows(["volumes: ['data:/d']", "volumes: {data: {name: shop-data}}", ""]).await;
+    for name in ["shop-taken", "other"] {
+        let volume = format!("volumes: {{data: {{name: {name}}}}}");
+        assert_eq!(scene.refused_field(["volumes: ['data:/d']", &volume, ""]).await, "volumes");
+    }
+    scene.server.end().await;
+}
+
+#[tokio::test]
 async fn a_domain_belongs_to_the_deployments_of_the_nearest_domain_at_or_above_it() {
     let scene = Scene::start().await;
     for (name, domain) in [("blog", "news.test"), ("blog-wild", "*.wild.test"), ("shop", "shop.news.test")] {
