@@ -21,6 +21,16 @@ pub fn is_copy(original: &str) -> UserError {
     UserError::new(ErrorCode::NodeIsCopy, text).with("original", original)
 }
 
+/// The problem for `doctor` on a node that waits at a new address, whose mesh would get the blame. Only that node has this sighting.
+pub(crate) fn unconfirmed(sightings: &[(NodeId, Sighting)]) -> Option<(String, String)> {
+    let (key, text) = unconfirmed_detail();
+    sightings.iter().any(|(_, sighting)| *sighting == Sighting::Unconfirmed).then(|| (key.to_owned(), text))
+}
+
+fn unconfirmed_detail() -> (&'static str, String) {
+    ("unconfirmed", format!("it has {UNCONFIRMED}"))
+}
+
 /// The details of a node's status that follow from its mark and from what machines have told this node.
 pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node) -> Vec<(String, String)> {
     let (record, hostname) = (view.get::<NodeMark>(&node.id.to_string()), node.hostname.as_str());
@@ -29,7 +39,7 @@ pub(crate) fn details(view: &View, sightings: &[(NodeId, Sighting)], node: &Node
     let ahead = record.filter(|record| record.is_ahead).map(|_| ("left_out", NodeMark::why_left_out(hostname)));
     let seen = sightings.iter().filter(|(seen, _)| *seen == node.id).map(|(_, sighting)| match sighting {
         Sighting::PutBack => (PUT_BACK_DETAIL, PUT_BACK.to_owned()),
-        Sighting::Unconfirmed => ("unconfirmed", format!("it has {UNCONFIRMED}")),
+        Sighting::Unconfirmed => unconfirmed_detail(),
         Sighting::Copy(address) => ("copy", format!("a copy of it runs at {address}, {KEPT_OUT}")),
     });
     seen.chain(waits).chain(ahead).map(|(key, text)| (key.to_owned(), text)).collect()

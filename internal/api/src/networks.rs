@@ -90,7 +90,9 @@ impl Networks for Api {
     ) -> Result<Response<v1::CheckMeshResponse>, Status> {
         identity(&request)?;
         self.view()?;
-        answer(self.parts().network.check_mesh().await)
+        let mut checked = self.parts().network.check_mesh().await.map_err(|error| to_status(&error))?;
+        checked.problems.extend(crate::marks::unconfirmed(&self.parts().consensus.status().sightings));
+        Ok(Response::new(checked))
     }
 
     async fn explain_connection(
