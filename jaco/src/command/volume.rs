@@ -66,7 +66,7 @@ pub enum Command {
     /// Delete a volume that no replica mounts, with its data.
     #[command(alias = "rm")]
     Remove(Choice),
-    /// Delete the anonymous volumes that no replica has, and the content that restores have replaced.
+    /// Delete the anonymous volumes that no replica has, also those of jobs and runs, and the content that restores have replaced.
     Prune(prune::Arguments),
 }
 

@@ -56,7 +56,7 @@ pub fn pruned(volumes: &[&Volume], dry_run: bool) -> Sentence {
     .to_owned();
     text.extend(volumes.iter().map(line));
     if volumes.iter().any(|volume| volume.is_anonymous && volume.replaced_at_ms == 0) {
-        text += "\nA replica that a rollback or scaling brings back then starts empty.";
+        text += "\nIf a rollback or scaling brings back a replica that had one, it starts empty.";
     }
     let names = Vec::from_iter(volumes.iter().map(|volume| name(volume))).join("\n");
     Sentence::new(text, names, &Pruned { volumes: volumes.iter().map(|volume| facts(volume)).collect(), dry_run })

@@ -44,7 +44,7 @@ fn the_list_has_the_sizes_of_kept_anonymous_volumes_and_of_replaced_content() {
 
 #[test]
 fn prune_names_what_it_deletes_and_says_when_a_rollback_would_start_empty() {
-    const NOTE: &str = "A replica that a rollback or scaling brings back then starts empty.";
+    const NOTE: &str = "If a rollback or scaling brings back a replica that had one, it starts empty.";
     let fake = with_volumes(vec![used(), volume("named", &[]), kept()], vec![replaced()]);
     for (flags, heading, removed) in
         [(&["--dry-run"][..], "Would remove:", &[][..]), (&[], "Removed:", &["kept", "aside"])]
