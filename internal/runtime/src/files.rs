@@ -24,7 +24,7 @@ use std::sync::atomic::AtomicBool;
 use jaco_blobs::Blobs;
 use jaco_state::Store;
 use jaco_task::KeyedLock;
-use jaco_types::{ErrorCode, NodeId, UserError};
+use jaco_types::{ErrorCode, NodeId, UserError, label};
 
 use crate::engine::{Container, Engine};
 use crate::specs::SpecOpener;
@@ -69,6 +69,15 @@ pub(crate) fn copy_failed(reason: impl Display) -> UserError {
 }
 
 impl Files {
+    /// The containers on a volume, but for the helpers that read it.
+    pub(crate) async fn users_of(&self, volume: &str) -> Result<Vec<Container>, UserError> {
+        let mut containers = Vec::new();
+        for id in self.engine.containers_on(volume).await? {
+            containers.extend(self.engine.inspect(&id).await?.filter(|found| found.label(label::HELPER).is_empty()));
+        }
+        Ok(containers)
+    }
+
     /// Fills in [`Container::files`].
     pub(crate) async fn describe(&self, container: &mut Container) {
         let layout = &self.options.layout;

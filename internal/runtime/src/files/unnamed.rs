@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use jaco_types::{ReplicaDesired, UserError, VolumeCopy, label};
+use jaco_types::{ReplicaDesired, UserError, VolumeCopy};
 
 use super::Files;
 use super::holding::{Holding, is_passed_over};
@@ -142,10 +142,8 @@ impl Files {
         let mut looks = tokio::time::interval(Duration::from_millis(250));
         loop {
             looks.tick().await;
-            for id in self.engine.containers_on(name).await? {
-                if self.engine.inspect(&id).await?.is_some_and(|found| found.label(label::HELPER).is_empty()) {
-                    return Ok(());
-                }
+            if !self.users_of(name).await?.is_empty() {
+                return Ok(());
             }
         }
     }

@@ -83,24 +83,15 @@ impl Runtime {
         }
         let mut volumes = Vec::new();
         for (name, used_as) in uses {
-            let is_in_use = self.users_of(&name).await?.iter().any(Container::is_up);
+            let is_in_use = self.shared.runner.files.users_of(&name).await?.iter().any(Container::is_up);
             volumes.push(ComposeVolume { name, used_as, is_in_use });
         }
         Ok(volumes)
     }
 
-    /// The containers on a volume, but for the helpers that read it.
-    async fn users_of(&self, volume: &str) -> Result<Vec<Container>, UserError> {
-        let mut containers = Vec::new();
-        for id in self.engine().containers_on(volume).await? {
-            containers.extend(self.engine().inspect(&id).await?.filter(|found| found.label(label::HELPER).is_empty()));
-        }
-        Ok(containers)
-    }
-
     /// The last start of any container on a volume. Errors: `conflict` while one runs.
     async fn last_start(&self, volume: &str) -> Result<Option<u64>, UserError> {
-        let containers = self.users_of(volume).await?;
+        let containers = self.shared.runner.files.users_of(volume).await?;
         match containers.iter().find(|container| container.is_up()) {
             Some(running) => Err(conflict(format!(
                 "the container {} runs on {volume}, so a copy would be torn; run `docker compose stop` first",
