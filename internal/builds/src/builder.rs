@@ -237,7 +237,7 @@ impl Builder {
                 let (cache, deployment, context) = (self.cache.clone(), job.deployment.clone(), url.clone());
                 turn.blocking(move || cache.prepare(&deployment, &context, &[])).await?;
                 let arguments = arguments(job, &Names { context: url, dockerfile: named, tag, namespace });
-                past_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;
+                again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
                 return Ok(job.build.fingerprint("", &job.architecture));
             }
         };
@@ -256,12 +256,12 @@ impl Builder {
         if let Some(tree) = tree {
             let (context, dockerfile) = (&*tree.context.to_string_lossy(), &*tree.dockerfile.to_string_lossy());
             let arguments = arguments(job, &Names { context, dockerfile, tag, namespace });
-            past_lost_layer(|| docker.build(&arguments, Stdio::null(), events)).await?;
+            again_if_layer_is_lost(|| docker.build(&arguments, Stdio::null(), events)).await?;
         } else {
             let arguments = arguments(job, &Names { context: "-", dockerfile, tag, namespace });
             let from_archive =
                 || build_from_archive(turn, docker, &arguments, (folder.clone(), Arc::clone(&entries)), events);
-            past_lost_layer(from_archive).await?;
+            again_if_layer_is_lost(from_archive).await?;
         }
         let files = turn.blocking(move || Ok(context_digest(&entries))).await?;
         Ok(job.build.fingerprint(&files, &job.architecture))
@@ -339,7 +339,7 @@ async fn build_from_archive(
 
 /// With the containerd store, BuildKit holds no lease on the layers that it unpacks onto (moby/buildkit#6521). If the cleanup removes their
 /// last image just then, the build fails at its very end. The second attempt unpacks them anew.
-async fn past_lost_layer<Built: Future<Output = Result<(), UserError>>>(
+async fn again_if_layer_is_lost<Built: Future<Output = Result<(), UserError>>>(
     build: impl Fn() -> Built,
 ) -> Result<(), UserError> {
     match build().await {
