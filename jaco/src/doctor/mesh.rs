@@ -23,6 +23,10 @@ pub fn mesh_checks(answer: Result<CheckMeshResponse, UserError>, has_device: boo
             return vec![check("mesh", Severity::Warning, "not tested: jacod does not answer", Some(fix))];
         }
     };
+    // Such a node has not begun to set up its network, so the other checks would mislead.
+    if let Some(reason) = answer.problems.get("unconfirmed") {
+        return vec![check("unconfirmed", Severity::Missing, "see below", Some(reason.clone()))];
+    }
     let device = match answer.device() {
         Device::Unspecified => None,
         Device::Kernel => Some(check("mesh", Severity::Ok, "WireGuard in the kernel", None)),
@@ -57,5 +61,21 @@ fn path(path: &MeshPath) -> Check {
             let fix = format!("see that jacod runs on {host}, and that firewalls let UDP through to {}", path.endpoint);
             check(&name, Severity::Missing, "no answer", Some(fix))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_waits_for_the_others_says_only_that() {
+        let answer = CheckMeshResponse {
+            problems: [("unconfirmed".to_owned(), "it has a new address".to_owned())].into(),
+            paths: vec![MeshPath { hostname: "b".into(), endpoint: "192.0.2.2:51820".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        let only = check("unconfirmed", Severity::Missing, "see below", Some("it has a new address".into()));
+        assert_eq!(mesh_checks(Ok(answer), false), [only]);
     }
 }
