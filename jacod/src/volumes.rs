@@ -33,6 +33,10 @@ impl Disk for OwnDisk {
         Box::pin(async move { Ok(self.0.compose_volumes(project).await?.into_iter().map(describe).collect()) })
     }
 
+    fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>> {
+        Box::pin(self.0.compose_project_of(name))
+    }
+
     fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()> {
         Box::pin(async move {
             let (deployment, mut owner) = (DeploymentName::new(&source.deployment)?, None);

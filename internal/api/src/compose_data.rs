@@ -10,13 +10,15 @@ use jaco_controlplane::{find_node, node_name};
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentSpec, ErrorCode, HostPaths, Hostname, Mount, Node, Placement, RevisionCounter, UserError,
-    VolumeCopy, derived_volume_name, store_key,
+    Deployment, DeploymentName, DeploymentSpec, ErrorCode, HostPaths, Hostname, Mount, Node, Placement,
+    RevisionCounter, UserError, VolumeCopy, derived_volume_name, store_key,
 };
 
 pub(crate) use fixed_names::follow_fixed_names;
 
 use crate::Api;
+
+const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
 
 /// What an apply has found of compose's data.
 #[derive(Debug, Default)]
@@ -50,6 +52,11 @@ fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Option<String> {
     (has_replica && !is_covered).then(|| derived_volume_name(&format!("{} {}", spec.name, found.name)))
 }
 
+/// Whether the spec means this volume by its `name:`, and not by its key.
+fn is_by_name(volume: &ComposeVolume) -> bool {
+    volume.copy.as_ref().is_some_and(|copy| copy.engine_name == fixed_names::beside_compose(&volume.name))
+}
+
 /// Those of compose's volumes that the spec's services would miss, each with the place of its copy. `found` has each with its host.
 fn missed(spec: &mut DeploymentSpec, projects: &[String], found: Vec<(String, ComposeVolume)>) -> Vec<ComposeVolume> {
     for (_, volume) in &found {
@@ -62,11 +69,17 @@ fn missed(spec: &mut DeploymentSpec, projects: &[String], found: Vec<(String, Co
     let placed = Vec::from_iter(placed);
     let place = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
     // Compose mounts a volume with `name:` whichever project and key it was made for, and then no other under that key.
-    let is_by_name = |volume: &ComposeVolume| place(volume) == Some(fixed_names::beside_compose(&volume.name));
     let taken = Vec::from_iter(placed.iter().filter(|volume| is_by_name(volume)).map(place));
-    let project = projects.iter().find(|project| placed.iter().any(|volume| volume.project == **project));
+    let has_others = |project: &String| placed.iter().any(|volume| volume.project == *project && !is_by_name(volume));
+    let project = projects.iter().find(|project| has_others(project));
     let is_by_key = |volume: &ComposeVolume| Some(&volume.project) == project && !taken.contains(&place(volume));
-    placed.into_iter().filter(|volume| is_by_name(volume) || is_by_key(volume)).collect()
+    // On another node, the same name is another volume.
+    let is_ours = |volume: &ComposeVolume| projects.contains(&volume.project);
+    let is_namesake = |volume: &ComposeVolume| {
+        !is_ours(volume) && placed.iter().any(|ours| is_ours(ours) && ours.name == volume.name)
+    };
+    let is_missed = |volume: &&ComposeVolume| if is_by_name(volume) { !is_namesake(volume) } else { is_by_key(volume) };
+    placed.iter().filter(is_missed).cloned().collect()
 }
 
 /// Whether any volume of compose could have a [`counterpart`].
@@ -115,6 +128,37 @@ fn described(volumes: &[ComposeVolume]) -> String {
     Vec::from_iter(volumes.iter().map(one)).join(", ")
 }
 
+/// The other deployments, also deleted ones, that have written in the place of a volume.
+fn other_writers<'v>(view: &'v View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Vec<&'v DeploymentName> {
+    let copies = volume.copy.iter().flat_map(|copy| view.copies_of(&copy.engine_name));
+    let writers = copies.flat_map(|copy| &copy.writers).map(|writer| &writer.deployment);
+    writers.filter(|deployment| **deployment != spec.name).collect()
+}
+
+/// Says what the cluster has in the place of these volumes, and the ways out. Data that is in use is not named for removal.
+fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> String {
+    for volume in volumes {
+        let writers = other_writers(view, spec, volume);
+        if let Some(other) = writers.iter().find(|other| view.active_spec(other).is_some()) {
+            let name = described(std::slice::from_ref(volume));
+            return format!(
+                "the deployment {other} has data in the place of {name}; to share that, declare the volume external. \
+                 {WITHOUT_NAME}"
+            );
+        }
+    }
+    let (names, commands) = (described(volumes), removals(view, spec, volumes));
+    match volumes.iter().flat_map(|volume| other_writers(view, spec, volume)).next() {
+        Some(other) => format!(
+            "the deleted deployment {other} has left data in the place of {names}; to go on with that, declare the volume \
+             external. If you need none of it, delete it with {commands}"
+        ),
+        None => format!(
+            "the cluster has earlier data in the place of {names}; if you need none of it, delete it with {commands}"
+        ),
+    }
+}
+
 /// Why an apply with this choice must not go on. Pure.
 fn objection(
     view: &View,
@@ -130,32 +174,14 @@ fn objection(
     {
         return Some(format!(
             "another deployment has used compose's volume {names}, and would stay on it; to share it, declare it external and pin \
-             its services to that node, or else remove its `name:`"
+             its services to that node. {WITHOUT_NAME}"
         ));
     }
     let is_copied = |copy: &v1::VolumeOnNode| {
         let node = Hostname::new(&copy.host).ok().and_then(|host| Some(find_node(view, &host).ok()?.id));
         node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
     };
-    let has_other_writer = |volume: &ComposeVolume| {
-        let copies = volume.copy.iter().flat_map(|copy| view.copies_of(&copy.engine_name));
-        copies.flat_map(|copy| &copy.writers).any(|writer| writer.deployment != spec.name)
-    };
-    let in_the_way = |meant: Vec<ComposeVolume>| {
-        let shared = Vec::from_iter(meant.iter().filter(|volume| has_other_writer(volume)).cloned());
-        if !shared.is_empty() {
-            return format!(
-                "another deployment has data in the place of {}; to share that, declare the volume external, or else give it \
-                 another `name:`",
-                described(&shared)
-            );
-        }
-        format!(
-            "the cluster has earlier data in the place of {}; if you need none of it, delete it with {}",
-            described(&meant),
-            removals(view, spec, &meant)
-        )
-    };
+    let in_the_way = |meant: Vec<ComposeVolume>| in_the_way(view, spec, &meant);
     let has_data = || {
         view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
     };
@@ -165,6 +191,11 @@ fn objection(
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
         ComposeData::Unspecified => {
+            // Equal names do not tell whether the two projects had the same volume.
+            if let Some(meant) = those(&|volume, _| is_by_name(volume) && !other_writers(view, spec, volume).is_empty())
+            {
+                return Some(in_the_way(meant));
+            }
             let names = described(&those(&|volume, copy| !is_own(volume, copy))?);
             Some(format!(
                 "docker compose has data of this project: {names}. Stop its containers and apply with \
@@ -266,7 +297,8 @@ impl Api {
         }
         let projects = projects(spec, request);
         let mut on_hosts = Vec::new();
-        for (node, answer) in self.ask_all(view, v1::ComposeVolumesRequest { projects: projects.clone() }).await {
+        let question = v1::ComposeVolumesRequest { projects: projects.clone(), names: fixed_names::given_names(spec) };
+        for (node, answer) in self.ask_all(view, question).await {
             match answer {
                 Ok(answer) => {
                     on_hosts.extend(answer.volumes.into_iter().map(|volume| (node.hostname.to_string(), volume)))

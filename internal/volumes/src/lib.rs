@@ -96,11 +96,18 @@ impl Volumes {
         self.disk.list().await
     }
 
-    /// The volumes that docker compose has made for these projects on this node.
-    pub async fn of_compose(&self, projects: &[String]) -> Result<Vec<v1::ComposeVolume>, UserError> {
+    /// The volumes that docker compose has made on this node for these projects, or with these names.
+    pub async fn of_compose(&self, wanted: &v1::ComposeVolumesRequest) -> Result<Vec<v1::ComposeVolume>, UserError> {
         let mut volumes = Vec::new();
-        for project in projects {
+        for project in &wanted.projects {
             volumes.extend(self.disk.of_compose(project).await?);
+        }
+        for name in &wanted.names {
+            if volumes.iter().all(|volume| volume.name != *name)
+                && let Some(project) = self.disk.compose_project_of(name).await?
+            {
+                volumes.extend(self.disk.of_compose(&project).await?.into_iter().filter(|volume| volume.name == *name));
+            }
         }
         Ok(volumes)
     }

@@ -27,6 +27,8 @@ pub trait Disk: Send + Sync + 'static {
     fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// Copies such a volume into a new one of the cluster. Refused while a container runs on it.
     fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()>;
+    /// The project for which docker compose has made a volume, if it has.
+    fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
     /// Opens a volume. One command at a time has it open.
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Makes an empty volume for a move, and pulls the images of its services. Refused if the node has earlier data in it.

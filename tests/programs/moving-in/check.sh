@@ -12,7 +12,8 @@ service=notes
 # What `docker compose up` would have made.
 project=com.docker.compose.project=$name
 docker volume create --label "$project" --label com.docker.compose.volume=data "${name}_data"
-docker volume create --label "$project" --label com.docker.compose.volume=dumps "$name-dumps"
+# A volume with `name:` keeps the labels of the project and the key that it was first made for.
+docker volume create --label com.docker.compose.project=older --label com.docker.compose.volume=exports "$name-dumps"
 as_compose() {
     docker run --detach --network none --name "$name-$1-1" --label "$project" --label "com.docker.compose.service=$1" \
         --label com.docker.compose.container-number=1 "${@:2}"

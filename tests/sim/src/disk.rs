@@ -137,6 +137,10 @@ impl Disk for HostDisk {
         refused(ErrorCode::Internal)
     }
 
+    fn compose_project_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
         refused(ErrorCode::Internal)
     }

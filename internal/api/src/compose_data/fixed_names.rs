@@ -2,10 +2,17 @@
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;
-use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentSpec};
+use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentSpec, Placeholder};
 
 pub(super) fn beside_compose(name: &str) -> String {
     format!("{BESIDE_COMPOSE_PREFIX}{name}")
+}
+
+/// What the compose file has as `name:` for the volumes that the cluster would make.
+pub(super) fn given_names(spec: &DeploymentSpec) -> Vec<String> {
+    let made_here = spec.volumes.values().filter(|volume| !volume.external && volume.driver_opts.is_empty());
+    let names = made_here.filter_map(|volume| volume.literal_name.as_deref()).filter(|name| !Placeholder::is_in(name));
+    names.map(|name| name.strip_prefix(BESIDE_COMPOSE_PREFIX).unwrap_or(name).to_owned()).collect()
 }
 
 /// Renames the volumes that would be mounted in the place of this one of compose.
@@ -48,7 +55,7 @@ pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec) -> Vec<
         if !is_active(&other) && view.copies_of(&other).all(|copy| copy.deployment != spec.name) {
             remarks.push(super::warning(format!(
                 "the services get the cluster's volume {name}, and not docker compose's volume {name}. It has compose's data only if \
-                 the deployment that made it was applied with `--copy-compose-data`"
+                 the deployment that made it was applied with `--copy-compose-data`; `jaco volume list` names that deployment"
             )));
         }
         *name = other;

@@ -87,18 +87,6 @@ fn only_the_data_that_is_in_the_way_is_named_for_removal() {
 }
 
 #[test]
-fn data_that_another_deployment_writes_is_not_named_for_removal() {
-    let cluster = cluster_store(&["a"]);
-    let writer = Writer { deployment: jaco_testkit::deployment_name("other"), service: service_name("db"), number: 0 };
-    cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers: [writer].into(), ..record() })).unwrap();
-    for choice in [ComposeData::Copy, ComposeData::Leave] {
-        let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
-        let text = objection(&cluster.store.view(), &notes(), &request, &[named("pgdata")]).unwrap();
-        assert!(text.contains("another deployment") && !text.contains("volume remove"), "{text}");
-    }
-}
-
-#[test]
 fn a_silent_node_stops_a_copy_and_an_apply_beside_data_that_it_has_reported() {
     let cluster = cluster_store(&["a"]);
     let spec = DeploymentSpec { volumes: [(VolumeName::new("pgdata").unwrap(), Default::default())].into(), ..notes() };
@@ -148,6 +136,8 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
         Vec::from_iter(missed.into_iter().map(|volume| volume.name))
     };
     assert_eq!(missed(&[("folder", "old-key", "pg")]), ["pg"]);
+    assert_eq!(missed(&[("folder", "old-key", "pg"), ("notes", "", "anonymous")]), ["pg", "anonymous"]);
+    assert_eq!(missed(&[("older", "old-key", "pg")]), ["pg"]);
     assert_eq!(missed(&[("folder", "", "anonymous"), ("notes", "pgdata", "pg")]), ["anonymous", "pg"]);
     assert_eq!(missed(&[("folder", "pgdata", "folder_pgdata")]), ["folder_pgdata"], "the name is newer than the data");
     assert_eq!(
@@ -158,15 +148,35 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
 }
 
 #[test]
-fn a_deployment_that_follows_to_the_volume_of_another_is_told_so() {
-    let cluster = cluster_store(&["a"]);
-    let told = |deployment| {
-        let remarks = follow_fixed_names(&cluster.store.view(), &mut with_fixed_name(deployment, true));
-        format!("{remarks:?}").contains("not docker compose's volume pg")
+fn the_projects_own_volume_goes_before_one_of_the_same_name_on_another_node() {
+    let on = |host: &str, project: &str| {
+        (host.to_owned(), ComposeVolume { project: project.into(), name: "pg".into(), ..named("pgdata") })
     };
-    assert!(!told("late"));
-    cluster.write(|transaction| _ = transaction.put(VolumeCopy { volume: "jaco-own-pg".into(), ..record() })).unwrap();
-    assert_eq!([told("late"), told("notes")], [true, false]);
+    let missed =
+        missed(&mut with_fixed_name("notes", false), &["notes".into()], vec![on("a", "blog"), on("b", "notes")]);
+    assert_eq!(described(&missed), "pg on b");
+}
+
+#[test]
+fn no_choice_starts_on_the_data_of_another_deployment_and_only_that_of_a_deleted_one_is_named_for_removal() {
+    let (cluster, mut spec) = (cluster_store(&["a"]), with_fixed_name("notes", false));
+    let of_compose = ComposeVolume { name: "pg".into(), ..named("pgdata") };
+    let (found, mut blog) = (missed(&mut spec, &[], vec![("a".into(), of_compose)]), with_fixed_name("blog", false));
+    fixed_names::make_way(&mut blog, "pg");
+    let writers = [Writer { deployment: blog.name.clone(), service: service_name("db"), number: 0 }].into();
+    let copy = VolumeCopy::of_spec(&blog, &VolumeName::new("pgdata").unwrap(), NodeId(1));
+    cluster.write(|transaction| _ = transaction.put(VolumeCopy { writers, is_written: true, ..copy })).unwrap();
+    let check = |offers_removal: bool| {
+        for choice in [ComposeData::Unspecified, ComposeData::Copy, ComposeData::Leave] {
+            let request = v1::ApplyRequest { compose_data: choice.into(), ..Default::default() };
+            let text = objection(&cluster.store.view(), &spec, &request, &found).unwrap_or_default();
+            assert!(text.contains("deployment blog") && text.contains("external"), "{choice:?}: {text}");
+            assert_eq!(text.contains("`jaco volume remove blog/pg --node a`"), offers_removal, "{text}");
+        }
+    };
+    check(true);
+    cluster.write(|transaction| jaco_testkit::deployed(blog).put_into(transaction)).unwrap();
+    check(false);
 }
 
 #[test]

@@ -288,6 +288,22 @@ async fn a_renamed_volume_is_told_what_it_leaves_and_the_advice_takes_that_along
 }
 
 #[tokio::test]
+async fn only_the_first_apply_that_follows_to_the_volume_of_another_deployment_is_told_so() {
+    let server = Server::cluster().await;
+    let is_told = async |deployment: &str| {
+        let compose = database("data", "name: pg, external: true");
+        let answer = server.apply(&format!("deployment: {deployment}\n"), &compose).await.unwrap();
+        answer.remarks.iter().any(|remark| remark.message.contains("not docker compose's volume pg"))
+    };
+    assert!(!is_told("early").await);
+    let (owner, key) = (jaco_testkit::deployment_spec("shop", []), jaco_types::VolumeName::new("data").unwrap());
+    let copy = jaco_types::VolumeCopy::of_spec(&owner, &key, NodeId(1));
+    server.write(|transaction| _ = transaction.put(jaco_types::VolumeCopy { volume: "jaco-own-pg".into(), ..copy }));
+    assert_eq!([is_told("late").await, is_told("late").await, is_told("shop").await], [true, false, false]);
+    server.end().await;
+}
+
+#[tokio::test]
 async fn a_second_deployment_from_the_same_files_gets_volumes_of_its_own() {
     let server = Server::cluster().await;
     server.apply("deployment: shop\n", &database("data", "")).await.unwrap();

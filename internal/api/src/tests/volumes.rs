@@ -23,6 +23,10 @@ impl Disk for FakeDaemon {
         Box::pin(async { Ok(Vec::new()) })
     }
 
+    fn compose_project_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
         refused()
     }

@@ -60,6 +60,11 @@ impl Runtime {
         Ok(containers)
     }
 
+    /// The project for which compose has made a volume, if it has.
+    pub async fn compose_project_of(&self, volume: &str) -> Result<Option<String>, UserError> {
+        Ok(self.engine().volume(volume).await?.and_then(|mut found| found.labels.remove(COMPOSE_PROJECT)))
+    }
+
     /// The volumes of a compose project.
     pub async fn compose_volumes(&self, project: &str) -> Result<Vec<ComposeVolume>, UserError> {
         let mut containers = self.compose_containers(project).await?;

@@ -71,6 +71,10 @@ impl Disk for MemoryDisk {
         done(Vec::new())
     }
 
+    fn compose_project_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
+        done(None)
+    }
+
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
         Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "there is none")) })
     }
