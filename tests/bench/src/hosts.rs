@@ -39,11 +39,16 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 
 /// Starts hosts that have the web image. `None` when the part is skipped.
 pub(crate) fn start_lab(title: &str, hosts: usize, report: &mut Report) -> anyhow::Result<Option<Lab>> {
+    start_lab_with(title, LabOptions { hosts, ..LabOptions::default() }, report)
+}
+
+/// The same with other options.
+pub(crate) fn start_lab_with(title: &str, options: LabOptions, report: &mut Report) -> anyhow::Result<Option<Lab>> {
     if need(&[Capability::Docker, Capability::Busybox]).is_err() {
         report.skip(title, "it needs root, namespaces, dockerd and busybox");
         return Ok(None);
     }
-    let lab = match Lab::start(LabOptions { hosts, ..LabOptions::default() }) {
+    let lab = match Lab::start(options) {
         Ok(lab) => lab,
         Err(error) if error.is::<LockError>() => {
             report.skip(title, "another lab is up on this machine");

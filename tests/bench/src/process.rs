@@ -91,12 +91,24 @@ pub(crate) struct Memory {
 /// The memory of a process now.
 pub(crate) fn memory(pid: u32) -> anyhow::Result<Memory> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).context("no memory map of the process")?;
-    let mebibytes = |key: &str| -> anyhow::Result<f64> {
-        let line = text.lines().find_map(|line| line.strip_prefix(key)).with_context(|| format!("no {key}"))?;
-        let kibibytes: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
-        Ok(kibibytes / 1024.0)
-    };
-    Ok(Memory { resident: mebibytes("Rss:")?, proportional: mebibytes("Pss:")?, anonymous: mebibytes("Anonymous:")? })
+    let of = |key| mebibytes(&text, key);
+    Ok(Memory { resident: of("Rss:")?, proportional: of("Pss:")?, anonymous: of("Anonymous:")? })
+}
+
+/// The most resident memory that a process has had since [`reset_peak_memory`], MiB.
+pub(crate) fn peak_memory(pid: u32) -> anyhow::Result<f64> {
+    mebibytes(&std::fs::read_to_string(format!("/proc/{pid}/status")).context("the process is gone")?, "VmHWM:")
+}
+
+/// Lets the kernel forget how much memory a process has had before.
+pub(crate) fn reset_peak_memory(pid: u32) -> anyhow::Result<()> {
+    std::fs::write(format!("/proc/{pid}/clear_refs"), "5").context("the process is gone")
+}
+
+fn mebibytes(text: &str, key: &str) -> anyhow::Result<f64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(key)).with_context(|| format!("no {key}"))?;
+    let kibibytes: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
+    Ok(kibibytes / 1024.0)
 }
 
 /// Processor time a process has used so far, its ended threads included, seconds.
