@@ -54,8 +54,9 @@ pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec) -> Vec<
         }
         if !is_active(&other) && view.copies_of(&other).all(|copy| copy.deployment != spec.name) {
             remarks.push(super::warning(format!(
-                "the services get the cluster's volume {name}, and not docker compose's volume {name}. It has compose's data only if \
-                 the deployment that made it was applied with `--copy-compose-data`; `jaco volume list` names that deployment"
+                "the services get the cluster's volume {name}, and not docker compose's volume {name}. It has \
+                 compose's data only if the deployment that made it was applied with `--copy-compose-data`; \
+                 `jaco volume list` names that deployment"
             )));
         }
         *name = other;
