@@ -2,22 +2,26 @@
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;
-use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentSpec, Placeholder};
+use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentSpec, Placeholder, VolumeSpec};
 
 pub(super) fn beside_compose(name: &str) -> String {
     format!("{BESIDE_COMPOSE_PREFIX}{name}")
 }
 
+fn is_made_here(volume: &VolumeSpec) -> bool {
+    !volume.external && volume.driver_opts.is_empty()
+}
+
 /// What the compose file has as `name:` for the volumes that the cluster would make.
 pub(super) fn given_names(spec: &DeploymentSpec) -> Vec<String> {
-    let made_here = spec.volumes.values().filter(|volume| !volume.external && volume.driver_opts.is_empty());
+    let made_here = spec.volumes.values().filter(|volume| is_made_here(volume));
     let names = made_here.filter_map(|volume| volume.literal_name.as_deref()).filter(|name| !Placeholder::is_in(name));
     names.map(|name| name.strip_prefix(BESIDE_COMPOSE_PREFIX).unwrap_or(name).to_owned()).collect()
 }
 
 /// Renames the volumes that would be mounted in the place of this one of compose.
 pub(super) fn make_way(spec: &mut DeploymentSpec, of_compose: &str) {
-    let made_here = spec.volumes.values_mut().filter(|volume| !volume.external && volume.driver_opts.is_empty());
+    let made_here = spec.volumes.values_mut().filter(|volume| is_made_here(volume));
     for name in made_here.filter_map(|volume| volume.literal_name.as_mut()).filter(|name| *name == of_compose) {
         *name = beside_compose(name);
     }

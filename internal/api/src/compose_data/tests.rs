@@ -2,8 +2,10 @@
 
 use jaco_state::Store;
 use jaco_testkit::{cluster_store, deployment_spec, service, service_name};
-use jaco_types::{NodeId, VolumeName, Writer};
+use jaco_types::{Mount, NodeId, VolumeCopy, VolumeName, Writer};
 
+use super::missed::counterpart;
+use super::objection::described;
 use super::*;
 
 fn notes() -> DeploymentSpec {

@@ -1,0 +1,146 @@
+//! Says why a first apply must not go on beside the volumes of docker compose, and names the ways out. Pure.
+
+use std::collections::BTreeSet;
+
+use jaco_controlplane::{find_node, node_name};
+use jaco_proto::v1::{self, ComposeData, ComposeVolume};
+use jaco_state::View;
+use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, VolumeCopy};
+
+use super::missed::is_by_name;
+use super::{fixed_names, projects};
+
+const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
+
+/// The cluster's own data for a volume, on which its service would start whatever is copied.
+fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
+    let source = format!("{}-{}:{}", found.service, found.number, found.path);
+    let is_meant = |copy: &&VolumeCopy| {
+        if found.key.is_empty() {
+            copy.deployment == spec.name && copy.source == source && copy.volume != name
+        } else {
+            copy.volume == name
+        }
+    };
+    view.list::<VolumeCopy>().filter(is_meant).filter(|copy| copy.is_written && !copy.writers.is_empty()).collect()
+}
+
+/// The commands that delete what the cluster has in the place of these volumes.
+fn removals(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> String {
+    let mut commands = BTreeSet::new();
+    for (volume, place) in volumes.iter().filter_map(|volume| Some((volume, volume.copy.as_ref()?))) {
+        let copies =
+            own_data(view, spec, volume, &place.engine_name).into_iter().chain(view.copies_of(&place.engine_name));
+        commands.extend(
+            copies.map(|copy| format!("`jaco volume remove {} --node {}`", copy.name(), node_name(view, copy.node))),
+        );
+    }
+    Vec::from_iter(commands).join(", ")
+}
+
+pub(super) fn described(volumes: &[ComposeVolume]) -> String {
+    let one = |volume: &ComposeVolume| {
+        let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
+        if volume.key.is_empty() {
+            format!("{} of service {} on {host}", volume.path, volume.service)
+        } else {
+            format!("{} on {host}", volume.name)
+        }
+    };
+    Vec::from_iter(volumes.iter().map(one)).join(", ")
+}
+
+/// The other deployments, also deleted ones, that have written in the place of a volume.
+fn other_writers<'v>(view: &'v View, spec: &DeploymentSpec, volume: &ComposeVolume) -> Vec<&'v DeploymentName> {
+    let copies = volume.copy.iter().flat_map(|copy| view.copies_of(&copy.engine_name));
+    let writers = copies.flat_map(|copy| &copy.writers).map(|writer| &writer.deployment);
+    writers.filter(|deployment| **deployment != spec.name).collect()
+}
+
+/// Says what the cluster has in the place of these volumes, and the ways out. Data that is in use is not named for removal.
+fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> String {
+    for volume in volumes {
+        let writers = other_writers(view, spec, volume);
+        if let Some(other) = writers.iter().find(|other| view.active_spec(other).is_some()) {
+            let name = described(std::slice::from_ref(volume));
+            return format!(
+                "the deployment {other} has data in the place of {name}; to share that, declare the volume external. \
+                 {WITHOUT_NAME}"
+            );
+        }
+    }
+    let (names, commands) = (described(volumes), removals(view, spec, volumes));
+    match volumes.iter().flat_map(|volume| other_writers(view, spec, volume)).next() {
+        Some(other) => format!(
+            "the deleted deployment {other} has left data in the place of {names}; to go on with that, declare the volume \
+             external. If you need none of it, delete it with {commands}"
+        ),
+        None => format!(
+            "the cluster has earlier data in the place of {names}; if you need none of it, delete it with {commands}"
+        ),
+    }
+}
+
+/// Why an apply with this choice must not go on.
+pub(super) fn objection(
+    view: &View,
+    spec: &DeploymentSpec,
+    request: &v1::ApplyRequest,
+    volumes: &[ComposeVolume],
+) -> Option<String> {
+    let those = |is_meant: &dyn Fn(&ComposeVolume, &v1::VolumeOnNode) -> bool| {
+        let meant = volumes.iter().filter(|volume| volume.copy.as_ref().is_some_and(|copy| is_meant(volume, copy)));
+        Some(Vec::from_iter(meant.cloned())).filter(|meant| !meant.is_empty())
+    };
+    if let Some(names) = those(&|volume, _| fixed_names::is_shared(view, spec, &volume.name)).as_deref().map(described)
+    {
+        return Some(format!(
+            "another deployment has used compose's volume {names}, and would stay on it; to share it, declare it external and pin \
+             its services to that node. {WITHOUT_NAME}"
+        ));
+    }
+    let is_copied = |copy: &v1::VolumeOnNode| {
+        let node = Hostname::new(&copy.host).ok().and_then(|host| Some(find_node(view, &host).ok()?.id));
+        node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
+    };
+    let in_the_way = |meant: Vec<ComposeVolume>| in_the_way(view, spec, &meant);
+    let has_data = || {
+        view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
+    };
+    let is_own =
+        |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
+    match request.compose_data() {
+        ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
+        ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
+        ComposeData::Unspecified => {
+            // Equal names do not tell whether the two projects had the same volume.
+            if let Some(meant) = those(&|volume, _| is_by_name(volume) && !other_writers(view, spec, volume).is_empty())
+            {
+                return Some(in_the_way(meant));
+            }
+            let names = described(&those(&|volume, copy| !is_own(volume, copy))?);
+            Some(format!(
+                "docker compose has data of this project: {names}. Stop its containers and apply with \
+                 `--copy-compose-data` to take that along, or apply with `--empty-compose-data` to start empty. \
+                 Neither changes compose's volumes"
+            ))
+        }
+        ComposeData::Copy if volumes.is_empty() && !has_data() => Some(format!(
+            "no node has a volume of the compose project {}; if compose knew it by another name, give that with \
+             `-e COMPOSE_PROJECT_NAME=NAME`",
+            projects(spec, request).join(" or ")
+        )),
+        ComposeData::Copy => {
+            if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
+                return Some(format!(
+                    "containers run on {names}; run `docker compose stop` first, in each project that has it"
+                ));
+            }
+            if let Some(meant) = those(&is_own) {
+                return Some(in_the_way(meant));
+            }
+            let names = described(&those(&|_, copy| !request.dry_run && !is_copied(copy))?);
+            Some(format!("there is no copy of {names} yet; apply again"))
+        }
+    }
+}
