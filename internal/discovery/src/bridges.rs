@@ -1,12 +1,14 @@
 //! Keeps the engine's networks on this node in line with the replicas that need them, and with their recorded subnets.
 
 mod assign;
+mod left;
 mod request;
 mod resolver_files;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -38,6 +40,8 @@ pub(crate) struct Bridges {
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// The networks that were prepared for a one-off container, which no record names, and when.
     one_offs: Mutex<BTreeMap<String, tokio::time::Instant>>,
+    /// [`left::remove`], except beside an engine that is not this host's.
+    remove_left: fn(&Subnet, &[Network]) -> io::Result<()>,
 }
 
 /// The networks that the replicas of a node need; `None` while the spec of one is missing.
@@ -72,6 +76,7 @@ impl Bridges {
             shared,
             locks: Mutex::default(),
             one_offs: Mutex::default(),
+            remove_left: left::remove,
         }
     }
 
@@ -164,6 +169,7 @@ impl Bridges {
                 break subnet;
             }
             self.empty_and_remove(&name, found, &mut to_reconnect).await?;
+            self.clear_the_way(&subnet).await?;
             let mtu = self.shared.local.borrow().mtus.values().copied().min().unwrap_or(MTU);
             let network = request::new_network(cluster, &subnet, spec, mtu, self.engine().uses_nftables().await?);
             match self.engine().create_network(network).await {
@@ -183,6 +189,16 @@ impl Bridges {
             result = result.and(self.connect(container, &subnet, spec).await);
         }
         result
+    }
+
+    /// Removes the bridges without a network that are in the way of this one.
+    async fn clear_the_way(&self, subnet: &Subnet) -> Result<(), NetworkError> {
+        let (remove, subnet, networks) = (self.remove_left, subnet.clone(), self.engine().all_networks().await?);
+        let removed = tokio::task::spawn_blocking(move || remove(&subnet, &networks)).await;
+        removed.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| {
+            let text = format!("a bridge that the engine has left behind cannot be removed: {error}");
+            NetworkError::Failed(UserError::new(ErrorCode::IsolationUnavailable, text))
+        })
     }
 
     /// The subnet of a network, which is recorded first if necessary.

@@ -47,6 +47,10 @@ pub(super) fn matches(network: &Network, subnet: &Subnet) -> bool {
     network.subnet == Some(subnet.cidr) && network.gateway == Some(subnet.gateway()) && !network.internal
 }
 
+pub(super) fn has_bridge(network: &Network, bridge: &str) -> bool {
+    network.options.get(BRIDGE_NAME).is_some_and(|name| name == bridge)
+}
+
 pub(super) fn suits_firewall(network: &Network, nftables: bool) -> bool {
     network.options.contains_key(GATEWAY_MODE) == nftables
 }

@@ -5,7 +5,7 @@ use jaco_types::AddressBlock;
 
 use super::*;
 use crate::Options;
-use crate::testing::{TestCluster, scope, service};
+use crate::testing::{Namespace, TestCluster, scope, service};
 
 const NAME: &str = "jaco_shop__default";
 
@@ -23,7 +23,9 @@ impl Fixture {
         cluster.want(deployment_spec("shop", [("web", service(1, "{}"))]));
         let engine = FakeEngine::new(Arc::new(SystemClock::new()));
         let shared = Shared::new(Options { engine: engine.clone(), ..cluster.options(1, folder.path()) });
-        Fixture { cluster, engine, bridges: Bridges::new(Arc::new(shared)), _folder: folder }
+        // The bridges of this machine would all count as left behind.
+        let bridges = Bridges { remove_left: |_, _| Ok(()), ..Bridges::new(Arc::new(shared)) };
+        Fixture { cluster, engine, bridges, _folder: folder }
     }
 
     async fn ensure(&self) -> Result<(), NetworkError> {
@@ -187,4 +189,26 @@ async fn the_resolv_conf_of_a_replica_stays_while_its_container_is_unknown() {
     tokio::time::advance(Duration::from_secs(201)).await;
     fixture.repair().await;
     assert!(written.unwrap().unwrap().exists());
+}
+
+#[test]
+fn a_bridge_that_the_engine_has_forgotten_makes_way_for_a_network_with_its_name_or_range() {
+    let Some(host) = Namespace::new("a_bridge_that_the_engine_has_forgotten_makes_way") else { return };
+    let mut fixture = Fixture::new();
+    fixture.bridges.remove_left = left::remove;
+    let own = scope("shop/default").bridge_name();
+    for (name, address) in [
+        (own.as_str(), "10.9.0.1"),
+        ("jaco-0000000001", "10.244.0.1"),
+        ("jaco-0000000002", "10.244.0.65"),
+        ("jaco-0000000003", "10.244.0.2"),
+        ("jaco-of-admin", "10.244.0.3"),
+    ] {
+        host.shell(&format!("ip link add {name} up type bridge; ip address add {address}/26 dev {name}"));
+    }
+    let options = [("com.docker.network.bridge.name".to_owned(), "jaco-0000000003".to_owned())].into();
+    fixture.engine.state().networks.insert("known".to_owned(), Network { options, ..Network::default() });
+    host.inside(|| tokio::runtime::Runtime::new().unwrap().block_on(fixture.ensure())).unwrap();
+    let bridges = host.shell("ip -brief link show type bridge | cut -d ' ' -f 1 | xargs");
+    assert_eq!(bridges, "jaco-0000000002 jaco-0000000003 jaco-of-admin\n");
 }
