@@ -155,3 +155,17 @@ async fn a_move_does_not_clear_the_valid_copy_of_its_new_node() {
     rig.assert_whole_on(OLD).await;
     assert_eq!(answers.unwrap_err().code, ErrorCode::Conflict);
 }
+
+#[tokio::test(start_paused = true)]
+async fn of_another_compose_project_only_the_named_volume_is_told_and_none_twice() {
+    let rig = Rig::new();
+    let made = [("shop", "shop_data"), ("shop", "pg"), ("blog", "uploads"), ("blog", "blog_data")];
+    rig.disk(OLD).lock().of_compose = Vec::from(made.map(|(project, name)| v1::ComposeVolume {
+        project: project.into(),
+        name: name.into(),
+        ..Default::default()
+    }));
+    let names = ["pg", "uploads", "absent"].map(String::from).into();
+    let found = rig.old.of_compose(&v1::ComposeVolumesRequest { projects: vec!["shop".into()], names }).await.unwrap();
+    assert_eq!(Vec::from_iter(found.iter().map(|volume| &volume.name)), ["shop_data", "pg", "uploads"]);
+}

@@ -29,6 +29,7 @@ const TICK: Duration = Duration::from_millis(20);
 pub(super) struct DiskState {
     pub(super) volumes: BTreeMap<String, Vec<u8>>,
     pub(super) kept_aside: Vec<Vec<u8>>,
+    pub(super) of_compose: Vec<v1::ComposeVolume>,
     pub(super) free_bytes: u64,
     /// Holds that are in force, and that there have been.
     pub(super) holds: u32,
@@ -67,12 +68,12 @@ impl Disk for MemoryDisk {
         done(Vec::new())
     }
 
-    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
-        done(Vec::new())
+    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        done(self.lock().of_compose.iter().filter(|volume| volume.project == project).cloned().collect())
     }
 
-    fn compose_project_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
-        done(None)
+    fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>> {
+        done(self.lock().of_compose.iter().find(|volume| volume.name == name).map(|volume| volume.project.clone()))
     }
 
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
