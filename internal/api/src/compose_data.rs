@@ -8,13 +8,16 @@ mod tests;
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentSpec, ErrorCode, HostPaths, Node, RevisionCounter, UserError, store_key};
+use jaco_types::{
+    Deployment, DeploymentLimit, DeploymentSpec, ErrorCode, HostPaths, Node, RevisionCounter, UserError, store_key,
+};
 
 pub(crate) use fixed_names::follow_fixed_names;
 
 use self::missed::{may_use_data, missed};
 use self::objection::objection;
 use crate::Api;
+use crate::caller::Identity;
 
 /// What an apply has found of compose's data.
 #[derive(Debug, Default)]
@@ -69,13 +72,23 @@ fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
     other.into_iter().chain([spec.name.to_string()]).collect()
 }
 
+/// An identity with a limit learns no more of another project's volume than of another deployment's: that its name is taken.
+///
+/// Errors: `permission_denied`.
+fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
+    let Some(foreign) = volumes.iter().find(|volume| !limit.allows(&volume.project)) else { return Ok(()) };
+    let what = format!("may not use the volume {}, as that name is taken; give it another `name`", foreign.name);
+    Err(limit.refusal(identity, &what).with("field", "volumes"))
+}
+
 impl Api {
     /// A volume of the spec that has the name of one of compose's gets another.
     ///
-    /// Errors: `data_choice_needed`. A dry run without a choice gets a warning instead.
+    /// Errors: those of [`refuse_foreign`]; `data_choice_needed`, for which a dry run without a choice gets a warning.
     pub(crate) async fn guard_compose_data(
         &self,
         view: &View,
+        caller: &Identity,
         spec: &mut DeploymentSpec,
         request: &v1::ApplyRequest,
     ) -> Result<FoundData, UserError> {
@@ -111,7 +124,8 @@ impl Api {
                 Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
             }
         }
-        found.volumes = missed(spec, &projects, on_hosts);
+        found.volumes = missed(view, spec, &projects, on_hosts);
+        refuse_foreign(&caller.requester().identity, &caller.deployments, &found.volumes)?;
         match objection(view, spec, request, &found.volumes) {
             Some(text) if request.dry_run && choice == ComposeData::Unspecified => found.remarks.push(warning(text)),
             Some(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),

@@ -188,7 +188,11 @@ impl Api {
             return Err(to_status(&UserError::new(ErrorCode::VersionIncompatible, text)));
         }
         let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
-        resolved.remarks.extend(crate::compose_data::follow_fixed_names(&view, &mut resolved.spec));
+        resolved.remarks.extend(crate::compose_data::follow_fixed_names(
+            &view,
+            &mut resolved.spec,
+            &caller.deployments,
+        ));
         // Each later step could tell something about what the spec names.
         let by = caller.requester();
         judge_reach(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;
@@ -209,8 +213,10 @@ impl Api {
         } else if request.compose_data() == v1::ComposeData::Unspecified {
             remarks.extend(crate::other_deployments::rename_remarks(&known, &resolved.spec));
         }
-        let of_compose =
-            self.guard_compose_data(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
+        let of_compose = self
+            .guard_compose_data(&view, caller, &mut resolved.spec, &request)
+            .await
+            .map_err(|error| to_status(&error))?;
         remarks.extend(of_compose.remarks);
         let needed_builds =
             self.put_built_images(&view, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;

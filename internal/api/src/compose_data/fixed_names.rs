@@ -2,7 +2,7 @@
 
 use jaco_proto::v1::Remark;
 use jaco_state::View;
-use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentSpec, Placeholder, VolumeSpec};
+use jaco_types::{BESIDE_COMPOSE_PREFIX, Deployment, DeploymentLimit, DeploymentSpec, Placeholder, VolumeSpec};
 
 pub(super) fn beside_compose(name: &str) -> String {
     format!("{BESIDE_COMPOSE_PREFIX}{name}")
@@ -35,17 +35,25 @@ fn active_specs(view: &View) -> impl Iterator<Item = &DeploymentSpec> {
     view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name))
 }
 
+fn has_data_of_another(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
+    view.copies_of(name).any(|copy| copy.deployment != spec.name)
+}
+
+/// Whether the spec mounts, under its plain name, a volume in which another deployment has data.
+pub(super) fn joins(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
+    has_volume(spec, name) && has_data_of_another(view, spec, name)
+}
+
 /// Whether another deployment has data in a volume of compose. If the spec made way, the two would part unnoticed.
 pub(super) fn is_shared(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
     has_volume(spec, &beside_compose(name))
-        && (view.copies_of(name).any(|copy| copy.deployment != spec.name)
-            || active_specs(view).any(|other| has_volume(other, name)))
+        && (has_data_of_another(view, spec, name) || active_specs(view).any(|other| has_volume(other, name)))
 }
 
 /// Renames the volumes that have made way before. An external volume follows too, as it means the data that is in use.
 ///
 /// It warns when a deployment first follows another one, which may have started empty.
-pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec) -> Vec<Remark> {
+pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec, limit: &DeploymentLimit) -> Vec<Remark> {
     let (active, mut remarks) = (view.active_spec(&spec.name), Vec::new());
     let is_active = |name: &str| active.is_some_and(|active| has_volume(active, name));
     let plain = spec.volumes.values_mut().filter(|volume| volume.driver_opts.is_empty());
@@ -57,10 +65,11 @@ pub(crate) fn follow_fixed_names(view: &View, spec: &mut DeploymentSpec) -> Vec<
             continue;
         }
         if !is_active(&other) && view.copies_of(&other).all(|copy| copy.deployment != spec.name) {
+            let maker = view.copies_of(&other).map(|copy| &copy.deployment).find(|maker| limit.allows(maker));
+            let maker = maker.map_or_else(|| "that made it".to_owned(), ToString::to_string);
             remarks.push(super::warning(format!(
                 "the services get the cluster's volume {name}, and not docker compose's volume {name}. It has \
-                 compose's data only if the deployment that made it was applied with `--copy-compose-data`; \
-                 `jaco volume list` names that deployment"
+                 compose's data only if the deployment {maker} was applied with `--copy-compose-data`"
             )));
         }
         *name = other;

@@ -1,6 +1,7 @@
 //! Tells which volumes of docker compose the services of a spec would miss, and where their copies belong. Pure.
 
 use jaco_proto::v1::{self, ComposeVolume};
+use jaco_state::View;
 use jaco_types::{DeploymentSpec, Mount, Placement, derived_volume_name};
 
 use super::fixed_names;
@@ -32,10 +33,13 @@ pub(super) fn is_by_name(volume: &ComposeVolume) -> bool {
 
 /// Those of compose's volumes that the spec's services would miss, each with the place of its copy. `found` has each with its host.
 pub(super) fn missed(
+    view: &View,
     spec: &mut DeploymentSpec,
     projects: &[String],
-    found: Vec<(String, ComposeVolume)>,
+    mut found: Vec<(String, ComposeVolume)>,
 ) -> Vec<ComposeVolume> {
+    // Nothing moves in with the volume of another project that the cluster has taken as it is.
+    found.retain(|(_, volume)| projects.contains(&volume.project) || !fixed_names::joins(view, spec, &volume.name));
     for (_, volume) in &found {
         fixed_names::make_way(spec, &volume.name);
     }
@@ -43,20 +47,31 @@ pub(super) fn missed(
         let copy = Some(v1::VolumeOnNode { engine_name: counterpart(spec, &volume)?, host, ..Default::default() });
         Some(ComposeVolume { deployment: spec.name.to_string(), copy, ..volume })
     });
-    let placed = Vec::from_iter(placed);
+    mounted_by_compose(projects, where_the_project_ran(projects, placed.collect()))
+}
+
+pub(super) fn host(volume: &ComposeVolume) -> &str {
+    volume.copy.as_ref().map_or("", |copy| &copy.host)
+}
+
+/// On another node, the same name is another volume. All volumes stay if the project has left none that tells its node.
+fn where_the_project_ran(projects: &[String], mut volumes: Vec<ComposeVolume>) -> Vec<ComposeVolume> {
+    let own = volumes.iter().filter(|volume| projects.contains(&volume.project));
+    let hosts = Vec::from_iter(own.map(|volume| host(volume).to_owned()));
+    volumes.retain(|volume| hosts.is_empty() || hosts.iter().any(|own| own == host(volume)));
+    volumes
+}
+
+/// Compose mounts a volume with `name:` whichever project and key it was made for, and then no other under that key. The rest
+/// comes from the first project that has any.
+fn mounted_by_compose(projects: &[String], mut volumes: Vec<ComposeVolume>) -> Vec<ComposeVolume> {
     let place = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
-    // Compose mounts a volume with `name:` whichever project and key it was made for, and then no other under that key.
-    let taken = Vec::from_iter(placed.iter().filter(|volume| is_by_name(volume)).map(place));
-    let has_others = |project: &String| placed.iter().any(|volume| volume.project == *project && !is_by_name(volume));
-    let project = projects.iter().find(|project| has_others(project));
-    let is_by_key = |volume: &ComposeVolume| Some(&volume.project) == project && !taken.contains(&place(volume));
-    // On another node, the same name is another volume.
-    let is_ours = |volume: &ComposeVolume| projects.contains(&volume.project);
-    let is_namesake = |volume: &ComposeVolume| {
-        !is_ours(volume) && placed.iter().any(|ours| is_ours(ours) && ours.name == volume.name)
-    };
-    let is_missed = |volume: &&ComposeVolume| if is_by_name(volume) { !is_namesake(volume) } else { is_by_key(volume) };
-    placed.iter().filter(is_missed).cloned().collect()
+    let (by_name, by_key): (Vec<_>, Vec<_>) = volumes.iter().partition(|volume| is_by_name(volume));
+    let taken = Vec::from_iter(by_name.into_iter().map(place));
+    let project = projects.iter().find(|project| by_key.iter().any(|volume| volume.project == **project));
+    volumes
+        .retain(|volume| is_by_name(volume) || (Some(&volume.project) == project && !taken.contains(&place(volume))));
+    volumes
 }
 
 /// Whether any volume of compose could have a [`counterpart`].

@@ -7,7 +7,7 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, VolumeCopy};
 
-use super::missed::is_by_name;
+use super::missed::{host, is_by_name};
 use super::{fixed_names, projects};
 
 const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
@@ -40,7 +40,7 @@ fn removals(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> St
 
 pub(super) fn described(volumes: &[ComposeVolume]) -> String {
     let one = |volume: &ComposeVolume| {
-        let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
+        let host = host(volume);
         if volume.key.is_empty() {
             format!("{} of service {} on {host}", volume.path, volume.service)
         } else {
@@ -81,6 +81,18 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
     }
 }
 
+/// `foreign` are volumes that were found by their `name:`. They may be a part of the project's data, whose rest would be missed.
+fn project_not_found(projects: &[String], foreign: &[ComposeVolume]) -> String {
+    let owner =
+        |volume: &ComposeVolume| format!(" {} on {} is of the project {};", volume.name, host(volume), volume.project);
+    format!(
+        "no node has a volume of the compose project {};{} if compose knew it by another name, give that with \
+         `-e COMPOSE_PROJECT_NAME=NAME`",
+        projects.join(" or "),
+        String::from_iter(foreign.iter().map(owner))
+    )
+}
+
 /// Why an apply with this choice must not go on.
 pub(super) fn objection(
     view: &View,
@@ -109,6 +121,9 @@ pub(super) fn objection(
     };
     let is_own =
         |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
+    let projects = projects(spec, request);
+    let lacks_project =
+        if volumes.is_empty() { !has_data() } else { volumes.iter().all(|volume| !projects.contains(&volume.project)) };
     match request.compose_data() {
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
@@ -120,16 +135,12 @@ pub(super) fn objection(
             }
             let names = described(&those(&|volume, copy| !is_own(volume, copy))?);
             Some(format!(
-                "docker compose has data of this project: {names}. Stop its containers and apply with \
+                "docker compose has data for these services: {names}. Stop its containers and apply with \
                  `--copy-compose-data` to take that along, or apply with `--empty-compose-data` to start empty. \
                  Neither changes compose's volumes"
             ))
         }
-        ComposeData::Copy if volumes.is_empty() && !has_data() => Some(format!(
-            "no node has a volume of the compose project {}; if compose knew it by another name, give that with \
-             `-e COMPOSE_PROJECT_NAME=NAME`",
-            projects(spec, request).join(" or ")
-        )),
+        ComposeData::Copy if lacks_project => Some(project_not_found(&projects, volumes)),
         ComposeData::Copy => {
             if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
                 return Some(format!(

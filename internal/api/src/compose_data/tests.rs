@@ -2,7 +2,7 @@
 
 use jaco_state::Store;
 use jaco_testkit::{cluster_store, deployment_spec, service, service_name};
-use jaco_types::{Mount, NodeId, VolumeCopy, VolumeName, Writer};
+use jaco_types::{DeploymentLimit, Mount, NodeId, VolumeCopy, VolumeName, Writer};
 
 use super::missed::counterpart;
 use super::objection::described;
@@ -23,7 +23,7 @@ fn notes() -> DeploymentSpec {
 fn named(key: &str) -> ComposeVolume {
     let copy =
         Some(v1::VolumeOnNode { engine_name: format!("jaco_notes_{key}"), host: "a".into(), ..Default::default() });
-    ComposeVolume { name: format!("notes_{key}"), key: key.into(), copy, ..Default::default() }
+    ComposeVolume { project: "notes".into(), name: format!("notes_{key}"), key: key.into(), copy, ..Default::default() }
 }
 
 fn record() -> VolumeCopy {
@@ -134,7 +134,7 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
             ("a".to_owned(), ComposeVolume { service: "db".into(), path: "/cache".into(), ..volume })
         };
         let (mut spec, projects) = (with_fixed_name("notes", false), ["folder".into(), "notes".into()]);
-        let missed = missed(&mut spec, &projects, found.iter().map(volume).collect());
+        let missed = missed(&cluster_store(&[]).store.view(), &mut spec, &projects, found.iter().map(volume).collect());
         Vec::from_iter(missed.into_iter().map(|volume| volume.name))
     };
     assert_eq!(missed(&[("folder", "old-key", "pg")]), ["pg"]);
@@ -149,21 +149,59 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
     );
 }
 
+/// What a project has on a host under the key `pgdata`.
+fn on(host: &str, project: &str, name: &str) -> (String, ComposeVolume) {
+    (host.to_owned(), ComposeVolume { project: project.into(), name: name.into(), ..named("pgdata") })
+}
+
 #[test]
-fn the_projects_own_volume_goes_before_one_of_the_same_name_on_another_node() {
-    let on = |host: &str, project: &str| {
-        (host.to_owned(), ComposeVolume { project: project.into(), name: "pg".into(), ..named("pgdata") })
+fn the_volume_of_another_project_counts_only_on_a_node_where_compose_ran_this_one() {
+    let view = cluster_store(&["a", "b", "c"]).store.view();
+    let missed = |found| described(&missed(&view, &mut with_fixed_name("notes", false), &["notes".into()], found));
+    assert_eq!(missed(vec![on("a", "blog", "pg"), on("b", "notes", "pg")]), "pg on b");
+    assert_eq!(missed(vec![on("a", "blog", "pg"), on("b", "notes", "notes_pgdata")]), "notes_pgdata on b");
+    assert_eq!(missed(vec![on("a", "blog", "pg"), on("b", "wiki", "pg"), on("b", "notes", "notes_pgdata")]), "pg on b");
+}
+
+#[test]
+fn a_copy_asks_for_the_name_of_the_project_when_only_volumes_of_others_are_found() {
+    let view = cluster_store(&["a", "b"]).store.view();
+    let outcome = |compose_project: &str| {
+        let request = v1::ApplyRequest {
+            compose_data: ComposeData::Copy.into(),
+            compose_project: compose_project.into(),
+            dry_run: true,
+            ..Default::default()
+        };
+        let mut spec = with_fixed_name("notes", false);
+        let projects = projects(&spec, &request);
+        let volumes = missed(&view, &mut spec, &projects, vec![on("a", "older", "pg"), on("b", "wiki", "pg")]);
+        objection(&view, &spec, &request, &volumes).unwrap_or_else(|| format!("copies {}", described(&volumes)))
     };
-    let missed =
-        missed(&mut with_fixed_name("notes", false), &["notes".into()], vec![on("a", "blog"), on("b", "notes")]);
-    assert_eq!(described(&missed), "pg on b");
+    let refusal = outcome("");
+    assert!(refusal.contains("pg on a is of the project older; pg on b is of the project wiki"), "{refusal}");
+    assert!(refusal.contains("COMPOSE_PROJECT_NAME"), "{refusal}");
+    assert_eq!(outcome("older"), "copies pg on a");
+}
+
+#[test]
+fn the_volume_of_another_project_is_shared_as_it_is_once_the_cluster_has_data_in_it() {
+    let (cluster, key) = (cluster_store(&["a"]), VolumeName::new("pgdata").unwrap());
+    let used = VolumeCopy::of_spec(&with_fixed_name("blog", false), &key, NodeId(1));
+    cluster.write(|transaction| _ = transaction.put(used)).unwrap();
+    let mut spec = with_fixed_name("notes", false);
+    assert_eq!(missed(&cluster.store.view(), &mut spec, &["notes".into()], vec![on("a", "blog", "pg")]), []);
+    assert_eq!(spec.engine_volume(&key), "pg");
 }
 
 #[test]
 fn no_choice_starts_on_the_data_of_another_deployment_and_only_that_of_a_deleted_one_is_named_for_removal() {
     let (cluster, mut spec) = (cluster_store(&["a"]), with_fixed_name("notes", false));
     let of_compose = ComposeVolume { name: "pg".into(), ..named("pgdata") };
-    let (found, mut blog) = (missed(&mut spec, &[], vec![("a".into(), of_compose)]), with_fixed_name("blog", false));
+    let (found, mut blog) = (
+        missed(&cluster.store.view(), &mut spec, &["notes".into()], vec![("a".into(), of_compose)]),
+        with_fixed_name("blog", false),
+    );
     fixed_names::make_way(&mut blog, "pg");
     let writers = [Writer { deployment: blog.name.clone(), service: service_name("db"), number: 0 }].into();
     let copy = VolumeCopy::of_spec(&blog, &VolumeName::new("pgdata").unwrap(), NodeId(1));
@@ -186,7 +224,7 @@ fn later_applies_keep_to_the_copy() {
     let (cluster, key) = (cluster_store(&["a"]), VolumeName::new("pgdata").unwrap());
     let mounted = |deployment, external| {
         let mut spec = with_fixed_name(deployment, external);
-        follow_fixed_names(&cluster.store.view(), &mut spec);
+        follow_fixed_names(&cluster.store.view(), &mut spec, &DeploymentLimit::default());
         spec.engine_volume(&key)
     };
     assert_eq!(mounted("notes", false), "pg");
@@ -209,4 +247,26 @@ fn a_volume_in_which_another_deployment_has_data_is_not_left() {
         let text = objection(&cluster.store.view(), &spec, &request, &found).unwrap();
         assert!(text.starts_with("another deployment has used compose's volume pg on a"), "{choice:?}: {text}");
     }
+}
+
+#[test]
+fn a_limited_token_learns_nothing_but_that_a_name_is_taken() {
+    let limit = DeploymentLimit::to(&["notes"]).unwrap();
+    let (_, foreign) = on("a", "billing", "notes-pg");
+    assert_eq!(refuse_foreign("ci", &limit, &[named("pgdata")]), Ok(()));
+    let refusal = refuse_foreign("ci", &limit, &[named("pgdata"), foreign]).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::PermissionDenied);
+    assert!(refusal.message.contains("notes-pg, as that name is taken"), "{refusal}");
+    assert!(!refusal.message.contains("billing") && !refusal.message.contains(" on a"), "{refusal}");
+}
+
+#[test]
+fn the_warning_about_a_followed_volume_names_its_deployment_to_those_who_may_reach_that() {
+    let cluster = cluster_store(&["a"]);
+    cluster.write(|transaction| _ = transaction.put(VolumeCopy { volume: "jaco-own-pg".into(), ..record() })).unwrap();
+    let names_it = |limit: DeploymentLimit| {
+        let remarks = follow_fixed_names(&cluster.store.view(), &mut with_fixed_name("late", true), &limit);
+        remarks[0].message.contains("the deployment notes")
+    };
+    assert_eq!([DeploymentLimit::default(), DeploymentLimit::to(&["late"]).unwrap()].map(names_it), [true, false]);
 }
