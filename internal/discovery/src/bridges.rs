@@ -40,8 +40,8 @@ pub(crate) struct Bridges {
     locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     /// The networks that were prepared for a one-off container, which no record names, and when.
     one_offs: Mutex<BTreeMap<String, tokio::time::Instant>>,
-    /// [`left::remove`], except beside an engine that is not this host's.
-    remove_left: fn(&Subnet, &[Network]) -> io::Result<()>,
+    /// Beside a stand-in for the engine, every bridge of the machine would count as left behind.
+    has_hosts_engine: bool,
 }
 
 /// The networks that the replicas of a node need; `None` while the spec of one is missing.
@@ -69,6 +69,13 @@ fn is_outside(address: Option<Ipv4Addr>, subnet: &Subnet) -> bool {
     address.is_some_and(|address| !subnet.cidr.contains(&address))
 }
 
+async fn in_kernel<T: Send + 'static>(
+    call: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, NetworkError> {
+    let result = tokio::task::spawn_blocking(call).await.unwrap_or_else(|error| Err(io::Error::other(error)));
+    result.map_err(|error| NetworkError::Failed(UserError::internal("the host's bridges cannot be tidied up", error)))
+}
+
 impl Bridges {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
         Bridges {
@@ -76,7 +83,7 @@ impl Bridges {
             shared,
             locks: Mutex::default(),
             one_offs: Mutex::default(),
-            remove_left: left::remove,
+            has_hosts_engine: true,
         }
     }
 
@@ -135,7 +142,7 @@ impl Bridges {
             result = result.and(self.remove(cluster, &name, scope).await);
         }
         self.assignments.files.remove_unused(view);
-        result
+        result.and(self.remove_left_bridges().await)
     }
 
     /// Makes sure that a network has a subnet, exists with it, and has its containers. Needs no leader when the subnet is recorded.
@@ -169,7 +176,6 @@ impl Bridges {
                 break subnet;
             }
             self.empty_and_remove(&name, found, &mut to_reconnect).await?;
-            self.clear_the_way(&subnet).await?;
             let mtu = self.shared.local.borrow().mtus.values().copied().min().unwrap_or(MTU);
             let network = request::new_network(cluster, &subnet, spec, mtu, self.engine().uses_nftables().await?);
             match self.engine().create_network(network).await {
@@ -191,14 +197,22 @@ impl Bridges {
         result
     }
 
-    /// Removes the bridges without a network that are in the way of this one.
-    async fn clear_the_way(&self, subnet: &Subnet) -> Result<(), NetworkError> {
-        let (remove, subnet, networks) = (self.remove_left, subnet.clone(), self.engine().all_networks().await?);
-        let removed = tokio::task::spawn_blocking(move || remove(&subnet, &networks)).await;
-        removed.unwrap_or_else(|error| Err(io::Error::other(error))).map_err(|error| {
-            let text = format!("a bridge that the engine has left behind cannot be removed: {error}");
-            NetworkError::Failed(UserError::new(ErrorCode::IsolationUnavailable, text))
-        })
+    /// Removes the bridges that neither a record nor a network of the engine has.
+    async fn remove_left_bridges(&self) -> Result<(), NetworkError> {
+        if !self.has_hosts_engine {
+            return Ok(());
+        }
+        let mut bridges = in_kernel(left::routed).await?;
+        // A subnet is recorded before its bridge is made. So a view taken now has that of a network which the engine does not list yet.
+        for subnet in self.shared.options.store.view().on_node::<Subnet>(self.shared.options.node) {
+            bridges.remove(&subnet.scope.bridge_name());
+        }
+        if bridges.is_empty() {
+            return Ok(());
+        }
+        let networks = self.engine().all_networks().await?;
+        bridges.retain(|bridge| !networks.iter().any(|network| request::has_bridge(network, bridge)));
+        in_kernel(move || left::delete(&bridges)).await
     }
 
     /// The subnet of a network, which is recorded first if necessary.

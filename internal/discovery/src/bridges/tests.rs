@@ -23,8 +23,7 @@ impl Fixture {
         cluster.want(deployment_spec("shop", [("web", service(1, "{}"))]));
         let engine = FakeEngine::new(Arc::new(SystemClock::new()));
         let shared = Shared::new(Options { engine: engine.clone(), ..cluster.options(1, folder.path()) });
-        // The bridges of this machine would all count as left behind.
-        let bridges = Bridges { remove_left: |_, _| Ok(()), ..Bridges::new(Arc::new(shared)) };
+        let bridges = Bridges { has_hosts_engine: false, ..Bridges::new(Arc::new(shared)) };
         Fixture { cluster, engine, bridges, _folder: folder }
     }
 
@@ -192,23 +191,22 @@ async fn the_resolv_conf_of_a_replica_stays_while_its_container_is_unknown() {
 }
 
 #[test]
-fn a_bridge_that_the_engine_has_forgotten_makes_way_for_a_network_with_its_name_or_range() {
-    let Some(host) = Namespace::new("a_bridge_that_the_engine_has_forgotten_makes_way") else { return };
+fn a_bridge_goes_when_neither_a_record_nor_the_engine_has_its_network() {
+    let Some(host) = Namespace::new("a_bridge_goes_when_neither_a_record_nor_the_engine") else { return };
     let mut fixture = Fixture::new();
-    fixture.bridges.remove_left = left::remove;
+    fixture.bridges.has_hosts_engine = true;
     let own = scope("shop/default").bridge_name();
-    for (name, address) in [
-        (own.as_str(), "10.9.0.1"),
-        ("jaco-0000000001", "10.244.0.1"),
-        ("jaco-0000000002", "10.244.0.65"),
-        ("jaco-0000000003", "10.244.0.2"),
-        ("jaco-of-admin", "10.244.0.3"),
-    ] {
-        host.shell(&format!("ip link add {name} up type bridge; ip address add {address}/26 dev {name}"));
+    for (number, name) in [&own, "jaco-00000000f0", "jaco-00000000e0", "jaco-of-admin"].into_iter().enumerate() {
+        host.shell(&format!("ip link add {name} up type bridge; ip address add 10.244.{number}.1/26 dev {name}"));
     }
-    let options = [("com.docker.network.bridge.name".to_owned(), "jaco-0000000003".to_owned())].into();
+    let options = [("com.docker.network.bridge.name".to_owned(), "jaco-00000000e0".to_owned())].into();
     fixture.engine.state().networks.insert("known".to_owned(), Network { options, ..Network::default() });
-    host.inside(|| tokio::runtime::Runtime::new().unwrap().block_on(fixture.ensure())).unwrap();
-    let bridges = host.shell("ip -brief link show type bridge | cut -d ' ' -f 1 | xargs");
-    assert_eq!(bridges, "jaco-0000000002 jaco-0000000003 jaco-of-admin\n");
+    let after_repair = || {
+        host.inside(|| tokio::runtime::Runtime::new().unwrap().block_on(fixture.repair()));
+        host.shell("ip -brief link show type bridge | cut -d ' ' -f 1 | xargs")
+    };
+    fixture.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
+    assert_eq!(after_repair(), format!("{own} jaco-00000000e0 jaco-of-admin\n"));
+    fixture.delete_replica();
+    assert_eq!(after_repair(), "jaco-00000000e0 jaco-of-admin\n");
 }
