@@ -14,7 +14,7 @@ use jaco_types::{
 
 pub(crate) use fixed_names::follow_fixed_names;
 
-use self::missed::{may_use_data, missed};
+use self::missed::{may_use_data, missed, without_data};
 use self::objection::objection;
 use crate::Api;
 use crate::caller::Identity;
@@ -77,7 +77,10 @@ fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
 /// Errors: `permission_denied`.
 fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
     let Some(foreign) = volumes.iter().find(|volume| !limit.allows(&volume.project)) else { return Ok(()) };
-    let what = format!("may not use the volume {}, as that name is taken; give it another `name`", foreign.name);
+    let what = format!(
+        "may not add the volume {}, as that name is taken; an identity without a limit must apply that once",
+        foreign.name
+    );
     Err(limit.refusal(identity, &what).with("field", "volumes"))
 }
 
@@ -124,12 +127,19 @@ impl Api {
                 Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
             }
         }
-        found.volumes = missed(view, spec, &projects, on_hosts);
+        found.volumes = missed(spec, &projects, on_hosts);
         refuse_foreign(&caller.requester().identity, &caller.deployments, &found.volumes)?;
         match objection(view, spec, request, &found.volumes) {
             Some(text) if request.dry_run && choice == ComposeData::Unspecified => found.remarks.push(warning(text)),
             Some(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),
             None => {}
+        }
+        let empty = Vec::from_iter(without_data(view, spec, &found.volumes)).join(", ");
+        if choice == ComposeData::Copy && !empty.is_empty() {
+            let names = projects.join(" or ");
+            found.remarks.push(warning(format!(
+                "these volumes start empty, as no node has them for the compose project {names}: {empty}"
+            )));
         }
         found.volumes.retain(|_| request.dry_run && choice == ComposeData::Copy);
         Ok(found)

@@ -35,19 +35,11 @@ fn active_specs(view: &View) -> impl Iterator<Item = &DeploymentSpec> {
     view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name))
 }
 
-fn has_data_of_another(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
-    view.copies_of(name).any(|copy| copy.deployment != spec.name)
-}
-
-/// Whether the spec mounts, under its plain name, a volume in which another deployment has data.
-pub(super) fn joins(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
-    has_volume(spec, name) && has_data_of_another(view, spec, name)
-}
-
 /// Whether another deployment has data in a volume of compose. If the spec made way, the two would part unnoticed.
 pub(super) fn is_shared(view: &View, spec: &DeploymentSpec, name: &str) -> bool {
     has_volume(spec, &beside_compose(name))
-        && (has_data_of_another(view, spec, name) || active_specs(view).any(|other| has_volume(other, name)))
+        && (view.copies_of(name).any(|copy| copy.deployment != spec.name)
+            || active_specs(view).any(|other| has_volume(other, name)))
 }
 
 /// Renames the volumes that have made way before. An external volume follows too, as it means the data that is in use.

@@ -1,8 +1,10 @@
 //! Tells which volumes of docker compose the services of a spec would miss, and where their copies belong. Pure.
 
+use std::collections::BTreeSet;
+
 use jaco_proto::v1::{self, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Mount, Placement, derived_volume_name};
+use jaco_types::{DeploymentSpec, Mount, Placement, VolumeName, derived_volume_name};
 
 use super::fixed_names;
 
@@ -33,13 +35,10 @@ pub(super) fn is_by_name(volume: &ComposeVolume) -> bool {
 
 /// Those of compose's volumes that the spec's services would miss, each with the place of its copy. `found` has each with its host.
 pub(super) fn missed(
-    view: &View,
     spec: &mut DeploymentSpec,
     projects: &[String],
-    mut found: Vec<(String, ComposeVolume)>,
+    found: Vec<(String, ComposeVolume)>,
 ) -> Vec<ComposeVolume> {
-    // Nothing moves in with the volume of another project that the cluster has taken as it is.
-    found.retain(|(_, volume)| projects.contains(&volume.project) || !fixed_names::joins(view, spec, &volume.name));
     for (_, volume) in &found {
         fixed_names::make_way(spec, &volume.name);
     }
@@ -47,19 +46,25 @@ pub(super) fn missed(
         let copy = Some(v1::VolumeOnNode { engine_name: counterpart(spec, &volume)?, host, ..Default::default() });
         Some(ComposeVolume { deployment: spec.name.to_string(), copy, ..volume })
     });
-    mounted_by_compose(projects, where_the_project_ran(projects, placed.collect()))
+    mounted_by_compose(projects, without_namesakes(projects, &Vec::from_iter(placed)))
 }
 
 pub(super) fn host(volume: &ComposeVolume) -> &str {
     volume.copy.as_ref().map_or("", |copy| &copy.host)
 }
 
-/// On another node, the same name is another volume. All volumes stay if the project has left none that tells its node.
-fn where_the_project_ran(projects: &[String], mut volumes: Vec<ComposeVolume>) -> Vec<ComposeVolume> {
-    let own = volumes.iter().filter(|volume| projects.contains(&volume.project));
-    let hosts = Vec::from_iter(own.map(|volume| host(volume).to_owned()));
-    volumes.retain(|volume| hosts.is_empty() || hosts.iter().any(|own| own == host(volume)));
-    volumes
+/// Whether the project has a volume on the node of this one. If not, nothing shows that compose has mounted it for the project.
+pub(super) fn is_with_project(projects: &[String], volumes: &[ComposeVolume], volume: &ComposeVolume) -> bool {
+    volumes.iter().any(|own| projects.contains(&own.project) && host(own) == host(volume))
+}
+
+/// On another node, the same name is another volume.
+fn without_namesakes(projects: &[String], volumes: &[ComposeVolume]) -> Vec<ComposeVolume> {
+    let is_with_project = |volume: &ComposeVolume| is_with_project(projects, volumes, volume);
+    let is_namesake = |volume: &ComposeVolume| {
+        !is_with_project(volume) && volumes.iter().any(|meant| meant.name == volume.name && is_with_project(meant))
+    };
+    volumes.iter().filter(|volume| !is_namesake(volume)).cloned().collect()
 }
 
 /// Compose mounts a volume with `name:` whichever project and key it was made for, and then no other under that key. The rest
@@ -72,6 +77,19 @@ fn mounted_by_compose(projects: &[String], mut volumes: Vec<ComposeVolume>) -> V
     volumes
         .retain(|volume| is_by_name(volume) || (Some(&volume.project) == project && !taken.contains(&place(volume))));
     volumes
+}
+
+/// The mounted volumes for which neither compose nor the cluster has data.
+pub(super) fn without_data<'s>(view: &View, spec: &'s DeploymentSpec, volumes: &[ComposeVolume]) -> BTreeSet<&'s str> {
+    let is_seeded = |key: &VolumeName| spec.volumes.get(key).is_some_and(|volume| volume.project.is_some());
+    let has_data = |name: &str| {
+        let mut places = volumes.iter().filter_map(|volume| volume.copy.as_ref());
+        places.any(|place| place.engine_name == name) || view.copies_of(name).next().is_some()
+    };
+    let mounted = spec.services.values().flat_map(|service| service.container.volumes());
+    let empty =
+        mounted.filter(|key| spec.holds_its_data(key) && !is_seeded(key) && !has_data(&spec.engine_volume(key)));
+    empty.map(|key| spec.volume_source(key)).collect()
 }
 
 /// Whether any volume of compose could have a [`counterpart`].

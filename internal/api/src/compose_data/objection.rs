@@ -7,7 +7,7 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, VolumeCopy};
 
-use super::missed::{host, is_by_name};
+use super::missed::{host, is_by_name, is_with_project};
 use super::{fixed_names, projects};
 
 const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
@@ -81,15 +81,15 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
     }
 }
 
-/// `foreign` are volumes that were found by their `name:`. They may be a part of the project's data, whose rest would be missed.
-fn project_not_found(projects: &[String], foreign: &[ComposeVolume]) -> String {
-    let owner =
-        |volume: &ComposeVolume| format!(" {} on {} is of the project {};", volume.name, host(volume), volume.project);
+/// Asks whose these volumes are. They were found by their `name:` alone, so the rest of their project's data would be missed.
+fn whose(volumes: &[ComposeVolume]) -> String {
+    let origin =
+        |volume: &ComposeVolume| format!("{} on {} for the project {}", volume.name, host(volume), volume.project);
     format!(
-        "no node has a volume of the compose project {};{} if compose knew it by another name, give that with \
-         `-e COMPOSE_PROJECT_NAME=NAME`",
-        projects.join(" or "),
-        String::from_iter(foreign.iter().map(owner))
+        "docker compose has made {}. If that data is yours, add `-e COMPOSE_PROJECT_NAME=NAME` with your project's name \
+         in `docker compose ls --all`, or if you are asked again, with the name above. If it is not, change the \
+         volume's `name:`",
+        Vec::from_iter(volumes.iter().map(origin)).join(", ")
     )
 }
 
@@ -122,8 +122,6 @@ pub(super) fn objection(
     let is_own =
         |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
     let projects = projects(spec, request);
-    let lacks_project =
-        if volumes.is_empty() { !has_data() } else { volumes.iter().all(|volume| !projects.contains(&volume.project)) };
     match request.compose_data() {
         ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
@@ -140,8 +138,15 @@ pub(super) fn objection(
                  Neither changes compose's volumes"
             ))
         }
-        ComposeData::Copy if lacks_project => Some(project_not_found(&projects, volumes)),
+        ComposeData::Copy if volumes.is_empty() && !has_data() => Some(format!(
+            "no node has a volume of the compose project {}; if compose knew it by another name, give that with \
+             `-e COMPOSE_PROJECT_NAME=NAME`",
+            projects.join(" or ")
+        )),
         ComposeData::Copy => {
+            if let Some(foreign) = those(&|volume, _| !is_with_project(&projects, volumes, volume)) {
+                return Some(whose(&foreign));
+            }
             if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
                 return Some(format!(
                     "containers run on {names}; run `docker compose stop` first, in each project that has it"

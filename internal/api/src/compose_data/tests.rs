@@ -134,7 +134,7 @@ fn a_fixed_name_counts_under_any_key_and_in_either_project() {
             ("a".to_owned(), ComposeVolume { service: "db".into(), path: "/cache".into(), ..volume })
         };
         let (mut spec, projects) = (with_fixed_name("notes", false), ["folder".into(), "notes".into()]);
-        let missed = missed(&cluster_store(&[]).store.view(), &mut spec, &projects, found.iter().map(volume).collect());
+        let missed = missed(&mut spec, &projects, found.iter().map(volume).collect());
         Vec::from_iter(missed.into_iter().map(|volume| volume.name))
     };
     assert_eq!(missed(&[("folder", "old-key", "pg")]), ["pg"]);
@@ -154,54 +154,43 @@ fn on(host: &str, project: &str, name: &str) -> (String, ComposeVolume) {
     (host.to_owned(), ComposeVolume { project: project.into(), name: name.into(), ..named("pgdata") })
 }
 
-#[test]
-fn the_volume_of_another_project_counts_only_on_a_node_where_compose_ran_this_one() {
-    let view = cluster_store(&["a", "b", "c"]).store.view();
-    let missed = |found| described(&missed(&view, &mut with_fixed_name("notes", false), &["notes".into()], found));
-    assert_eq!(missed(vec![on("a", "blog", "pg"), on("b", "notes", "pg")]), "pg on b");
-    assert_eq!(missed(vec![on("a", "blog", "pg"), on("b", "notes", "notes_pgdata")]), "notes_pgdata on b");
-    assert_eq!(missed(vec![on("a", "blog", "pg"), on("b", "wiki", "pg"), on("b", "notes", "notes_pgdata")]), "pg on b");
-}
-
-#[test]
-fn a_copy_asks_for_the_name_of_the_project_when_only_volumes_of_others_are_found() {
-    let view = cluster_store(&["a", "b"]).store.view();
-    let outcome = |compose_project: &str| {
-        let request = v1::ApplyRequest {
-            compose_data: ComposeData::Copy.into(),
-            compose_project: compose_project.into(),
-            dry_run: true,
-            ..Default::default()
-        };
-        let mut spec = with_fixed_name("notes", false);
-        let projects = projects(&spec, &request);
-        let volumes = missed(&view, &mut spec, &projects, vec![on("a", "older", "pg"), on("b", "wiki", "pg")]);
-        objection(&view, &spec, &request, &volumes).unwrap_or_else(|| format!("copies {}", described(&volumes)))
+/// What `--copy-compose-data` does for a volume with `name: pg`.
+fn copy(compose_project: &str, found: &[(String, ComposeVolume)]) -> String {
+    let request = v1::ApplyRequest {
+        compose_data: ComposeData::Copy.into(),
+        compose_project: compose_project.into(),
+        dry_run: true,
+        ..Default::default()
     };
-    let refusal = outcome("");
-    assert!(refusal.contains("pg on a is of the project older; pg on b is of the project wiki"), "{refusal}");
-    assert!(refusal.contains("COMPOSE_PROJECT_NAME"), "{refusal}");
-    assert_eq!(outcome("older"), "copies pg on a");
+    let (view, mut spec) = (cluster_store(&["a", "b"]).store.view(), with_fixed_name("notes", false));
+    let projects = projects(&spec, &request);
+    let volumes = missed(&mut spec, &projects, found.to_vec());
+    objection(&view, &spec, &request, &volumes).unwrap_or_else(|| format!("copies {}", described(&volumes)))
 }
 
 #[test]
-fn the_volume_of_another_project_is_shared_as_it_is_once_the_cluster_has_data_in_it() {
-    let (cluster, key) = (cluster_store(&["a"]), VolumeName::new("pgdata").unwrap());
-    let used = VolumeCopy::of_spec(&with_fixed_name("blog", false), &key, NodeId(1));
-    cluster.write(|transaction| _ = transaction.put(used)).unwrap();
-    let mut spec = with_fixed_name("notes", false);
-    assert_eq!(missed(&cluster.store.view(), &mut spec, &["notes".into()], vec![on("a", "blog", "pg")]), []);
-    assert_eq!(spec.engine_volume(&key), "pg");
+fn the_projects_own_volume_goes_before_one_of_the_same_name_on_another_node() {
+    assert_eq!(copy("", &[on("a", "blog", "pg"), on("b", "notes", "pg")]), "copies pg on b");
+}
+
+#[test]
+fn a_copy_asks_whose_a_volume_is_on_a_node_where_the_project_has_no_other() {
+    let of_others = [on("a", "older", "pg"), on("b", "wiki", "pg")];
+    let refusal = copy("", &of_others);
+    assert!(refusal.contains("pg on a for the project older, pg on b for the project wiki"), "{refusal}");
+    assert!(refusal.contains("COMPOSE_PROJECT_NAME"), "{refusal}");
+    assert_eq!(copy("older", &of_others), "copies pg on a");
+
+    let beside_stale = [on("a", "older", "pg"), on("b", "notes", "notes_pgdata")];
+    assert!(copy("", &beside_stale).contains("pg on a for the project older"), "either may be the live one");
+    assert_eq!(copy("older", &beside_stale), "copies pg on a");
 }
 
 #[test]
 fn no_choice_starts_on_the_data_of_another_deployment_and_only_that_of_a_deleted_one_is_named_for_removal() {
     let (cluster, mut spec) = (cluster_store(&["a"]), with_fixed_name("notes", false));
     let of_compose = ComposeVolume { name: "pg".into(), ..named("pgdata") };
-    let (found, mut blog) = (
-        missed(&cluster.store.view(), &mut spec, &["notes".into()], vec![("a".into(), of_compose)]),
-        with_fixed_name("blog", false),
-    );
+    let (found, mut blog) = (missed(&mut spec, &[], vec![("a".into(), of_compose)]), with_fixed_name("blog", false));
     fixed_names::make_way(&mut blog, "pg");
     let writers = [Writer { deployment: blog.name.clone(), service: service_name("db"), number: 0 }].into();
     let copy = VolumeCopy::of_spec(&blog, &VolumeName::new("pgdata").unwrap(), NodeId(1));
@@ -247,17 +236,6 @@ fn a_volume_in_which_another_deployment_has_data_is_not_left() {
         let text = objection(&cluster.store.view(), &spec, &request, &found).unwrap();
         assert!(text.starts_with("another deployment has used compose's volume pg on a"), "{choice:?}: {text}");
     }
-}
-
-#[test]
-fn a_limited_token_learns_nothing_but_that_a_name_is_taken() {
-    let limit = DeploymentLimit::to(&["notes"]).unwrap();
-    let (_, foreign) = on("a", "billing", "notes-pg");
-    assert_eq!(refuse_foreign("ci", &limit, &[named("pgdata")]), Ok(()));
-    let refusal = refuse_foreign("ci", &limit, &[named("pgdata"), foreign]).unwrap_err();
-    assert_eq!(refusal.code, ErrorCode::PermissionDenied);
-    assert!(refusal.message.contains("notes-pg, as that name is taken"), "{refusal}");
-    assert!(!refusal.message.contains("billing") && !refusal.message.contains(" on a"), "{refusal}");
 }
 
 #[test]

@@ -24,6 +24,8 @@ pub(super) struct FakeDaemon {
     pub(super) tags: Mutex<std::collections::BTreeMap<String, String>>,
     /// The volumes of this node.
     pub(super) volumes: Mutex<Vec<v1::Volume>>,
+    /// Those that docker compose has made there.
+    pub(super) of_compose: Mutex<Vec<v1::ComposeVolume>>,
     /// The requests to other nodes with their names; in tests of commands, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }

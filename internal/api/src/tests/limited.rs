@@ -127,3 +127,28 @@ async fn no_token_is_issued_whose_limit_would_not_hold() {
     assert!(server.store.view().get::<Token>("ci").is_none());
     server.end().await;
 }
+
+#[tokio::test]
+async fn of_the_volume_of_another_compose_project_only_an_admin_learns_more_than_that_its_name_is_taken() {
+    let Scene { server, root, ci, .. } = Scene::start().await;
+    let (name, key) = ("shop-pg".into(), "pg".into());
+    let foreign = v1::ComposeVolume { project: "blog".into(), name, key, ..Default::default() };
+    server.fake.of_compose.lock().unwrap().push(foreign);
+    let shop =
+        project("shop", ["volumes: ['data:/data', 'logs:/logs']", "volumes: {data: {name: shop-pg}, logs: }", ""]);
+    let copy = v1::ApplyRequest { compose_data: v1::ComposeData::Copy.into(), dry_run: true, ..shop.clone() };
+    for request in [shop, copy.clone()] {
+        let refusal = ci.apply(request, soon()).await.unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::PermissionDenied);
+        assert!(refusal.message.contains("shop-pg, as that name is taken"), "{refusal}");
+        assert!(!refusal.message.contains("blog") && !refusal.message.contains("node-a"), "{refusal}");
+    }
+    let question = root.apply(copy.clone(), soon()).await.unwrap_err();
+    assert!(question.message.contains("shop-pg on node-a for the project blog"), "{question}");
+
+    let answer = root.apply(v1::ApplyRequest { compose_project: "blog".into(), ..copy }, soon()).await.unwrap();
+    let names_the_rest =
+        |remark: &v1::Remark| remark.message.contains("start empty") && remark.message.ends_with(": logs");
+    assert!(answer.remarks.iter().any(names_the_rest), "{:?}", answer.remarks);
+    server.end().await;
+}

@@ -19,12 +19,14 @@ impl Disk for FakeDaemon {
         Box::pin(async { Ok(self.volumes.lock().unwrap().clone()) })
     }
 
-    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
-        Box::pin(async { Ok(Vec::new()) })
+    fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        let all = self.of_compose.lock().unwrap().clone();
+        Box::pin(async move { Ok(all.into_iter().filter(|volume| volume.project == project).collect()) })
     }
 
-    fn compose_project_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
-        Box::pin(async { Ok(None) })
+    fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>> {
+        let all = self.of_compose.lock().unwrap().clone();
+        Box::pin(async move { Ok(all.into_iter().find(|volume| volume.name == name).map(|volume| volume.project)) })
     }
 
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {

@@ -12,7 +12,9 @@ use crate::files::ledger::{Ledger, Phase};
 fn objection(found: &Volume, cluster_id: &str, deployment: &str, spec: &VolumeSpec) -> Option<String> {
     let name = &found.name;
     if found.labels.get(label::CLUSTER_ID).is_none_or(|id| id != cluster_id) {
-        Some(format!("a volume {name:?} exists that is not this cluster's; remove it, or declare it external"))
+        Some(format!(
+            "a volume {name:?} exists that is not this cluster's; declare it external to use its data, or rename yours"
+        ))
     } else if let Some(owner) = found.labels.get(label::DEPLOYMENT).filter(|owner| *owner != deployment) {
         Some(format!("the volume {name:?} belongs to deployment {owner:?}; declare it external to use it here"))
     } else {
