@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use sha2::{Digest as _, Sha256};
+use ring::digest::{Context, SHA256};
 
 use crate::error::ImageError;
 
@@ -15,7 +15,9 @@ pub struct Digest([u8; 32]);
 impl Digest {
     /// The digest of these bytes.
     pub fn of(bytes: &[u8]) -> Self {
-        Digest::from(Sha256::new_with_prefix(bytes))
+        let mut hasher = Hasher::new();
+        hasher.update(bytes);
+        Digest::from(hasher)
     }
 
     pub(crate) fn hex(self) -> String {
@@ -29,9 +31,25 @@ impl Digest {
     }
 }
 
-impl From<Sha256> for Digest {
-    fn from(hasher: Sha256) -> Self {
-        Digest(hasher.finalize().into())
+/// Computes a digest piece by piece. On a processor without SHA instructions `ring` is over twice as fast as `sha2`.
+#[derive(Clone)]
+pub(crate) struct Hasher(Context);
+
+impl Hasher {
+    pub(crate) fn new() -> Self {
+        Hasher(Context::new(&SHA256))
+    }
+
+    pub(crate) fn update(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+}
+
+impl From<Hasher> for Digest {
+    fn from(hasher: Hasher) -> Self {
+        let mut bytes = [0; 32];
+        bytes.copy_from_slice(hasher.0.finish().as_ref());
+        Digest(bytes)
     }
 }
 

@@ -11,10 +11,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 
-use crate::digest::Digest;
+use crate::digest::{Digest, Hasher};
 use crate::error::ImageError;
 use crate::manifest::MAX_MANIFEST_BYTES;
 
@@ -43,7 +42,7 @@ pub(crate) struct Stored {
 pub(crate) struct Writer {
     disk: Arc<Disk>,
     file: NamedTempFile,
-    hasher: Sha256,
+    hasher: Hasher,
     written: u64,
     synced: u64,
 }
@@ -128,7 +127,7 @@ impl Disk {
     pub(crate) fn writer(self: &Arc<Self>, expected_bytes: u64) -> Result<Writer, ImageError> {
         self.check_room(expected_bytes)?;
         let file = NamedTempFile::new_in(self.made_folder(PARTIAL)?)?;
-        Ok(Writer { disk: Arc::clone(self), file, hasher: Sha256::new(), written: 0, synced: 0 })
+        Ok(Writer { disk: Arc::clone(self), file, hasher: Hasher::new(), written: 0, synced: 0 })
     }
 
     pub(crate) fn list(&self) -> io::Result<Vec<Stored>> {

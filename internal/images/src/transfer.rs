@@ -1,17 +1,18 @@
 //! Writes a blob while any number of readers follow, and reads stored blobs. Only the disk buffers: memory does not grow with a layer.
 
 use std::fs::File;
+use std::io::IoSliceMut;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, stream};
-use sha2::{Digest as _, Sha256};
+use rustix::io::{ReadWriteFlags, preadv2};
 use tokio::sync::watch;
 
 use crate::cluster::Pieces;
-use crate::digest::Digest;
+use crate::digest::{Digest, Hasher};
 use crate::disk::{Disk, Writer, blocking};
 use crate::error::ImageError;
 
@@ -75,7 +76,7 @@ impl Transfer {
                 if end <= offset {
                     return Ok(None);
                 }
-                let piece = blocking(move || read_piece(&followed, offset, end)).await?;
+                let piece = read_recent(followed, offset, end).await?;
                 let next = offset + piece.len() as u64;
                 Ok(Some((piece, (transfer, next))))
             }
@@ -100,23 +101,31 @@ impl Transfer {
     }
 }
 
-fn read_piece(file: &File, offset: u64, end: u64) -> Result<Bytes, ImageError> {
-    let mut piece = vec![0; (end - offset).min(PIECE_BYTES) as usize];
-    file.read_exact_at(&mut piece, offset)?;
-    Ok(piece.into())
+/// Room for the next piece. It is never made in a thread that may block: the allocator would keep pages for each of those.
+fn new_piece(offset: u64, end: u64) -> Vec<u8> {
+    vec![0; end.saturating_sub(offset).min(PIECE_BYTES) as usize]
+}
+
+/// A piece of what has just been written. The kernel mostly has that in memory, which saves a change of threads.
+async fn read_recent(file: Arc<File>, offset: u64, end: u64) -> Result<Bytes, ImageError> {
+    let mut piece = new_piece(offset, end);
+    if preadv2(&file, &mut [IoSliceMut::new(&mut piece)], offset, ReadWriteFlags::NOWAIT) == Ok(piece.len()) {
+        return Ok(piece.into());
+    }
+    blocking(move || Ok(file.read_exact_at(&mut piece, offset).map(|()| piece.into())?)).await
 }
 
 /// The bytes of a stored blob from `offset` on. A whole blob that turns out to be damaged is deleted, and its last piece held back.
 pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, u64), offset: u64) -> Pieces {
-    let (file, hasher) = (Arc::new(file), (offset == 0).then(Sha256::new));
+    let (file, hasher) = (Arc::new(file), (offset == 0).then(Hasher::new));
     let pieces = stream::try_unfold((offset, hasher), move |(offset, mut hasher)| {
-        let (disk, file) = (Arc::clone(&disk), Arc::clone(&file));
+        let (disk, file, mut piece) = (Arc::clone(&disk), Arc::clone(&file), new_piece(offset, size));
         blocking(move || {
             // An empty file is hashed too: a power cut may leave one.
             if offset >= size && hasher.is_none() {
                 return Ok(None);
             }
-            let piece = read_piece(&file, offset, size)?;
+            file.read_exact_at(&mut piece, offset)?;
             let next = offset + piece.len() as u64;
             if let Some(hasher) = &mut hasher {
                 hasher.update(&piece);
@@ -125,7 +134,7 @@ pub(crate) fn read_stored(disk: Arc<Disk>, digest: Digest, (file, size): (File, 
                 disk.remove_damaged(digest);
                 return Err(ImageError::Mismatch(format!("{digest:.19}")));
             }
-            Ok(Some((piece, (next, hasher))))
+            Ok(Some((piece.into(), (next, hasher))))
         })
     });
     pieces.boxed()

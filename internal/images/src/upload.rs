@@ -17,11 +17,10 @@ use jaco_state::View;
 use jaco_types::ImageInfo;
 use serde::Deserialize;
 use serde_json::json;
-use sha2::{Digest as _, Sha256};
 use tokio::sync::OwnedRwLockReadGuard;
 
 use crate::cluster::Pieces;
-use crate::digest::Digest;
+use crate::digest::{Digest, Hasher};
 use crate::disk::blocking;
 use crate::error::ImageError;
 use crate::fetch::Wanted;
@@ -193,7 +192,7 @@ impl Upload {
 fn unpacked_digest(mut file: File, most: u64) -> Result<Digest, ImageError> {
     file.rewind()?;
     let mut unpacked = MultiGzDecoder::new(BufReader::with_capacity(1 << 16, file));
-    let (mut hasher, mut buffer, mut size) = (Sha256::new(), vec![0; 1 << 16], 0);
+    let (mut hasher, mut buffer, mut size) = (Hasher::new(), vec![0; 1 << 16], 0);
     loop {
         let count = unpacked.read(&mut buffer).map_err(|_| ImageError::Mismatch("a compressed layer".to_owned()))?;
         size += count as u64;
