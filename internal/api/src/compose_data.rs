@@ -6,6 +6,8 @@ mod objection;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{
@@ -14,8 +16,8 @@ use jaco_types::{
 
 pub(crate) use fixed_names::follow_fixed_names;
 
-use self::missed::{may_use_data, missed, without_data};
-use self::objection::objection;
+use self::missed::{may_use_data, missed, passed_over, without_data};
+use self::objection::{described, objection};
 use crate::Api;
 use crate::caller::Identity;
 
@@ -70,6 +72,23 @@ fn about_silent_node(
 fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
     let other = Some(request.compose_project.clone()).filter(|name| !name.is_empty() && name != spec.name.as_str());
     other.into_iter().chain([spec.name.to_string()]).collect()
+}
+
+/// Warns of the volumes of the spec that start `empty` after a copy, and of those of compose that it has `left`.
+fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<v1::Remark> {
+    let mut facts = Vec::new();
+    if !empty.is_empty() {
+        facts.push(format!(
+            "these volumes get no copy, and start empty: {}",
+            Vec::from_iter(empty.iter().cloned()).join(", ")
+        ));
+    }
+    if !left.is_empty() {
+        facts.push(format!("these of compose are not copied, as others go before them: {}", described(left)));
+    }
+    let way_out =
+        "If that is wrong, check the project's name, and move in a second time (see \"Coming from docker compose\")";
+    (!facts.is_empty()).then(|| warning(format!("{}. {way_out}", facts.join("; "))))
 }
 
 /// An identity with a limit learns no more of another project's volume than of another deployment's: that its name is taken.
@@ -127,19 +146,16 @@ impl Api {
                 Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
             }
         }
-        found.volumes = missed(spec, &projects, on_hosts);
+        found.volumes = missed(spec, &projects, on_hosts.clone());
         refuse_foreign(&caller.requester().identity, &caller.deployments, &found.volumes)?;
         match objection(view, spec, request, &found.volumes) {
             Some(text) if request.dry_run && choice == ComposeData::Unspecified => found.remarks.push(warning(text)),
             Some(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),
             None => {}
         }
-        let empty = Vec::from_iter(without_data(view, spec, &found.volumes)).join(", ");
-        if choice == ComposeData::Copy && !empty.is_empty() {
-            let names = projects.join(" or ");
-            found.remarks.push(warning(format!(
-                "these volumes start empty, as no node has them for the compose project {names}: {empty}"
-            )));
+        if choice == ComposeData::Copy {
+            let left = passed_over(spec, &projects, on_hosts, &found.volumes);
+            found.remarks.extend(about_the_rest(&without_data(view, spec, &found.volumes), &left));
         }
         found.volumes.retain(|_| request.dry_run && choice == ComposeData::Copy);
         Ok(found)

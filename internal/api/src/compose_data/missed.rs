@@ -20,12 +20,14 @@ pub(super) fn counterpart(spec: &DeploymentSpec, found: &ComposeVolume) -> Optio
         return (!jaco_types::Placeholder::is_in(&name)).then_some(name);
     }
     let (_, service) = spec.services.iter().find(|(name, _)| name.as_str() == found.service)?;
-    let is_covered = service.container.mounts.iter().any(|mount| {
-        !matches!(mount, Mount::Anonymous { .. })
-            && mount.target().trim_end_matches('/') == found.path.trim_end_matches('/')
-    });
+    let is_covered =
+        service.container.mounts.iter().any(|mount| !matches!(mount, Mount::Anonymous { .. }) && is_at(mount, found));
     let has_replica = service.placement != Placement::Global && found.number < service.replicas;
     (has_replica && !is_covered).then(|| derived_volume_name(&format!("{} {}", spec.name, found.name)))
+}
+
+fn is_at(mount: &Mount, anonymous: &ComposeVolume) -> bool {
+    mount.target().trim_end_matches('/') == anonymous.path.trim_end_matches('/')
 }
 
 /// Whether the spec means this volume by its `name:`, and not by its key.
@@ -42,11 +44,16 @@ pub(super) fn missed(
     for (_, volume) in &found {
         fixed_names::make_way(spec, &volume.name);
     }
-    let placed = found.into_iter().filter_map(|(host, volume)| {
+    mounted_by_compose(projects, without_namesakes(projects, &placed(spec, found)))
+}
+
+/// The volumes that have a [`counterpart`], each with that.
+fn placed(spec: &DeploymentSpec, found: Vec<(String, ComposeVolume)>) -> Vec<ComposeVolume> {
+    let place = |(host, volume): (String, ComposeVolume)| {
         let copy = Some(v1::VolumeOnNode { engine_name: counterpart(spec, &volume)?, host, ..Default::default() });
         Some(ComposeVolume { deployment: spec.name.to_string(), copy, ..volume })
-    });
-    mounted_by_compose(projects, without_namesakes(projects, &Vec::from_iter(placed)))
+    };
+    found.into_iter().filter_map(place).collect()
 }
 
 pub(super) fn host(volume: &ComposeVolume) -> &str {
@@ -79,17 +86,41 @@ fn mounted_by_compose(projects: &[String], mut volumes: Vec<ComposeVolume>) -> V
     volumes
 }
 
-/// The mounted volumes for which neither compose nor the cluster has data.
-pub(super) fn without_data<'s>(view: &View, spec: &'s DeploymentSpec, volumes: &[ComposeVolume]) -> BTreeSet<&'s str> {
+/// The volumes of the compose file that get no copy, and for which the cluster has no data either.
+pub(super) fn without_data(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> BTreeSet<String> {
     let is_seeded = |key: &VolumeName| spec.volumes.get(key).is_some_and(|volume| volume.project.is_some());
     let has_data = |name: &str| {
         let mut places = volumes.iter().filter_map(|volume| volume.copy.as_ref());
         places.any(|place| place.engine_name == name) || view.copies_of(name).next().is_some()
     };
-    let mounted = spec.services.values().flat_map(|service| service.container.volumes());
-    let empty =
-        mounted.filter(|key| spec.holds_its_data(key) && !is_seeded(key) && !has_data(&spec.engine_volume(key)));
-    empty.map(|key| spec.volume_source(key)).collect()
+    let mut empty = BTreeSet::new();
+    for (name, service) in &spec.services {
+        for key in service.container.volumes().filter(|key| spec.holds_its_data(key) && !is_seeded(key)) {
+            if !has_data(&spec.engine_volume(key)) {
+                empty.insert(spec.volume_source(key).to_owned());
+            }
+        }
+        for mount in service.container.mounts.iter().filter(|mount| matches!(mount, Mount::Anonymous { .. })) {
+            if !volumes.iter().any(|volume| volume.service == name.as_str() && is_at(mount, volume)) {
+                empty.insert(format!("{} of service {name}", mount.target()));
+            }
+        }
+    }
+    empty
+}
+
+/// The projects' own volumes that a service could mount, and that are not among those `taken`.
+pub(super) fn passed_over(
+    spec: &DeploymentSpec,
+    projects: &[String],
+    found: Vec<(String, ComposeVolume)>,
+    taken: &[ComposeVolume],
+) -> Vec<ComposeVolume> {
+    let is_taken =
+        |volume: &ComposeVolume| taken.iter().any(|one| one.name == volume.name && host(one) == host(volume));
+    let mut volumes = placed(spec, found);
+    volumes.retain(|volume| projects.contains(&volume.project) && !is_taken(volume));
+    volumes
 }
 
 /// Whether any volume of compose could have a [`counterpart`].

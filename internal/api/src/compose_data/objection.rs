@@ -82,15 +82,24 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
 }
 
 /// Asks whose these volumes are. They were found by their `name:` alone, so the rest of their project's data would be missed.
-fn whose(volumes: &[ComposeVolume]) -> String {
+fn whose(volumes: &[ComposeVolume], request: &v1::ApplyRequest) -> String {
     let origin =
         |volume: &ComposeVolume| format!("{} on {} for the project {}", volume.name, host(volume), volume.project);
     format!(
-        "docker compose has made {}. If that data is yours, add `-e COMPOSE_PROJECT_NAME=NAME` with your project's name \
-         in `docker compose ls --all`, or if you are asked again, with the name above. If it is not, change the \
-         volume's `name:`",
-        Vec::from_iter(volumes.iter().map(origin)).join(", ")
+        "docker compose has made {}. If that is another application, declare the volume external, or change its \
+         `name:`. If it is yours, {}: the name in `docker compose ls --all`, or if you are asked again, the earlier \
+         one above",
+        Vec::from_iter(volumes.iter().map(origin)).join(", "),
+        how_to_name(request)
     )
+}
+
+fn how_to_name(request: &v1::ApplyRequest) -> &'static str {
+    if request.is_second {
+        "give the project's name with `-p NAME`"
+    } else {
+        "give the project's name with `-e COMPOSE_PROJECT_NAME=NAME`"
+    }
 }
 
 /// Why an apply with this choice must not go on.
@@ -139,13 +148,13 @@ pub(super) fn objection(
             ))
         }
         ComposeData::Copy if volumes.is_empty() && !has_data() => Some(format!(
-            "no node has a volume of the compose project {}; if compose knew it by another name, give that with \
-             `-e COMPOSE_PROJECT_NAME=NAME`",
-            projects.join(" or ")
+            "no node has a volume of the compose project {}; if compose knew it by another name, {}",
+            projects.join(" or "),
+            how_to_name(request)
         )),
         ComposeData::Copy => {
             if let Some(foreign) = those(&|volume, _| !is_with_project(&projects, volumes, volume)) {
-                return Some(whose(&foreign));
+                return Some(whose(&foreign, request));
             }
             if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
                 return Some(format!(

@@ -248,3 +248,18 @@ fn the_warning_about_a_followed_volume_names_its_deployment_to_those_who_may_rea
     };
     assert_eq!([DeploymentLimit::default(), DeploymentLimit::to(&["late"]).unwrap()].map(names_it), [true, false]);
 }
+
+#[test]
+fn a_copy_names_what_starts_empty_and_what_it_passes_over() {
+    let (mut spec, projects) = (notes(), ["folder".into(), "notes".into()]);
+    let anonymous = ["/cache", "/spool"].map(|target| Mount::Anonymous { target: target.into(), read_only: false });
+    spec.services.get_mut(&service_name("db")).unwrap().container.mounts.extend(anonymous);
+    let cache =
+        ComposeVolume { project: "folder".into(), service: "db".into(), path: "/cache".into(), ..Default::default() };
+    let found = vec![("a".into(), cache), on("b", "notes", "notes_pgdata")];
+    let taken = missed(&mut spec, &projects, found.clone());
+    let empty = without_data(&cluster_store(&["a", "b"]).store.view(), &spec, &taken);
+    let text = about_the_rest(&empty, &passed_over(&spec, &projects, found, &taken)).unwrap().message;
+    assert!(text.contains("start empty: /spool of service db, pgdata;"), "{text}");
+    assert!(text.contains("go before them: notes_pgdata on b."), "{text}");
+}

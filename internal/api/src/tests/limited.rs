@@ -147,8 +147,7 @@ async fn of_the_volume_of_another_compose_project_only_an_admin_learns_more_than
     assert!(question.message.contains("shop-pg on node-a for the project blog"), "{question}");
 
     let answer = root.apply(v1::ApplyRequest { compose_project: "blog".into(), ..copy }, soon()).await.unwrap();
-    let names_the_rest =
-        |remark: &v1::Remark| remark.message.contains("start empty") && remark.message.ends_with(": logs");
+    let names_the_rest = |remark: &v1::Remark| remark.message.contains("start empty: logs.");
     assert!(answer.remarks.iter().any(names_the_rest), "{:?}", answer.remarks);
     server.end().await;
 }
