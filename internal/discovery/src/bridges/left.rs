@@ -28,10 +28,14 @@ fn is_ours(name: &str) -> bool {
     hash.is_some_and(|hash| hash.len() == 10 && hash.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
+/// A bridge with containers stays: it may be of another engine on this host.
 pub(super) fn delete(names: &BTreeSet<String>) -> io::Result<()> {
     let socket = Socket::routing()?;
     for name in names {
-        if socket.link(name)?.is_some_and(|link| link.kind == "bridge") {
+        if let Some(link) = socket.link(name)?
+            && link.kind == "bridge"
+            && !socket.has_ports(&link)?
+        {
             tracing::warn!(bridge = name, "a bridge that the engine has left behind is removed");
             socket.delete_link(name)?;
         }

@@ -196,9 +196,12 @@ fn a_bridge_goes_when_neither_a_record_nor_the_engine_has_its_network() {
     let mut fixture = Fixture::new();
     fixture.bridges.has_hosts_engine = true;
     let own = scope("shop/default").bridge_name();
-    for (number, name) in [&own, "jaco-00000000f0", "jaco-00000000e0", "jaco-of-admin"].into_iter().enumerate() {
+    for (number, name) in
+        [&own, "jaco-00000000f0", "jaco-00000000e0", "jaco-of-admin", "jaco-00000000d0"].into_iter().enumerate()
+    {
         host.shell(&format!("ip link add {name} up type bridge; ip address add 10.244.{number}.1/26 dev {name}"));
     }
+    host.shell("ip link add port master jaco-00000000d0 type veth");
     let options = [("com.docker.network.bridge.name".to_owned(), "jaco-00000000e0".to_owned())].into();
     fixture.engine.state().networks.insert("known".to_owned(), Network { options, ..Network::default() });
     let after_repair = || {
@@ -206,7 +209,7 @@ fn a_bridge_goes_when_neither_a_record_nor_the_engine_has_its_network() {
         host.shell("ip -brief link show type bridge | cut -d ' ' -f 1 | xargs")
     };
     fixture.cluster.take(1, &scope("shop/default"), &NetworkSpec::default()).unwrap();
-    assert_eq!(after_repair(), format!("{own} jaco-00000000e0 jaco-of-admin\n"));
+    assert_eq!(after_repair(), format!("{own} jaco-00000000e0 jaco-of-admin jaco-00000000d0\n"));
     fixture.delete_replica();
-    assert_eq!(after_repair(), "jaco-00000000e0 jaco-of-admin\n");
+    assert_eq!(after_repair(), "jaco-00000000e0 jaco-of-admin jaco-00000000d0\n");
 }

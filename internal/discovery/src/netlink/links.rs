@@ -40,6 +40,14 @@ impl Socket {
         }))
     }
 
+    /// Whether any interface is plugged into this bridge.
+    pub(crate) fn has_ports(&self, bridge: &Link) -> io::Result<bool> {
+        let links = self.call(&link_message(libc::RTM_GETLINK, DUMP, 0, 0, Vec::new()))?;
+        Ok(links
+            .iter()
+            .any(|body| Received(body).after(LINK_HEADER).get(libc::IFLA_MASTER).number() == Some(bridge.index)))
+    }
+
     /// The name of an interface; empty when it is gone.
     pub(crate) fn link_name(&self, index: u32) -> String {
         rustix::net::netdevice::index_to_name(&self.0, index).unwrap_or_default()
