@@ -284,3 +284,28 @@ async fn open_streams_leave_out_the_changes_of_other_deployments() {
     );
     server.end().await;
 }
+
+#[tokio::test]
+async fn a_build_gets_the_hosts_network_only_from_an_identity_that_may_reach_the_host() {
+    let Scene { server, token, .. } = Scene::start().await;
+    let (jaco_yaml, compose_yaml) =
+        ("deployment: shop".into(), "services: {web: {build: {context: ., network: host}}}".into());
+    let start = v1::BuildStart {
+        deployment: "shop".into(),
+        service: "web".into(),
+        jaco_yaml,
+        compose_yaml,
+        ..Default::default()
+    };
+    let request = v1::BuildRequest { message: Some(v1::build_request::Message::Start(start)) }.encode_to_vec();
+    let (deployer, admin) = (server.operator("ann", Role::Deployer), server.operator("ops", Role::Admin));
+    for (token, is_refused) in [(token, true), (deployer, true), (admin, false)] {
+        let answer = call(&server.anonymous().await, &token, "/jaco.v1.Builds/Build", request.clone()).await;
+        assert_eq!(
+            answer.as_ref().is_err_and(|error| error.code == ErrorCode::PrivilegeDenied),
+            is_refused,
+            "{answer:?}"
+        );
+    }
+    server.end().await;
+}
