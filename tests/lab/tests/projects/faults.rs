@@ -140,14 +140,19 @@ pub(crate) fn a_built_image_outlives_its_builder(fixture: &mut Fixture) -> anyho
                 deploy: {replicas: 0, update_config: {monitor: 10ms}}}}" >compose.yml
             apply
         }
-        release one; release two
-        jaco node label host3 builder-"#,
+        release one; release two"#,
     )?;
+    // The folder is the context, so no further file may stay in it.
+    let endless = r#"sed -i.two 's/echo two/echo begun $$((6 * 7)); sleep 600; &/' compose.yml
+        (set +e; jaco apply; echo "ended with $?") >../orphan.log 2>&1 &
+        soon says 'begun 42' cat ../orphan.log; mv compose.yml.two compose.yml; jaco node label host3 builder-"#;
+    fixture.script(1, "orphan", endless)?;
     fixture.lab.host(3).kill()?;
     let result = fixture.script(
         1,
         "orphan",
-        "soon says DOWN jaco node list; lacks Building apply
+        "soon says DOWN jaco node list; soon says 'ended with' cat ../orphan.log
+        says 'host3*nothing was applied' cat ../orphan.log; lacks Building apply
         jaco scale orphan/web=1 --wait; says two inside web 'cat /release'
         jaco rollback orphan --to 1 --wait; says one jaco run orphan cat /release
         jaco delete orphan",
