@@ -9,6 +9,7 @@ touch app/ignored
 says 'Would build web' jaco apply --dry-run
 says "Building web on $builder*token one, cache ?]*hello world*Applied revision: 1" apply
 says 'host1 host2 host3' replicas web host
+says "$name-web-host1" docker ps --filter label=team=web --format '{{.Names}}'
 for host in host1 host2 host3; do says world jaco exec "$name-web-$host" cat /app/text; done
 echo more >app/ignored
 says 'No changes' jaco apply --dry-run

@@ -31,10 +31,13 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     outside::images_outlive_their_registry_and_go_with_their_revisions,
     outside::every_node_pulls_with_the_stored_login,
     builds::every_engine_builds_what_has_changed,
+    builds::the_keys_of_a_build_reach_the_oldest_and_the_newest_engine,
     builds::every_engine_pushes_only_the_layers_that_the_cluster_lacks,
     builds::a_git_url_is_fetched_when_a_build_is_asked_for,
     #[Soak]
     builds::a_busy_build_on_the_leader_elects_nobody,
+    #[Soak]
+    builds::fifty_builds_leave_no_more_than_ten,
     builds::a_limited_token_builds_from_no_image_of_another_deployment,
     faults::a_built_image_outlives_its_builder,
     faults::files_need_a_majority_of_disks_and_are_made_up_later,

@@ -22,8 +22,24 @@ pub(crate) fn every_engine_builds_what_has_changed(fixture: &mut Fixture) -> any
     for number in 1..=3 {
         run(fixture, 1, &format!("built{number}"), &format!("builder=host{number}; . ./check.sh"))?;
     }
-    fixture.script(1, "built1", "soon says host3 jaco image prune")?;
+    let prune = "soon says 'nothing was removed' jaco image prune --dry-run
+        lacks 'Build Cache 0B' docker system df --format '{{.Type}} {{.Size}}'
+        says 'jaco_disk_free_bytes [1-9]' curl --silent --noproxy '*' 127.0.0.1:7002/metrics
+        soon says host3 jaco image prune";
+    fixture.script(1, "built1", prune)?;
     (1..=3).try_for_each(|host| run(fixture, host, "built1", ". ./pruned.sh"))
+}
+
+pub(crate) fn the_keys_of_a_build_reach_the_oldest_and_the_newest_engine(fixture: &mut Fixture) -> anyhow::Result<()> {
+    for number in [1, 3] {
+        let project = format!("keys{number}");
+        let config = "{version: 0.1, storage: {inmemory: {}}, http: {addr: '127.0.0.1:5004'}}";
+        fixture.script(number, &project, &format!("echo \"{config}\" >registry.yml"))?;
+        let config = fixture.folder(&project).join("registry.yml").display().to_string();
+        let _registry = fixture.lab.host(number).spawn(&["docker-registry", "serve", &config])?;
+        run(fixture, number, &project, ". ./keys.sh")?;
+    }
+    Ok(())
 }
 
 pub(crate) fn every_engine_pushes_only_the_layers_that_the_cluster_lacks(fixture: &mut Fixture) -> anyhow::Result<()> {
@@ -36,6 +52,17 @@ pub(crate) fn a_git_url_is_fetched_when_a_build_is_asked_for(fixture: &mut Fixtu
 
 pub(crate) fn a_busy_build_on_the_leader_elects_nobody(fixture: &mut Fixture) -> anyhow::Result<()> {
     run(fixture, 1, "busy", ". ./busy.sh")
+}
+
+/// A deployment keeps ten revisions, so the first ten builds set the bound.
+pub(crate) fn fifty_builds_leave_no_more_than_ten(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let on = |host, script: &str| run(fixture, host, "fifty", &format!(". ./fifty.sh; {script}"));
+    on(1, "releases 10; soon jaco image prune")?;
+    (1..=3).try_for_each(|host| on(host, "usage >usage-$HOSTNAME"))?;
+    (0..4).try_for_each(|_| on(1, "releases 10"))?;
+    on(1, "refuses 'and before' is_as_before; soon jaco image prune")?;
+    (1..=3).try_for_each(|host| on(host, "soon is_as_before"))?;
+    on(1, "jaco rollback fifty --to 41 --wait; jaco delete fifty --wait")
 }
 
 pub(crate) fn a_limited_token_builds_from_no_image_of_another_deployment(fixture: &mut Fixture) -> anyhow::Result<()> {
