@@ -3,25 +3,25 @@
 //! Three hosts form a cluster. The fourth is the developer's machine, and has the registry. All have the newest engine.
 
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::ensure;
 use jaco_e2e::{Project, WEB_IMAGE};
 use jaco_lab::{Host, Lab, LabOptions, NEWEST_PROGRAMS};
 
+use crate::Settings;
 use crate::hosts::{form, start_lab_with};
 use crate::network::{comparison, serve, when_ready};
 use crate::process::{memory, peak_memory, reset_peak_memory};
 use crate::report::{Bar, Figure, Measure, Report};
 use crate::stats::quantile;
-use crate::{Settings, say};
 
 const TITLE: &str = "(s) images and builds";
 const LONG: Duration = Duration::from_secs(900);
 /// The gigabyte is in so many layers of random bytes. One more has the file that changes.
 const LAYERS: usize = 4;
-/// Compose has no trial, so JACO's is as short as it can be.
-const SERVICE: &str = "stop_signal: SIGKILL, deploy: {update_config: {monitor: 10ms}}";
+/// Compose has no trial, so JACO's is as short as it can be. And it stops the old container first.
+const SERVICE: &str = "stop_signal: SIGKILL, deploy: {update_config: {monitor: 10ms, order: stop-first}}";
 
 /// The hosts, and a project with the compose files of both sides.
 struct Scene<'a> {
@@ -160,7 +160,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Both sides build on one host, and run the image on another.
-    fn builds(&self, settings: &Settings) -> anyhow::Result<[Figure; 3]> {
+    fn builds(&self, settings: &Settings) -> anyhow::Result<[Figure; 4]> {
         let (client, server) = (self.client(), self.lab.host(1));
         let apply = || self.shell(client, "jaco apply --wait --timeout 10m").map(drop);
         let compose = || {
@@ -169,20 +169,23 @@ impl<'a> Scene<'a> {
         };
         self.shell(client, "jaco node label host2 builder=true")?;
         apply().and_then(|()| compose())?;
-        let [mut ours, mut theirs, mut sent, mut unchanged, mut cached]: [Vec<f64>; 5] = Default::default();
+        let [mut ours, mut theirs, mut our_whole, mut their_whole]: [Vec<f64>; 4] = Default::default();
+        let [mut sent, mut unchanged, mut cached]: [Vec<f64>; 3] = Default::default();
         for _ in 0..settings.rounds(5, 2) {
             self.change()?;
-            let (took, megabytes) = self.measure(apply)?;
+            let (begun, (took, megabytes)) = (SystemTime::now(), self.measure(apply)?);
             self.check_change("jaco exec built busybox md5sum /small", client)?;
-            ours.push(took);
+            ours.push(self.started_after(begun, self.lab.host(3))?);
+            our_whole.push(took);
             sent.push(megabytes);
             unchanged.push(self.measure(apply)?.0);
             self.change()?;
-            theirs.push(self.measure(compose)?.0);
+            let (begun, (took, _)) = (SystemTime::now(), self.measure(compose)?);
             self.check_change("docker exec peer-web-1 busybox md5sum /small", server)?;
+            theirs.push(self.started_after(begun, server)?);
+            their_whole.push(took);
             cached.push(self.measure(|| self.shell(client, "docker compose -f peer.yml build").map(drop))?.0);
         }
-        say(&format!("  a change: {ours:.2?} s, with compose {theirs:.2?} s"));
         Ok([
             comparison(
                 "a change of 1 MB runs",
@@ -191,9 +194,18 @@ impl<'a> Scene<'a> {
                 ("build, push, pull, up", &theirs),
                 Some(Bar::RatioAtMost(1.0)),
             ),
+            // JACO watches a new container for a second before it believes in it. Compose ends at its start.
+            comparison("the command ends", "s", &our_whole, ("build, push, pull, up", &their_whole), None),
             largest("leaves the client for it", "MB", &sent, 2.0),
             comparison("an unchanged apply", "s", &unchanged, ("compose build", &cached), Some(Bar::RatioAtMost(1.2))),
         ])
+    }
+
+    /// The seconds from `begun` to the start of the only container of a host, as its engine has noted that.
+    fn started_after(&self, begun: SystemTime, host: &Host) -> anyhow::Result<f64> {
+        let script = r#"date -d "$(docker inspect -f '{{.State.StartedAt}}' $(docker ps -q))" +%s.%N"#;
+        let started = SystemTime::UNIX_EPOCH + Duration::from_secs_f64(self.shell(host, script)?.trim().parse()?);
+        Ok(started.duration_since(begun)?.as_secs_f64())
     }
 
     /// Checks that the container for which `command` prints a checksum has the latest file.
