@@ -21,6 +21,8 @@ use self::objection::{described, objection};
 use crate::Api;
 use crate::caller::Identity;
 
+const MOVE_IN_AGAIN: &str = "move in a second time, as the guide \"Coming from docker compose\" says";
+
 /// What an apply has found of compose's data.
 #[derive(Debug, Default)]
 pub(crate) struct FoundData {
@@ -86,9 +88,8 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<v1
     if !left.is_empty() {
         facts.push(format!("these of compose are not copied, as others go before them: {}", described(left)));
     }
-    let way_out =
-        "If that is wrong, check the project's name, and move in a second time (see \"Coming from docker compose\")";
-    (!facts.is_empty()).then(|| warning(format!("{}. {way_out}", facts.join("; "))))
+    let text = format!("{}. If that is wrong, check the project's name, and {MOVE_IN_AGAIN}", facts.join("; "));
+    (!facts.is_empty()).then(|| warning(text))
 }
 
 /// An identity with a limit learns no more of another project's volume than of another deployment's: that its name is taken.
@@ -123,7 +124,8 @@ impl Api {
         }
         if view.version::<Deployment>(name).is_some() {
             let text = format!(
-                "{name} exists, so nothing is copied from docker compose, and it goes on with the cluster's data"
+                "{name} exists, so nothing is copied from docker compose, and it goes on with the cluster's data. To \
+                 take compose's instead, {MOVE_IN_AGAIN}"
             );
             found.remarks.extend((choice == ComposeData::Copy).then(|| warning(text)));
             return Ok(found);

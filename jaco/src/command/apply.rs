@@ -3,7 +3,7 @@
 use clap::Args;
 use jaco_client::Client;
 use jaco_project::{Blob, local_mounts};
-use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ProjectPath, SecretValues};
+use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, ProjectPath, SecretValues};
 use jaco_types::{ErrorCode, UserError};
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
@@ -85,6 +85,11 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let answer = client.apply(request, invocation.deadline(NORMAL)).await?;
     print_remarks(invocation, &new_remarks(&reading.remarks, &answer)?);
     if arguments.dry_run {
+        if invocation.speaks_text() {
+            for volume in answer.compose_volumes.iter().map(compose_volume) {
+                invocation.note(&format!("Would copy {volume}. Its services start there, whatever the plan says."));
+            }
+        }
         let view = DryRun::of_apply(answer, reading.remarks)?;
         invocation.printer().show(&view)?;
         return if view.changed && arguments.exit_code { Err(Failure::Code(DIFFERENCES)) } else { Ok(()) };
@@ -133,20 +138,22 @@ async fn copy_from_compose(
 ) -> Result<(), UserError> {
     let plan = client.apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(NORMAL)).await?;
     for volume in plan.compose_volumes {
-        let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
-        let what = if volume.key.is_empty() {
-            format!("{} of service {}", volume.path, volume.service)
-        } else {
-            volume.name.clone()
-        };
-        let text =
-            crate::text::one_line(&format!("Copied {what} on {host}. Compose's own volume stays as a way back."));
+        let text = format!("Copied {}. Compose's own volume stays as a way back.", compose_volume(&volume));
         Transfer::of_compose(client, volume, invocation).await?.next().await?;
         if invocation.speaks_text() {
             invocation.note(&text);
         }
     }
     Ok(())
+}
+
+fn compose_volume(volume: &ComposeVolume) -> String {
+    let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
+    crate::text::one_line(&if volume.key.is_empty() {
+        format!("{} of service {} on {host}", volume.path, volume.service)
+    } else {
+        format!("{} on {host}", volume.name)
+    })
 }
 
 /// The failure for refused files. Files that are refused without an error would be a bug of this program.

@@ -31,6 +31,7 @@ exits 3 'docker compose stop' apply --copy-compose-data
 docker stop "$name-db-1" "$name-cache-1"
 exits 3 "containers run on $name-dumps on host1;" apply --copy-compose-data
 docker rm --force stranger
+says "Would copy ${name}_data on host1" jaco apply --copy-compose-data --dry-run
 apply --copy-compose-data
 says shared inside db 'cat /dumps/note'
 says 'from compose' sql 'SELECT * FROM notes'
