@@ -108,6 +108,11 @@ impl<'a> ProjectReader<'a> {
         Some((node, text))
     }
 
+    /// Whether the project has been refused for its size. Nothing more is to be copied then, not even to count it.
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.exhausted
+    }
+
     /// Counts values that a reference copies into the project. Beyond the limit, returns `false` and reports it once.
     pub(super) fn charge(&mut self, values: usize, at: &Position) -> bool {
         if self.exhausted {

@@ -87,6 +87,9 @@ fn fold(
     let field = format!("services.{name}.{from}");
     let mut folded = Node::map(Vec::new(), &entry.at);
     for reference in references(reader, &entry.value, &field) {
+        if reader.is_exhausted() {
+            return;
+        }
         let Some(values) = values(reader, &reference, &field, variables, cache) else { continue };
         if !reader.charge(values.len(), &reference.at) {
             return;

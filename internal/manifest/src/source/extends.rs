@@ -99,6 +99,9 @@ impl Resolver<'_, '_> {
             self.reader.error(&reference.at, &field, message);
             return None;
         }
+        if self.reader.is_exhausted() {
+            return None;
+        }
         self.chain.push(identity.clone());
         let base = self.resolve(&base_file, &reference.service);
         self.chain.pop();

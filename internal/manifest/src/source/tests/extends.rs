@@ -90,10 +90,15 @@ fn the_length_of_a_chain_and_the_number_of_values_are_limited() {
     let chain: String = (0..100).map(|i| format!("  s{i}: {{extends: s{}}}\n", i + 1)).collect();
     let errors = one_file(&format!("services:\n{chain}  s100: {{image: a}}\n")).errors();
     assert!(errors[0].contains("more than 32 services extend each other"), "{}", errors[0]);
-    let base: String = (0..2000).map(|i| format!("k{i}: 1, ")).collect();
-    let users: String = (0..2000).map(|i| format!("  s{i}: {{extends: base}}\n")).collect();
-    let begin = crate::test_cpu_time::Effort::begin();
-    let errors = one_file(&format!("services:\n  base: {{environment: {{{base}}}}}\n{users}")).errors();
-    assert!(errors[0].contains("the project has more than 200000 values"), "{}", errors[0]);
-    assert!(begin.spent() < std::time::Duration::from_secs(5), "{:?}", begin.spent());
+    let base: String = (0..20_000).map(|i| format!("k{i}: 1, ")).collect();
+    let refusal_takes = |users: u32| {
+        let users: String = (0..users).map(|i| format!("  s{i}: {{extends: base}}\n")).collect();
+        let begin = crate::test_cpu_time::Effort::begin();
+        let errors = one_file(&format!("services:\n  base: {{environment: {{{base}}}}}\n{users}")).errors();
+        assert!(errors[0].contains("the project has more than 200000 values"), "{}", errors[0]);
+        begin.spent()
+    };
+    // Both pass the limit. Work that goes on after that makes the second many times longer.
+    let (few, many) = (refusal_takes(20), refusal_takes(2000));
+    assert!(many < few * 3, "{few:?} and {many:?}");
 }
