@@ -31,7 +31,7 @@ impl Digest {
     }
 }
 
-/// Computes a digest piece by piece. On a processor without SHA instructions `ring` is over twice as fast as `sha2`.
+/// Computes a digest piece by piece. `ring` has assembly for processors without SHA instructions, and `sha2` has none.
 #[derive(Clone)]
 pub(crate) struct Hasher(Context);
 
