@@ -1,5 +1,6 @@
 //! Gives the commands on volumes this node's runtime, and the other nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::stream::BoxStream;
@@ -35,6 +36,15 @@ impl Disk for OwnDisk {
 
     fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>> {
         Box::pin(self.0.compose_project_of(name))
+    }
+
+    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, BTreeSet<String>> {
+        Box::pin(self.0.compose_projects_from(folder))
+    }
+
+    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        let describe = |(name, project)| v1::ComposeVolume { project, name, key: key.to_owned(), ..Default::default() };
+        Box::pin(async move { Ok(self.0.compose_volumes_with_key(key).await?.into_iter().map(describe).collect()) })
     }
 
     fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()> {

@@ -66,6 +66,24 @@ pub fn remark_from_wire(remark: &v1::Remark) -> Result<&'static str, Unknown> {
     }
 }
 
+impl v1::ComposeVolume {
+    /// The node that has it; empty in the answer of that node.
+    pub fn host(&self) -> &str {
+        self.copy.as_ref().map_or("", |copy| &copy.host)
+    }
+}
+
+/// An anonymous volume goes by its use, as nobody knows its name.
+impl std::fmt::Display for v1::ComposeVolume {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        if self.key.is_empty() {
+            write!(f, "{} of service {} on {}", self.path, self.service, self.host())
+        } else {
+            write!(f, "{} on {}", self.name, self.host())
+        }
+    }
+}
+
 impl From<v1::volume_event::Event> for v1::VolumeEvent {
     fn from(event: v1::volume_event::Event) -> Self {
         v1::VolumeEvent { event: Some(event) }

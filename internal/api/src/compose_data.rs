@@ -1,8 +1,10 @@
 //! Keeps a first apply from starting on empty volumes beside those that docker compose has made for the same project.
 
 mod fixed_names;
+mod foreseen;
 mod missed;
 mod objection;
+mod other_names;
 #[cfg(test)]
 mod tests;
 
@@ -16,8 +18,10 @@ use jaco_types::{
 
 pub(crate) use fixed_names::follow_fixed_names;
 
+use self::foreseen::after_copies;
 use self::missed::{may_use_data, missed, passed_over, without_data};
 use self::objection::{described, objection};
+use self::other_names::{Doubt, OtherNames};
 use crate::Api;
 use crate::caller::Identity;
 
@@ -28,6 +32,8 @@ const MOVE_IN_AGAIN: &str = "move in a second time, as the guide \"Coming from d
 pub(crate) struct FoundData {
     /// The volumes that the client is to copy.
     pub(crate) volumes: Vec<ComposeVolume>,
+    /// For a dry run: the view as it will be after the copies, so that its plan puts the services where they will start.
+    pub(crate) after_copies: Option<View>,
     pub(crate) remarks: Vec<v1::Remark>,
 }
 
@@ -97,11 +103,20 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<v1
 /// Errors: `permission_denied`.
 fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVolume]) -> Result<(), UserError> {
     let Some(foreign) = volumes.iter().find(|volume| !limit.allows(&volume.project)) else { return Ok(()) };
-    let what = format!(
-        "may not add the volume {}, as that name is taken; an identity without a limit must apply that once",
-        foreign.name
-    );
-    Err(limit.refusal(identity, &what).with("field", "volumes"))
+    Err(limit.refusal_to_add(identity, "volumes", &format!("the volume {}, as that name is taken", foreign.name)))
+}
+
+/// The volumes of a compose project by another name are not for an identity with a limit to know. So it is told that it has
+/// not looked.
+fn keep_to_own_name(spec: &DeploymentSpec, request: &mut v1::ApplyRequest) -> Option<v1::Remark> {
+    let other = projects(spec, request).into_iter().find(|project| project != spec.name.as_str());
+    request.compose_project.clear();
+    let other = other.filter(|_| request.compose_data() != ComposeData::Leave && !spec.volumes.is_empty())?;
+    Some(warning(format!(
+        "a limited token looks for data of docker compose only as the project {}, and not as {other}. To take that \
+         along, the first apply must come from an admin",
+        spec.name
+    )))
 }
 
 impl Api {
@@ -113,7 +128,7 @@ impl Api {
         view: &View,
         caller: &Identity,
         spec: &mut DeploymentSpec,
-        request: &v1::ApplyRequest,
+        request: &mut v1::ApplyRequest,
     ) -> Result<FoundData, UserError> {
         let (name, choice, mut found) = (&spec.name.to_string(), request.compose_data(), FoundData::default());
         if choice == ComposeData::Copy && !view.records_volumes() {
@@ -137,29 +152,53 @@ impl Api {
         if is_answered || is_pointless || !view.records_volumes() {
             return Ok(found);
         }
+        let is_limited = caller.deployments.is_limited();
+        if is_limited {
+            found.remarks.extend(keep_to_own_name(spec, request));
+        }
         let projects = projects(spec, request);
-        let mut on_hosts = Vec::new();
-        let question = v1::ComposeVolumesRequest { projects: projects.clone(), names: fixed_names::given_names(spec) };
+        let (folders, keys) = if is_limited { Default::default() } else { other_names::clues(spec, request) };
+        let names = fixed_names::given_names(spec);
+        let question = v1::ComposeVolumesRequest { projects: projects.clone(), names, folders, keys };
+        let (mut on_hosts, mut others) = (Vec::new(), OtherNames::default());
         for (node, answer) in self.ask_all(view, question).await {
+            let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
             match answer {
                 Ok(answer) => {
-                    on_hosts.extend(answer.volumes.into_iter().map(|volume| (node.hostname.to_string(), volume)))
+                    on_hosts.extend(on_node(answer.volumes));
+                    others.from_folder.extend(on_node(answer.from_folder));
+                    others.with_key.extend(on_node(answer.with_key));
                 }
                 Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
             }
         }
-        found.volumes = missed(spec, &projects, on_hosts.clone());
-        refuse_foreign(&caller.requester().identity, &caller.deployments, &found.volumes)?;
-        match objection(view, spec, request, &found.volumes) {
+        let volumes = missed(spec, &projects, on_hosts.clone());
+        refuse_foreign(&caller.requester().identity, &caller.deployments, &volumes)?;
+        let has_own = volumes.iter().any(|volume| projects.contains(&volume.project));
+        let objection = match (others.doubt(view, spec, request, has_own), objection(view, spec, request, &volumes)) {
+            (Some(Doubt::Question(text)), _) => Some(text),
+            (Some(Doubt::Warning(text)), Some(objection)) => Some(format!("{objection}. Note: {text}")),
+            (Some(Doubt::Warning(text)), None) => {
+                found.remarks.push(warning(text));
+                None
+            }
+            (None, objection) => objection,
+        };
+        match objection {
             Some(text) if request.dry_run && choice == ComposeData::Unspecified => found.remarks.push(warning(text)),
             Some(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),
             None => {}
         }
-        if choice == ComposeData::Copy {
-            let left = passed_over(spec, &projects, on_hosts, &found.volumes);
-            found.remarks.extend(about_the_rest(&without_data(view, spec, &found.volumes), &left));
+        if request.dry_run && choice != ComposeData::Leave {
+            found.after_copies = after_copies(view, spec, &volumes)?;
         }
-        found.volumes.retain(|_| request.dry_run && choice == ComposeData::Copy);
+        if choice == ComposeData::Copy {
+            let left = passed_over(spec, &projects, on_hosts, &volumes);
+            found.remarks.extend(about_the_rest(&without_data(view, spec, &volumes), &left));
+            if request.dry_run {
+                found.volumes = volumes;
+            }
+        }
         Ok(found)
     }
 }

@@ -197,10 +197,6 @@ impl Api {
         let by = caller.requester();
         judge_reach(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;
         judge_image_names(&view, &resolved.spec, &by).map_err(|error| to_status(&error))?;
-        if caller.deployments.is_limited() {
-            // The volumes of a compose project by another name are not this caller's to know.
-            request.compose_project.clear();
-        }
         let known = view.limited_to(&caller.deployments);
         let of_paths =
             self.complete_spec(&view, caller, &mut resolved.spec, &request).await.map_err(|error| to_status(&error))?;
@@ -214,7 +210,7 @@ impl Api {
             remarks.extend(crate::other_deployments::rename_remarks(&known, &resolved.spec));
         }
         let of_compose = self
-            .guard_compose_data(&view, caller, &mut resolved.spec, &request)
+            .guard_compose_data(&view, caller, &mut resolved.spec, &mut request)
             .await
             .map_err(|error| to_status(&error))?;
         remarks.extend(of_compose.remarks);
@@ -242,9 +238,12 @@ impl Api {
             request_id: request_id(request.request_id)?,
         };
         let deployments = &self.parts().deployments;
-        let applied =
-            if request.dry_run { deployments.preview_apply(&view, &command) } else { deployments.apply(command).await }
-                .map_err(|error| to_status(&caller.without_owner(error)))?;
+        let applied = if request.dry_run {
+            deployments.preview_apply(of_compose.after_copies.as_ref().unwrap_or(&view), &command)
+        } else {
+            deployments.apply(command).await
+        };
+        let applied = applied.map_err(|error| to_status(&caller.without_owner(error)))?;
         Ok(v1::ApplyResponse {
             compose_volumes: of_compose.volumes,
             needed_builds,

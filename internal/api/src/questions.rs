@@ -104,8 +104,7 @@ impl Answerable for v1::ComposeVolumesRequest {
     async fn answer(self, api: &Api) -> Result<v1::ComposeVolumesResponse, UserError> {
         // An apply waits for this, also for the own node's engine.
         let found = tokio::time::timeout(Self::DEADLINE, api.parts().volumes.of_compose(&self)).await;
-        let volumes = found.map_err(|_| UserError::new(ErrorCode::DockerError, "its engine does not answer"))??;
-        Ok(v1::ComposeVolumesResponse { volumes })
+        found.map_err(|_| UserError::new(ErrorCode::DockerError, "its engine does not answer"))?
     }
 }
 

@@ -22,6 +22,7 @@ mod access;
 mod audit;
 mod backup;
 mod builds;
+mod compose_data;
 mod cut_off;
 mod deploy;
 mod exec;

@@ -61,6 +61,12 @@ impl DeploymentLimit {
             .with("identity", identity)
             .with("deployments", self)
     }
+
+    /// The [refusal](Self::refusal) of a spec that adds `what` under `field`.
+    pub fn refusal_to_add(&self, identity: &str, field: &str, what: &str) -> UserError {
+        let what = format!("may not add {what}; an identity without a limit must apply that once");
+        self.refusal(identity, &what).with("field", field)
+    }
 }
 
 /// The names with commas between them.

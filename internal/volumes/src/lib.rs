@@ -16,6 +16,7 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -96,8 +97,12 @@ impl Volumes {
         self.disk.list().await
     }
 
-    /// The volumes that docker compose has made on this node for these projects, or with these names.
-    pub async fn of_compose(&self, wanted: &v1::ComposeVolumesRequest) -> Result<Vec<v1::ComposeVolume>, UserError> {
+    /// The volumes that docker compose has made on this node for these projects or with these names, and those of other
+    /// projects that look like them.
+    pub async fn of_compose(
+        &self,
+        wanted: &v1::ComposeVolumesRequest,
+    ) -> Result<v1::ComposeVolumesResponse, UserError> {
         let mut volumes = Vec::new();
         for project in &wanted.projects {
             volumes.extend(self.disk.of_compose(project).await?);
@@ -109,7 +114,18 @@ impl Volumes {
                 volumes.extend(self.disk.of_compose(&project).await?.into_iter().filter(|volume| volume.name == *name));
             }
         }
-        Ok(volumes)
+        let (mut projects, mut from_folder, mut with_key) = (BTreeSet::new(), Vec::new(), Vec::new());
+        for folder in &wanted.folders {
+            projects.extend(self.disk.compose_projects_from(folder).await?);
+        }
+        for project in projects.iter().filter(|project| !wanted.projects.contains(project)) {
+            from_folder.extend(self.disk.of_compose(project).await?);
+        }
+        for key in &wanted.keys {
+            with_key.extend(self.disk.of_compose_with_key(key).await?);
+        }
+        with_key.retain(|volume| !wanted.projects.contains(&volume.project));
+        Ok(v1::ComposeVolumesResponse { volumes, from_folder, with_key })
     }
 
     /// Starts a command. `archive` is read by a restore only. The last answer is `done` or an error.

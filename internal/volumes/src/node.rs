@@ -1,5 +1,7 @@
 //! Defines what the commands need of this node's disk and of the other nodes.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use jaco_archive::Room;
@@ -29,6 +31,10 @@ pub trait Disk: Send + Sync + 'static {
     fn copy_from_compose<'a>(&'a self, source: &'a v1::ComposeVolume, name: &'a str) -> Call<'a, ()>;
     /// The project for which docker compose has made a volume, if it has.
     fn compose_project_of<'a>(&'a self, name: &'a str) -> Call<'a, Option<String>>;
+    /// The projects that have a container which docker compose has made from the files in a folder.
+    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, BTreeSet<String>>;
+    /// The volumes that docker compose has made for this key, in any project. `is_in_use` is not set.
+    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>>;
     /// Opens a volume. One command at a time has it open.
     fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>>;
     /// Makes an empty volume for a move, and pulls the images of its services. Refused if the node has earlier data in it.

@@ -157,15 +157,24 @@ async fn a_move_does_not_clear_the_valid_copy_of_its_new_node() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn of_another_compose_project_only_the_named_volume_is_told_and_none_twice() {
+async fn of_another_compose_project_only_what_is_asked_for_is_told_and_nothing_twice() {
     let rig = Rig::new();
     let made = [("shop", "shop_data"), ("shop", "pg"), ("blog", "uploads"), ("blog", "blog_data")];
     rig.disk(OLD).lock().of_compose = Vec::from(made.map(|(project, name)| v1::ComposeVolume {
         project: project.into(),
         name: name.into(),
+        key: name.rsplit('_').next().unwrap().into(),
         ..Default::default()
     }));
-    let names = ["pg", "uploads", "absent"].map(String::from).into();
-    let found = rig.old.of_compose(&v1::ComposeVolumesRequest { projects: vec!["shop".into()], names }).await.unwrap();
-    assert_eq!(Vec::from_iter(found.iter().map(|volume| &volume.name)), ["shop_data", "pg", "uploads"]);
+    let wanted = v1::ComposeVolumesRequest {
+        projects: vec!["shop".into()],
+        names: ["pg", "uploads", "absent"].map(String::from).into(),
+        folders: ["/srv/shop", "/srv/blog", "/srv/blog"].map(String::from).into(),
+        keys: vec!["data".into()],
+    };
+    let found = rig.old.of_compose(&wanted).await.unwrap();
+    let names = |volumes: Vec<v1::ComposeVolume>| Vec::from_iter(volumes.into_iter().map(|volume| volume.name));
+    assert_eq!(names(found.volumes), ["shop_data", "pg", "uploads"]);
+    assert_eq!(names(found.from_folder), ["uploads", "blog_data"]);
+    assert_eq!(names(found.with_key), ["blog_data"]);
 }

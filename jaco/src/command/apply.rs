@@ -3,18 +3,19 @@
 use clap::Args;
 use jaco_client::Client;
 use jaco_project::{Blob, local_mounts};
-use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ComposeVolume, ProjectPath, SecretValues};
+use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ProjectPath, SecretValues};
 use jaco_types::{ErrorCode, UserError};
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::builds::{BuildPlace, Builds};
-use crate::files::manifest::{Texts, compose_project, read};
+use crate::files::manifest::{Texts, compose_folders, compose_project, read};
 use crate::files::paths::{PathChoices, described, survey, to_wire};
 use crate::files::project::Selection;
 use crate::files::upload::upload;
 use crate::invocation::Invocation;
+use crate::text::one_line;
 use crate::transfer::Transfer;
 use crate::view::change::{Applied, DryRun};
 use crate::view::remark::{Remark, remarks};
@@ -86,8 +87,8 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     print_remarks(invocation, &new_remarks(&reading.remarks, &answer)?);
     if arguments.dry_run {
         if invocation.speaks_text() {
-            for volume in answer.compose_volumes.iter().map(compose_volume) {
-                invocation.note(&format!("Would copy {volume}. Its services start there, whatever the plan says."));
+            for volume in &answer.compose_volumes {
+                invocation.note(&format!("Would copy {}.", one_line(&volume.to_string())));
             }
         }
         let view = DryRun::of_apply(answer, reading.remarks)?;
@@ -138,22 +139,13 @@ async fn copy_from_compose(
 ) -> Result<(), UserError> {
     let plan = client.apply(ApplyRequest { dry_run: true, ..request.clone() }, invocation.deadline(NORMAL)).await?;
     for volume in plan.compose_volumes {
-        let text = format!("Copied {}. Compose's own volume stays as a way back.", compose_volume(&volume));
+        let text = format!("Copied {}. Compose's own volume stays as a way back.", one_line(&volume.to_string()));
         Transfer::of_compose(client, volume, invocation).await?.next().await?;
         if invocation.speaks_text() {
             invocation.note(&text);
         }
     }
     Ok(())
-}
-
-fn compose_volume(volume: &ComposeVolume) -> String {
-    let host = volume.copy.as_ref().map_or("", |copy| &copy.host);
-    crate::text::one_line(&if volume.key.is_empty() {
-        format!("{} of service {} on {host}", volume.path, volume.service)
-    } else {
-        format!("{} on {host}", volume.name)
-    })
 }
 
 /// The failure for refused files. Files that are refused without an error would be a bug of this program.
@@ -191,6 +183,7 @@ async fn request(
     let mut request = ApplyRequest {
         // With `-p` the name is the project's too, as it is for compose.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
+        compose_folders: compose_folders(&texts, invocation.environment()),
         is_second,
         pull: arguments.pull,
         compose_data: compose_data.into(),

@@ -1,5 +1,7 @@
 //! Reads and checks the user's files, for `apply` and `validate`.
 
+use std::path::{Path, PathBuf};
+
 use jaco_manifest::model::Options;
 use jaco_manifest::yaml::{Budget, load};
 use jaco_manifest::{Diagnostic, Disk, Files, ProjectRequest, Severity, check};
@@ -57,6 +59,15 @@ pub fn compose_project(texts: &Texts, environment: Environment<'_>) -> String {
     let of_file = || Some(compose.as_ref()?.get("name")?.as_str()?.to_owned());
     let of_variable = texts.variables.get(VARIABLE).map(|name| name.to_string()).or_else(|| environment(VARIABLE));
     of_variable.or_else(of_file).or_else(|| folders_name(&texts.directory).ok()).unwrap_or_default()
+}
+
+/// What docker compose may have noted as the project's folder. It keeps the links through which its shell has come there.
+pub fn compose_folders(texts: &Texts, environment: Environment<'_>) -> Vec<String> {
+    let Ok(real) = Path::new(".").join(&texts.directory).canonicalize() else { return Vec::new() };
+    let typed = environment("PWD").map(|current| Path::new(&current).join(&texts.directory));
+    let typed = typed.filter(|typed| typed.canonicalize().is_ok_and(|target| target == real));
+    let typed = typed.map(|typed| PathBuf::from_iter(typed.components())).filter(|typed| *typed != real);
+    [real].into_iter().chain(typed).map(|folder| folder.to_string_lossy().into_owned()).collect()
 }
 
 /// Checks compose files alone, without a `jaco.yaml` and without a name for the deployment.

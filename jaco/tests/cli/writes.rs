@@ -46,6 +46,20 @@ fn apply_with_another_name_sends_the_same_files_as_a_second_deployment() {
 }
 
 #[test]
+fn apply_sends_the_folder_without_links_and_as_the_shell_names_it() {
+    let (fake, (_directory, manifest), links) = (Fake::start(), small_project(), tempfile::tempdir().unwrap());
+    let (real, link) = (manifest.parent().unwrap().canonicalize().unwrap(), links.path().join("current"));
+    std::os::unix::fs::symlink(&real, &link).unwrap();
+    let folders = |current: &std::path::Path| {
+        assert_eq!(run(jaco_at(&fake.socket(), &["apply"]).current_dir(&link).env("PWD", current)).code, 0);
+        fake.script.applied.lock().unwrap().clone().unwrap().compose_folders
+    };
+    assert_eq!(folders(&link), [real.to_str().unwrap(), link.to_str().unwrap()]);
+    assert_eq!(folders(&real), [real.to_str().unwrap()]);
+    assert_eq!(folders(links.path()), [real.to_str().unwrap()], "a program has changed the folder and not PWD");
+}
+
+#[test]
 fn an_election_is_waited_out_with_the_same_request_id() {
     let fake = Fake::start();
     let election = || UserError::new(ErrorCode::NoLeader, "an election is running");

@@ -101,6 +101,18 @@ jaco scale fresh/cache=1 --wait
 says host2 jaco status fresh/cache
 says first jaco exec fresh/cache redis-cli get key
 
+# Compose has run a folder with `-p prod`. Its containers tell that; after `down` only the keys of its volumes are alike.
+mkdir site
+echo '{services: {cache: {image: "redis:7", volumes: ["kept:/data"]}}, volumes: {kept: }}' >site/compose.yml
+docker volume create --label com.docker.compose.project=prod --label com.docker.compose.volume=kept prod_kept
+docker create --name prod-cache-1 --label com.docker.compose.project=prod --volume prod_kept:/data \
+    --label "com.docker.compose.project.working_dir=$PWD/site" redis:7
+exits 3 'this folder under another name, and has prod_kept on host1' jaco apply site
+docker rm prod-cache-1
+says 'but prod_kept on host1 for the project prod' jaco apply site --dry-run
+says 'Would copy prod_kept on host1' jaco apply site --dry-run --copy-compose-data -e COMPOSE_PROJECT_NAME=prod
+docker volume rm prod_kept
+
 docker start "$name-db-1"
 soon says 'from compose' docker exec "$name-db-1" psql --host localhost --username postgres --command 'SELECT * FROM notes'
 docker rm --force --volumes "$name-db-1" "$name-cache-1"

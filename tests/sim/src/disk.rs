@@ -141,6 +141,14 @@ impl Disk for HostDisk {
         Box::pin(async { Ok(None) })
     }
 
+    fn compose_projects_from<'a>(&'a self, _: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn of_compose_with_key<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        refused(ErrorCode::Internal)
+    }
+
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
         refused(ErrorCode::Internal)
     }

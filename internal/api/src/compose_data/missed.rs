@@ -48,7 +48,7 @@ pub(super) fn missed(
 }
 
 /// The volumes that have a [`counterpart`], each with that.
-fn placed(spec: &DeploymentSpec, found: Vec<(String, ComposeVolume)>) -> Vec<ComposeVolume> {
+pub(super) fn placed(spec: &DeploymentSpec, found: Vec<(String, ComposeVolume)>) -> Vec<ComposeVolume> {
     let place = |(host, volume): (String, ComposeVolume)| {
         let copy = Some(v1::VolumeOnNode { engine_name: counterpart(spec, &volume)?, host, ..Default::default() });
         Some(ComposeVolume { deployment: spec.name.to_string(), copy, ..volume })
@@ -56,13 +56,9 @@ fn placed(spec: &DeploymentSpec, found: Vec<(String, ComposeVolume)>) -> Vec<Com
     found.into_iter().filter_map(place).collect()
 }
 
-pub(super) fn host(volume: &ComposeVolume) -> &str {
-    volume.copy.as_ref().map_or("", |copy| &copy.host)
-}
-
 /// Whether the project has a volume on the node of this one. If not, nothing shows that compose has mounted it for the project.
 pub(super) fn is_with_project(projects: &[String], volumes: &[ComposeVolume], volume: &ComposeVolume) -> bool {
-    volumes.iter().any(|own| projects.contains(&own.project) && host(own) == host(volume))
+    volumes.iter().any(|own| projects.contains(&own.project) && own.host() == volume.host())
 }
 
 /// On another node, the same name is another volume.
@@ -117,7 +113,7 @@ pub(super) fn passed_over(
     taken: &[ComposeVolume],
 ) -> Vec<ComposeVolume> {
     let is_taken =
-        |volume: &ComposeVolume| taken.iter().any(|one| one.name == volume.name && host(one) == host(volume));
+        |volume: &ComposeVolume| taken.iter().any(|one| one.name == volume.name && one.host() == volume.host());
     let mut volumes = placed(spec, found);
     volumes.retain(|volume| projects.contains(&volume.project) && !is_taken(volume));
     volumes

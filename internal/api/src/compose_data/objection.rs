@@ -1,13 +1,13 @@
 //! Says why a first apply must not go on beside the volumes of docker compose, and names the ways out. Pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_controlplane::{find_node, node_name};
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, VolumeCopy};
 
-use super::missed::{host, is_by_name, is_with_project};
+use super::missed::{is_by_name, is_with_project};
 use super::{fixed_names, projects};
 
 const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
@@ -39,15 +39,19 @@ fn removals(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> St
 }
 
 pub(super) fn described(volumes: &[ComposeVolume]) -> String {
-    let one = |volume: &ComposeVolume| {
-        let host = host(volume);
-        if volume.key.is_empty() {
-            format!("{} of service {} on {host}", volume.path, volume.service)
-        } else {
-            format!("{} on {host}", volume.name)
-        }
-    };
-    Vec::from_iter(volumes.iter().map(one)).join(", ")
+    Vec::from_iter(volumes.iter().map(ComposeVolume::to_string)).join(", ")
+}
+
+/// Names the volumes project by project. A server may have many sites from one file, so only the first projects are named.
+pub(super) fn with_projects(volumes: &[ComposeVolume]) -> String {
+    const MAX_PROJECTS: usize = 5;
+    let mut by_project: BTreeMap<&str, Vec<ComposeVolume>> = BTreeMap::new();
+    for volume in volumes {
+        by_project.entry(&volume.project).or_default().push(volume.clone());
+    }
+    let named = by_project.iter().map(|(project, own)| format!("{} for the project {project}", described(own)));
+    let rest = (by_project.len() > MAX_PROJECTS).then(|| "and those of further projects".to_owned());
+    Vec::from_iter(named.take(MAX_PROJECTS).chain(rest)).join(", ")
 }
 
 /// The other deployments, also deleted ones, that have written in the place of a volume.
@@ -83,18 +87,16 @@ fn in_the_way(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> 
 
 /// Asks whose these volumes are. They were found by their `name:` alone, so the rest of their project's data would be missed.
 fn whose(volumes: &[ComposeVolume], request: &v1::ApplyRequest) -> String {
-    let origin =
-        |volume: &ComposeVolume| format!("{} on {} for the project {}", volume.name, host(volume), volume.project);
     format!(
         "docker compose has made {}. If that is another application, declare the volume external, or change its \
          `name:`. If it is yours, {}: the name in `docker compose ls --all`, or if you are asked again, the earlier \
          one above",
-        Vec::from_iter(volumes.iter().map(origin)).join(", "),
+        with_projects(volumes),
         how_to_name(request)
     )
 }
 
-fn how_to_name(request: &v1::ApplyRequest) -> &'static str {
+pub(super) fn how_to_name(request: &v1::ApplyRequest) -> &'static str {
     if request.is_second {
         "give the project's name with `-p NAME`"
     } else {

@@ -26,6 +26,8 @@ pub(super) struct FakeDaemon {
     pub(super) volumes: Mutex<Vec<v1::Volume>>,
     /// Those that docker compose has made there.
     pub(super) of_compose: Mutex<Vec<v1::ComposeVolume>>,
+    /// The projects that have containers from each folder.
+    pub(super) compose_folders: Mutex<std::collections::BTreeMap<String, std::collections::BTreeSet<String>>>,
     /// The requests to other nodes with their names; in tests of commands, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }

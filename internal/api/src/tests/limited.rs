@@ -151,3 +151,20 @@ async fn of_the_volume_of_another_compose_project_only_an_admin_learns_more_than
     assert!(answer.remarks.iter().any(names_the_rest), "{:?}", answer.remarks);
     server.end().await;
 }
+
+#[tokio::test]
+async fn a_limited_token_is_told_that_it_does_not_look_for_a_compose_project_by_another_name() {
+    let Scene { server, ci, .. } = Scene::start().await;
+    let (project_name, name, key) = ("store".into(), "store_data".into(), "data".into());
+    let other = v1::ComposeVolume { project: project_name, name, key, ..Default::default() };
+    server.fake.of_compose.lock().unwrap().push(other);
+    server.fake.compose_folders.lock().unwrap().insert("/srv/store".into(), ["store".into()].into());
+    let request = v1::ApplyRequest {
+        compose_project: "store".into(),
+        compose_folders: vec!["/srv/store".into()],
+        ..project("shop", ["volumes: ['data:/data']", "volumes: {data: }", ""])
+    };
+    let said = format!("{:?}", ci.apply(request, soon()).await.unwrap().remarks);
+    assert!(said.contains("only as the project shop, and not as store") && !said.contains("store_data"), "{said}");
+    server.end().await;
+}

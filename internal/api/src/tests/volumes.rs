@@ -29,6 +29,16 @@ impl Disk for FakeDaemon {
         Box::pin(async move { Ok(all.into_iter().find(|volume| volume.name == name).map(|volume| volume.project)) })
     }
 
+    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
+        let projects = self.compose_folders.lock().unwrap().get(folder).cloned().unwrap_or_default();
+        Box::pin(async { Ok(projects) })
+    }
+
+    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        let all = self.of_compose.lock().unwrap().clone();
+        Box::pin(async move { Ok(all.into_iter().filter(|volume| volume.key == key).collect()) })
+    }
+
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
         refused()
     }

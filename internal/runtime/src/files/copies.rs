@@ -208,8 +208,7 @@ impl Files {
         let (deployment, source) = volume.origin();
         let copy =
             VolumeCopy::new(volume.name.clone(), self.node, DeploymentName::new(deployment).ok()?, source.to_owned());
-        // An operator has chosen a copy from compose, so also services that only read it must follow it.
-        let generation = u64::from(ledger.is_from_compose);
+        let generation = if ledger.is_from_compose { VolumeCopy::FROM_COMPOSE } else { 0 };
         Some(VolumeCopy { is_older, is_written: true, generation, seed: ledger.blob, ..copy })
     }
 }

@@ -1,18 +1,20 @@
 //! Finds the volumes that docker compose has made on this node, and copies them into the cluster. Compose's own stay as they are.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bollard::models::VolumeCreateRequest;
 use jaco_types::{DataOwner, DeploymentName, ErrorCode, UserError, VolumeCopy, label};
 
 use super::Runtime;
-use crate::engine::Container;
+use crate::engine::{Container, Volume};
 use crate::files::host_paths::COMPOSE_PROJECT;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
 
 const VOLUME: &str = "com.docker.compose.volume";
 const SERVICE: &str = "com.docker.compose.service";
+/// Only containers have it. Links in it are not resolved.
+const FOLDER: &str = "com.docker.compose.project.working_dir";
 /// Counts from 1.
 const NUMBER: &str = "com.docker.compose.container-number";
 /// `True` on the containers of `docker compose run`.
@@ -51,9 +53,9 @@ fn conflict(text: String) -> UserError {
 
 impl Runtime {
     /// An image that compose has built has the project's label too, and so have the cluster's containers of that image.
-    async fn compose_containers(&self, project: &str) -> Result<Vec<Container>, UserError> {
+    async fn compose_containers(&self, key: &str, value: &str) -> Result<Vec<Container>, UserError> {
         let mut containers = Vec::new();
-        for id in self.engine().list(COMPOSE_PROJECT, project).await? {
+        for id in self.engine().list(key, value).await? {
             containers
                 .extend(self.engine().inspect(&id).await?.filter(|found| found.label(label::CLUSTER_ID).is_empty()));
         }
@@ -65,9 +67,23 @@ impl Runtime {
         Ok(self.engine().volume(volume).await?.and_then(|mut found| found.labels.remove(COMPOSE_PROJECT)))
     }
 
+    /// The projects that have a container which compose has made from the files in a folder.
+    pub async fn compose_projects_from(&self, folder: &str) -> Result<BTreeSet<String>, UserError> {
+        let containers = self.compose_containers(FOLDER, folder).await?;
+        Ok(containers.iter().map(|container| container.label(COMPOSE_PROJECT).to_owned()).collect())
+    }
+
+    /// The volumes that compose has made for this key of a compose file, each with its project.
+    pub async fn compose_volumes_with_key(&self, key: &str) -> Result<BTreeMap<String, String>, UserError> {
+        let mut volumes = self.engine().volumes(VOLUME, key).await?;
+        volumes.retain(|volume| !volume.labels.contains_key(label::CLUSTER_ID));
+        let with_project = |mut volume: Volume| Some((volume.name, volume.labels.remove(COMPOSE_PROJECT)?));
+        Ok(volumes.into_iter().filter_map(with_project).collect())
+    }
+
     /// The volumes of a compose project.
     pub async fn compose_volumes(&self, project: &str) -> Result<Vec<ComposeVolume>, UserError> {
-        let mut containers = self.compose_containers(project).await?;
+        let mut containers = self.compose_containers(COMPOSE_PROJECT, project).await?;
         let mut uses = BTreeMap::new();
         for volume in self.engine().volumes(COMPOSE_PROJECT, project).await? {
             if let Some(key) = volume.labels.get(VOLUME).filter(|_| !volume.labels.contains_key(label::CLUSTER_ID)) {

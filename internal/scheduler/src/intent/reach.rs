@@ -53,8 +53,7 @@ impl<'a> Reach<'a> {
     }
 
     fn refusal(&self, field: &str, what: &str) -> UserError {
-        let what = format!("may not add {what}; an identity without a limit must apply that once");
-        self.by.deployments.refusal(&self.by.identity, &what).with("field", field)
+        self.by.deployments.refusal_to_add(&self.by.identity, field, what)
     }
 
     fn secrets(&self) -> Result<(), UserError> {

@@ -106,6 +106,9 @@ impl VolumeCopy {
         format!("{volume}/{node}")
     }
 
+    /// The generation of a copy from docker compose. An operator has chosen it, so also services that only read it must follow it.
+    pub const FROM_COMPOSE: u64 = 1;
+
     /// A valid copy that nothing has used yet.
     pub fn new(volume: String, node: NodeId, deployment: DeploymentName, source: String) -> Self {
         VolumeCopy {

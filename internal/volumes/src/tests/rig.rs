@@ -76,6 +76,15 @@ impl Disk for MemoryDisk {
         done(self.lock().of_compose.iter().find(|volume| volume.name == name).map(|volume| volume.project.clone()))
     }
 
+    /// Each project is in `/srv/PROJECT`.
+    fn compose_projects_from<'a>(&'a self, folder: &'a str) -> Call<'a, std::collections::BTreeSet<String>> {
+        done(folder.strip_prefix("/srv/").map(str::to_owned).into_iter().collect())
+    }
+
+    fn of_compose_with_key<'a>(&'a self, key: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        done(self.lock().of_compose.iter().filter(|volume| volume.key == key).cloned().collect())
+    }
+
     fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
         Box::pin(async { Err(UserError::new(ErrorCode::VolumeNotFound, "there is none")) })
     }
