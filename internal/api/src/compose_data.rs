@@ -5,6 +5,7 @@ mod foreseen;
 mod missed;
 mod objection;
 mod other_names;
+mod search;
 #[cfg(test)]
 mod tests;
 
@@ -19,9 +20,10 @@ use jaco_types::{
 pub(crate) use fixed_names::follow_fixed_names;
 
 use self::foreseen::after_copies;
-use self::missed::{may_use_data, missed, passed_over, without_data};
-use self::objection::{described, objection};
-use self::other_names::{Doubt, OtherNames};
+use self::missed::{has_data, has_kept_its_data, may_use_data, missed, passed_over, without_data};
+use self::objection::{described, fit_nothing, objection};
+use self::other_names::about_alike;
+use self::search::Findings;
 use crate::Api;
 use crate::caller::Identity;
 
@@ -78,12 +80,16 @@ fn about_silent_node(
 
 /// The names that the project may have had, the likelier one first.
 fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
+    // A slip in that name must not bring the data of another.
+    if request.is_compose_project_chosen && request.compose_data() == ComposeData::Copy {
+        return vec![request.compose_project.clone()];
+    }
     let other = Some(request.compose_project.clone()).filter(|name| !name.is_empty() && name != spec.name.as_str());
     other.into_iter().chain([spec.name.to_string()]).collect()
 }
 
 /// Warns of the volumes of the spec that start `empty` after a copy, and of those of compose that it has `left`.
-fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<v1::Remark> {
+fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<String> {
     let mut facts = Vec::new();
     if !empty.is_empty() {
         facts.push(format!(
@@ -92,10 +98,11 @@ fn about_the_rest(empty: &BTreeSet<String>, left: &[ComposeVolume]) -> Option<v1
         ));
     }
     if !left.is_empty() {
-        facts.push(format!("these of compose are not copied, as others go before them: {}", described(left)));
+        facts.push(format!("these of compose are not copied: {}", described(left)));
     }
-    let text = format!("{}. If that is wrong, check the project's name, and {MOVE_IN_AGAIN}", facts.join("; "));
-    (!facts.is_empty()).then(|| warning(text))
+    let text =
+        format!("{}. If that is wrong, check the names of the project, its services and its volumes", facts.join("; "));
+    (!facts.is_empty()).then_some(text)
 }
 
 /// An identity with a limit learns no more of another project's volume than of another deployment's: that its name is taken.
@@ -106,17 +113,74 @@ fn refuse_foreign(identity: &str, limit: &DeploymentLimit, volumes: &[ComposeVol
     Err(limit.refusal_to_add(identity, "volumes", &format!("the volume {}, as that name is taken", foreign.name)))
 }
 
-/// The volumes of a compose project by another name are not for an identity with a limit to know. So it is told that it has
-/// not looked.
-fn keep_to_own_name(spec: &DeploymentSpec, request: &mut v1::ApplyRequest) -> Option<v1::Remark> {
-    let other = projects(spec, request).into_iter().find(|project| project != spec.name.as_str());
-    request.compose_project.clear();
-    let other = other.filter(|_| request.compose_data() != ComposeData::Leave && !spec.volumes.is_empty())?;
-    Some(warning(format!(
-        "a limited token looks for data of docker compose only as the project {}, and not as {other}. To take that \
-         along, the first apply must come from an admin",
-        spec.name
-    )))
+/// Decides on a first apply. A volume of the spec that has the name of one of compose's gets another.
+fn judge(
+    view: &View,
+    (identity, limit): (&str, &DeploymentLimit),
+    spec: &mut DeploymentSpec,
+    request: &v1::ApplyRequest,
+    mut findings: Findings,
+) -> Result<FoundData, UserError> {
+    let (choice, projects, mut found) = (request.compose_data(), projects(spec, request), FoundData::default());
+    for (_, volume) in &findings.own {
+        fixed_names::make_way(spec, &volume.name);
+    }
+    if choice == ComposeData::Copy && !request.compose_node.is_empty() {
+        findings.keep_to_node(&request.compose_node);
+    }
+    for node in &findings.silent {
+        found.remarks.extend(about_silent_node(view, spec, request, node)?);
+    }
+    let volumes = missed(spec, &projects, findings.own.clone());
+    refuse_foreign(identity, limit, &volumes)?;
+    let verdict = match findings.question(view, spec, request, &volumes) {
+        Some(question) => Err(question),
+        None => weigh(view, spec, request, &findings, &volumes),
+    };
+    match verdict {
+        Ok(None) => {}
+        Ok(Some(text)) if request.dry_run => found.remarks.push(warning(text)),
+        Ok(Some(text)) => found.remarks.push(warning(format!("{text}. For that, {MOVE_IN_AGAIN}"))),
+        Err(text) if request.dry_run && choice == ComposeData::Unspecified => {
+            let plan = if volumes.is_empty() { "" } else { "; the plan is that with the copies" };
+            found.remarks.push(warning(format!("{text}. The apply is refused without such a choice{plan}")));
+        }
+        Err(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),
+    }
+    if request.dry_run && choice != ComposeData::Leave {
+        found.after_copies = after_copies(view, spec, &volumes)?;
+    }
+    if request.dry_run && choice == ComposeData::Copy {
+        found.volumes = volumes;
+    }
+    Ok(found)
+}
+
+/// The warning with which an apply goes on, or why it must not. `volumes` are those that its services would miss.
+fn weigh(
+    view: &View,
+    spec: &DeploymentSpec,
+    request: &v1::ApplyRequest,
+    findings: &Findings,
+    volumes: &[ComposeVolume],
+) -> Result<Option<String>, String> {
+    let (choice, empty) = (request.compose_data(), without_data(view, spec, volumes));
+    let left = passed_over(spec, &projects(spec, request), findings.own.clone(), volumes);
+    if choice != ComposeData::Leave && volumes.is_empty() && !left.is_empty() && !has_data(view, spec) {
+        // Only its image knows whether a service without volumes has data.
+        if choice == ComposeData::Unspecified && empty.is_empty() {
+            return Ok(Some(fit_nothing(&left)));
+        }
+        return Err(format!("{}. To start empty, apply with `--empty-compose-data`", fit_nothing(&left)));
+    }
+    let alike = findings.alike(spec).filter(|_| volumes.is_empty());
+    match (objection(view, spec, request, volumes), alike, choice) {
+        (Some(text), Some(alike), _) => Err(format!("{text}. These may be meant: {alike}")),
+        (Some(text), None, _) => Err(text),
+        (None, _, ComposeData::Copy) => Ok(about_the_rest(&empty, &left)),
+        (None, Some(alike), ComposeData::Unspecified) => Ok(Some(about_alike(&alike, request))),
+        (None, _, ComposeData::Unspecified | ComposeData::Leave) => Ok(None),
+    }
 }
 
 impl Api {
@@ -128,7 +192,7 @@ impl Api {
         view: &View,
         caller: &Identity,
         spec: &mut DeploymentSpec,
-        request: &mut v1::ApplyRequest,
+        request: &v1::ApplyRequest,
     ) -> Result<FoundData, UserError> {
         let (name, choice, mut found) = (&spec.name.to_string(), request.compose_data(), FoundData::default());
         if choice == ComposeData::Copy && !view.records_volumes() {
@@ -145,60 +209,24 @@ impl Api {
             found.remarks.extend((choice == ComposeData::Copy).then(|| warning(text)));
             return Ok(found);
         }
-        // The counter outlives a delete. The question was answered at the first apply.
-        let is_answered = choice == ComposeData::Unspecified && view.version::<RevisionCounter>(name).is_some();
+        // The counter outlives a delete. The answer of the first apply holds as long as its data is there.
+        let is_answered = choice == ComposeData::Unspecified
+            && view.version::<RevisionCounter>(name).is_some()
+            && has_kept_its_data(view, spec);
         // The question below waits for a node that hangs, so it is not asked in vain.
         let is_pointless = choice != ComposeData::Copy && !may_use_data(spec);
         if is_answered || is_pointless || !view.records_volumes() {
             return Ok(found);
         }
-        let is_limited = caller.deployments.is_limited();
-        if is_limited {
-            found.remarks.extend(keep_to_own_name(spec, request));
+        let mut findings = self.search_compose_data(view, spec, request).await;
+        let (requester, limit) = (caller.requester(), &caller.deployments);
+        let caller = (requester.identity.as_str(), limit);
+        if !limit.is_limited() {
+            return judge(view, caller, spec, request, findings);
         }
-        let projects = projects(spec, request);
-        let (folders, keys) = if is_limited { Default::default() } else { other_names::clues(spec, request) };
-        let names = fixed_names::given_names(spec);
-        let question = v1::ComposeVolumesRequest { projects: projects.clone(), names, folders, keys };
-        let (mut on_hosts, mut others) = (Vec::new(), OtherNames::default());
-        for (node, answer) in self.ask_all(view, question).await {
-            let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
-            match answer {
-                Ok(answer) => {
-                    on_hosts.extend(on_node(answer.volumes));
-                    others.from_folder.extend(on_node(answer.from_folder));
-                    others.with_key.extend(on_node(answer.with_key));
-                }
-                Err(_) => found.remarks.extend(about_silent_node(view, spec, request, node)?),
-            }
-        }
-        let volumes = missed(spec, &projects, on_hosts.clone());
-        refuse_foreign(&caller.requester().identity, &caller.deployments, &volumes)?;
-        let has_own = volumes.iter().any(|volume| projects.contains(&volume.project));
-        let objection = match (others.doubt(view, spec, request, has_own), objection(view, spec, request, &volumes)) {
-            (Some(Doubt::Question(text)), _) => Some(text),
-            (Some(Doubt::Warning(text)), Some(objection)) => Some(format!("{objection}. Note: {text}")),
-            (Some(Doubt::Warning(text)), None) => {
-                found.remarks.push(warning(text));
-                None
-            }
-            (None, objection) => objection,
-        };
-        match objection {
-            Some(text) if request.dry_run && choice == ComposeData::Unspecified => found.remarks.push(warning(text)),
-            Some(text) => return Err(UserError::new(ErrorCode::DataChoiceNeeded, text)),
-            None => {}
-        }
-        if request.dry_run && choice != ComposeData::Leave {
-            found.after_copies = after_copies(view, spec, &volumes)?;
-        }
-        if choice == ComposeData::Copy {
-            let left = passed_over(spec, &projects, on_hosts, &volumes);
-            found.remarks.extend(about_the_rest(&without_data(view, spec, &volumes), &left));
-            if request.dry_run {
-                found.volumes = volumes;
-            }
-        }
-        Ok(found)
+        findings.keep_to_deployment(spec);
+        let request =
+            v1::ApplyRequest { compose_project: String::new(), is_compose_project_chosen: false, ..request.clone() };
+        judge(view, caller, spec, &request, findings)
     }
 }

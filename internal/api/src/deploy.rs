@@ -177,11 +177,7 @@ impl Deploy for Api {
 }
 
 impl Api {
-    async fn apply_manifest(
-        &self,
-        caller: &Identity,
-        mut request: v1::ApplyRequest,
-    ) -> Result<v1::ApplyResponse, Status> {
+    async fn apply_manifest(&self, caller: &Identity, request: v1::ApplyRequest) -> Result<v1::ApplyResponse, Status> {
         let view = self.current_view().await?;
         if request.pull && !view.cluster().is_some_and(jaco_types::ClusterMeta::pins_images) {
             let text = "a node does not know --pull: upgrade every node first, or use `jaco restart`";
@@ -210,7 +206,7 @@ impl Api {
             remarks.extend(crate::other_deployments::rename_remarks(&known, &resolved.spec));
         }
         let of_compose = self
-            .guard_compose_data(&view, caller, &mut resolved.spec, &mut request)
+            .guard_compose_data(&view, caller, &mut resolved.spec, &request)
             .await
             .map_err(|error| to_status(&error))?;
         remarks.extend(of_compose.remarks);

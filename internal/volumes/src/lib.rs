@@ -103,6 +103,8 @@ impl Volumes {
         &self,
         wanted: &v1::ComposeVolumesRequest,
     ) -> Result<v1::ComposeVolumesResponse, UserError> {
+        // One is enough to stop an apply, and each costs several calls of the engine while that waits.
+        const MAX_OTHER_PROJECTS: usize = 8;
         let mut volumes = Vec::new();
         for project in &wanted.projects {
             volumes.extend(self.disk.of_compose(project).await?);
@@ -118,7 +120,7 @@ impl Volumes {
         for folder in &wanted.folders {
             projects.extend(self.disk.compose_projects_from(folder).await?);
         }
-        for project in projects.iter().filter(|project| !wanted.projects.contains(project)) {
+        for project in projects.iter().filter(|project| !wanted.projects.contains(project)).take(MAX_OTHER_PROJECTS) {
             from_folder.extend(self.disk.of_compose(project).await?);
         }
         for key in &wanted.keys {

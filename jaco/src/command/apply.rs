@@ -10,7 +10,7 @@ use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::builds::{BuildPlace, Builds};
-use crate::files::manifest::{Texts, compose_folders, compose_project, read};
+use crate::files::manifest::{PROJECT_VARIABLE, Texts, compose_folders, compose_project, read};
 use crate::files::paths::{PathChoices, described, survey, to_wire};
 use crate::files::project::Selection;
 use crate::files::upload::upload;
@@ -53,6 +53,9 @@ pub struct Arguments {
     /// At the first apply: copy the volumes of docker compose.
     #[arg(long)]
     copy_compose_data: bool,
+    /// Copy only those on this node.
+    #[arg(long, value_name = "NODE", requires = "copy_compose_data")]
+    compose_node: Option<String>,
     /// At the first apply: leave them, and start empty.
     #[arg(long, conflicts_with = "copy_compose_data")]
     empty_compose_data: bool,
@@ -184,6 +187,8 @@ async fn request(
         // With `-p` the name is the project's too, as it is for compose.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
         compose_folders: compose_folders(&texts, invocation.environment()),
+        is_compose_project_chosen: arguments.files.gives(PROJECT_VARIABLE),
+        compose_node: arguments.compose_node.clone().unwrap_or_default(),
         is_second,
         pull: arguments.pull,
         compose_data: compose_data.into(),

@@ -11,6 +11,9 @@ use super::project::{Selection, find, folders_name};
 use crate::global::Environment;
 use crate::view::remark::Remark;
 
+/// The variable by which docker compose names a project.
+pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+
 /// The result of reading the files.
 #[derive(Default)]
 pub struct Reading {
@@ -54,10 +57,10 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Reading {
 
 /// The name that docker compose would give the project; empty if it would find none.
 pub fn compose_project(texts: &Texts, environment: Environment<'_>) -> String {
-    const VARIABLE: &str = "COMPOSE_PROJECT_NAME";
     let compose = load("compose.yaml", texts.compose_yaml.as_bytes(), Budget::default()).ok();
     let of_file = || Some(compose.as_ref()?.get("name")?.as_str()?.to_owned());
-    let of_variable = texts.variables.get(VARIABLE).map(|name| name.to_string()).or_else(|| environment(VARIABLE));
+    let of_variable =
+        texts.variables.get(PROJECT_VARIABLE).map(|name| name.to_string()).or_else(|| environment(PROJECT_VARIABLE));
     of_variable.or_else(of_file).or_else(|| folders_name(&texts.directory).ok()).unwrap_or_default()
 }
 

@@ -63,6 +63,11 @@ impl Selection {
         })
     }
 
+    /// Whether `-e` gives this variable.
+    pub fn gives(&self, variable: &str) -> bool {
+        self.env.iter().any(|given| given.split('=').next() == Some(variable))
+    }
+
     /// Whether the user named files by `PATH` or `--file`, and not only by `--compose`.
     pub fn has_paths(&self) -> bool {
         self.path.is_some() || !self.file.is_empty()

@@ -46,6 +46,18 @@ fn apply_with_another_name_sends_the_same_files_as_a_second_deployment() {
 }
 
 #[test]
+fn apply_says_whether_the_command_has_named_the_compose_project() {
+    let fake = Fake::start();
+    let project = |flags: &[&str]| {
+        assert_eq!(apply(&fake, flags).code, 0);
+        let sent = fake.script.applied.lock().unwrap().clone().unwrap();
+        sent.is_compose_project_chosen.then_some(sent.compose_project)
+    };
+    assert_eq!(project(&["-e", "COMPOSE_PROJECT_NAME=prod"]).as_deref(), Some("prod"));
+    assert_eq!(project(&["-e", "COMPOSE_PROJECT_NAMES=prod"]), None);
+}
+
+#[test]
 fn apply_sends_the_folder_without_links_and_as_the_shell_names_it() {
     let (fake, (_directory, manifest), links) = (Fake::start(), small_project(), tempfile::tempdir().unwrap());
     let (real, link) = (manifest.parent().unwrap().canonicalize().unwrap(), links.path().join("current"));

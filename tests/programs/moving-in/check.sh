@@ -27,7 +27,7 @@ docker exec "$name-cache-1" redis-cli save
 touch app.db
 
 exits 3 "${name}_data on host1*--copy-compose-data" apply
-exits 3 'docker compose stop' apply --copy-compose-data
+exits 3 "docker compose -p $name stop" apply --copy-compose-data
 docker stop "$name-db-1" "$name-cache-1"
 exits 3 "containers run on $name-dumps on host1;" apply --copy-compose-data
 docker rm --force stranger
@@ -101,13 +101,14 @@ jaco scale fresh/cache=1 --wait
 says host2 jaco status fresh/cache
 says first jaco exec fresh/cache redis-cli get key
 
-# Compose has run a folder with `-p prod`. Its containers tell that; after `down` only the keys of its volumes are alike.
+# Compose has run a folder through a link, with `-p prod`. Its containers tell that; after `down` only the keys of its volumes are alike.
 mkdir site
+ln -s site current
 echo '{services: {cache: {image: "redis:7", volumes: ["kept:/data"]}}, volumes: {kept: }}' >site/compose.yml
 docker volume create --label com.docker.compose.project=prod --label com.docker.compose.volume=kept prod_kept
 docker create --name prod-cache-1 --label com.docker.compose.project=prod --volume prod_kept:/data \
-    --label "com.docker.compose.project.working_dir=$PWD/site" redis:7
-exits 3 'this folder under another name, and has prod_kept on host1' jaco apply site
+    --label "com.docker.compose.project.working_dir=$PWD/current" redis:7
+exits 3 'this folder under another name. It has prod_kept on host1' jaco apply site
 docker rm prod-cache-1
 says 'but prod_kept on host1 for the project prod' jaco apply site --dry-run
 says 'Would copy prod_kept on host1' jaco apply site --dry-run --copy-compose-data -e COMPOSE_PROJECT_NAME=prod

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jaco_proto::v1::{self, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Mount, Placement, VolumeName, derived_volume_name};
+use jaco_types::{DataOwner, DeploymentSpec, Mount, Placement, VolumeCopy, VolumeName, derived_volume_name};
 
 use super::fixed_names;
 
@@ -85,19 +85,22 @@ fn mounted_by_compose(projects: &[String], mut volumes: Vec<ComposeVolume>) -> V
 /// The volumes of the compose file that get no copy, and for which the cluster has no data either.
 pub(super) fn without_data(view: &View, spec: &DeploymentSpec, volumes: &[ComposeVolume]) -> BTreeSet<String> {
     let is_seeded = |key: &VolumeName| spec.volumes.get(key).is_some_and(|volume| volume.project.is_some());
-    let has_data = |name: &str| {
+    let is_filled = |name: &str| {
         let mut places = volumes.iter().filter_map(|volume| volume.copy.as_ref());
         places.any(|place| place.engine_name == name) || view.copies_of(name).next().is_some()
     };
     let mut empty = BTreeSet::new();
     for (name, service) in &spec.services {
         for key in service.container.volumes().filter(|key| spec.holds_its_data(key) && !is_seeded(key)) {
-            if !has_data(&spec.engine_volume(key)) {
+            if !is_filled(&spec.engine_volume(key)) {
                 empty.insert(spec.volume_source(key).to_owned());
             }
         }
         for mount in service.container.mounts.iter().filter(|mount| matches!(mount, Mount::Anonymous { .. })) {
-            if !volumes.iter().any(|volume| volume.service == name.as_str() && is_at(mount, volume)) {
+            let is_owner = |owner: &DataOwner| owner.service == *name && owner.path == mount.target();
+            let is_kept = |copy: &VolumeCopy| copy.deployment == spec.name && copy.owner.as_ref().is_some_and(is_owner);
+            let is_copied = |volume: &ComposeVolume| volume.service == name.as_str() && is_at(mount, volume);
+            if !volumes.iter().any(is_copied) && !view.list::<VolumeCopy>().any(is_kept) {
                 empty.insert(format!("{} of service {name}", mount.target()));
             }
         }
@@ -105,7 +108,12 @@ pub(super) fn without_data(view: &View, spec: &DeploymentSpec, volumes: &[Compos
     empty
 }
 
-/// The projects' own volumes that a service could mount, and that are not among those `taken`.
+/// A volume that gets no copy, with its host.
+pub(super) fn with_host((host, volume): (String, ComposeVolume)) -> ComposeVolume {
+    ComposeVolume { copy: Some(v1::VolumeOnNode { host, ..Default::default() }), ..volume }
+}
+
+/// The projects' own volumes that are not among those `taken`, and that no service mounts as they are.
 pub(super) fn passed_over(
     spec: &DeploymentSpec,
     projects: &[String],
@@ -114,9 +122,44 @@ pub(super) fn passed_over(
 ) -> Vec<ComposeVolume> {
     let is_taken =
         |volume: &ComposeVolume| taken.iter().any(|one| one.name == volume.name && one.host() == volume.host());
-    let mut volumes = placed(spec, found);
-    volumes.retain(|volume| projects.contains(&volume.project) && !is_taken(volume));
-    volumes
+    let is_mounted = |volume: &ComposeVolume| {
+        spec.volumes.iter().filter(|(key, _)| !spec.holds_its_data(key)).any(|(key, declared)| {
+            spec.engine_volume(key) == volume.name || (!declared.external && key.as_str() == volume.key)
+        })
+    };
+    let volumes = found.into_iter().map(with_host);
+    volumes.filter(|volume| projects.contains(&volume.project) && !is_taken(volume) && !is_mounted(volume)).collect()
+}
+
+/// Whether another node has a volume for the same place. Only global services have data on each node.
+pub(super) fn has_rival(spec: &DeploymentSpec, volumes: &[ComposeVolume], volume: &ComposeVolume) -> bool {
+    let place = |volume: &ComposeVolume| volume.copy.as_ref().map(|copy| copy.engine_name.clone());
+    let mut elsewhere = volumes.iter().filter(|other| other.host() != volume.host());
+    if volume.key.is_empty() {
+        return elsewhere.any(|other| {
+            (&other.service, other.number, &other.path) == (&volume.service, volume.number, &volume.path)
+        });
+    }
+    let is_on_each_node = spec.services.values().all(|service| {
+        service.placement == Placement::Global
+            || service.container.volumes().all(|key| Some(spec.engine_volume(key)) != place(volume))
+    });
+    !is_on_each_node && elsewhere.any(|other| place(other) == place(volume))
+}
+
+/// Whether any data of the deployment is in the cluster.
+pub(super) fn has_data(view: &View, spec: &DeploymentSpec) -> bool {
+    view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
+}
+
+/// Whether the services would go on with the data that they had: they have written some, and no named volume is missing.
+pub(super) fn has_kept_its_data(view: &View, spec: &DeploymentSpec) -> bool {
+    let is_used = |copy: &VolumeCopy| {
+        copy.is_written && !copy.is_host_path() && copy.writers.iter().any(|writer| writer.deployment == spec.name)
+    };
+    let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
+    view.list::<VolumeCopy>().any(is_used)
+        && keys.all(|key| !spec.holds_its_data(key) || view.copies_of(&spec.engine_volume(key)).next().is_some())
 }
 
 /// Whether any volume of compose could have a [`counterpart`].

@@ -7,13 +7,18 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, VolumeCopy};
 
-use super::missed::{is_by_name, is_with_project};
+use super::missed::{has_data, has_kept_its_data, has_rival, is_by_name, is_with_project};
 use super::{fixed_names, projects};
 
 const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
 
 /// The cluster's own data for a volume, on which its service would start whatever is copied.
-fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
+pub(super) fn own_data<'v>(
+    view: &'v View,
+    spec: &DeploymentSpec,
+    found: &ComposeVolume,
+    name: &str,
+) -> Vec<&'v VolumeCopy> {
     let source = format!("{}-{}:{}", found.service, found.number, found.path);
     let is_meant = |copy: &&VolumeCopy| {
         if found.key.is_empty() {
@@ -104,6 +109,16 @@ pub(super) fn how_to_name(request: &v1::ApplyRequest) -> &'static str {
     }
 }
 
+/// Names volumes of the project that fit nothing in the spec, as after a rename.
+pub(super) fn fit_nothing(left: &[ComposeVolume]) -> String {
+    format!(
+        "docker compose has data of this project that no service would get: {}. To take it along, apply with \
+         `--copy-compose-data` and the services and volumes as compose knew them. A renamed key may stay, with the \
+         old volume's name as its `name:`",
+        described(left)
+    )
+}
+
 /// Why an apply with this choice must not go on.
 pub(super) fn objection(
     view: &View,
@@ -127,14 +142,16 @@ pub(super) fn objection(
         node.is_some_and(|node| view.copy_on(&copy.engine_name, node).is_some())
     };
     let in_the_way = |meant: Vec<ComposeVolume>| in_the_way(view, spec, &meant);
-    let has_data = || {
-        view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
-    };
     let is_own =
         |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
     let projects = projects(spec, request);
     match request.compose_data() {
-        ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
+        // After a delete, the flag of the first apply may come again. But it never starts on a copy that nothing has used.
+        ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => {
+            let is_unused = |copy: &VolumeCopy| copy.is_written && copy.writers.is_empty();
+            let unused = those(&|_, place| view.copies_of(&place.engine_name).any(is_unused));
+            unused.filter(|_| !has_kept_its_data(view, spec)).map(in_the_way)
+        }
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
         ComposeData::Unspecified => {
             // Equal names do not tell whether the two projects had the same volume.
@@ -149,8 +166,9 @@ pub(super) fn objection(
                  Neither changes compose's volumes"
             ))
         }
-        ComposeData::Copy if volumes.is_empty() && !has_data() => Some(format!(
-            "no node has a volume of the compose project {}; if compose knew it by another name, {}",
+        ComposeData::Copy if volumes.is_empty() && !has_data(view, spec) => Some(format!(
+            "no node{} has a volume of the compose project {}; if compose knew it by another name, {}",
+            if request.compose_node.is_empty() { String::new() } else { format!(" called {}", request.compose_node) },
             projects.join(" or "),
             how_to_name(request)
         )),
@@ -158,12 +176,28 @@ pub(super) fn objection(
             if let Some(foreign) = those(&|volume, _| !is_with_project(&projects, volumes, volume)) {
                 return Some(whose(&foreign, request));
             }
-            if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
+            if let Some(names) = those(&|volume, _| has_rival(spec, volumes, volume)).as_deref().map(described) {
                 return Some(format!(
-                    "containers run on {names}; run `docker compose stop` first, in each project that has it"
+                    "docker compose has this project on several nodes: {names}. Name the one whose data you mean with \
+                     `--compose-node NODE`"
                 ));
             }
-            if let Some(meant) = those(&is_own) {
+            if let Some(names) = those(&|volume, _| volume.is_in_use).as_deref().map(described) {
+                let project = projects.iter().find(|name| volumes.iter().any(|volume| volume.project == **name));
+                let project = project.map_or("NAME", String::as_str);
+                return Some(format!(
+                    "containers run on {names}; run `docker compose -p {project} stop` first, and stop any others there"
+                ));
+            }
+            // An earlier attempt may have copied from another node.
+            let is_elsewhere = |place: &v1::VolumeOnNode| {
+                let is_replaced = |copy: &VolumeCopy| {
+                    let mut places = volumes.iter().filter_map(|volume| volume.copy.as_ref());
+                    places.any(|place| place.engine_name == copy.volume && place.host == node_name(view, copy.node))
+                };
+                view.copies_of(&place.engine_name).any(|copy| copy.is_written && !copy.is_older && !is_replaced(copy))
+            };
+            if let Some(meant) = those(&|volume, place| is_own(volume, place) || is_elsewhere(place)) {
                 return Some(in_the_way(meant));
             }
             let names = described(&those(&|_, copy| !request.dry_run && !is_copied(copy))?);

@@ -5,76 +5,71 @@
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, RevisionCounter};
+use jaco_types::DeploymentSpec;
 
-use super::MOVE_IN_AGAIN;
-use super::missed::placed;
-use super::objection::{how_to_name, with_projects};
+use super::missed::{counterpart, placed, with_host};
+use super::objection::{how_to_name, own_data, with_projects};
+use super::search::Findings;
 
-/// The volumes of other projects that the nodes have told of, each with its host.
-#[derive(Debug, Default)]
-pub(super) struct OtherNames {
-    pub(super) from_folder: Vec<(String, ComposeVolume)>,
-    pub(super) with_key: Vec<(String, ComposeVolume)>,
-}
-
-/// What an apply has to say about them.
-#[derive(Debug, PartialEq, Eq)]
-pub(super) enum Doubt {
-    /// It must not go on.
-    Question(String),
-    Warning(String),
-}
-
-/// The folders and the keys that the nodes are to look for.
-pub(super) fn clues(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> (Vec<String>, Vec<String>) {
-    // `-p` names the project, and is there to start another one from the same files.
-    if request.is_second || request.compose_data() == ComposeData::Leave {
-        return Default::default();
-    }
-    let keys = spec.volumes.keys().filter(|key| spec.holds_its_data(key)).map(ToString::to_string);
-    (request.compose_folders.iter().take(2).cloned().collect(), keys.collect())
-}
-
-impl OtherNames {
-    /// `has_own` says whether any volume was found under the project's own name.
-    pub(super) fn doubt(
-        self,
+impl Findings {
+    /// Asks which project is meant if compose has run the folder under another name. `own` is what the apply would copy.
+    pub(super) fn question(
+        &self,
         view: &View,
         spec: &DeploymentSpec,
         request: &v1::ApplyRequest,
-        has_own: bool,
-    ) -> Option<Doubt> {
-        let candidates = |found| {
-            let mut volumes = placed(spec, found);
-            // That project has moved in under its own name.
-            volumes.retain(|volume| view.version::<RevisionCounter>(&volume.project).is_none());
-            (!volumes.is_empty()).then(|| with_projects(&volumes))
-        };
-        let how = how_to_name(request);
-        match (candidates(self.from_folder), has_own) {
-            (Some(volumes), false) => Some(Doubt::Question(format!(
-                "docker compose has run this folder under another name, and has {volumes}. To take that along, stop its \
-                 containers, {how}, and add `--copy-compose-data`. To start empty, apply with `--empty-compose-data`"
-            ))),
-            (Some(volumes), true) => Some(Doubt::Warning(format!(
-                "docker compose has also run this folder under another name, and has {volumes}. If you mean that data, \
-                 {how}{}",
-                if request.compose_data() == ComposeData::Copy { too_late(request) } else { String::new() }
-            ))),
-            (None, false) => candidates(self.with_key).map(|volumes| {
-                Doubt::Warning(format!(
-                    "docker compose has no data under this project's name, but {volumes}. If that is this project, {how}, \
-                     and add `--copy-compose-data`{}",
-                    too_late(request)
-                ))
+        own: &[ComposeVolume],
+    ) -> Option<String> {
+        let mut others = placed(spec, self.from_folder.clone());
+        match request.compose_data() {
+            ComposeData::Leave => return None,
+            ComposeData::Copy => {}
+            // After a delete, a service goes on with what the cluster has kept.
+            ComposeData::Unspecified => others.retain(|volume| {
+                volume.copy.as_ref().is_some_and(|copy| own_data(view, spec, volume, &copy.engine_name).is_empty())
             }),
-            (None, true) => None,
         }
+        let is_answered =
+            request.is_compose_project_chosen && own.iter().any(|volume| volume.project == request.compose_project);
+        if others.is_empty() || is_answered {
+            return None;
+        }
+        const EMPTY: &str = "To start empty, apply with `--empty-compose-data`";
+        if self.is_limited {
+            return Some(format!(
+                "docker compose has run this project under another name than {}, and has data. Only an identity \
+                 without a limit can take that along. {EMPTY}",
+                spec.name
+            ));
+        }
+        let mut all = [own, &others].concat();
+        all.sort_by_key(|volume| (volume.name.clone(), volume.host().to_owned()));
+        all.dedup_by_key(|volume| (volume.name.clone(), volume.host().to_owned()));
+        Some(format!(
+            "docker compose has run this folder under another name. It has {}. To take a project's data along, stop its \
+             containers, {}, and add `--copy-compose-data`. {EMPTY}",
+            with_projects(&all),
+            how_to_name(request)
+        ))
+    }
+
+    /// Names the volumes of other projects that have the keys of the spec, or that are from its folder and fit nothing in it.
+    pub(super) fn alike(&self, spec: &DeploymentSpec) -> Option<String> {
+        if self.is_limited {
+            return None;
+        }
+        let mut volumes = placed(spec, self.with_key.clone());
+        let unfit = self.from_folder.iter().filter(|(_, volume)| counterpart(spec, volume).is_none());
+        volumes.extend(unfit.cloned().map(with_host));
+        (!volumes.is_empty()).then(|| with_projects(&volumes))
     }
 }
 
-/// Only a dry run leaves the choice open.
-fn too_late(request: &v1::ApplyRequest) -> String {
-    if request.dry_run { String::new() } else { format!(". For that, {MOVE_IN_AGAIN}") }
+/// The warning of an apply that starts empty beside volumes which are [alike](Findings::alike).
+pub(super) fn about_alike(volumes: &str, request: &v1::ApplyRequest) -> String {
+    format!(
+        "docker compose has no data under this project's name, but {volumes}. If that is this project, {}, and add \
+         `--copy-compose-data`",
+        how_to_name(request)
+    )
 }

@@ -64,7 +64,7 @@ fn an_apply_goes_on_only_with_a_choice_and_after_the_copy() {
     assert!(objection(ComposeData::Copy, &[]).contains("no node has a volume of the compose project notes"));
     assert!(objection(ComposeData::Copy, &stopped).contains("no copy"));
     cluster.write(|transaction| _ = transaction.put(record())).unwrap();
-    assert!(objection(ComposeData::Copy, &running).contains("docker compose stop"));
+    assert!(objection(ComposeData::Copy, &running).contains("`docker compose -p notes stop`"));
     assert_eq!(objection(ComposeData::Copy, &stopped), "");
     assert!(objection(ComposeData::Leave, &stopped).contains("earlier data"), "it would not start empty");
 
@@ -259,7 +259,30 @@ fn a_copy_names_what_starts_empty_and_what_it_passes_over() {
     let found = vec![("a".into(), cache), on("b", "notes", "notes_pgdata")];
     let taken = missed(&mut spec, &projects, found.clone());
     let empty = without_data(&cluster_store(&["a", "b"]).store.view(), &spec, &taken);
-    let text = about_the_rest(&empty, &passed_over(&spec, &projects, found, &taken)).unwrap().message;
+    let text = about_the_rest(&empty, &passed_over(&spec, &projects, found, &taken)).unwrap();
     assert!(text.contains("start empty: /spool of service db, pgdata;"), "{text}");
-    assert!(text.contains("go before them: notes_pgdata on b."), "{text}");
+    assert!(text.contains("are not copied: notes_pgdata on b."), "{text}");
+}
+
+#[test]
+fn of_a_project_on_two_nodes_only_that_of_the_named_node_is_copied() {
+    let anonymous = |host: &str| {
+        let (project, service, path, name) = ("notes".into(), "db".into(), "/cache".into(), format!("0f{host}"));
+        (host.to_owned(), ComposeVolume { project, service, path, name, ..Default::default() })
+    };
+    let outcome = |own: &[(String, ComposeVolume)], node: &str| {
+        let (compose_data, compose_node) = (ComposeData::Copy.into(), node.to_owned());
+        let request = v1::ApplyRequest { compose_data, compose_node, dry_run: true, ..Default::default() };
+        let (view, findings) =
+            (cluster_store(&["a", "b"]).store.view(), Findings { own: own.to_vec(), ..Default::default() });
+        let found = judge(&view, ("root", &DeploymentLimit::NONE), &mut notes(), &request, findings);
+        found.map_or_else(|error| error.message, |found| format!("copies {}", described(&found.volumes)))
+    };
+    for own in [[on("a", "notes", "notes_pgdata"), on("b", "notes", "notes_pgdata")], [anonymous("a"), anonymous("b")]]
+    {
+        assert!(outcome(&own, "").contains("`--compose-node NODE`"), "{}", outcome(&own, ""));
+        let copies = outcome(&own, "b");
+        assert!(copies.starts_with("copies") && copies.ends_with(" on b") && !copies.contains(','), "{copies}");
+        assert!(outcome(&own, "c").contains("no node"), "{}", outcome(&own, "c"));
+    }
 }

@@ -1,6 +1,6 @@
 //! Tests a first apply beside the volumes of docker compose, from the request to the answer.
 
-use jaco_types::ClusterMeta;
+use jaco_types::{ClusterMeta, VolumeCopy, Writer};
 use v1::ComposeData;
 
 use super::*;
@@ -35,6 +35,10 @@ fn notes(choice: ComposeData) -> v1::ApplyRequest {
     }
 }
 
+fn chosen(project: &str, choice: ComposeData) -> v1::ApplyRequest {
+    v1::ApplyRequest { compose_project: project.into(), is_compose_project_chosen: true, ..notes(choice) }
+}
+
 fn dry(request: v1::ApplyRequest) -> v1::ApplyRequest {
     v1::ApplyRequest { dry_run: true, ..request }
 }
@@ -65,37 +69,51 @@ async fn a_project_that_compose_has_run_from_this_folder_under_another_name_stop
         assert!(text.contains("`-e COMPOSE_PROJECT_NAME=NAME`"), "{text}");
     }
     assert!(outcome(&server, dry(notes(ComposeData::Unspecified))).await.starts_with("warns"));
-    let named = v1::ApplyRequest { compose_project: "prod".into(), ..notes(ComposeData::Copy) };
-    assert_eq!(outcome(&server, dry(named)).await, "copies prod_data");
+    assert_eq!(outcome(&server, dry(chosen("prod", ComposeData::Copy))).await, "copies prod_data");
+    assert!(outcome(&server, chosen("prdo", ComposeData::Unspecified)).await.starts_with("refuses"));
     assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
     server.end().await;
 }
 
 #[tokio::test]
-async fn a_second_project_from_this_folder_is_named_beside_the_first() {
+async fn of_two_projects_from_this_folder_neither_is_copied_until_one_is_named() {
     let server = beside(&["notes", "prod"], &["prod"]).await;
-    let text = outcome(&server, notes(ComposeData::Unspecified)).await;
-    assert!(text.starts_with("refuses") && text.contains("notes_data") && text.contains("prod_data"), "{text}");
-    let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
-    assert!(text.starts_with("copies notes_data; warns") && text.contains("prod_data"), "{text}");
+    for choice in [ComposeData::Unspecified, ComposeData::Copy] {
+        let text = outcome(&server, v1::ApplyRequest { compose_project: "notes".into(), ..notes(choice) }).await;
+        assert!(text.starts_with("refuses") && text.contains("notes_data") && text.contains("prod_data"), "{text}");
+    }
+    assert_eq!(outcome(&server, dry(chosen("notes", ComposeData::Copy))).await, "copies notes_data");
+    assert_eq!(outcome(&server, dry(chosen("prod", ComposeData::Copy))).await, "copies prod_data");
     server.end().await;
 }
 
 #[tokio::test]
 async fn a_project_of_which_only_the_keys_are_alike_gets_a_warning_and_does_not_stop_the_apply() {
-    let server = beside(&["prod"], &[]).await;
-    let text = outcome(&server, notes(ComposeData::Unspecified)).await;
-    assert!(text.starts_with("warns") && text.contains("prod_data on node-a for the project prod"), "{text}");
+    let server = beside(&["prod", "s1", "s2", "s3", "s4", "s5"], &[]).await;
+    let texts = [
+        outcome(&server, notes(ComposeData::Copy)).await,
+        outcome(&server, dry(notes(ComposeData::Unspecified))).await,
+        outcome(&server, notes(ComposeData::Unspecified)).await,
+    ];
+    for text in &texts {
+        assert!(text.contains("prod_data on node-a for the project prod"), "{text}");
+        assert!(text.contains("project s4, and those of further projects"), "{text}");
+    }
+    let kinds = texts.map(|text| (text.starts_with("warns"), text.contains("a second time")));
+    assert_eq!(kinds, [(false, false), (true, false), (true, true)]);
     server.end().await;
 
     let server = beside(&["notes", "blog"], &[]).await;
     assert_eq!(outcome(&server, dry(notes(ComposeData::Copy))).await, "copies notes_data");
-    assert!(!outcome(&server, notes(ComposeData::Unspecified)).await.contains("blog"));
+    let text = outcome(&server, notes(ComposeData::Unspecified)).await;
+    assert!(text.starts_with("refuses") && !text.contains("blog"), "{text}");
+    let text = outcome(&server, dry(chosen("bolg", ComposeData::Copy))).await;
+    assert!(text.starts_with("refuses: no node has a volume of the compose project bolg"), "{text}");
     server.end().await;
 }
 
 #[tokio::test]
-async fn neither_a_second_deployment_nor_a_project_that_has_moved_in_raises_the_question() {
+async fn a_second_deployment_is_not_asked_for_another_project_and_answers_for_no_other_deployment() {
     let server = beside(&["prod"], &["prod"]).await;
     let second = |choice| v1::ApplyRequest { is_second: true, ..dry(notes(choice)) };
     assert_eq!(outcome(&server, second(ComposeData::Unspecified)).await, "");
@@ -104,7 +122,7 @@ async fn neither_a_second_deployment_nor_a_project_that_has_moved_in_raises_the_
 
     let prod = v1::ApplyRequest { jaco_yaml: "deployment: prod\n".into(), ..notes(ComposeData::Leave) };
     server.deploy().apply(prod).await.unwrap();
-    assert_eq!(outcome(&server, notes(ComposeData::Unspecified)).await, "");
+    assert!(outcome(&server, notes(ComposeData::Unspecified)).await.starts_with("refuses"));
     server.end().await;
 }
 
@@ -123,14 +141,92 @@ async fn the_plan_of_a_dry_run_starts_a_service_on_the_node_of_its_copy() {
     let (project, service, path) = ("notes".into(), "cache".into(), "/data".into());
     let anonymous = v1::ComposeVolume { project, service, path, name: "0f".into(), ..Default::default() };
     server.fake.of_compose.lock().unwrap().push(anonymous);
-    let hosts = async |choice| {
-        let compose_yaml = notes(choice).compose_yaml.replace("{db:", "{app: {image: a}, cache: {image: a}, db:");
-        let answer = server.deploy().apply(v1::ApplyRequest { compose_yaml, ..dry(notes(choice)) }).await.unwrap();
-        let placements = answer.into_inner().diff.unwrap().placements;
-        ["notes-cache-0", "notes-db-0"].map(|replica| placements[replica].clone())
+    // Without data, the service after `app` goes to the other node.
+    for (service, keys) in [("cache", "image: a"), ("db", "image: a, volumes: ['data:/data']")] {
+        let host = async |choice| {
+            let compose_yaml = format!("services: {{app: {{image: a}}, {service}: {{{keys}}}}}\nvolumes: {{data: }}");
+            let answer = server.deploy().apply(v1::ApplyRequest { compose_yaml, ..dry(notes(choice)) }).await.unwrap();
+            answer.into_inner().diff.unwrap().placements[&format!("notes-{service}-0")].clone()
+        };
+        let hosts =
+            [host(ComposeData::Leave).await, host(ComposeData::Copy).await, host(ComposeData::Unspecified).await];
+        assert_eq!(hosts, ["node-b", "node-a", "node-a"], "{service}");
+    }
+    server.end().await;
+}
+
+#[tokio::test]
+async fn after_a_delete_the_question_comes_again_unless_the_cluster_still_has_the_data() {
+    let server = beside(&["notes", "prod"], &["prod"]).await;
+    assert_eq!(outcome(&server, notes(ComposeData::Leave)).await, "");
+    server.write(|transaction| _ = transaction.delete::<jaco_types::Deployment>("notes"));
+    let text = outcome(&server, dry(notes(ComposeData::Unspecified))).await;
+    assert!(text.contains("notes_data on node-a") && text.contains("The apply is refused"), "{text}");
+
+    let copy =
+        VolumeCopy::new("jaco_notes_data".into(), NodeId(1), jaco_testkit::deployment_name("notes"), "data".into());
+    let copy = VolumeCopy { is_written: true, ..copy };
+    server.write(|transaction| _ = transaction.put(copy.clone()));
+    for choice in [ComposeData::Unspecified, ComposeData::Leave] {
+        assert!(outcome(&server, notes(choice)).await.starts_with("refuses"), "no service has used that copy");
+    }
+    let writer = Writer { deployment: copy.deployment.clone(), service: jaco_testkit::service_name("db"), number: 0 };
+    server.write(|transaction| _ = transaction.put(VolumeCopy { writers: [writer].into(), ..copy }));
+    for choice in [ComposeData::Unspecified, ComposeData::Leave] {
+        assert_eq!(outcome(&server, dry(notes(choice))).await, "");
+    }
+    server.end().await;
+}
+
+#[tokio::test]
+async fn a_volume_whose_key_or_service_was_renamed_is_not_left_in_silence() {
+    let server = beside(&["notes"], &[]).await;
+    let renamed = |volume: &str, choice| {
+        let compose_yaml = format!("services: {{db: {{image: a, volumes: ['pg:/data']}}}}\nvolumes: {{pg: {volume}}}");
+        v1::ApplyRequest { compose_yaml, ..notes(choice) }
     };
-    assert_ne!(hosts(ComposeData::Leave).await, ["node-a"; 2], "the scheduler would spread them");
-    assert_eq!(hosts(ComposeData::Copy).await, ["node-a"; 2]);
-    assert_eq!(hosts(ComposeData::Unspecified).await, ["node-a"; 2]);
+    for choice in [ComposeData::Unspecified, ComposeData::Copy] {
+        let text = outcome(&server, renamed("", choice)).await;
+        assert!(
+            text.starts_with("refuses") && text.contains("notes_data on node-a") && text.contains("`name:`"),
+            "{text}"
+        );
+    }
+    assert_eq!(outcome(&server, dry(renamed("{name: notes_data}", ComposeData::Copy))).await, "copies notes_data");
+    assert_eq!(
+        outcome(&server, dry(renamed("{name: notes_data, external: true}", ComposeData::Unspecified))).await,
+        ""
+    );
+
+    let (project, service, path) = ("notes".into(), "cache".into(), "/data".into());
+    let anonymous = v1::ComposeVolume { project, service, path, name: "0f".into(), ..Default::default() };
+    server.fake.of_compose.lock().unwrap().push(anonymous);
+    let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
+    assert!(text.starts_with("copies notes_data; warns") && text.contains("/data of service cache"), "{text}");
+    let no_volumes =
+        v1::ApplyRequest { compose_yaml: "services: {redis: {image: a}}".into(), ..notes(ComposeData::Unspecified) };
+    let text = outcome(&server, no_volumes).await;
+    assert!(text.starts_with("warns") && text.contains("/data of service cache"), "{text}");
+    server.end().await;
+}
+
+#[tokio::test]
+async fn a_project_from_this_folder_is_named_also_when_its_keys_differ() {
+    let server = beside(&["prod"], &["prod"]).await;
+    let request = notes(ComposeData::Unspecified);
+    let compose_yaml = request.compose_yaml.replace("data:", "pg:");
+    let text = outcome(&server, v1::ApplyRequest { compose_yaml, ..request }).await;
+    assert!(text.starts_with("warns") && text.contains("prod_data on node-a for the project prod"), "{text}");
+    server.end().await;
+}
+
+#[tokio::test]
+async fn an_earlier_copy_from_another_node_is_in_the_way() {
+    let server = beside(&["notes"], &[]).await;
+    let copy =
+        VolumeCopy::new("jaco_notes_data".into(), NodeId(2), jaco_testkit::deployment_name("notes"), "data".into());
+    server.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy }));
+    let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
+    assert!(text.starts_with("refuses") && text.contains("`jaco volume remove notes/data --node node-b`"), "{text}");
     server.end().await;
 }

@@ -153,18 +153,23 @@ async fn of_the_volume_of_another_compose_project_only_an_admin_learns_more_than
 }
 
 #[tokio::test]
-async fn a_limited_token_is_told_that_it_does_not_look_for_a_compose_project_by_another_name() {
+async fn a_limited_token_does_not_start_empty_beside_a_compose_project_by_another_name_and_learns_no_more() {
     let Scene { server, ci, .. } = Scene::start().await;
     let (project_name, name, key) = ("store".into(), "store_data".into(), "data".into());
     let other = v1::ComposeVolume { project: project_name, name, key, ..Default::default() };
     server.fake.of_compose.lock().unwrap().push(other);
     server.fake.compose_folders.lock().unwrap().insert("/srv/store".into(), ["store".into()].into());
-    let request = v1::ApplyRequest {
-        compose_project: "store".into(),
-        compose_folders: vec!["/srv/store".into()],
-        ..project("shop", ["volumes: ['data:/data']", "volumes: {data: }", ""])
-    };
-    let said = format!("{:?}", ci.apply(request, soon()).await.unwrap().remarks);
-    assert!(said.contains("only as the project shop, and not as store") && !said.contains("store_data"), "{said}");
+    let shop = project("shop", ["volumes: ['data:/data']", "volumes: {data: }", ""]);
+    let by_name = v1::ApplyRequest { compose_project: "store".into(), is_compose_project_chosen: true, ..shop.clone() };
+    let by_folder = v1::ApplyRequest { compose_folders: vec!["/srv/store".into()], ..shop.clone() };
+    let copy = v1::ApplyRequest { compose_data: v1::ComposeData::Copy.into(), ..by_name.clone() };
+    for request in [by_name.clone(), by_folder, copy] {
+        let refusal = ci.apply(request, soon()).await.unwrap_err().message;
+        assert!(refusal.contains("Only an identity without a limit"), "{refusal}");
+        assert!(!refusal.contains("store") && !refusal.contains("node-a"), "{refusal}");
+    }
+    let by_key = ci.apply(v1::ApplyRequest { dry_run: true, ..shop }, soon()).await.unwrap();
+    assert!(!format!("{by_key:?}").contains("store"), "{by_key:?}");
+    ci.apply(v1::ApplyRequest { compose_data: v1::ComposeData::Leave.into(), ..by_name }, soon()).await.unwrap();
     server.end().await;
 }

@@ -1,6 +1,8 @@
 //! Finds the volumes that docker compose has made on this node, and copies them into the cluster. Compose's own stay as they are.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
 
 use bollard::models::VolumeCreateRequest;
 use jaco_types::{DataOwner, DeploymentName, ErrorCode, UserError, VolumeCopy, label};
@@ -51,6 +53,12 @@ fn conflict(text: String) -> UserError {
     UserError::new(ErrorCode::Conflict, text)
 }
 
+/// The daemon's sandbox hides some links, such as those in `/home`. And a stranger's folder may be on a mount that hangs.
+async fn leads_to(path: &str, folder: &str) -> bool {
+    let real = tokio::time::timeout(Duration::from_millis(500), tokio::fs::canonicalize(path)).await;
+    real.is_ok_and(|real| real.is_ok_and(|real| real == Path::new(folder)))
+}
+
 impl Runtime {
     /// An image that compose has built has the project's label too, and so have the cluster's containers of that image.
     async fn compose_containers(&self, key: &str, value: &str) -> Result<Vec<Container>, UserError> {
@@ -67,10 +75,16 @@ impl Runtime {
         Ok(self.engine().volume(volume).await?.and_then(|mut found| found.labels.remove(COMPOSE_PROJECT)))
     }
 
-    /// The projects that have a container which compose has made from the files in a folder.
+    /// The projects that have a container which compose has made from the files in a folder, or through a link to that.
     pub async fn compose_projects_from(&self, folder: &str) -> Result<BTreeSet<String>, UserError> {
-        let containers = self.compose_containers(FOLDER, folder).await?;
-        Ok(containers.iter().map(|container| container.label(COMPOSE_PROJECT).to_owned()).collect())
+        let mut projects = BTreeSet::new();
+        for noted in self.engine().label_values(FOLDER).await? {
+            if noted == folder || leads_to(&noted, folder).await {
+                let containers = self.compose_containers(FOLDER, &noted).await?;
+                projects.extend(containers.iter().map(|container| container.label(COMPOSE_PROJECT).to_owned()));
+            }
+        }
+        Ok(projects)
     }
 
     /// The volumes that compose has made for this key of a compose file, each with its project.

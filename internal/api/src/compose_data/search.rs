@@ -1,0 +1,78 @@
+//! Asks all nodes for the volumes of docker compose that a first apply may mean.
+
+use jaco_proto::v1::{self, ComposeData, ComposeVolume};
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, Node};
+
+use super::{fixed_names, projects};
+use crate::Api;
+
+/// What the nodes have told, each volume with its host.
+#[derive(Debug, Default)]
+pub(super) struct Findings {
+    /// The volumes of the project's names, and those with a `name:` of the spec.
+    pub(super) own: Vec<(String, ComposeVolume)>,
+    /// Those of other projects that compose has run from the same folder.
+    pub(super) from_folder: Vec<(String, ComposeVolume)>,
+    /// Those of other projects that have a key of the spec.
+    pub(super) with_key: Vec<(String, ComposeVolume)>,
+    /// The nodes that have not answered.
+    pub(super) silent: Vec<Node>,
+    /// The caller has a limit, so no other project may be named to it.
+    pub(super) is_limited: bool,
+}
+
+impl Findings {
+    /// Leaves what is on this node.
+    pub(super) fn keep_to_node(&mut self, hostname: &str) {
+        for volumes in [&mut self.own, &mut self.from_folder, &mut self.with_key] {
+            volumes.retain(|(host, _)| host == hostname);
+        }
+        self.silent.retain(|node| node.hostname.as_str() == hostname);
+    }
+
+    /// Leaves an identity with a limit the project of the deployment's name. Of one by its other name, or from its folder, it
+    /// learns only whether that has data for these services: else a database would start empty beside that.
+    pub(super) fn keep_to_deployment(&mut self, spec: &DeploymentSpec) {
+        let names = fixed_names::given_names(spec);
+        let is_foreign = |(_, volume): &mut (String, ComposeVolume)| {
+            volume.project != spec.name.as_str() && !names.contains(&volume.name)
+        };
+        self.from_folder.extend(self.own.extract_if(.., is_foreign));
+        self.is_limited = true;
+    }
+}
+
+fn question(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> v1::ComposeVolumesRequest {
+    let (projects, names) = (projects(spec, request), fixed_names::given_names(spec));
+    let mut question = v1::ComposeVolumesRequest { projects, names, ..Default::default() };
+    // `-p` names the project, and is there to start another one from the same files.
+    if !request.is_second && request.compose_data() != ComposeData::Leave {
+        question.folders.extend(request.compose_folders.iter().take(2).cloned());
+        question.keys.extend(spec.volumes.keys().filter(|key| spec.holds_its_data(key)).map(ToString::to_string));
+    }
+    question
+}
+
+impl Api {
+    pub(super) async fn search_compose_data(
+        &self,
+        view: &View,
+        spec: &DeploymentSpec,
+        request: &v1::ApplyRequest,
+    ) -> Findings {
+        let mut findings = Findings::default();
+        for (node, answer) in self.ask_all(view, question(spec, request)).await {
+            let on_node = |volumes: Vec<ComposeVolume>| volumes.into_iter().map(|one| (node.hostname.to_string(), one));
+            match answer {
+                Ok(answer) => {
+                    findings.own.extend(on_node(answer.volumes));
+                    findings.from_folder.extend(on_node(answer.from_folder));
+                    findings.with_key.extend(on_node(answer.with_key));
+                }
+                Err(_) => findings.silent.push(node.clone()),
+            }
+        }
+        findings
+    }
+}
