@@ -204,7 +204,9 @@ pub async fn until_running(
         if statuses.take_interruption() {
             progress.keep_lines();
         }
-        if show_job_logs(client, &last, target, &mut logs, progress).await {
+        // Without a terminal, the progress of a pull shows in the reminders and at the deadline.
+        let is_pulling = last.replicas.iter().any(|replica| replica.state() == ReplicaState::Pulling.into());
+        if show_job_logs(client, &last, target, &mut logs, progress).await || is_pulling {
             tick = Some(LIVE_TICK);
         }
         progress.update(&steps(&last, target)?);

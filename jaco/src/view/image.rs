@@ -84,11 +84,18 @@ pub fn pruned(PruneImagesResponse { nodes, tags }: &PruneImagesResponse, dry_run
             [hostname.clone(), names.len().to_string(), blobs.to_string(), size_text(freed), size_text(cache_bytes)];
         (PrunedNode { hostname, names, blobs, bytes: freed, cache_bytes, error: text_or_none(error) }, cells)
     };
-    let note = dry_run.then(|| (false, "nothing was removed; `-o json` has the names".to_owned()));
+    let has_removed =
+        !tags.is_empty() || nodes.iter().any(|node| !node.names.is_empty() || node.blobs > 0 || node.cache_bytes > 0);
+    let note = match (dry_run, has_removed) {
+        (true, _) => "nothing was removed; `-o json` has the names",
+        (false, true) => "all this was removed",
+        (false, false) => "nothing was removed",
+    };
     let headings = ["NODE", "ENGINE_NAMES", "BLOBS", "SIZE", "BUILD_CACHE"];
     let of_tags = (!tags.is_empty()).then(|| (false, format!("pushed, and used by no revision: {}", listed(tags))));
     let facts = |nodes| ImagePrune { dry_run, nodes, tags: tags.clone() };
-    Listing::new(facts, headings, nodes.iter().map(row)).with_notes(of_tags.into_iter().chain(note))
+    Listing::new(facts, headings, nodes.iter().map(row))
+        .with_notes(of_tags.into_iter().chain([(false, note.to_owned())]))
 }
 
 #[cfg(test)]
@@ -97,6 +104,18 @@ mod tests {
 
     use super::*;
     use crate::printer::Printable;
+
+    #[test]
+    fn a_prune_says_whether_it_has_removed_what_it_lists() {
+        let last_line = |(blobs, dry_run)| {
+            let answer =
+                PruneImagesResponse { nodes: vec![PrunedImages { blobs, ..Default::default() }], tags: vec![] };
+            pruned(&answer, dry_run).table().lines().last().unwrap().to_owned()
+        };
+        let expected =
+            ["… all this was removed", "… nothing was removed", "… nothing was removed; `-o json` has the names"];
+        assert_eq!([(3, false), (0, false), (3, true)].map(last_line), expected);
+    }
 
     #[test]
     fn the_list_tells_of_old_revisions_moved_tags_and_silent_nodes() {

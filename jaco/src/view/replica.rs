@@ -93,6 +93,10 @@ impl From<v1::PullProgress> for Pull {
 impl Pull {
     /// For people: `layers 2/5, 10.0MB of 45.0MB`.
     pub fn text(&self) -> String {
+        // The engine names the layers only when it has the manifest.
+        if self.layers_total == 0 {
+            return "asking for the layers".to_owned();
+        }
         let layers = format!("layers {}/{}", self.layers_done, self.layers_total);
         if self.bytes_total == 0 {
             return layers;

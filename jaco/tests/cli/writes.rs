@@ -245,6 +245,19 @@ fn a_change_to_no_replicas_waits_until_the_containers_are_gone() {
     assert_eq!(child.wait().unwrap().code(), Some(0));
 }
 
+/// The progress of a pull causes no event.
+#[test]
+fn wait_asks_again_while_a_replica_pulls_also_without_a_terminal() {
+    let (fake, (_directory, manifest)) = (Fake::start(), small_project());
+    fake.script.change(state(DeploymentStatus::Pending, ReplicaState::Pulling));
+    let arguments = ["apply", manifest.to_str().unwrap(), "--wait", "--timeout", "30s"];
+    let mut child = start(&mut jaco_at(&fake.socket(), &arguments));
+    let mut lines = BufReader::new(child.stderr.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "shop-web-0: pulling web:1");
+    *fake.script.status.lock().unwrap() = Some(state(DeploymentStatus::Active, ReplicaState::Running));
+    assert_eq!(child.wait().unwrap().code(), Some(0));
+}
+
 #[test]
 fn wait_ends_with_8_at_its_deadline_and_says_what_is_missing() {
     let fake = Fake::start();
