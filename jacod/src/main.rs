@@ -2,6 +2,7 @@
 //!
 //! The daemon holds the control plane, the scheduler, the engine's driver and the ingress.
 
+mod allocator;
 mod builds;
 mod certificates;
 mod config;
@@ -51,10 +52,6 @@ use sd_notify::NotifyState;
 use crate::config::{ClusterSettings, Config, Surroundings, interfaces};
 use crate::daemon::Loaded;
 use crate::logging::Logging;
-
-/// Commits and proxied requests are many small allocations, freed on other threads than made on (docs/adr/0007).
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The daemon's version.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");

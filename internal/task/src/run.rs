@@ -131,12 +131,33 @@ where
     }
 }
 
+/// The times at which the ticks of all loops come. An idle process spends its time on waking up, so they wake it together.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Beat {
+    pub(crate) first: Instant,
+}
+
+impl Beat {
+    const INTERVAL: Duration = Duration::from_millis(500);
+
+    /// The last beat within this time from now. A shorter time than that between two beats is kept as it is.
+    fn last_within(self, time: Duration) -> Instant {
+        let latest = Instant::now() + time;
+        if time < Self::INTERVAL {
+            return latest;
+        }
+        let past_beat = latest.saturating_duration_since(self.first).as_nanos() % Self::INTERVAL.as_nanos();
+        latest - Duration::from_nanos(past_beat.try_into().unwrap_or(0))
+    }
+}
+
 pub(crate) async fn run_loop<B: LoopBody>(
     spec: LoopSpec,
     wake: Wake,
     mut body: B,
     record: Arc<TaskRecord>,
     jitter: Jitter,
+    beat: Beat,
 ) {
     let shutdown = record.shutdown.clone();
     let context = TaskContext::new(&record);
@@ -147,7 +168,7 @@ pub(crate) async fn run_loop<B: LoopBody>(
         let wait = match outcome {
             Ok(()) => {
                 record.succeeded();
-                let tick = Instant::now() + spec.period;
+                let tick = beat.last_within(spec.period);
                 tokio::select! {
                     biased;
                     () = shutdown.cancelled() => return,

@@ -1,7 +1,7 @@
 //! Starts, watches and stops all tasks of the process.
 
 use std::fmt::{self, Display};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -40,6 +40,8 @@ struct Inner {
     tasks: Mutex<Tasks>,
     fatal: watch::Sender<Option<FatalExit>>,
     jitter: Jitter,
+    /// Begins with the first loop, which is inside the runtime whose clock counts.
+    beat: OnceLock<run::Beat>,
 }
 
 struct Tasks {
@@ -64,14 +66,20 @@ impl Supervisor {
     pub fn with_jitter(jitter: impl Fn() -> f64 + Send + Sync + 'static) -> Self {
         let tasks = Tasks { set: JoinSet::new(), records: Vec::new(), draining: false };
         let (fatal, _) = watch::channel(None);
-        Supervisor { inner: Arc::new(Inner { tasks: Mutex::new(tasks), fatal, jitter: Arc::new(jitter) }) }
+        Supervisor {
+            inner: Arc::new(Inner { tasks: Mutex::new(tasks), fatal, jitter: Arc::new(jitter), beat: OnceLock::new() }),
+        }
+    }
+
+    fn beat(&self) -> run::Beat {
+        *self.inner.beat.get_or_init(|| run::Beat { first: tokio::time::Instant::now() })
     }
 
     /// Starts a loop: `body` runs at once, then on each `wake` and on the safety tick. Must be called inside a tokio runtime.
     pub fn spawn_loop<B: LoopBody>(&self, spec: LoopSpec, wake: Wake, body: B) {
         let record = TaskRecord::new(spec.name.clone(), CancellationToken::new(), Some(wake.clone()));
-        let jitter = Arc::clone(&self.inner.jitter);
-        self.own(record, |record| run::run_loop(spec, wake, body, record, jitter));
+        let (jitter, beat) = (Arc::clone(&self.inner.jitter), self.beat());
+        self.own(record, |record| run::run_loop(spec, wake, body, record, jitter, beat));
     }
 
     /// Starts a loop together with the future that wakes it, for example by following the changes of a store. The future
@@ -84,12 +92,12 @@ impl Supervisor {
     {
         let wake = Wake::new();
         let record = TaskRecord::new(spec.name.clone(), CancellationToken::new(), Some(wake.clone()));
-        let jitter = Arc::clone(&self.inner.jitter);
+        let (jitter, beat) = (Arc::clone(&self.inner.jitter), self.beat());
         self.own(record, |record| async move {
             let woken = wake.clone();
             let waker = run::run_waker(move || waker(woken.clone()), Arc::clone(&record));
             tokio::select! {
-                () = run::run_loop(spec, wake, body, record, jitter) => {}
+                () = run::run_loop(spec, wake, body, record, jitter, beat) => {}
                 () = waker => {}
             }
         });

@@ -44,6 +44,23 @@ async fn a_loop_runs_at_once_and_then_on_its_tick() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn loops_that_began_apart_tick_together_and_never_late() {
+    let (supervisor, began) = (supervisor(), Instant::now());
+    let mut loops = Vec::new();
+    for (name, period) in [("first", ms(1_000)), ("second", ms(1_000)), ("quick", ms(100))] {
+        let (sender, runs) = mpsc::unbounded_channel();
+        supervisor.spawn_loop(LoopSpec::new(name, period), Wake::new(), reporting(sender));
+        loops.push(runs);
+        tokio::time::sleep(ms(130)).await;
+    }
+    for (runs, times) in loops.iter_mut().zip([[0, 1_000, 2_000], [130, 1_000, 2_000], [260, 360, 460]]) {
+        for time in times {
+            assert_eq!(runs.recv().await.unwrap() - began, ms(time));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_pass_can_ask_for_the_time_of_the_next_one() {
     let (sender, mut runs) = mpsc::unbounded_channel();
     let supervisor = supervisor();

@@ -52,6 +52,7 @@ impl Built {
         self.spawn_routes();
         self.spawn_unavailable_ports();
         self.spawn_revocation_times();
+        crate::allocator::spawn(&self.supervisor);
         let Some(cluster) = &self.cluster else { return };
         self.discovery.spawn(&self.supervisor);
         cluster.enrolment.spawn_rotation(&self.supervisor);
