@@ -18,8 +18,6 @@ use crate::needs::{Image, architectures, is_keeper, keepers, needed_images};
 const UNUSED_FOR: Duration = Duration::from_secs(3600);
 /// The same on a disk that is short of room.
 const UNUSED_FOR_IF_SHORT: Duration = Duration::from_secs(600);
-/// A disk is short of room below this share, from which Kubernetes removes images too.
-const SHORT_BELOW_PERCENT: u64 = 15;
 
 /// Why a cleanup runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +53,7 @@ struct Sweep {
 impl Images {
     /// Whether the disk of the data directory is so full that cleanups should not wait.
     pub fn is_short_of_room(&self) -> bool {
-        self.disk.space().is_ok_and(|(free, size)| free < size / 100 * SHORT_BELOW_PERCENT)
+        self.disk.space().is_ok_and(|(free, size)| free < size / 100 * self.short_below_percent)
     }
 
     /// The images that an apply is about to name.

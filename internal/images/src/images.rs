@@ -24,6 +24,8 @@ pub struct Options {
     pub data_dir: PathBuf,
     /// The bytes that no image may take, for a disk of this size.
     pub reserve: fn(u64) -> u64,
+    /// Cleanups do not wait when less than this share of the disk is free.
+    pub short_below_percent: u64,
     /// The engine's folder with the authorities of registries.
     pub certs_d: PathBuf,
     /// This node.
@@ -39,6 +41,7 @@ pub struct Options {
 /// The images of the cluster, as one node reaches them.
 pub struct Images {
     pub(crate) disk: Arc<Disk>,
+    pub(crate) short_below_percent: u64,
     pub(crate) node: NodeId,
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -85,6 +88,7 @@ impl Images {
     pub fn new(options: Options) -> Arc<Self> {
         Arc::new(Images {
             disk: Arc::new(Disk::open(&options.data_dir, options.reserve)),
+            short_below_percent: options.short_below_percent,
             node: options.node,
             store: options.store,
             clock: options.clock,

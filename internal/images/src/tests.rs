@@ -76,10 +76,10 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        Fixture::with_reserve(|_| 0)
+        Fixture::with_disk(|_| 0, 0)
     }
 
-    fn with_reserve(reserve: fn(u64) -> u64) -> Self {
+    fn with_disk(reserve: fn(u64) -> u64, short_below_percent: u64) -> Self {
         let (store, links) = (cluster_store(&["n1", "n2", "n3", "n4"]), Arc::new(Links::default()));
         let folder = tempfile::tempdir().unwrap();
         let nodes = Vec::from_iter((1..=4).map(|number| {
@@ -89,6 +89,7 @@ impl Fixture {
                 certs_d: data_dir.join("certs.d"),
                 data_dir,
                 reserve,
+                short_below_percent,
                 node: NodeId(number),
                 store: store.store.clone(),
                 clock: store.clock.clone(),

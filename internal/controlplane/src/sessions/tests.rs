@@ -265,6 +265,24 @@ fn report(clock_offset_ms: i64) -> NodeReport {
 }
 
 #[tokio::test]
+async fn a_nodes_architecture_is_stored_once_every_node_can_read_it() {
+    use jaco_types::ClusterMeta;
+    let ((_table, store, _clock), mut report) = (table(), report(0));
+    report.hello.architecture = "arm64".to_owned();
+    for (feature_level, stored) in [(ClusterMeta::PINS_LEVEL - 1, ""), (ClusterMeta::PINS_LEVEL, "arm64")] {
+        let cluster = ClusterMeta {
+            feature_level,
+            ..jaco_testkit::cluster_store(&["a"]).store.view().cluster().unwrap().clone()
+        };
+        store.commit(Transaction::new("test").put(cluster).clone()).unwrap();
+        if let Some(transaction) = publish(&store.view(), TERM, &node(OTHER), &report) {
+            store.commit(transaction).unwrap();
+        }
+        assert_eq!(store.view().get::<Node>(&OTHER.to_string()).unwrap().architecture, stored);
+    }
+}
+
+#[tokio::test]
 async fn only_changes_are_published() {
     let (_table, store, _clock) = table();
     let published = |report: &NodeReport| publish(&store.view(), TERM, &node(OTHER), report);

@@ -109,6 +109,24 @@ async fn a_prune_keeps_shared_layers_and_the_image_of_an_apply_under_way() {
 }
 
 #[tokio::test]
+async fn on_a_short_disk_an_unused_blob_goes_after_ten_minutes_and_a_needed_one_stays() {
+    for (short_below_percent, deleted) in [(0, 0), (101, 3)] {
+        let (fixture, [old, new]) = (Fixture::with_disk(|_| 0, short_below_percent), ["old", "new"].map(Sample::new));
+        let node = &fixture.nodes[0];
+        fixture.deploy("old", &push(node, &old).await);
+        let needed = push(node, &new).await;
+        fixture.deploy("new", &needed);
+        node.clean_up(Cleanup::Routine).await.unwrap();
+        fixture.delete("old");
+        for (minutes, blobs) in [(9, 0), (1, deleted)] {
+            fixture.store.clock.advance(Duration::from_mins(minutes));
+            assert_eq!(node.clean_up(Cleanup::Routine).await.unwrap().blobs, blobs, "{short_below_percent}");
+        }
+        assert_eq!(pull(node, &needed, Form::Original).await.unwrap(), new.blobs);
+    }
+}
+
+#[tokio::test]
 async fn nothing_is_deleted_while_an_image_arrives() {
     let fixture = Fixture::new();
     push(&fixture.nodes[0], &Sample::new("one")).await;
@@ -135,7 +153,7 @@ async fn what_one_engine_has_pulled_by_itself_serves_all_nodes() {
 
 #[tokio::test]
 async fn no_blob_takes_the_reserve_of_the_disk() {
-    let (fixture, origin) = (Fixture::with_reserve(|size| size), MockOrigin::start().await);
+    let (fixture, origin) = (Fixture::with_disk(|size| size, 0), MockOrigin::start().await);
     let failure = pull(&fixture.nodes[0], &origin.add(&Sample::new("one")), Form::Original).await.unwrap_err();
     assert_eq!(UserError::from(failure).code, ErrorCode::DiskFull);
 }

@@ -95,11 +95,13 @@ impl Request {
 pub(super) struct Reply {
     bytes: String,
     stalls: bool,
+    /// The time before the head, and before each byte of the body.
+    pause: Duration,
 }
 
 impl Reply {
     pub(super) fn raw(bytes: &str) -> Self {
-        Reply { bytes: bytes.to_owned(), stalls: false }
+        Reply { bytes: bytes.to_owned(), stalls: false, pause: Duration::ZERO }
     }
 
     pub(super) fn new(status: u16, body: &str) -> Self {
@@ -130,6 +132,10 @@ impl Reply {
     /// Leaves it to the client to close the connection.
     pub(super) fn stalling(self) -> Self {
         Reply { stalls: true, ..self }
+    }
+
+    pub(super) fn slow(self, pause: Duration) -> Self {
+        Reply { pause, ..self }
     }
 }
 
@@ -255,7 +261,15 @@ impl Shared {
             (self.script)(&request)
         };
         let mut stream = lines.into_inner();
-        stream.write_all(reply.bytes.as_bytes()).await?;
+        if reply.pause.is_zero() {
+            stream.write_all(reply.bytes.as_bytes()).await?;
+        } else {
+            let (head, body) = reply.bytes.as_bytes().split_at(reply.bytes.find("\r\n\r\n").unwrap() + 4);
+            for piece in [head].into_iter().chain(body.chunks(1)) {
+                tokio::time::sleep(reply.pause).await;
+                stream.write_all(piece).await?;
+            }
+        }
         stream.flush().await?;
         if reply.stalls {
             stream.read_to_end(&mut Vec::new()).await?;

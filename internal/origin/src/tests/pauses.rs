@@ -109,3 +109,13 @@ async fn a_silent_registry_is_unreachable() {
     assert_says(&error, "no answer for 60 s");
     assert_eq!(registry.requests().len(), 1);
 }
+
+#[tokio::test]
+async fn a_slow_registry_is_waited_for_as_long_as_it_sends() {
+    let fixture = Fixture::new();
+    let registry = Server::plain(|_| Reply::new(200, "abc").slow(Duration::from_secs(18))).await;
+    assert_eq!(fixture.manifest(&registry.origin()).await.unwrap(), "abc");
+    let registry = Server::plain(|_| Reply::new(200, "abc").slow(Duration::from_secs(45))).await;
+    assert_eq!(fixture.blob(&registry.origin()).await.unwrap(), "abc");
+    assert_eq!(registry.requests().len(), 1);
+}
