@@ -4,6 +4,7 @@ mod cluster;
 mod commands;
 mod harness;
 mod https;
+mod limits;
 mod network;
 mod programs;
 mod projects;
@@ -34,6 +35,7 @@ fn main() -> ExitCode {
         run.suite("rollouts", rollouts::CASES);
         run.suite("commands", commands::CASES);
         run.suite("harness", harness::CASES);
+        run.suite("limits", limits::CASES);
         run.suite("soak", soak::CASES);
     })
 }

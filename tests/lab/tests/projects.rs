@@ -1,7 +1,7 @@
 //! Runs the projects of `tests/projects` on a cluster of three hosts. Hosts 2 and 3 have the newest engine, host 3 with the
 //! containerd image store.
 
-mod builds;
+pub(crate) mod builds;
 mod faults;
 mod fixture;
 mod folders;

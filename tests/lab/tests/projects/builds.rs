@@ -8,7 +8,8 @@ use crate::support::hosts::has_newest_engine;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../builds");
 
-fn run(fixture: &Fixture, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
+/// Runs a script in a copy of `tests/builds`, with the client that suits the engine of the host.
+pub(crate) fn run(fixture: &Fixture, host: usize, project: &str, script: &str) -> anyhow::Result<()> {
     let config = format!(r#"{{"cliPluginsExtraDirs": ["{NEWEST_PROGRAMS}"]}}"#);
     let programs = if host > 1 && has_newest_engine() { NEWEST_PROGRAMS } else { "/usr/bin" };
     let start = format!(
