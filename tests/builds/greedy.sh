@@ -4,6 +4,7 @@
 with() { echo "services: {web: {$1, stop_signal: SIGKILL, deploy: {placement: {constraints: [node.hostname == $HOSTNAME]}}}}" >compose.yml; }
 free_disk() { df --output=avail --block-size=1M /var/lib/docker | tail -n 1; }
 free_memory() { awk '/^MemAvailable/ { print int($2 / 1024) }' /proc/meminfo; }
+is_above() { (($($1) > $2)); }
 containers() { docker ps --quiet --filter "name=$name-web"; }
 
 # unharmed MEASURE COMMAND…: during the command, the megabytes that MEASURE prints fall by a third but never to 100. Then they come back.
@@ -20,8 +21,7 @@ unharmed() {
     least=$(sort -n samples | sed -n 1p)
     echo "$measure: $before before, $least at least"
     ((least > 100 && least < before * 2 / 3))
-    is_back() { (($($measure) > before * 9 / 10)); }
-    soon is_back
+    soon is_above "$measure" $((before * 9 / 10))
     test "$(containers)" = "$container"
     says 'No changes' jaco apply --dry-run
     jaco delete "$name" --wait

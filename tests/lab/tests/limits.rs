@@ -74,7 +74,8 @@ impl Fixture {
 fn an_image_from_a_mirror_outlives_the_mirror(fixture: &mut Fixture) -> anyhow::Result<()> {
     let (server, registry) = fixture.registry()?;
     let script = format!(
-        "made=$(docker run -d --network none --entrypoint sh jaco.test/web:1 -c 'echo mirrored >/which'); docker wait $made
+        "made=$(docker run -d --network none --entrypoint sh jaco.test/web:1 -c 'echo mirrored >/which')
+        docker wait $made
         image={registry}/library/mirrored:1
         docker commit -c 'ENTRYPOINT [\"sleep\", \"999\"]' -c 'CMD []' $made $image; docker rm $made
         soon docker push $image; docker rmi $image
