@@ -13,14 +13,12 @@ use std::collections::BTreeSet;
 
 use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{
-    Deployment, DeploymentLimit, DeploymentSpec, ErrorCode, HostPaths, Node, RevisionCounter, UserError, store_key,
-};
+use jaco_types::{Deployment, DeploymentLimit, DeploymentSpec, ErrorCode, HostPaths, Node, UserError, store_key};
 
 pub(crate) use fixed_names::follow_fixed_names;
 
 use self::foreseen::after_copies;
-use self::missed::{has_data, has_kept_its_data, may_use_data, missed, passed_over, without_data};
+use self::missed::{has_data, is_all_settled, is_settled, may_use_data, missed, passed_over, without_data};
 use self::objection::{described, fit_nothing, objection};
 use self::other_names::about_alike;
 use self::search::Findings;
@@ -81,7 +79,8 @@ fn about_silent_node(
 /// The names that the project may have had, the likelier one first.
 fn projects(spec: &DeploymentSpec, request: &v1::ApplyRequest) -> Vec<String> {
     // A slip in that name must not bring the data of another.
-    if request.is_compose_project_chosen && request.compose_data() == ComposeData::Copy {
+    let is_chosen = request.is_compose_project_chosen && !request.compose_project.is_empty();
+    if is_chosen && request.compose_data() == ComposeData::Copy {
         return vec![request.compose_project.clone()];
     }
     let other = Some(request.compose_project.clone()).filter(|name| !name.is_empty() && name != spec.name.as_str());
@@ -131,7 +130,8 @@ fn judge(
     for node in &findings.silent {
         found.remarks.extend(about_silent_node(view, spec, request, node)?);
     }
-    let volumes = missed(spec, &projects, findings.own.clone());
+    let mut volumes = missed(spec, &projects, findings.own.clone());
+    volumes.retain(|volume| choice != ComposeData::Unspecified || !is_settled(view, spec, volume));
     refuse_foreign(identity, limit, &volumes)?;
     let verdict = match findings.question(view, spec, request, &volumes) {
         Some(question) => Err(question),
@@ -173,7 +173,7 @@ fn weigh(
         }
         return Err(format!("{}. To start empty, apply with `--empty-compose-data`", fit_nothing(&left)));
     }
-    let alike = findings.alike(spec).filter(|_| volumes.is_empty());
+    let alike = findings.alike(spec).filter(|_| volumes.is_empty() && !has_data(view, spec));
     match (objection(view, spec, request, volumes), alike, choice) {
         (Some(text), Some(alike), _) => Err(format!("{text}. These may be meant: {alike}")),
         (Some(text), None, _) => Err(text),
@@ -209,10 +209,7 @@ impl Api {
             found.remarks.extend((choice == ComposeData::Copy).then(|| warning(text)));
             return Ok(found);
         }
-        // The counter outlives a delete. The answer of the first apply holds as long as its data is there.
-        let is_answered = choice == ComposeData::Unspecified
-            && view.version::<RevisionCounter>(name).is_some()
-            && has_kept_its_data(view, spec);
+        let is_answered = choice == ComposeData::Unspecified && is_all_settled(view, spec);
         // The question below waits for a node that hangs, so it is not asked in vain.
         let is_pointless = choice != ComposeData::Copy && !may_use_data(spec);
         if is_answered || is_pointless || !view.records_volumes() {

@@ -187,7 +187,7 @@ async fn request(
         // With `-p` the name is the project's too, as it is for compose.
         compose_project: if is_second { String::new() } else { compose_project(&texts, invocation.environment()) },
         compose_folders: compose_folders(&texts, invocation.environment()),
-        is_compose_project_chosen: arguments.files.gives(PROJECT_VARIABLE),
+        is_compose_project_chosen: !is_second && arguments.files.gives(PROJECT_VARIABLE),
         compose_node: arguments.compose_node.clone().unwrap_or_default(),
         is_second,
         pull: arguments.pull,

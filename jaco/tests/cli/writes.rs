@@ -55,6 +55,7 @@ fn apply_says_whether_the_command_has_named_the_compose_project() {
     };
     assert_eq!(project(&["-e", "COMPOSE_PROJECT_NAME=prod"]).as_deref(), Some("prod"));
     assert_eq!(project(&["-e", "COMPOSE_PROJECT_NAMES=prod"]), None);
+    assert_eq!(project(&["-e", "COMPOSE_PROJECT_NAME=prod", "-p", "prod"]), None);
 }
 
 #[test]

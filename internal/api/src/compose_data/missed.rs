@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use jaco_proto::v1::{self, ComposeVolume};
 use jaco_state::View;
-use jaco_types::{DataOwner, DeploymentSpec, Mount, Placement, VolumeCopy, VolumeName, derived_volume_name};
+use jaco_types::{
+    DataOwner, DeploymentSpec, Mount, Placement, RevisionCounter, VolumeCopy, VolumeName, derived_volume_name,
+};
 
 use super::fixed_names;
 
@@ -152,14 +154,23 @@ pub(super) fn has_data(view: &View, spec: &DeploymentSpec) -> bool {
     view.list::<VolumeCopy>().any(|copy| copy.deployment == spec.name && copy.is_written && !copy.is_host_path())
 }
 
-/// Whether the services would go on with the data that they had: they have written some, and no named volume is missing.
-pub(super) fn has_kept_its_data(view: &View, spec: &DeploymentSpec) -> bool {
-    let is_used = |copy: &VolumeCopy| {
-        copy.is_written && !copy.is_host_path() && copy.writers.iter().any(|writer| writer.deployment == spec.name)
-    };
+/// Whether the deployment was deleted, and goes on with data that the cluster has kept. The counter outlives a delete.
+fn is_returning(view: &View, spec: &DeploymentSpec) -> bool {
+    view.version::<RevisionCounter>(spec.name.as_str()).is_some() && has_data(view, spec)
+}
+
+/// Whether the choice of the first apply still holds for every volume.
+pub(super) fn is_all_settled(view: &View, spec: &DeploymentSpec) -> bool {
     let mut keys = spec.services.values().flat_map(|service| service.container.volumes());
-    view.list::<VolumeCopy>().any(is_used)
+    is_returning(view, spec)
         && keys.all(|key| !spec.holds_its_data(key) || view.copies_of(&spec.engine_volume(key)).next().is_some())
+}
+
+/// Whether it holds for this one: it does unless a named volume has been removed since. An anonymous one goes by itself when it
+/// is empty.
+pub(super) fn is_settled(view: &View, spec: &DeploymentSpec, volume: &ComposeVolume) -> bool {
+    let is_kept = volume.copy.as_ref().is_some_and(|copy| view.copies_of(&copy.engine_name).next().is_some());
+    is_returning(view, spec) && (is_kept || volume.key.is_empty())
 }
 
 /// Whether any volume of compose could have a [`counterpart`].

@@ -7,18 +7,13 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::{DeploymentName, DeploymentSpec, Hostname, RevisionCounter, VolumeCopy};
 
-use super::missed::{has_data, has_kept_its_data, has_rival, is_by_name, is_with_project};
+use super::missed::{has_data, has_rival, is_by_name, is_with_project};
 use super::{fixed_names, projects};
 
 const WITHOUT_NAME: &str = "Without its `name:` it is a volume of its own, which starts empty unless compose has made one for this project under the same key";
 
 /// The cluster's own data for a volume, on which its service would start whatever is copied.
-pub(super) fn own_data<'v>(
-    view: &'v View,
-    spec: &DeploymentSpec,
-    found: &ComposeVolume,
-    name: &str,
-) -> Vec<&'v VolumeCopy> {
+fn own_data<'v>(view: &'v View, spec: &DeploymentSpec, found: &ComposeVolume, name: &str) -> Vec<&'v VolumeCopy> {
     let source = format!("{}-{}:{}", found.service, found.number, found.path);
     let is_meant = |copy: &&VolumeCopy| {
         if found.key.is_empty() {
@@ -145,13 +140,10 @@ pub(super) fn objection(
     let is_own =
         |volume: &ComposeVolume, copy: &v1::VolumeOnNode| !own_data(view, spec, volume, &copy.engine_name).is_empty();
     let projects = projects(spec, request);
+    // Otherwise a slip in a name would start the services on an earlier copy.
+    let names_its_source = request.is_compose_project_chosen || !request.compose_node.is_empty();
     match request.compose_data() {
-        // After a delete, the flag of the first apply may come again. But it never starts on a copy that nothing has used.
-        ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => {
-            let is_unused = |copy: &VolumeCopy| copy.is_written && copy.writers.is_empty();
-            let unused = those(&|_, place| view.copies_of(&place.engine_name).any(is_unused));
-            unused.filter(|_| !has_kept_its_data(view, spec)).map(in_the_way)
-        }
+        ComposeData::Leave if view.version::<RevisionCounter>(spec.name.as_str()).is_some() => None,
         ComposeData::Leave => those(&|volume, copy| is_copied(copy) || is_own(volume, copy)).map(in_the_way),
         ComposeData::Unspecified => {
             // Equal names do not tell whether the two projects had the same volume.
@@ -166,7 +158,7 @@ pub(super) fn objection(
                  Neither changes compose's volumes"
             ))
         }
-        ComposeData::Copy if volumes.is_empty() && !has_data(view, spec) => Some(format!(
+        ComposeData::Copy if volumes.is_empty() && (names_its_source || !has_data(view, spec)) => Some(format!(
             "no node{} has a volume of the compose project {}; if compose knew it by another name, {}",
             if request.compose_node.is_empty() { String::new() } else { format!(" called {}", request.compose_node) },
             projects.join(" or "),

@@ -7,8 +7,8 @@ use jaco_proto::v1::{self, ComposeData, ComposeVolume};
 use jaco_state::View;
 use jaco_types::DeploymentSpec;
 
-use super::missed::{counterpart, placed, with_host};
-use super::objection::{how_to_name, own_data, with_projects};
+use super::missed::{counterpart, is_settled, placed, with_host};
+use super::objection::{how_to_name, with_projects};
 use super::search::Findings;
 
 impl Findings {
@@ -24,10 +24,7 @@ impl Findings {
         match request.compose_data() {
             ComposeData::Leave => return None,
             ComposeData::Copy => {}
-            // After a delete, a service goes on with what the cluster has kept.
-            ComposeData::Unspecified => others.retain(|volume| {
-                volume.copy.as_ref().is_some_and(|copy| own_data(view, spec, volume, &copy.engine_name).is_empty())
-            }),
+            ComposeData::Unspecified => others.retain(|volume| !is_settled(view, spec, volume)),
         }
         let is_answered =
             request.is_compose_project_chosen && own.iter().any(|volume| volume.project == request.compose_project);

@@ -1,6 +1,6 @@
 //! Tests a first apply beside the volumes of docker compose, from the request to the answer.
 
-use jaco_types::{ClusterMeta, VolumeCopy, Writer};
+use jaco_types::{ClusterMeta, VolumeCopy};
 use v1::ComposeData;
 
 use super::*;
@@ -165,15 +165,12 @@ async fn after_a_delete_the_question_comes_again_unless_the_cluster_still_has_th
 
     let copy =
         VolumeCopy::new("jaco_notes_data".into(), NodeId(1), jaco_testkit::deployment_name("notes"), "data".into());
-    let copy = VolumeCopy { is_written: true, ..copy };
-    server.write(|transaction| _ = transaction.put(copy.clone()));
-    for choice in [ComposeData::Unspecified, ComposeData::Leave] {
-        assert!(outcome(&server, notes(choice)).await.starts_with("refuses"), "no service has used that copy");
-    }
-    let writer = Writer { deployment: copy.deployment.clone(), service: jaco_testkit::service_name("db"), number: 0 };
-    server.write(|transaction| _ = transaction.put(VolumeCopy { writers: [writer].into(), ..copy }));
+    server.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy }));
     for choice in [ComposeData::Unspecified, ComposeData::Leave] {
         assert_eq!(outcome(&server, dry(notes(choice))).await, "");
+        let compose_yaml =
+            "services: {db: {image: a, volumes: ['data:/a', 'new:/b']}}\nvolumes: {data: , new: }".into();
+        assert_eq!(outcome(&server, v1::ApplyRequest { compose_yaml, ..dry(notes(choice)) }).await, "");
     }
     server.end().await;
 }
@@ -221,12 +218,17 @@ async fn a_project_from_this_folder_is_named_also_when_its_keys_differ() {
 }
 
 #[tokio::test]
-async fn an_earlier_copy_from_another_node_is_in_the_way() {
+async fn an_earlier_copy_stands_in_neither_for_another_node_nor_for_a_mistyped_name() {
     let server = beside(&["notes"], &[]).await;
     let copy =
         VolumeCopy::new("jaco_notes_data".into(), NodeId(2), jaco_testkit::deployment_name("notes"), "data".into());
     server.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy }));
     let text = outcome(&server, dry(notes(ComposeData::Copy))).await;
     assert!(text.starts_with("refuses") && text.contains("`jaco volume remove notes/data --node node-b`"), "{text}");
+    let mistyped_node = v1::ApplyRequest { compose_node: "nod-a".into(), ..notes(ComposeData::Copy) };
+    for request in [mistyped_node, chosen("ntoes", ComposeData::Copy)] {
+        let text = outcome(&server, request).await;
+        assert!(text.starts_with("refuses: no node"), "{text}");
+    }
     server.end().await;
 }
