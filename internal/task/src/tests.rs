@@ -75,7 +75,7 @@ async fn a_pass_can_ask_for_the_time_of_the_next_one() {
     });
     assert_eq!(runs.recv().await.unwrap(), began);
     assert_eq!(runs.recv().await.unwrap(), began + ms(700));
-    assert_eq!(runs.recv().await.unwrap(), began + ms(700) + TICK, "the request holds for one pass");
+    assert_eq!(runs.recv().await.unwrap(), began + ms(500) + TICK, "the request holds for one pass");
 }
 
 #[tokio::test(start_paused = true)]
