@@ -102,16 +102,18 @@ says host2 jaco status fresh/cache
 says first jaco exec fresh/cache redis-cli get key
 
 # Compose has run a folder through a link, with `-p prod`. Its containers tell that; after `down` only the keys of its volumes are alike.
-mkdir site
-ln -s site current
-echo '{services: {cache: {image: "redis:7", volumes: ["kept:/data"]}}, volumes: {kept: }}' >site/compose.yml
+# The daemon must see the link, and it has a /tmp of its own.
+site=/run/moving-in/site
+mkdir -p $site
+ln -s site /run/moving-in/current
+echo '{services: {cache: {image: "redis:7", volumes: ["kept:/data"]}}, volumes: {kept: }}' >$site/compose.yml
 docker volume create --label com.docker.compose.project=prod --label com.docker.compose.volume=kept prod_kept
 docker create --name prod-cache-1 --label com.docker.compose.project=prod --volume prod_kept:/data \
-    --label "com.docker.compose.project.working_dir=$PWD/current" redis:7
-exits 3 'this folder under another name. It has prod_kept on host1' jaco apply site
+    --label com.docker.compose.project.working_dir=/run/moving-in/current redis:7
+exits 3 'this folder under another name. It has prod_kept on host1' jaco apply $site
 docker rm prod-cache-1
-says 'but prod_kept on host1 for the project prod' jaco apply site --dry-run
-says 'Would copy prod_kept on host1' jaco apply site --dry-run --copy-compose-data -e COMPOSE_PROJECT_NAME=prod
+says 'but prod_kept on host1 for the project prod' jaco apply $site --dry-run
+says 'Would copy prod_kept on host1' jaco apply $site --dry-run --copy-compose-data -e COMPOSE_PROJECT_NAME=prod
 docker volume rm prod_kept
 
 docker start "$name-db-1"
