@@ -199,15 +199,12 @@ impl<'a> Addresses<'a> {
     }
 }
 
-/// A free address of a subnet for a container. The search begins at a random place: clients may still have a freed address in their caches.
-pub(crate) fn container_address(
-    subnet: &Subnet,
-    range: Ipv4Net,
-    used: &BTreeSet<Ipv4Addr>,
-    random: u32,
-) -> Option<Ipv4Addr> {
+/// Free addresses of a subnet for a container; of a large fixed subnet only some. They begin at a random place: clients may still hold an
+/// address that was freed before the daemon started.
+pub(crate) fn free_addresses(subnet: &Subnet, range: Ipv4Net, used: &BTreeSet<Ipv4Addr>, random: u32) -> Vec<Ipv4Addr> {
+    const ENOUGH: usize = 256;
     let (first, mask) = (u32::from(range.network()), u32::from(range.hostmask()));
     let reserved = [subnet.cidr.network(), subnet.gateway(), subnet.cidr.broadcast()];
-    let mut candidates = (0..=mask).map(|step| Ipv4Addr::from(first | (random.wrapping_add(step) & mask)));
-    candidates.find(|address| !reserved.contains(address) && !used.contains(address))
+    let candidates = (0..=mask).map(|step| Ipv4Addr::from(first | (random.wrapping_add(step) & mask)));
+    candidates.filter(|address| !reserved.contains(address) && !used.contains(address)).take(ENOUGH).collect()
 }

@@ -1,6 +1,7 @@
 //! Keeps the engine's networks on this node in line with the replicas that need them, and with their recorded subnets.
 
 mod assign;
+mod history;
 mod left;
 mod request;
 mod resolver_files;
@@ -25,6 +26,7 @@ use crate::local::{LocalContainer, ipv4, spec_of};
 use crate::mesh::config::MTU;
 use crate::shared::Shared;
 pub(crate) use assign::Assignments;
+use assign::Holder;
 
 /// Attempts to record a subnet. All nodes may want the same free block at once.
 const ATTEMPTS: u32 = 32;
@@ -326,7 +328,7 @@ impl Bridges {
         let known: Option<Ipv4Addr> = attachment.ipv4_address.or(container.addresses.get(&name).copied().flatten());
         let address = match known.filter(|address| subnet.cidr.contains(address) && *address != subnet.gateway()) {
             Some(address) => address,
-            None => self.assignments.reserve(&view, &container.id, subnet, settings)?,
+            None => self.assignments.reserve(&view, Holder::unique(&container.id), subnet, settings)?,
         };
         let endpoint = container::endpoint(&container.service, &attachment.aliases, Some(address));
         let connected = self.engine().connect(&name, &container.id, endpoint).await;

@@ -17,6 +17,7 @@ use crate::host::Host;
 use crate::local::LocalContainer;
 use crate::mesh::DeviceKind;
 use crate::probe::{self, Path};
+use crate::redirector::Redirector;
 use crate::shared::{Options, Shared};
 
 /// Maximum number of nodes to which one check measures the speed, one after the other.
@@ -27,6 +28,7 @@ pub struct Discovery {
     shared: Arc<Shared>,
     host: Arc<Host>,
     bridges: Arc<Bridges>,
+    redirector: Arc<Redirector>,
     /// One check of the mesh at a time, because each loads the links.
     checking: Arc<tokio::sync::Mutex<()>>,
 }
@@ -54,12 +56,13 @@ impl Discovery {
     pub fn new(options: Options) -> Self {
         let shared = Arc::new(Shared::new(options));
         let (host, bridges) = (Arc::new(Host::new(Arc::clone(&shared))), Arc::new(Bridges::new(Arc::clone(&shared))));
-        Discovery { shared, host, bridges, checking: Arc::default() }
+        let redirector = Arc::new(Redirector::new(Arc::clone(&shared), host.names.subscribe()));
+        Discovery { shared, host, bridges, redirector, checking: Arc::default() }
     }
 
     /// Starts the loops, under names that match [`crate::NETWORK_LOOPS`].
     pub fn spawn(&self, supervisor: &Supervisor) {
-        crate::loops::spawn(supervisor, &self.shared, &self.host, &self.bridges);
+        crate::loops::spawn(supervisor, &self.shared, &self.host, &self.bridges, &self.redirector);
     }
 
     /// Puts the store's present state in force now, without waiting for the loop.

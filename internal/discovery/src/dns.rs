@@ -4,6 +4,7 @@ pub(crate) mod answer;
 mod cache;
 pub(crate) mod forward;
 pub(crate) mod fuzz;
+pub(crate) mod given;
 mod queue;
 mod quotas;
 pub(crate) mod resolv_conf;

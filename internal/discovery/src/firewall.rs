@@ -2,6 +2,7 @@
 
 pub(crate) mod accept_rules;
 mod conntrack;
+pub(crate) mod container;
 mod encode;
 mod expressions;
 mod table;

@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::firewall::accept_rules;
+use crate::firewall::container::ContainerRules;
 use crate::netlink::Socket;
 use crate::netlink::routes::{NextHop, Route};
 use crate::probe;
@@ -47,6 +48,7 @@ pub(crate) enum Request {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum Task {
     SetRoutes(ContainerRoutes),
+    SetRules(ContainerRules),
     /// Opens a TCP connection, or sends an echo when there is no port.
     Try {
         address: Ipv4Addr,
@@ -75,7 +77,7 @@ pub(crate) struct Helper {
 }
 
 impl Helper {
-    /// The daemon tries first by itself, so that most nodes never start the helper.
+    /// The daemon tries first by itself: it may run as root, and without a helper.
     pub(crate) async fn call(&self, request: Request) -> Result<Outcome, String> {
         let own_error = match carry_out(self.engine.as_ref(), request.clone()).await {
             Ok(outcome) => return Ok(outcome),
@@ -130,10 +132,18 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
             (namespace_of(engine, &cluster_id, &container).await?, task)
         }
     };
+    let Some(namespace) = namespace else {
+        return match task {
+            // It has ended meanwhile, and its next start gets a new namespace.
+            Task::SetRoutes(_) | Task::SetRules(_) => Ok(Outcome::Done),
+            Task::Try { .. } => Err(io::Error::other("no such container of this cluster runs")),
+        };
+    };
     let work = move || {
         move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
         match task {
             Task::SetRoutes(routes) => set_routes(&routes).map(|()| Outcome::Done),
+            Task::SetRules(rules) => rules.apply().map(|()| Outcome::Done),
             Task::Try { address, port } => try_address(address, port),
         }
     };
@@ -145,16 +155,16 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
 }
 
 /// The network namespace of a running container of this cluster. The engine names it, so a request cannot name any other.
-async fn namespace_of(engine: &dyn Engine, cluster_id: &str, container: &str) -> io::Result<File> {
+async fn namespace_of(engine: &dyn Engine, cluster_id: &str, container: &str) -> io::Result<Option<File>> {
     let found = engine.inspect(container).await.map_err(io::Error::other)?;
     let found =
         found.filter(|found| found.is_up() && found.labels.get(label::CLUSTER_ID).is_some_and(|id| id == cluster_id));
-    let found = found.ok_or_else(|| io::Error::other("no such container of this cluster runs"))?;
+    let Some(found) = found else { return Ok(None) };
     let namespace = File::open(&found.network_namespace)?;
     if namespace.metadata()?.ino() == std::fs::metadata("/proc/self/ns/net")?.ino() {
         return Err(io::Error::other("the container has the network of the host"));
     }
-    Ok(namespace)
+    Ok(Some(namespace))
 }
 
 fn set_routes(networks: &ContainerRoutes) -> io::Result<()> {

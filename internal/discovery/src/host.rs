@@ -33,8 +33,8 @@ pub(crate) struct Host {
     /// Set when the table, or the links and routes, may have been changed. The next pass then reads them from the kernel.
     pub(crate) check_table: AtomicBool,
     pub(crate) check_routes: AtomicBool,
-    names: watch::Sender<Arc<NameTable>>,
     /// Results of the last pass, for the other loops.
+    pub(crate) names: watch::Sender<Arc<NameTable>>,
     pub(crate) peers: watch::Sender<Vec<Peer>>,
     pub(crate) container_routes: watch::Sender<BTreeMap<Run, ContainerRoutes>>,
     /// How often the table was repaired after another program had changed it.
@@ -119,7 +119,8 @@ impl Host {
         if !drivers.resolver.as_ref().is_some_and(Resolver::is_running) {
             let options = &self.shared.options;
             let forwarder = Forwarder::new(options.dns_forwarders.clone(), options.dns_forwarder_timeout);
-            drivers.resolver = Some(Resolver::start((options.dns_sockets)()?, self.names.subscribe(), forwarder)?);
+            let (sockets, given) = ((options.dns_sockets)()?, self.shared.answers.clone());
+            drivers.resolver = Some(Resolver::start(sockets, self.names.subscribe(), forwarder, given)?);
         }
         Ok(())
     }

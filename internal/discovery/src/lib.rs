@@ -3,7 +3,8 @@
 //! A scope is one network of one deployment, or one external network. It has a bridge and a subnet on each node that needs it.
 //!
 //! `addresses` decides which ranges the node takes, and `render` derives from the store what the node must have. Both are pure. `host`
-//! puts the result in force through the drivers `firewall`, `mesh` and `dns`; `bridges` does the same with the engine. `loops` runs them.
+//! puts the result in force through the drivers `firewall`, `mesh` and `dns`; `bridges` does the same with the engine, and `redirector`
+//! inside the containers. `loops` runs them.
 //!
 //! Invariants:
 //! - a subnet is recorded before its bridge is made, and freed after the bridge is removed;
@@ -25,6 +26,8 @@ mod loops;
 mod mesh;
 mod netlink;
 mod probe;
+mod redirector;
+mod redirects;
 mod render;
 mod shared;
 #[cfg(test)]

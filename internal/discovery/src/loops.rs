@@ -8,6 +8,7 @@ mod bridges;
 mod container_routes;
 mod paths;
 mod records;
+mod redirects;
 
 use std::io;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::interfaces::MESH;
 use crate::netlink::Received;
 use crate::netlink::events::Events;
 use crate::netlink::links::announced_link;
+use crate::redirector::Redirector;
 use crate::shared::Shared;
 
 /// The names of all loops, as a pattern for the order of a stop.
@@ -45,7 +47,13 @@ struct Parts {
     host: Arc<Host>,
 }
 
-pub(crate) fn spawn(supervisor: &Supervisor, shared: &Arc<Shared>, host: &Arc<Host>, bridges: &Arc<Bridges>) {
+pub(crate) fn spawn(
+    supervisor: &Supervisor,
+    shared: &Arc<Shared>,
+    host: &Arc<Host>,
+    bridges: &Arc<Bridges>,
+    redirector: &Arc<Redirector>,
+) {
     let parts = Parts { shared: Arc::clone(shared), host: Arc::clone(host) };
     let slow = |name| LoopSpec::new(name, TICK).backoff(SLOW);
     let quick =
@@ -68,6 +76,12 @@ pub(crate) fn spawn(supervisor: &Supervisor, shared: &Arc<Shared>, host: &Arc<Ho
             on_change(parts.host.container_routes.subscribe(), &wake),
             on_change(parts.shared.status.subscribe(), &wake)
         );
+    });
+    let body = redirects::Pass { shared: Arc::clone(shared), redirector: Arc::clone(redirector), has_failed: false };
+    parts.spawn(supervisor, quick("network-redirects"), body, async |parts, wake| {
+        let answers = on_change(parts.shared.answers.held.subscribe(), &wake);
+        let reconnections = on_change(parts.shared.status.subscribe(), &wake);
+        tokio::join!(on_change(parts.host.names.subscribe(), &wake), answers, reconnections);
     });
     let body = accept_rules::Pass { shared: Arc::clone(shared), host: Arc::clone(host) };
     let spec = slow("network-iptables").debounce(Duration::from_millis(100), Duration::from_millis(500));

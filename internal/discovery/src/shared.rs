@@ -11,6 +11,7 @@ use jaco_state::Store;
 use jaco_types::{NodeId, UnavailablePorts};
 use tokio::sync::watch;
 
+use crate::dns::given::GivenAnswers;
 use crate::dns::server::DnsSockets;
 use crate::helper::Helper;
 use crate::local::Local;
@@ -23,7 +24,7 @@ pub struct Options {
     pub store: Arc<dyn Store>,
     /// This node.
     pub node: NodeId,
-    /// The daemon's data directory, which gets the mesh key and the containers' `resolv.conf`.
+    /// The daemon's data directory, which gets the mesh key, the containers' `resolv.conf` and their held addresses.
     pub data_dir: PathBuf,
     /// The socket of the network helper.
     pub helper_socket: PathBuf,
@@ -46,6 +47,7 @@ pub struct Options {
 pub(crate) struct Shared {
     pub(crate) options: Options,
     pub(crate) helper: Helper,
+    pub(crate) answers: GivenAnswers,
     pub(crate) local: watch::Sender<Local>,
     pub(crate) status: watch::Sender<Option<NetworkStatus>>,
 }
@@ -53,7 +55,8 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn new(options: Options) -> Self {
         let helper = Helper { socket: options.helper_socket.clone(), engine: Arc::clone(&options.engine) };
-        Shared { options, helper, local: watch::Sender::default(), status: watch::Sender::default() }
+        let (answers, local, status) = Default::default();
+        Shared { options, helper, answers, local, status }
     }
 
     pub(crate) fn key_file(&self) -> PathBuf {

@@ -40,6 +40,8 @@ pub struct Addressing {
     pub addresses: BTreeMap<NetworkName, Ipv4Addr>,
     /// Path of the file on the node that becomes its `/etc/resolv.conf`.
     pub resolv_conf: Option<String>,
+    /// The address of the cluster's resolver in its first network.
+    pub resolver: Option<Ipv4Addr>,
 }
 
 /// The state of a node's networks.
@@ -64,16 +66,19 @@ pub enum NetworkProblem {
     HostFirewall,
     /// A container with several networks lacks routes.
     ContainerRoutes,
+    /// The addresses that a container has got from names may not follow their replicas.
+    Redirects,
 }
 
 impl NetworkProblem {
     /// Every kind, with its key in the details of a node's status.
-    pub const KEYS: [(NetworkProblem, &str); 5] = [
+    pub const KEYS: [(NetworkProblem, &str); 6] = [
         (NetworkProblem::Isolation, "isolation"),
         (NetworkProblem::Mesh, jaco_types::MESH_DETAIL),
         (NetworkProblem::MeshPeers, jaco_types::MESH_PEERS_DETAIL),
         (NetworkProblem::HostFirewall, "host_firewall"),
         (NetworkProblem::ContainerRoutes, "container_routes"),
+        (NetworkProblem::Redirects, "redirects"),
     ];
 }
 

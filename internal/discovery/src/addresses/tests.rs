@@ -17,7 +17,7 @@ fn the_default_pool_carries_16_nodes_with_64_networks_of_61_containers() {
     assert!(range(&cluster, 1, "more").starts_with("subnet_pool_exhausted"));
     let subnet = cluster.view().list::<Subnet>().next().unwrap().clone();
     let mut used = BTreeSet::new();
-    while let Some(address) = container_address(&subnet, subnet.cidr, &used, u32::MAX - 7) {
+    while let Some(address) = free_addresses(&subnet, subnet.cidr, &used, u32::MAX - 7).pop() {
         assert!(used.insert(address) && subnet.cidr.contains(&address) && address != subnet.gateway());
     }
     assert_eq!(used.len(), 61);

@@ -12,8 +12,9 @@ use jaco_types::{DeploymentSpec, ErrorCode, NetworkSpec, ReplicaDesired, Scope, 
 use tokio::time::Instant;
 
 use super::RESERVED_FOR;
+use super::history::History;
 use super::resolver_files::ResolverFiles;
-use crate::addresses::container_address;
+use crate::addresses::free_addresses;
 use crate::shared::Shared;
 
 /// By scope, and by the replica or container that gets the address.
@@ -23,7 +24,22 @@ pub(crate) struct Assignments {
     shared: Arc<Shared>,
     /// Addresses that are given out, and that no known container has yet.
     reserved: Mutex<Reservations>,
+    history: Mutex<History>,
     pub(crate) files: ResolverFiles,
+}
+
+/// The replica or container that gets an address.
+#[derive(Clone, Copy)]
+pub(super) struct Holder<'a> {
+    id: &'a str,
+    /// The same for all that follow each other, also for the runs of a job.
+    place: &'a str,
+}
+
+impl<'a> Holder<'a> {
+    pub(super) fn unique(id: &'a str) -> Self {
+        Holder { id, place: id }
+    }
 }
 
 pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, NetworkError> {
@@ -34,18 +50,23 @@ pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, Net
 
 impl Assignments {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Assignments { files: ResolverFiles::new(Arc::clone(&shared)), shared, reserved: Mutex::default() }
+        let (reserved, history) = Default::default();
+        Assignments { files: ResolverFiles::new(Arc::clone(&shared)), shared, reserved, history }
     }
 
     pub(crate) fn assign(&self, replica: &ReplicaDesired, spec: &DeploymentSpec) -> Result<Addressing, NetworkError> {
         let view = self.shared.options.store.view();
         let mut addressing = Addressing::default();
         let Some(service) = spec.services.get(&replica.service) else { return Ok(addressing) };
-        for network in spec.networks_of(service).into_iter().filter(|network| network.attachment.ipv4_address.is_none())
-        {
+        let place = format!("{}/{}/{}", replica.deployment, replica.service, replica.index);
+        let holder = Holder { id: replica.id.as_str(), place: &place };
+        for network in spec.networks_of(service) {
             let subnet = subnet_in(&view, &Subnet::key_of(&network.scope, self.shared.options.node))?;
-            let settings = spec.networks.get(&network.key).cloned().unwrap_or_default();
-            addressing.addresses.insert(network.key, self.reserve(&view, replica.id.as_str(), subnet, &settings)?);
+            addressing.resolver.get_or_insert(subnet.gateway());
+            if network.attachment.ipv4_address.is_none() {
+                let settings = spec.networks.get(&network.key).cloned().unwrap_or_default();
+                addressing.addresses.insert(network.key, self.reserve(&view, holder, subnet, &settings)?);
+            }
         }
         addressing.resolv_conf = self.files.write(&view, spec, service)?.map(|path| path.display().to_string());
         Ok(addressing)
@@ -55,13 +76,13 @@ impl Assignments {
     pub(super) fn reserve(
         &self,
         view: &View,
-        holder: &str,
+        holder: Holder<'_>,
         subnet: &Subnet,
         settings: &NetworkSpec,
     ) -> Result<Ipv4Addr, NetworkError> {
         let mut reserved = self.reserved.lock().unwrap_or_else(PoisonError::into_inner);
         let mut used = self.prune_reservations(&mut reserved);
-        let key = (subnet.scope.clone(), holder.to_owned());
+        let key = (subnet.scope.clone(), holder.id.to_owned());
         let before = reserved.get(&key).map(|(address, _)| *address).filter(|address| subnet.cidr.contains(address));
         used.extend(reserved.values().map(|(address, _)| *address));
         let services = subnet
@@ -76,7 +97,9 @@ impl Assignments {
             .map(|fixed| fixed.ip_range)
             .filter(|range| subnet.cidr.contains(range))
             .unwrap_or(subnet.cidr);
-        let address = before.or_else(|| container_address(subnet, range, &used, rand::random())).ok_or_else(|| {
+        let free = free_addresses(subnet, range, &used, rand::random());
+        let take = || self.history.lock().unwrap_or_else(PoisonError::into_inner).take(holder.place, &free);
+        let address = before.or_else(take).ok_or_else(|| {
             let text = format!(
                 "network {} has no free address on this node, in {range}; add a node, or run fewer replicas",
                 subnet.scope

@@ -101,7 +101,7 @@ async fn a_full_subnet_says_so_and_reservations_end() {
     let reserve = |holder: u32| {
         fixture.bridges.assignments.reserve(
             &fixture.cluster.view(),
-            &holder.to_string(),
+            Holder::unique(&holder.to_string()),
             &subnet,
             &NetworkSpec::default(),
         )

@@ -98,8 +98,22 @@ pub(super) fn failure() -> Message {
     Message::error_msg(0, OpCode::Query, ResponseCode::ServFail)
 }
 
+/// An answer from the table.
+pub(crate) struct Answer<'a> {
+    pub(crate) message: Message,
+    /// The name that was asked for, in lower case and without the cluster's domain.
+    pub(crate) name: String,
+    /// The replicas behind that name, whatever the type of the question.
+    pub(crate) targets: Vec<Target<'a>>,
+}
+
 /// The answer from the table; `None` when an upstream must answer. `turn` rotates the records.
-pub(crate) fn from_table(table: &NameTable, client: &Client, request: &Request, turn: usize) -> Option<Message> {
+pub(crate) fn from_table<'a>(
+    table: &NameTable,
+    client: &'a Client,
+    request: &Request,
+    turn: usize,
+) -> Option<Answer<'a>> {
     let Query { name: asked, query_type, .. } = &request.question;
     let text = request.name();
     let below_domain =
@@ -113,7 +127,8 @@ pub(crate) fn from_table(table: &NameTable, client: &Client, request: &Request, 
     };
     let is_ours =
         |name: &str| below_domain.is_some() || is_own_service(name) || !(name.is_empty() || name.contains('.'));
-    let (kind, records) = if let Some(targets) = resolve(name) {
+    let named = resolve(name);
+    let (kind, records) = if let Some(targets) = &named {
         (RecordType::A, Some(targets.iter().map(|target| RData::A(A(target.address))).collect()))
     } else if let Some(address) =
         reversed_address(name).filter(|address| table.inside.iter().any(|range| range.contains(address)))
@@ -142,7 +157,7 @@ pub(crate) fn from_table(table: &NameTable, client: &Client, request: &Request, 
     if answer.answers.is_empty() {
         answer.authorities.push(start_of_authority());
     }
-    Some(answer)
+    Some(Answer { message: answer, name: name.to_owned(), targets: named.unwrap_or_default() })
 }
 
 /// Rotates the targets of each distance among themselves.

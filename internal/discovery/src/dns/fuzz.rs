@@ -27,6 +27,6 @@ pub fn answer_any_packet(packet: &[u8]) -> Option<Vec<u8>> {
     zone.add(Service { name: "web".to_owned(), deployment: "shop".to_owned(), ports, replicas }, []);
     let client = Client { zones: vec![Arc::new(zone)], ..Client::default() };
     let table = NameTable { inside: vec![subnet], ..NameTable::default() };
-    let answer = answer::from_table(&table, &client, &request, packet.len()).unwrap_or_else(answer::failure);
-    request.reply(answer)
+    let answer = answer::from_table(&table, &client, &request, packet.len());
+    request.reply(answer.map_or_else(answer::failure, |answer| answer.message))
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use jaco_types::ContainerSpec;
 
 /// The engine's resolver, which exists only inside containers.
-const OF_ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+pub(crate) const OF_ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// Maximum number of search domains, and of options, in a container's file.
 const MAX_WORDS: usize = 32;
 

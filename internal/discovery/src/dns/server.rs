@@ -9,6 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use hickory_proto::op::{Message, ResponseCode};
+use hickory_proto::rr::RecordType;
 use jaco_task::CancellationToken;
 use jaco_types::Protocol;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -18,12 +19,13 @@ use tokio::time::timeout;
 
 use super::answer::{self, DATAGRAM_BYTES, Request};
 use super::forward::{Forwarder, read_frame, write_frame};
+use super::given::{Early, GivenAnswers};
 use super::queue::{QUEUE_BYTES, Queue};
 use super::quotas::Quotas;
-use super::table::NameTable;
+use super::table::{Client, NameTable};
 use crate::local::ipv4;
 
-/// Longest wait of a query for the routes of its container. It is shorter than the time after which clients ask again.
+/// Longest wait of a query for the routes or the redirects of its container. It is shorter than the time after which clients ask again.
 const ROUTES_LIMIT: Duration = Duration::from_secs(2);
 /// A TCP connection is closed when it sends no query, or takes no reply, for this long.
 const IDLE_LIMIT: Duration = Duration::from_secs(10);
@@ -67,6 +69,7 @@ impl Resolver {
         sockets: DnsSockets,
         table: watch::Receiver<Arc<NameTable>>,
         forwarder: Forwarder,
+        given: GivenAnswers,
     ) -> io::Result<Self> {
         sockets.udp.set_nonblocking(true)?;
         sockets.tcp.set_nonblocking(true)?;
@@ -74,8 +77,8 @@ impl Resolver {
         let stopped = stop.clone();
         let serve = async move {
             let (udp, tcp) = (UdpSocket::from_std(sockets.udp)?, TcpListener::from_std(sockets.tcp)?);
-            let server =
-                Arc::new(Server { udp, table, forwarder, queries: Quotas::default(), connections: Quotas::default() });
+            let (queries, connections) = Default::default();
+            let server = Arc::new(Server { udp, table, forwarder, given, queries, connections });
             let mut waiting = JoinSet::new();
             stopped
                 .run_until_cancelled(async { tokio::join!(server.serve_udp(&mut waiting), server.serve_tcp(tcp)) })
@@ -110,6 +113,7 @@ struct Server {
     udp: UdpSocket,
     table: watch::Receiver<Arc<NameTable>>,
     forwarder: Forwarder,
+    given: GivenAnswers,
     queries: Quotas,
     connections: Quotas,
 }
@@ -140,7 +144,7 @@ impl Server {
             Err(refusal) => return refusal,
         };
         if !client.waits_for_routes
-            && let Some(answer) = answer::from_table(&table, client, &request, random_turn())
+            && let Some((answer, None)) = self.answer_locally(&table, client, &request)
         {
             return request.reply(answer);
         }
@@ -198,23 +202,35 @@ impl Server {
         }
     }
 
+    /// The answer that needs no upstream, and what it must wait for.
+    fn answer_locally(
+        &self,
+        table: &NameTable,
+        client: &Client,
+        request: &Request,
+    ) -> Option<(Message, Option<Early>)> {
+        let answer = answer::from_table(table, client, request, random_turn())?;
+        let has_addresses = request.question.query_type == RecordType::A;
+        let early = if has_addresses { self.given.note(client, &answer.name, &answer.targets) } else { None };
+        Some((answer.message, early))
+    }
+
     async fn resolve(&self, source: Ipv4Addr, request: &Request) -> Message {
         let has_routes =
             |table: &Arc<NameTable>| table.client(source).is_none_or(|(client, _)| !client.waits_for_routes);
         drop(timeout(ROUTES_LIMIT, self.table.clone().wait_for(has_routes)).await);
-        let (upstreams, is_foreign_service) = {
-            let table = self.table.borrow();
-            let Some((client, subnet)) = table.client(source) else { return answer::failure() };
-            if let Some(answer) = answer::from_table(&table, client, request, random_turn()) {
-                return answer;
+        let table = Arc::clone(&self.table.borrow());
+        let Some((client, subnet)) = table.client(source) else { return answer::failure() };
+        if let Some((answer, early)) = self.answer_locally(&table, client, request) {
+            if let Some(early) = early {
+                let _elapsed = timeout(ROUTES_LIMIT, self.given.until_right(early)).await;
             }
-            let upstreams = if client.may_forward_from(subnet) {
-                self.forwarder.upstreams(client, &table.inside)
-            } else {
-                Vec::new()
-            };
-            (upstreams, table.all_services.contains(&request.name()))
-        };
+            return answer;
+        }
+        let upstreams =
+            if client.may_forward_from(subnet) { self.forwarder.upstreams(client, &table.inside) } else { Vec::new() };
+        let is_foreign_service = table.all_services.contains(&request.name());
+        drop(table);
         let mut answer = self.forwarder.resolve(upstreams, request).await;
         if is_foreign_service && answer.metadata.response_code == ResponseCode::ServFail {
             answer.metadata.response_code = ResponseCode::NXDomain;

@@ -7,6 +7,8 @@ use std::sync::Arc;
 use ipnet::Ipv4Net;
 use jaco_types::Protocol;
 
+use crate::local::Run;
+
 /// The domain below which the cluster's names are found too.
 pub(crate) const DOMAIN: &str = "jaco.internal";
 
@@ -20,14 +22,23 @@ pub(crate) struct NameTable {
     pub(crate) all_services: HashSet<String>,
     /// All addresses of the cluster. Their reverse names are never forwarded.
     pub(crate) inside: Vec<Ipv4Net>,
+    /// The engine's ids of all containers of this node; `None` until the engine has listed them.
+    pub(crate) containers: Option<HashSet<String>>,
+    /// Those of them that run.
+    pub(crate) running: Vec<(Run, Arc<Client>)>,
 }
 
 /// A container that asks.
 #[derive(Debug, Default)]
 pub(crate) struct Client {
+    /// The engine's id; empty for a container that is not known.
+    pub(crate) container: String,
     pub(crate) deployment: String,
+    pub(crate) service: String,
     pub(crate) replica: String,
     pub(crate) addresses: Vec<Ipv4Addr>,
+    /// Its address in the network of its default route, and the gateway there.
+    pub(crate) way_to_resolver: Option<(Ipv4Addr, Ipv4Addr)>,
     /// The zones of its networks, first that of its default route.
     pub(crate) zones: Vec<Arc<Zone>>,
     /// Its `links`: services by their aliases.
@@ -82,9 +93,11 @@ pub(crate) enum Distance {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Target<'a> {
     pub(crate) service: &'a Service,
-    replica: &'a Replica,
+    pub(crate) replica: &'a Replica,
     pub(crate) distance: Distance,
     pub(crate) address: Ipv4Addr,
+    /// Whether the name is that of this one replica.
+    pub(crate) is_of_one: bool,
 }
 
 impl Target<'_> {
@@ -94,8 +107,9 @@ impl Target<'_> {
 }
 
 impl NameTable {
-    pub(crate) fn add_client(&mut self, client: Client) {
+    pub(crate) fn add_client(&mut self, client: Client, run: Option<Run>) {
         let client = Arc::new(client);
+        self.running.extend(run.map(|run| (run, Arc::clone(&client))));
         self.by_address.extend(client.addresses.iter().map(|address| (*address, Arc::clone(&client))));
     }
 
@@ -147,6 +161,16 @@ impl Client {
         self.zones.iter().any(|zone| !zone.internal)
     }
 
+    pub(crate) fn is_replica_of(&self, service: &Service) -> bool {
+        service.name == self.service && service.deployment == self.deployment
+    }
+
+    /// `<service>.<deployment>` of every service in its networks.
+    pub(crate) fn service_names(&self) -> impl Iterator<Item = String> {
+        let services = self.zones.iter().flat_map(|zone| &zone.services);
+        services.map(|service| format!("{}.{}", service.name, service.deployment))
+    }
+
     /// A container with a way out asks on that network. A query in its name from an internal one may be forged by a neighbour.
     pub(crate) fn may_forward_from(&self, subnet: Ipv4Net) -> bool {
         !self.has_way_out() || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal)
@@ -179,7 +203,8 @@ impl Client {
             let mut itself = None;
             for (service, replicas, is_of_one) in zone.named(name).filter(|(service, ..)| counts(service)) {
                 found.get_or_insert_with(Vec::new).extend(replicas.iter().filter_map(|replica| {
-                    target(service, replica, replica.serving.or(replica.starting.filter(|_| is_of_one)))
+                    let found = target(service, replica, replica.serving.or(replica.starting.filter(|_| is_of_one)));
+                    found.map(|found| Target { is_of_one, ..found })
                 }));
                 itself = itself
                     .or(replicas.iter().find(|replica| replica.id == self.replica).map(|replica| (service, replica)));
@@ -208,5 +233,5 @@ impl Client {
 }
 
 fn target<'a>(service: &'a Service, replica: &'a Replica, at: Option<(Distance, Ipv4Addr)>) -> Option<Target<'a>> {
-    at.map(|(distance, address)| Target { service, replica, distance, address })
+    at.map(|(distance, address)| Target { service, replica, distance, address, is_of_one: false })
 }

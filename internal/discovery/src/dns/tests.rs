@@ -26,7 +26,9 @@ fn ask(cluster: &TestCluster, name: &str, kind: RecordType, turn: usize) -> Stri
     let table = cluster.world(&Default::default()).names;
     let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();
     let answer = from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, turn);
-    answer.map_or("forwarded".to_owned(), |answer| shown(&Message::from_vec(&request.reply(answer).unwrap()).unwrap()))
+    answer.map_or("forwarded".to_owned(), |answer| {
+        shown(&Message::from_vec(&request.reply(answer.message).unwrap()).unwrap())
+    })
 }
 
 fn shop() -> TestCluster {

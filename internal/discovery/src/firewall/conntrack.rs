@@ -1,6 +1,6 @@
-//! Makes the kernel forget UDP flows that it passes to a replica which no longer serves their port.
+//! Makes the kernel forget flows that it passes to the wrong container.
 //!
-//! A flow keeps its first translation while its client goes on sending. TCP connections are left alone, so that they can end in order.
+//! A flow keeps its first translation while its client goes on sending.
 
 use std::io;
 use std::net::SocketAddrV4;
@@ -17,6 +17,7 @@ const GET: u16 = 0x101;
 const DELETE: u16 = 0x102;
 const ORIGINAL: u16 = 1;
 const REPLY: u16 = 2;
+const STATUS: u16 = 3;
 const ADDRESSES: u16 = 1;
 const TRANSPORT: u16 = 2;
 const SOURCE: u16 = 1;
@@ -25,16 +26,40 @@ const PROTOCOL: u16 = 1;
 const SOURCE_PORT: u16 = 2;
 const DESTINATION_PORT: u16 = 3;
 
-/// `before` is `None` when the earlier policy is not known.
-pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
-    if before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp)) {
-        return Ok(());
+/// The bit of a flow's status that says that its other end has answered.
+const SEEN_REPLY: u32 = 2;
+
+/// A TCP connection or a UDP flow that the kernel tracks.
+pub(super) struct Flow {
+    pub(super) protocol: Protocol,
+    /// Its destination before and after the translation.
+    pub(super) asked: SocketAddrV4,
+    pub(super) reached: SocketAddrV4,
+    pub(super) is_answered: bool,
+}
+
+impl Flow {
+    fn read(flow: Received<'_>) -> Option<Self> {
+        let end = |direction, address, port| {
+            let port = u16::from_be_bytes(flow.get(direction).get(TRANSPORT).get(port).array()?);
+            Some(SocketAddrV4::new(flow.get(direction).get(ADDRESSES).get(address).address()?, port))
+        };
+        let [number] = flow.get(ORIGINAL).get(TRANSPORT).get(PROTOCOL).array()?;
+        Some(Flow {
+            protocol: [Protocol::Tcp, Protocol::Udp].into_iter().find(|known| protocol_number(*known) == number)?,
+            asked: end(ORIGINAL, DESTINATION, DESTINATION_PORT)?,
+            reached: end(REPLY, SOURCE, SOURCE_PORT)?,
+            is_answered: u32::from_be_bytes(flow.get(STATUS).array()?) & SEEN_REPLY != 0,
+        })
     }
+}
+
+pub(super) fn forget(socket: &Socket, is_stale: impl Fn(&Flow) -> bool) -> io::Result<()> {
     let call =
         |kind, flags, attributes| socket.call(&[Message { kind, flags, header: vec![IPV4, 0, 0, 0], attributes }]);
     for body in call(GET, DUMP, Vec::new())? {
         let flow = Received(&body).after(HEADER);
-        if is_stale(flow, policy) == Some(true) {
+        if Flow::read(flow).is_some_and(|flow| is_stale(&flow)) {
             let copy = |(kind, part): (u16, Received<'_>)| {
                 nested(kind, part.attributes().map(|(kind, value)| bytes(kind, value.0)))
             };
@@ -44,14 +69,15 @@ pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy:
     Ok(())
 }
 
-fn is_stale(flow: Received<'_>, policy: &Policy) -> Option<bool> {
-    let end = |direction, address, port| {
-        let port = u16::from_be_bytes(flow.get(direction).get(TRANSPORT).get(port).array()?);
-        Some(SocketAddrV4::new(flow.get(direction).get(ADDRESSES).get(address).address()?, port))
-    };
-    let (asked, target) = (end(ORIGINAL, DESTINATION, DESTINATION_PORT)?, end(REPLY, SOURCE, SOURCE_PORT)?);
-    let is_udp = flow.get(ORIGINAL).get(TRANSPORT).get(PROTOCOL).array()? == [protocol_number(Protocol::Udp)];
-    let is_ours = is_udp && asked.ip() != target.ip() && policy.inside.iter().any(|range| range.contains(target.ip()));
-    let mut ports = policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, asked.port()));
-    Some(is_ours && !ports.any(|port| port.targets.contains(&target)))
+/// Forgets the UDP flows to replicas that no longer serve their published port. TCP connections are left alone, so that they can end in
+/// order. `before` is `None` when the earlier policy is not known.
+pub(super) fn forget_udp_flows(socket: &Socket, before: Option<&Policy>, policy: &Policy) -> io::Result<()> {
+    if before.is_some_and(|before| before.ports.iter().all(|port| port.protocol != Protocol::Udp)) {
+        return Ok(());
+    }
+    forget(socket, |Flow { protocol, asked, reached, .. }| {
+        let is_ours = asked.ip() != reached.ip() && policy.inside.iter().any(|range| range.contains(reached.ip()));
+        let mut ports = policy.ports.iter().filter(|port| (port.protocol, port.port) == (Protocol::Udp, asked.port()));
+        *protocol == Protocol::Udp && is_ours && !ports.any(|port| port.targets.contains(reached))
+    })
 }

@@ -2,7 +2,7 @@
 //!
 //! An expression loads a value into a register, or compares one. The numbers of attributes are those of `linux/netfilter/nf_tables.h`.
 
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use ipnet::Ipv4Net;
 use jaco_types::{Protocol, Subnet};
@@ -85,6 +85,8 @@ pub(super) enum Action {
     Drop,
     Jump(&'static str),
     Dnat(SocketAddrV4),
+    /// `dnat to 10.244.0.7`
+    DnatToAddress(Ipv4Addr),
     /// `dnat to :653`
     DnatToPort(u16),
     /// `snat to ip saddr`. The first translation of a connection wins, even if it changes nothing.
@@ -155,6 +157,9 @@ impl Action {
                 constant(SECOND, target.port().to_be_bytes()),
                 nat(libc::NFT_NAT_DNAT, &[address_register, port_register]),
             ],
+            Action::DnatToAddress(target) => {
+                vec![constant(FIRST, target.octets()), nat(libc::NFT_NAT_DNAT, &[address_register])]
+            }
             Action::DnatToPort(port) => {
                 vec![constant(SECOND, port.to_be_bytes()), nat(libc::NFT_NAT_DNAT, &[port_register])]
             }

@@ -95,18 +95,26 @@ pub(super) struct Chain {
     pub(super) rules: Vec<Rule>,
 }
 
-fn rule(matches: &[Match], action: Action, comment: &'static str) -> Rule {
+impl Chain {
+    /// A chain that runs just before the engine's chain on the same hook.
+    pub(super) fn before_engine(
+        name: &'static str,
+        kind: &'static str,
+        hook: i32,
+        engine_priority: i32,
+        rules: Vec<Rule>,
+    ) -> Self {
+        Chain { name, hook: Some((kind, hook, engine_priority - 10)), rules }
+    }
+}
+
+pub(super) fn rule(matches: &[Match], action: Action, comment: &'static str) -> Rule {
     Rule { matches: matches.to_vec(), action, comment }
 }
 
 impl Policy {
     pub(super) fn table(&self) -> Table {
-        // Each chain runs just before the engine's chain on the same hook.
-        let base = |name, kind, hook, engine_priority: i32, rules| Chain {
-            name,
-            hook: Some((kind, hook, engine_priority - 10)),
-            rules,
-        };
+        let base = Chain::before_engine;
         let chains = vec![
             base("prerouting", "filter", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_RAW, prerouting()),
             base("input", "filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER, self.input()),

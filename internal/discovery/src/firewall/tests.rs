@@ -62,3 +62,74 @@ fn every_change_by_another_program_is_found_and_repaired() {
         firewall.apply(policy(2)).unwrap();
     }
 }
+
+/// The container has two networks, and the subnet of its held address has left the second.
+#[test]
+fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
+    use std::io::{Read, Write};
+    use std::net::{Ipv4Addr, TcpListener, TcpStream, UdpSocket};
+    use std::time::Duration;
+
+    use crate::redirects::Redirect;
+
+    const TEST: &str = "the_rules_of_a_container_redirect_new_connections_and_running_flows";
+    let Some(client) = Namespace::new(TEST) else { return };
+    let others = Namespace::new(TEST).unwrap();
+    for (link, own) in [("eth0", "10.0.0.2"), ("eth1", "10.0.1.2")] {
+        client.shell(&format!(
+            "ip link add {link} up type veth peer name {link} netns {}; ip address add {own}/26 dev {link}",
+            others.path()
+        ));
+    }
+    others.shell("ip link set eth0 up; ip link set eth1 up; ip address add 10.0.0.1/26 dev eth0");
+    others.shell("ip address add 10.0.1.3/26 dev eth1; ip address add 10.0.1.4/26 dev eth1");
+    client.shell("ip route add default via 10.0.0.1");
+    let address = |text: &str| text.parse::<Ipv4Addr>().unwrap();
+    let apply = |redirects: &[(&str, &str)]| {
+        let rules = container::ContainerRules {
+            own: address("10.0.0.2"),
+            gateway: address("10.0.0.1"),
+            redirects: redirects.iter().map(|(held, to)| (address(held), Redirect::To(address(to)))).collect(),
+            inside: vec!["10.0.0.0/16".parse().unwrap()],
+        };
+        client.inside(|| rules.apply()).unwrap();
+    };
+    let udp = |namespace: &Namespace, at: &str| {
+        let socket = namespace.inside(|| UdpSocket::bind(at)).unwrap();
+        socket.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+        socket
+    };
+    let echoes = |from: &UdpSocket, to: &UdpSocket| {
+        from.send(b"?").unwrap();
+        let (_, source) = to.recv_from(&mut [0]).unwrap();
+        to.send_to(b"!", source).unwrap();
+        from.recv(&mut [0]).unwrap();
+        source.ip().to_string()
+    };
+    apply(&[]);
+    let query = udp(&client, "0.0.0.0:0");
+    query.connect("127.0.0.11:53").unwrap();
+    assert_eq!(echoes(&query, &udp(&others, "10.0.0.1:53")), "10.0.0.2");
+
+    let listener = others.inside(|| TcpListener::bind("0.0.0.0:80")).unwrap();
+    let connect = |to: &str| {
+        let to = (address(to), 80).into();
+        let stream = client.inside(|| TcpStream::connect_timeout(&to, Duration::from_secs(5))).unwrap();
+        let (accepted, from) = listener.accept().unwrap();
+        (format!("{} {}", from.ip(), accepted.local_addr().unwrap().ip()), stream, accepted)
+    };
+    let (old, new, flow) = (udp(&others, "10.0.1.3:9"), udp(&others, "10.0.1.4:9"), udp(&client, "0.0.0.0:0"));
+    flow.connect("10.0.1.3:9").unwrap();
+    echoes(&flow, &old);
+    apply(&[("10.0.1.3", "10.0.1.4"), ("10.0.9.9", "10.0.1.4")]);
+    let (way, mut stream, mut accepted) = connect("10.0.1.3");
+    assert_eq!([way, connect("10.0.9.9").0], ["10.0.1.2 10.0.1.4"; 2]);
+    echoes(&flow, &new);
+
+    apply(&[]);
+    assert_eq!(connect("10.0.1.3").0, "10.0.1.2 10.0.1.3");
+    echoes(&flow, &old);
+    stream.write_all(b"?").unwrap();
+    accepted.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
+    assert_eq!(accepted.read(&mut [0]).unwrap(), 1, "an open connection stays with its container");
+}

@@ -13,6 +13,8 @@ const PROTOCOL: u8 = 74;
 /// Size of `struct rtmsg`.
 const HEADER: usize = 12;
 const RTAX_MTU: u16 = 2;
+/// The same in every network namespace.
+const LOOPBACK_INDEX: u32 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Route {
@@ -63,6 +65,18 @@ impl Socket {
             result = result.and(if_present(self.call(&[message(libc::RTM_DELROUTE, 0, route)])).map(drop));
         }
         result
+    }
+
+    /// Makes `source` the source of all packets to an address on loopback.
+    pub(crate) fn set_source_towards(&self, to: Ipv4Addr, source: Ipv4Addr) -> io::Result<()> {
+        let attributes = vec![
+            bytes(libc::RTA_DST, to.octets()),
+            bytes(libc::RTA_OIF, LOOPBACK_INDEX.to_ne_bytes()),
+            bytes(libc::RTA_PREFSRC, source.octets()),
+        ];
+        let place = [libc::RT_TABLE_LOCAL, PROTOCOL, libc::RT_SCOPE_HOST, libc::RTN_LOCAL];
+        let header = [[IPV4, 32, 0, 0], place, [0; 4]].concat();
+        self.call(&[Message { kind: libc::RTM_NEWROUTE, flags: CREATE | REPLACE, header, attributes }]).map(drop)
     }
 }
 

@@ -24,7 +24,8 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net]) -> NameTable {
     let specs: Vec<&DeploymentSpec> =
         view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name)).collect();
     let zones = zones(input, &specs);
-    let mut table = NameTable { inside: inside.to_vec(), ..NameTable::default() };
+    let containers = input.local.containers.as_ref().map(|all| all.iter().map(|found| found.id.clone()).collect());
+    let mut table = NameTable { inside: inside.to_vec(), containers, ..NameTable::default() };
     for spec in &specs {
         table
             .all_services
@@ -46,10 +47,13 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net]) -> NameTable {
             continue;
         };
         let addresses = observed.endpoints.iter().filter_map(|endpoint| ipv4(endpoint.address)).collect();
-        table.add_client(Client { addresses, ..client(input, &zones, inside, spec, service) });
+        let container = observed.container_id.clone().unwrap_or_default();
+        let (name, replica) = (replica.service.as_str().to_ascii_lowercase(), replica.id.to_string());
+        let of_spec = client(input, &zones, inside, spec, service);
+        table.add_client(Client { container, service: name, replica, addresses, ..of_spec }, None);
     }
     for container in input.local.containers() {
-        table.add_client(container_client(input, &zones, inside, container));
+        table.add_client(container_client(input, &zones, inside, container), container.run.clone());
     }
     table
 }
@@ -146,14 +150,19 @@ fn container_client(input: &Input<'_>, zones: &Zones<'_>, inside: &[Ipv4Net], co
     // Without a spec it has no addresses here, and so gets the names of the bridge on which it asks.
     let Some((spec, service)) = container.spec(input.view) else { return Client::default() };
     // A stopped container may still name an address whose subnet has gone to another scope.
-    let addresses = spec.networks_of(service).into_iter().filter_map(|network| {
+    let with_gateway = spec.networks_of(service).into_iter().filter_map(|network| {
         let address = (*container.addresses.get(&network.scope.engine_name())?)?;
-        zones.get(&network.scope)?.subnet.contains(&address).then_some(address)
+        let subnet = input.scopes.get(&network.scope)?.own;
+        subnet.cidr.contains(&address).then(|| (address, subnet.gateway()))
     });
+    let with_gateway: Vec<(Ipv4Addr, Ipv4Addr)> = with_gateway.collect();
     let is_routed = container.run.as_ref().is_some_and(|run| input.local.routes_attempted.contains(run));
     Client {
+        container: container.id.clone(),
+        service: container.service.to_ascii_lowercase(),
         replica: container.replica.clone(),
-        addresses: addresses.collect(),
+        addresses: with_gateway.iter().map(|(address, _)| *address).collect(),
+        way_to_resolver: with_gateway.first().copied(),
         waits_for_routes: container.addresses.len() > 1 && !is_routed,
         ..client(input, zones, inside, spec, service)
     }

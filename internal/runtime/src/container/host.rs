@@ -27,7 +27,8 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
         annotations: map(&spec.annotations).filter(|_| input.api >= ANNOTATIONS),
         cap_add: some(spec.cap_add.clone()),
         cap_drop: some(spec.cap_drop.clone()),
-        dns: some(spec.dns.clone()),
+        // The engine answers at 127.0.0.11 until the container has its rules. It must pass on the names of other nodes.
+        dns: some(input.addressing.resolver.iter().map(ToString::to_string).chain(spec.dns.clone()).collect()),
         dns_search: some(spec.dns_search.clone()),
         dns_options: some(spec.dns_options.clone()),
         extra_hosts: some(spec.extra_hosts.clone()),

@@ -39,7 +39,8 @@ fn resolver(upstreams: Vec<SocketAddr>, timeout: Duration) -> (Resolver, SocketA
         table.by_subnet.insert(subnet.network(), (subnet, Arc::new(client)));
     }
     let (sockets, address) = free_sockets();
-    (Resolver::start(sockets, watch::channel(Arc::new(table)).1, Forwarder::new(upstreams, timeout)).unwrap(), address)
+    let (table, forwarder) = (watch::channel(Arc::new(table)).1, Forwarder::new(upstreams, timeout));
+    (Resolver::start(sockets, table, forwarder, Default::default()).unwrap(), address)
 }
 
 fn receive(socket: &UdpSocket) -> (Message, SocketAddr) {

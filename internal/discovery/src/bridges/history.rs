@@ -1,0 +1,44 @@
+//! Remembers which replica had each address last, so that an address keeps its meaning for as long as possible. Pure.
+
+use std::collections::VecDeque;
+use std::net::Ipv4Addr;
+
+/// The addresses of 64 full subnets.
+const REMEMBERED: usize = 4096;
+
+/// Addresses with the replica that got them, the newest last.
+#[derive(Debug, Default)]
+pub(super) struct History(VecDeque<(Ipv4Addr, String)>);
+
+impl History {
+    /// Takes one of the free addresses: one that the replica had before, else one that none had, else the one given out longest ago.
+    pub(super) fn take(&mut self, replica: &str, free: &[Ipv4Addr]) -> Option<Ipv4Addr> {
+        let known: Vec<&(Ipv4Addr, String)> = self.0.iter().filter(|(address, _)| free.contains(address)).collect();
+        let own = known.iter().find(|(_, holder)| holder == replica).map(|(address, _)| address);
+        let unknown = || free.iter().find(|address| known.iter().all(|(other, _)| other != *address));
+        let address = *own.or_else(unknown).or(known.first().map(|(address, _)| address))?;
+        self.0.retain(|(other, _)| *other != address);
+        self.0.push_back((address, replica.to_owned()));
+        if self.0.len() > REMEMBERED {
+            self.0.pop_front();
+        }
+        Some(address)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replica_gets_its_own_addresses_again_and_those_of_others_last() {
+        let mut history = History::default();
+        let mut take = |replica, free: &[u8]| {
+            let free: Vec<Ipv4Addr> = free.iter().map(|last| [10, 0, 0, *last].into()).collect();
+            history.take(replica, &free).map(|address| address.octets()[3])
+        };
+        assert_eq!([take("web", &[1, 2, 3]), take("web", &[2, 3])], [Some(1), Some(2)]);
+        assert_eq!([take("db", &[1, 3]), take("web", &[4, 1])], [Some(3), Some(1)]);
+        assert_eq!([take("job", &[1, 2]), take("job", &[])], [Some(2), None]);
+    }
+}

@@ -1,0 +1,83 @@
+//! Sets the rules inside the network namespace of a container: its redirects, and the way from 127.0.0.11 to the cluster's resolver.
+
+use std::io;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use jaco_types::Protocol;
+use serde::{Deserialize, Serialize};
+
+use super::Firewall;
+use super::conntrack::{self, Flow};
+use super::expressions::Action::{DnatToAddress, Drop, Masquerade};
+use super::expressions::Address::{Destination, Source};
+use super::expressions::Match::{InRange, ToPort, Translated};
+use super::table::{Chain, Table, rule};
+use crate::dns::resolv_conf::OF_ENGINE;
+use crate::netlink::Socket;
+use crate::redirects::{Redirect, Redirects};
+
+/// Everything that the rules of one container are made from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ContainerRules {
+    /// Its address in the network of its default route, and the gateway there.
+    pub(crate) own: Ipv4Addr,
+    pub(crate) gateway: Ipv4Addr,
+    pub(crate) redirects: Redirects,
+    /// All addresses of the cluster.
+    pub(crate) inside: Vec<Ipv4Net>,
+}
+
+impl ContainerRules {
+    /// Puts the rules in force in the namespace of the calling thread.
+    pub(crate) fn apply(&self) -> io::Result<()> {
+        let firewall = Firewall::open()?;
+        firewall.replace(&self.table()).map_err(io::Error::other)?;
+        // A query from 127.0.0.1 could not leave the container.
+        match Socket::routing()?.set_source_towards(OF_ENGINE, self.own) {
+            // A sandbox such as gVisor has taken the address out of the namespace, and none of these rules concerns it.
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Ok(()),
+            other => other?,
+        }
+        conntrack::forget(&firewall.socket, |flow| self.is_stale(flow))
+    }
+
+    fn table(&self) -> Table {
+        let to_resolver = [Protocol::Udp, Protocol::Tcp].map(|protocol| {
+            let query =
+                [InRange(Destination, OF_ENGINE.into()), InRange(Source, self.own.into()), ToPort(protocol, 53)];
+            rule(&query, DnatToAddress(self.gateway), "the engine's resolver knows one node only")
+        });
+        let (mut output, mut postrouting) = (Vec::from(to_resolver), Vec::new());
+        for (held, redirect) in &self.redirects {
+            let to_held = [InRange(Destination, (*held).into())];
+            match *redirect {
+                Redirect::To(target) => {
+                    output.push(rule(&to_held, DnatToAddress(target), "its name leads elsewhere now"));
+                    // The source was chosen for the held address, whose subnet may have left the network of the target.
+                    let redirected = [InRange(Destination, target.into()), Translated];
+                    postrouting.push(rule(&redirected, Masquerade, "the source in the network of the target"));
+                }
+                Redirect::Nowhere => output.push(rule(&to_held, Drop, "another replica has this address now")),
+            }
+        }
+        let chains = vec![
+            Chain::before_engine("output", "nat", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_NAT_DST, output),
+            Chain::before_engine("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, postrouting),
+        ];
+        Table { sets: Vec::new(), chains }
+    }
+
+    /// Whether a flow goes elsewhere than a new one would. An open TCP connection stays, so that it can end in order.
+    fn is_stale(&self, flow: &Flow) -> bool {
+        let (asked, reached) = (*flow.asked.ip(), *flow.reached.ip());
+        let is_inside = |address: Ipv4Addr| self.inside.iter().any(|range| range.contains(&address));
+        if flow.protocol == Protocol::Tcp && flow.is_answered {
+            return false;
+        }
+        match self.redirects.get(&asked) {
+            Some(redirect) => *redirect != Redirect::To(reached),
+            None => asked != reached && is_inside(reached) && asked != OF_ENGINE,
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Remembers the addresses that each container has got from names, and decides where they lead once a name no longer has them. Pure.
+//!
+//! Programs such as nginx resolve a name once, and keep its addresses for life. `docs/adr/0027-redirects.md` explains the design.
+
+pub(crate) mod file;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::dns::table::{Client, Target};
+
+/// Maximum number of addresses of one container. One that has got more asks anew often, and does not depend on the further ones.
+const MAX_HELD: usize = 2048;
+
+/// The addresses that the containers of this node have got from names, by the engine's ids of the containers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeldAddresses(BTreeMap<String, BTreeMap<Ipv4Addr, Held>>);
+
+/// The meaning that an address had when a container got it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Held {
+    name: String,
+    service: String,
+    index: String,
+    /// No other replica may stand in: the container has asked for this one, or is its peer. A dead peer must look dead.
+    is_of_one: bool,
+}
+
+/// Where connections to an address go in its place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Redirect {
+    To(Ipv4Addr),
+    /// Its name has no address now, and it belongs to another replica.
+    Nowhere,
+}
+
+/// The redirects of one container, by the address that it holds.
+pub(crate) type Redirects = BTreeMap<Ipv4Addr, Redirect>;
+
+impl Held {
+    fn is_of(&self, target: &Target<'_>) -> bool {
+        self.service == target.service.name && self.index == target.replica.index
+    }
+
+    fn redirect(&self, client: &Client, address: Ipv4Addr) -> Option<Redirect> {
+        let targets = client.resolve(&self.name)?;
+        if targets.iter().any(|target| target.address == address) {
+            return None;
+        }
+        // The successor comes first, so that a client of three replicas still has three after a rollout.
+        let successor = targets.iter().find(|target| self.is_of(target));
+        let by_address = || targets.get((u32::from(address) as usize).checked_rem(targets.len())?);
+        let stand_in = if self.is_of_one { None } else { by_address() };
+        match successor.or(stand_in) {
+            Some(target) => Some(Redirect::To(target.address)),
+            None => client.reverse(address).map(|_| Redirect::Nowhere),
+        }
+    }
+}
+
+impl HeldAddresses {
+    /// Takes note of an answer. Returns whether it has told the container anything new. An address keeps its newest meaning only.
+    pub(crate) fn note(&mut self, client: &Client, name: &str, targets: &[Target<'_>]) -> bool {
+        if client.container.is_empty() {
+            return false;
+        }
+        let mut is_new = false;
+        for target in targets.iter().filter(|target| !client.addresses.contains(&target.address)) {
+            let known = self.0.get(&client.container).and_then(|held| held.get(&target.address));
+            let known = known.filter(|known| known.is_of(target));
+            let was_of_one = known.is_some_and(|known| known.is_of_one);
+            let is_of_one = was_of_one || target.is_of_one || client.is_replica_of(target.service);
+            let name_holds = known.is_some_and(|known| known.name == name || client.resolve(&known.name).is_some());
+            if name_holds && was_of_one == is_of_one {
+                continue;
+            }
+            let all = self.0.entry(client.container.clone()).or_default();
+            if all.len() < MAX_HELD || all.contains_key(&target.address) {
+                let (service, index) = (target.service.name.clone(), target.replica.index.clone());
+                all.insert(target.address, Held { name: name.to_owned(), service, index, is_of_one });
+                is_new = true;
+            }
+        }
+        is_new
+    }
+
+    /// Supposes that a container has asked for every service of its networks. This is for containers whose answers are not known.
+    pub(crate) fn suppose_all(&mut self, client: &Client) {
+        for name in client.service_names() {
+            self.note(client, &name, &client.resolve(&name).unwrap_or_default());
+        }
+    }
+
+    /// Forgets the containers that are gone. Returns whether there was one.
+    pub(crate) fn retain(&mut self, exists: impl Fn(&str) -> bool) -> bool {
+        let before = self.0.len();
+        self.0.retain(|container, _| exists(container));
+        self.0.len() < before
+    }
+
+    /// The redirects that a container needs now.
+    pub(crate) fn redirects(&self, client: &Client) -> Redirects {
+        let held = self.0.get(&client.container).into_iter().flatten();
+        held.filter_map(|(address, held)| Some((*address, held.redirect(client, *address)?))).collect()
+    }
+}
+
+/// Whether these redirects would lead an address of an answer to something that is not in the answer.
+pub(crate) fn mislead(redirects: &Redirects, answer: &[Ipv4Addr]) -> bool {
+    answer.iter().filter_map(|address| redirects.get(address)).any(|redirect| match redirect {
+        Redirect::To(target) => !answer.contains(target),
+        Redirect::Nowhere => true,
+    })
+}
