@@ -97,7 +97,9 @@ impl NodeNetwork for OwnNetwork {
     }
 
     fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()> {
-        Box::pin(async move { self.ingress.withdraw_remote(&container_id, limit).await })
+        Box::pin(async move {
+            tokio::join!(self.ingress.withdraw_remote(&container_id, limit), self.discovery.withdraw(&container_id));
+        })
     }
 }
 

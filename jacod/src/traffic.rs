@@ -28,8 +28,8 @@ impl Traffic for ClusterTraffic {
             let has_mesh = view.cluster().is_some_and(|cluster| cluster.has_mesh());
             let others = view.list::<Node>().filter(|node| has_mesh && node.id != self.node);
             let others = join_all(others.map(|node| self.withdraw_on(node, &container_id, limit)));
-            // The sync takes it out of this node's names and kernel ports. The network's loop reports a failure.
-            let (here, _, _) = tokio::join!(here, others, self.discovery.sync());
+            let (here, _, ()) = tokio::join!(here, others, self.discovery.withdraw(&container_id));
+            self.discovery.await_callers(&container_id).await;
             if let WithdrawalResult::InFlight(left) = here {
                 tracing::info!(container = %container_id, left, "stopped with requests in flight: their time was over");
             }
@@ -38,7 +38,7 @@ impl Traffic for ClusterTraffic {
 }
 
 impl ClusterTraffic {
-    /// Waits for the ingress of another node, as long as the leader hears that node.
+    /// Waits for the ingress and the names of another node, as long as the leader hears that node.
     async fn withdraw_on(&self, node: &Node, container_id: &str, limit: Duration) {
         let Some(client) = &self.client else { return };
         let mut watcher = self.store.watch(WatchFrom::Now);

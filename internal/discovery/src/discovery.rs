@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use jaco_runtime::engine::Container;
 use jaco_runtime::{Addressing, NetworkError, NetworkStatus, Networks};
-use jaco_state::BoxFuture;
+use jaco_state::{BoxFuture, WatchFrom};
 use jaco_task::Supervisor;
 use jaco_types::{DeploymentSpec, ErrorCode, NodeId, ReplicaDesired, UserError};
 use tokio::sync::watch;
 
 use crate::bridges::{Bridges, needed_by};
+use crate::callers::{self, Callers};
 use crate::helper::{Outcome, Request, Task};
 use crate::host::Host;
 use crate::local::LocalContainer;
@@ -22,6 +24,8 @@ use crate::shared::{Options, Shared};
 
 /// Maximum number of nodes to which one check measures the speed, one after the other.
 const SPEED_TESTS: usize = 32;
+/// Longest wait for this node's store to learn that a container is withdrawn. Without a leader it never does.
+const WITHDRAWAL_WAIT: Duration = Duration::from_secs(3);
 
 /// The network of this node.
 pub struct Discovery {
@@ -65,9 +69,30 @@ impl Discovery {
         crate::loops::spawn(supervisor, &self.shared, &self.host, &self.bridges, &self.redirector);
     }
 
-    /// Puts the store's present state in force now, without waiting for the loop.
-    pub async fn sync(&self) -> Result<(), UserError> {
-        self.host.sync().await
+    /// Returns when no name, kernel port or held address of this node leads to a container that is about to stop, on whichever node.
+    pub async fn withdraw(&self, container: &str) {
+        let store = &self.shared.options.store;
+        let mut watcher = store.watch(WatchFrom::Now);
+        let unnamed = async { while callers::is_named(&store.view(), container) && watcher.next().await.is_some() {} };
+        let _elapsed = tokio::time::timeout(WITHDRAWAL_WAIT, unnamed).await;
+        // The loops report their failures.
+        if self.host.sync().await.is_ok() {
+            drop(self.redirector.apply().await);
+        }
+    }
+
+    /// Gives the connections of other containers to a withdrawn container of this node a moment to end.
+    pub async fn await_callers(&self, container: &str) {
+        let view = self.shared.options.store.view();
+        let found = self.shared.local.borrow().containers().find(|found| found.id == container).cloned();
+        let Some((cluster, callers)) = view.cluster().zip(found.and_then(|found| Callers::of(&view, &found))) else {
+            return;
+        };
+        let (cluster_id, container) = (cluster.cluster_id.clone(), container.to_owned());
+        let request = Request::InContainer { cluster_id, container, task: Task::Await(callers) };
+        if let Err(reason) = self.shared.helper.call(request).await {
+            tracing::debug!(reason, "a container is stopped without a look at its connections");
+        }
     }
 
     /// Ends the resolver and a userspace mesh device, which outlast the loops so that requests in flight can finish. Blocks briefly.

@@ -24,6 +24,7 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::callers::Callers;
 use crate::firewall::accept_rules;
 use crate::firewall::container::ContainerRules;
 use crate::netlink::Socket;
@@ -33,7 +34,7 @@ use crate::probe;
 /// Limits of one request, and the number of requests at a time.
 const TIME_LIMIT: Duration = Duration::from_secs(15);
 const LINE_BYTES: u64 = 1 << 20;
-const AT_ONCE: usize = 16;
+const AT_ONCE: usize = 128;
 /// Time limit of a connection that is tried for an operator.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
@@ -49,6 +50,8 @@ pub(crate) enum Request {
 pub(crate) enum Task {
     SetRoutes(ContainerRoutes),
     SetRules(ContainerRules),
+    /// Waits for the connections of other containers to end.
+    Await(Callers),
     /// Opens a TCP connection, or sends an echo when there is no port.
     Try {
         address: Ipv4Addr,
@@ -135,7 +138,7 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
     let Some(namespace) = namespace else {
         return match task {
             // It has ended meanwhile, and its next start gets a new namespace.
-            Task::SetRoutes(_) | Task::SetRules(_) => Ok(Outcome::Done),
+            Task::SetRoutes(_) | Task::SetRules(_) | Task::Await(_) => Ok(Outcome::Done),
             Task::Try { .. } => Err(io::Error::other("no such container of this cluster runs")),
         };
     };
@@ -144,6 +147,7 @@ async fn carry_out(engine: &dyn Engine, request: Request) -> io::Result<Outcome>
         match task {
             Task::SetRoutes(routes) => set_routes(&routes).map(|()| Outcome::Done),
             Task::SetRules(rules) => rules.apply().map(|()| Outcome::Done),
+            Task::Await(callers) => callers.await_end().map(|()| Outcome::Done),
             Task::Try { address, port } => try_address(address, port),
         }
     };

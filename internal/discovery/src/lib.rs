@@ -15,6 +15,7 @@
 
 mod addresses;
 mod bridges;
+mod callers;
 mod discovery;
 mod dns;
 mod firewall;

@@ -238,6 +238,11 @@ impl HostFolder {
         self.path.join("jacod.json")
     }
 
+    /// [`PidRecord`] of the last network helper.
+    pub(crate) fn network_helper(&self) -> PathBuf {
+        self.path.join("network-helper.json")
+    }
+
     /// A part of the host's disk, which is kept when the host is killed.
     pub(crate) fn disk(&self, name: &str) -> PathBuf {
         self.path.join("disk").join(name)

@@ -55,14 +55,15 @@ impl Host {
         Ok(self.jacod())
     }
 
-    /// Starts the network helper as root, unless it runs. On a server its socket unit does that.
+    /// Starts the network helper anew, as root. On a server its units do that.
     fn start_network_helper(&self) -> anyhow::Result<()> {
-        if UnixStream::connect(self.path("/run/jaco/network.sock")?).is_ok() {
-            return Ok(());
+        if let Ok(earlier) = read_json::<PidRecord>(&self.folder.network_helper()) {
+            earlier.kill()?;
         }
         let command = self.enter(&["jacod", "--config", "/dev/null", "network-helper"]);
         let mut process = Process::start(command, "the network helper", self.log_folder().join("network-helper.log"))?;
         process.detach();
+        write_json(&self.folder.network_helper(), &PidRecord::of(process.pid()?)?)?;
         hold(&self.helpers).push(process);
         Ok(())
     }

@@ -1,0 +1,131 @@
+//! Finds the connections that other containers have open to one that is about to stop.
+//!
+//! nginx takes an upstream for dead after one cut connection, and answers 502 when that has happened to all of them.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr};
+use std::time::{Duration, Instant};
+
+use ipnet::Ipv4Net;
+use jaco_state::View;
+use jaco_types::{ReplicaDesired, ReplicaObserved, Subnet};
+use serde::{Deserialize, Serialize};
+
+use crate::local::LocalContainer;
+
+/// The connections of a pool never end, so each of their services pays this in full. A longer request has the container's stop grace.
+const LIMIT: Duration = Duration::from_secs(2);
+const POLL: Duration = Duration::from_millis(20);
+/// States of a socket, as `/proc/net/tcp` has them.
+const ESTABLISHED: &str = "01";
+const SYN_RECEIVED: &str = "03";
+const LISTENING: &str = "0A";
+
+/// The addresses from which other containers call one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Callers {
+    subnets: Vec<Ipv4Net>,
+    /// Its own addresses, and the gateways from which the ingress calls.
+    except: Vec<Ipv4Addr>,
+}
+
+/// The engine's id of the container that gets a replica's traffic.
+fn serving<'a>(view: &'a View, replica: &ReplicaDesired) -> Option<&'a str> {
+    view.get::<ReplicaObserved>(replica.id.as_str())?.serving(replica)?.0
+}
+
+/// Whether the names of its service still lead to a container.
+pub(crate) fn is_named(view: &View, container: &str) -> bool {
+    view.list::<ReplicaDesired>().any(|replica| serving(view, replica) == Some(container))
+}
+
+impl Callers {
+    /// `None` when no other container serves in its place: its callers would keep coming.
+    pub(crate) fn of(view: &View, container: &LocalContainer) -> Option<Self> {
+        let (spec, service) = container.spec(view)?;
+        let mut siblings = view.replicas_of(&spec.name).filter(|replica| replica.service.as_str() == container.service);
+        siblings.find(|replica| serving(view, replica).is_some_and(|other| other != container.id))?;
+        let networks = spec.networks_of(service);
+        let is_joined = |subnet: &&Subnet| networks.iter().any(|network| network.scope == subnet.scope);
+        let (subnets, mut except): (Vec<_>, Vec<_>) =
+            view.list::<Subnet>().filter(is_joined).map(|subnet| (subnet.cidr, subnet.gateway())).unzip();
+        except.extend(container.addresses.values().flatten());
+        (!subnets.is_empty()).then_some(Callers { subnets, except })
+    }
+
+    /// Blocks until none has a connection into the network namespace of the calling thread, for [`LIMIT`] at most.
+    pub(crate) fn await_end(&self) -> io::Result<()> {
+        let begun = Instant::now();
+        loop {
+            let over_ipv6 = std::fs::read_to_string("/proc/thread-self/net/tcp6").unwrap_or_default();
+            let sockets = std::fs::read_to_string("/proc/thread-self/net/tcp")? + &over_ipv6;
+            if !self.are_connected(&sockets) || begun.elapsed() >= LIMIT {
+                return Ok(());
+            }
+            #[allow(clippy::disallowed_methods)]
+            // The thread is its own, and no event tells of the end of a connection.
+            std::thread::sleep(POLL);
+        }
+    }
+
+    fn are_connected(&self, sockets: &str) -> bool {
+        let sockets: Vec<TcpSocket<'_>> = sockets.lines().filter_map(TcpSocket::read).collect();
+        let listening: Vec<&str> =
+            sockets.iter().filter(|socket| socket.state == LISTENING).map(|socket| socket.port).collect();
+        let is_caller =
+            |peer: Ipv4Addr| !self.except.contains(&peer) && self.subnets.iter().any(|subnet| subnet.contains(&peer));
+        let mut open = sockets.iter().filter(|socket| [ESTABLISHED, SYN_RECEIVED].contains(&socket.state));
+        open.any(|socket| listening.contains(&socket.port) && socket.peer.is_some_and(is_caller))
+    }
+}
+
+/// A line of `/proc/net/tcp` or `tcp6`.
+struct TcpSocket<'a> {
+    port: &'a str,
+    /// `None` for a peer with IPv6.
+    peer: Option<Ipv4Addr>,
+    state: &'a str,
+}
+
+impl<'a> TcpSocket<'a> {
+    fn read(line: &'a str) -> Option<Self> {
+        let mut columns = line.split_whitespace().skip(1);
+        let ((_, port), (peer, _)) = (columns.next()?.split_once(':')?, columns.next()?.split_once(':')?);
+        // The kernel prints each four bytes of an address as a number of the machine.
+        let word = |at: usize| u32::from_str_radix(peer.get(at..at + 8)?, 16).ok().map(u32::to_ne_bytes);
+        let bytes: Vec<u8> = (0..peer.len()).step_by(8).filter_map(word).flatten().collect();
+        let peer = match <[u8; 16]>::try_from(bytes.as_slice()) {
+            Ok(bytes) => Ipv6Addr::from(bytes).to_ipv4_mapped(),
+            Err(_) => <[u8; 4]>::try_from(bytes).ok().map(Ipv4Addr::from),
+        };
+        Some(TcpSocket { port, peer, state: columns.next()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, TcpStream};
+
+    use super::*;
+    use crate::testing::Namespace;
+
+    #[test]
+    fn only_open_connections_from_other_containers_count() {
+        let Some(namespace) = Namespace::new("only_open_connections_from_other_containers_count") else { return };
+        let callers =
+            |except: [u8; 4]| Callers { subnets: vec!["127.0.0.0/26".parse().unwrap()], except: vec![except.into()] };
+        let are_connected = |except| {
+            let sockets = namespace.shell("cat /proc/net/tcp /proc/net/tcp6");
+            callers(except).are_connected(&sockets)
+        };
+        for any in ["0.0.0.0:80", "[::]:81"] {
+            let listener = namespace.inside(|| TcpListener::bind(any)).unwrap();
+            assert!(!are_connected([0; 4]));
+            let port = listener.local_addr().unwrap().port();
+            let caller = namespace.inside(|| TcpStream::connect(("127.0.0.2", port))).unwrap();
+            assert!(are_connected([0; 4]) && !are_connected([127, 0, 0, 1]), "{any}");
+            drop((listener.accept().unwrap(), caller));
+            assert!(!are_connected([0; 4]));
+        }
+    }
+}
