@@ -5,6 +5,7 @@ mod cache;
 pub(crate) mod forward;
 pub(crate) mod fuzz;
 pub(crate) mod given;
+mod misses;
 mod queue;
 mod quotas;
 pub(crate) mod resolv_conf;

@@ -24,14 +24,15 @@ pub(crate) fn cause(observed: &ReplicaObserved) -> String {
             "a signal has cut it off, as `docker stop` sends one".to_owned()
         }
         (Some(code), _) => format!("its process ended with exit code {code}"),
-        (None, Some(message)) => message.chars().take(MESSAGE_CHARACTERS).collect(),
-        (None, None) => "it did not become healthy in time".to_owned(),
+        (None, Some(message)) if !observed.awaits_health() => message.chars().take(MESSAGE_CHARACTERS).collect(),
+        (None, _) => "it did not become healthy in time".to_owned(),
     }
 }
 
 pub(crate) fn of_replica(observed: &ReplicaObserved) -> Failure {
     let mut details = observed.details.clone();
     details.remove("next_attempt");
+    details.remove(jaco_types::AWAITS_HEALTH_DETAIL);
     details.insert("replica".to_owned(), observed.id.to_string());
     details.extend(observed.code.map(|code| ("cause".to_owned(), code.to_string())));
     Failure { reason: format!("{} failed: {}", observed.id, cause(observed)), details }

@@ -57,6 +57,9 @@ pub const KEPT_FILES_DETAIL: &str = "kept_files";
 /// The detail of a job or a migration that a signal of the engine has ended. Its exit code means nothing.
 pub const CUT_OFF_DETAIL: &str = "cut_off";
 
+/// The detail of a replica whose container has started, and whose health check has not passed yet.
+pub const AWAITS_HEALTH_DETAIL: &str = "awaits_health";
+
 /// The detail of a problem that does not pass by itself: a user must change something first.
 pub const PERMANENT_DETAIL: &str = "permanent";
 

@@ -98,6 +98,12 @@ pub(super) fn failure() -> Message {
     Message::error_msg(0, OpCode::Query, ResponseCode::ServFail)
 }
 
+pub(super) fn no_such_name() -> Message {
+    let mut answer = Message::error_msg(0, OpCode::Query, ResponseCode::NXDomain);
+    answer.authorities.push(start_of_authority());
+    answer
+}
+
 /// An answer from the table.
 pub(crate) struct Answer<'a> {
     pub(crate) message: Message,
@@ -105,6 +111,8 @@ pub(crate) struct Answer<'a> {
     pub(crate) name: String,
     /// The replicas behind that name, whatever the type of the question.
     pub(crate) targets: Vec<Target<'a>>,
+    /// It is the name of a service, and has no address for this client.
+    pub(crate) is_miss: bool,
 }
 
 /// The answer from the table; `None` when an upstream must answer. `turn` rotates the records.
@@ -157,7 +165,9 @@ pub(crate) fn from_table<'a>(
     if answer.answers.is_empty() {
         answer.authorities.push(start_of_authority());
     }
-    Some(Answer { message: answer, name: name.to_owned(), targets: named.unwrap_or_default() })
+    let is_of_deployment = || is_own_service(name) || is_own_service(&format!("{name}.{}", client.deployment));
+    let is_miss = named.as_ref().map_or_else(is_of_deployment, Vec::is_empty);
+    Some(Answer { message: answer, name: name.to_owned(), targets: named.unwrap_or_default(), is_miss })
 }
 
 /// Rotates the targets of each distance among themselves.

@@ -24,7 +24,7 @@ pub(crate) struct Forwarder {
     configured: Vec<SocketAddr>,
     /// Time limit of one upstream.
     timeout: Duration,
-    of_host: Mutex<Option<(Instant, Vec<SocketAddr>)>>,
+    of_host: Mutex<Option<(Instant, HostResolver)>>,
     cache: Mutex<Cache>,
 }
 
@@ -41,21 +41,30 @@ impl Forwarder {
         if !self.configured.is_empty() {
             return self.configured.clone();
         }
-        let mut known = self.of_host.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, upstreams)) = known.as_ref().filter(|(read, _)| read.elapsed() < READ_AGAIN) {
-            return upstreams.clone();
-        }
         let is_outside =
             |server: &IpAddr| ipv4(*server).is_none_or(|server| !inside.iter().any(|range| range.contains(&server)));
-        let upstreams: Vec<SocketAddr> =
-            HostResolver::read().servers.into_iter().filter(is_outside).map(|server| (server, 53).into()).collect();
-        if upstreams.is_empty() && known.as_ref().is_none_or(|(_, before)| !before.is_empty()) {
+        self.host().servers.into_iter().filter(is_outside).map(|server| (server, 53).into()).collect()
+    }
+
+    /// The search domains of a client.
+    pub(super) fn search(&self, client: &Client) -> Vec<String> {
+        if client.search.is_empty() { self.host().search } else { client.search.clone() }
+    }
+
+    fn host(&self) -> HostResolver {
+        let mut known = self.of_host.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, host)) = known.as_ref().filter(|(read, _)| read.elapsed() < READ_AGAIN) {
+            return host.clone();
+        }
+        let host = HostResolver::read();
+        let had_servers = known.as_ref().is_none_or(|(_, before)| !before.servers.is_empty());
+        if host.servers.is_empty() && had_servers && self.configured.is_empty() {
             tracing::warn!(
                 "containers resolve no outside names: /etc/resolv.conf names no usable server; set dns.forwarders in jacod.yaml"
             );
         }
-        *known = Some((Instant::now(), upstreams.clone()));
-        upstreams
+        *known = Some((Instant::now(), host.clone()));
+        host
     }
 
     pub(super) async fn resolve(&self, upstreams: Vec<SocketAddr>, request: &Request) -> Message {

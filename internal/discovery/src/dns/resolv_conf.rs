@@ -8,12 +8,14 @@ use std::path::Path;
 
 use jaco_types::ContainerSpec;
 
+use super::table::DOMAIN;
+
 /// The engine's resolver, which exists only inside containers.
 pub(crate) const OF_ENGINE: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 /// Maximum number of search domains, and of options, in a container's file.
 const MAX_WORDS: usize = 32;
 
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct HostResolver {
     pub(crate) servers: Vec<IpAddr>,
     pub(crate) search: Vec<String>,
@@ -25,10 +27,11 @@ impl HostResolver {
         HostResolver::of(&read("/etc/resolv.conf"), &read("/run/systemd/resolve/resolv.conf"))
     }
 
-    /// `behind_stub` is the file in which systemd-resolved names its own upstreams. Any other resolver on loopback is used as it is.
+    /// `behind_stub` is the file in which systemd-resolved names its own upstreams. It is the last resort: only the stub knows the
+    /// names of a VPN.
     pub(super) fn of(text: &str, behind_stub: &str) -> Self {
         let (own, behind_stub) = (HostResolver::parse(text), HostResolver::parse(behind_stub));
-        if own.servers.iter().all(IpAddr::is_loopback) && !behind_stub.servers.is_empty() { behind_stub } else { own }
+        if own.servers.is_empty() && !behind_stub.servers.is_empty() { behind_stub } else { own }
     }
 
     fn parse(text: &str) -> Self {
@@ -46,7 +49,8 @@ impl HostResolver {
     }
 }
 
-/// The file of a container. With `ndots:0` the name of a service is tried before any search domain.
+/// The file of a container. With `ndots:0` the name of a service is tried before any search domain. With another `ndots`
+/// the cluster's domain is the first of them.
 pub(crate) fn text(gateway: Ipv4Addr, container: &ContainerSpec, host: &HostResolver) -> String {
     let words = |texts: &[String]| -> String {
         let words =
@@ -54,9 +58,14 @@ pub(crate) fn text(gateway: Ipv4Addr, container: &ContainerSpec, host: &HostReso
         words.take(MAX_WORDS).map(|word| format!(" {word}")).collect()
     };
     let search = words(if container.dns_search.is_empty() { &host.search } else { &container.dns_search });
-    let search = if search.is_empty() { search } else { format!("search{search}\n") };
     let options = words(&container.dns_options);
-    let ndots = if options.contains(" ndots:") { "" } else { " ndots:0" };
+    let has_ndots = options.contains(" ndots:");
+    let search = match (search.is_empty(), has_ndots) {
+        (true, _) => search,
+        (false, true) => format!("search {DOMAIN}{search}\n"),
+        (false, false) => format!("search{search}\n"),
+    };
+    let ndots = if has_ndots { "" } else { " ndots:0" };
     format!("nameserver {gateway}\n{search}options{ndots}{options}\n")
 }
 

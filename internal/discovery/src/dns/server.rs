@@ -4,9 +4,9 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::RecordType;
@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::answer::{self, DATAGRAM_BYTES, Request};
 use super::forward::{Forwarder, read_frame, write_frame};
 use super::given::{Early, GivenAnswers};
+use super::misses::Misses;
 use super::queue::{QUEUE_BYTES, Queue};
 use super::quotas::Quotas;
 use super::table::{Client, NameTable};
@@ -77,8 +78,8 @@ impl Resolver {
         let stopped = stop.clone();
         let serve = async move {
             let (udp, tcp) = (UdpSocket::from_std(sockets.udp)?, TcpListener::from_std(sockets.tcp)?);
-            let (queries, connections) = Default::default();
-            let server = Arc::new(Server { udp, table, forwarder, given, queries, connections });
+            let (misses, queries, connections) = Default::default();
+            let server = Arc::new(Server { udp, table, forwarder, given, misses, queries, connections });
             let mut waiting = JoinSet::new();
             stopped
                 .run_until_cancelled(async { tokio::join!(server.serve_udp(&mut waiting), server.serve_tcp(tcp)) })
@@ -114,6 +115,7 @@ struct Server {
     table: watch::Receiver<Arc<NameTable>>,
     forwarder: Forwarder,
     given: GivenAnswers,
+    misses: Mutex<Misses>,
     queries: Quotas,
     connections: Quotas,
 }
@@ -144,7 +146,7 @@ impl Server {
             Err(refusal) => return refusal,
         };
         if !client.waits_for_routes
-            && let Some((answer, None)) = self.answer_locally(&table, client, &request)
+            && let Some((answer, None)) = self.answer_locally(&table, (client, source), &request)
         {
             return request.reply(answer);
         }
@@ -202,14 +204,23 @@ impl Server {
         }
     }
 
+    fn misses(&self) -> MutexGuard<'_, Misses> {
+        self.misses.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The answer that needs no upstream, and what it must wait for.
     fn answer_locally(
         &self,
         table: &NameTable,
-        client: &Client,
+        (client, source): (&Client, Ipv4Addr),
         request: &Request,
     ) -> Option<(Message, Option<Early>)> {
         let answer = answer::from_table(table, client, request, random_turn())?;
+        if answer.is_miss {
+            for name in [request.name(), answer.name.clone()] {
+                self.misses().note(source, name, Instant::now());
+            }
+        }
         let has_addresses = request.question.query_type == RecordType::A;
         let early = if has_addresses { self.given.note(client, &answer.name, &answer.targets) } else { None };
         Some((answer.message, early))
@@ -221,11 +232,14 @@ impl Server {
         drop(timeout(ROUTES_LIMIT, self.table.clone().wait_for(has_routes)).await);
         let table = Arc::clone(&self.table.borrow());
         let Some((client, subnet)) = table.client(source) else { return answer::failure() };
-        if let Some((answer, early)) = self.answer_locally(&table, client, request) {
+        if let Some((answer, early)) = self.answer_locally(&table, (client, source), request) {
             if let Some(early) = early {
                 let _elapsed = timeout(ROUTES_LIMIT, self.given.until_right(early)).await;
             }
             return answer;
+        }
+        if self.misses().is_continued_by(source, &request.name(), &self.forwarder.search(client), Instant::now()) {
+            return answer::no_such_name();
         }
         let upstreams =
             if client.may_forward_from(subnet) { self.forwarder.upstreams(client, &table.inside) } else { Vec::new() };

@@ -45,6 +45,8 @@ pub(crate) struct Client {
     pub(crate) links: HashMap<String, String>,
     /// Its `dns`; empty for the upstreams of the node.
     pub(crate) upstreams: Vec<SocketAddr>,
+    /// Its `dns_search`; empty for the search domains of the node.
+    pub(crate) search: Vec<String>,
     /// It has several networks and no routes yet. A connection that it opened now would have the wrong source address, and hang.
     pub(crate) waits_for_routes: bool,
 }
@@ -74,7 +76,7 @@ pub(crate) struct Replica {
     pub(crate) index: String,
     /// Its address in the zone's scope; `None` while it must get no traffic.
     pub(crate) serving: Option<(Distance, Ipv4Addr)>,
-    /// Its address before it serves, which only the names of this one replica lead to.
+    /// Its address while it is up and does not serve.
     pub(crate) starting: Option<(Distance, Ipv4Addr)>,
     /// Its `hostname`, if that has placeholders.
     pub(crate) hostname: Option<String>,
@@ -83,6 +85,8 @@ pub(crate) struct Replica {
 /// Where a replica runs, nearest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Distance {
+    /// The container that asks. A program that binds to its service's name takes the first address.
+    Own,
     Local,
     Remote,
     /// The leader does not hear the node. Its containers may still answer, so they are named when no others are left.
@@ -200,22 +204,18 @@ impl Client {
     fn search(&self, name: &str, counts: impl Fn(&Service) -> bool) -> Option<Vec<Target<'_>>> {
         let mut found = None;
         for zone in &self.zones {
-            let mut itself = None;
+            let own = self.addresses.iter().find(|address| zone.subnet.contains(*address));
             for (service, replicas, is_of_one) in zone.named(name).filter(|(service, ..)| counts(service)) {
-                found.get_or_insert_with(Vec::new).extend(replicas.iter().filter_map(|replica| {
-                    let found = target(service, replica, replica.serving.or(replica.starting.filter(|_| is_of_one)));
-                    found.map(|found| Target { is_of_one, ..found })
-                }));
-                itself = itself
-                    .or(replicas.iter().find(|replica| replica.id == self.replica).map(|replica| (service, replica)));
+                // Services whose health checks call each other would never become healthy without the starting replicas.
+                let none_serves = replicas.iter().all(|replica| replica.serving.is_none());
+                let place = |replica: &Replica| match own.filter(|_| replica.id == self.replica) {
+                    Some(own) => Some((Distance::Own, *own)),
+                    None => replica.serving.or(replica.starting.filter(|_| none_serves)),
+                };
+                let targets = replicas.iter().filter_map(|replica| target(service, replica, place(replica)));
+                found.get_or_insert_with(Vec::new).extend(targets.map(|target| Target { is_of_one, ..target }));
             }
-            let Some(targets) = &mut found else { continue };
-            // A health check that uses the service's name could never pass without this.
-            if let Some((service, replica)) = itself.filter(|_| targets.is_empty()) {
-                let address = self.addresses.iter().find(|address| zone.subnet.contains(*address));
-                targets.extend(target(service, replica, address.map(|address| (Distance::Local, *address))));
-            }
-            if !targets.is_empty() {
+            if found.as_ref().is_some_and(|targets| !targets.is_empty()) {
                 break;
             }
         }

@@ -3,7 +3,7 @@ mod forwarding;
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
 use jaco_testkit::deployment_spec;
-use jaco_types::{NodeId, NodeState, NodeStatus, Protocol};
+use jaco_types::{NodeId, NodeState, NodeStatus, Protocol, ReplicaObserved, ReplicaState};
 use proptest::prelude::*;
 
 use super::answer::{Request, from_table};
@@ -95,6 +95,30 @@ fn a_replica_on_an_unreachable_node_is_a_last_resort_and_one_on_a_dead_node_none
 }
 
 #[test]
+fn while_no_replica_is_healthy_a_name_leads_to_those_that_have_started() {
+    let cluster = TestCluster::new(2, "10.244.0.0/16");
+    cluster.run(deployment_spec("shop", [("web", service(1, "{}")), ("db", service(2, "{}"))]));
+    for (replica, expected) in [("shop-db-0", "10.244.1.3"), ("shop-db-1", "10.244.0.2 10.244.1.3")] {
+        let mut observed = cluster.view().get::<ReplicaObserved>(replica).unwrap().clone();
+        observed.starting_endpoints = std::mem::take(&mut observed.endpoints);
+        cluster.put(ReplicaObserved { state: ReplicaState::Pending, ..observed });
+        assert_eq!(ask(&cluster, "db", RecordType::A, 0), expected);
+    }
+}
+
+#[test]
+fn only_the_name_of_a_service_without_an_address_is_a_miss() {
+    let cluster = shop();
+    let table = cluster.world(&Default::default()).names;
+    let is_miss = |name| {
+        let request = Request::read(&query(name, RecordType::A), Protocol::Udp).unwrap();
+        from_table(&table, table.client(cluster.address("shop-web-0")).unwrap().0, &request, 0).unwrap().is_miss
+    };
+    assert_eq!(["idle", "idle.jaco.internal", "zdb", "zdb.shop"].map(is_miss), [true; 4]);
+    assert_eq!(["web", "printer", "app"].map(is_miss), [false; 3]);
+}
+
+#[test]
 fn a_large_answer_is_truncated_and_a_looping_name_is_refused() {
     let reply = answer_any_packet(&query("web", RecordType::A)).unwrap();
     let answer = Message::from_vec(&reply).unwrap();
@@ -105,16 +129,21 @@ fn a_large_answer_is_truncated_and_a_looping_name_is_refused() {
 }
 
 #[test]
-fn a_stub_is_replaced_by_the_servers_behind_it_and_a_container_gets_the_search_domains() {
+fn the_stub_of_the_host_is_asked_and_a_container_gets_the_search_domains() {
     let behind = "nameserver 192.0.2.1\nnameserver 127.0.0.11\n# nameserver 1.1.1.1\nsearch lan";
     let servers = |own, behind| format!("{:?}", HostResolver::of(own, behind).servers);
-    assert_eq!(servers("nameserver 127.0.0.53", behind), "[192.0.2.1]");
+    assert_eq!(servers("nameserver 127.0.0.53", behind), "[127.0.0.53]");
+    assert_eq!(servers("", behind), "[192.0.2.1]");
     assert_eq!(servers("nameserver 127.0.0.1", ""), "[127.0.0.1]");
     assert_eq!(servers("nameserver 192.0.2.2", behind), "[192.0.2.2]");
     let file = |container| {
         resolv_conf::text([10, 244, 0, 1].into(), &service(1, container).container, &HostResolver::of(behind, ""))
     };
     assert_eq!(file("{}"), "nameserver 10.244.0.1\nsearch lan\noptions ndots:0\n");
+    assert_eq!(
+        file(r#"{"dns_options": ["ndots:2"]}"#),
+        "nameserver 10.244.0.1\nsearch jaco.internal lan\noptions ndots:2\n"
+    );
     assert_eq!(
         file(r#"{"dns_search": ["."], "dns_options": ["ndots:2"]}"#),
         "nameserver 10.244.0.1\noptions ndots:2\n"

@@ -198,6 +198,7 @@ fn client(
             .map(|address| SocketAddr::from((address, 53)))
             .take(3)
             .collect(),
+        search: service.container.dns_search.clone(),
         ..Client::default()
     }
 }

@@ -198,7 +198,7 @@ fn endpoints(candidates: &[Candidate], destination: &Destination<'_>) -> Vec<End
 fn starting_services<'a>(view: &'a View, down_nodes: &[NodeId]) -> BTreeSet<ServiceKey<'a>> {
     let is_starting = |replica: &&ReplicaObserved| {
         matches!(replica.state, ReplicaState::Pending | ReplicaState::Updating)
-            && replica.message.is_none()
+            && (replica.message.is_none() || replica.awaits_health())
             && replica.failures == 0
             && !down_nodes.contains(&replica.node)
     };

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_types::{
-    Endpoint, ErrorCode, JoinedNetwork, Outgoing, ReplicaId, ReplicaObserved, ReplicaRole, ReplicaState, ServiceName,
+    AWAITS_HEALTH_DETAIL, Endpoint, ErrorCode, JoinedNetwork, Outgoing, ReplicaId, ReplicaObserved, ReplicaRole,
+    ReplicaState, ServiceName,
 };
 
 use super::{
@@ -54,7 +55,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         trial: trial::judge(world, wanted, memory, split.current).map(|verdict| verdict.state),
         starting_endpoints: split
             .current
-            .filter(|current| wanted.service.templates.is_some() && current.is_up() && !serves)
+            .filter(|current| current.is_up() && !serves)
             .map(|current| endpoints(wanted, current))
             .unwrap_or_default(),
         started_at_ms: split.current.and_then(|container| container.started_at_ms),
@@ -183,6 +184,12 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
     }
     if memory.withdrawing.contains_key(&current.id) {
         return Status::because(ReplicaState::Degraded, "the container is being restarted");
+    }
+    if current.health == Some(Health::Starting) {
+        return Status {
+            details: BTreeMap::from([(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())]),
+            ..Status::because(on_its_way, "it has started, and is not healthy yet")
+        };
     }
     if !is_serving(current, world.facts.now) {
         return Status::plain(on_its_way);

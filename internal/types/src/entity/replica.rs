@@ -217,7 +217,7 @@ pub struct ReplicaObserved {
     /// The state of its trial; `None` when it has passed or has none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trial: Option<TrialState>,
-    /// For a service with placeholders: its addresses while it is up and does not serve. Peers must find each other to become healthy.
+    /// Its addresses while it is up and does not serve. Peers must find each other to become healthy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub starting_endpoints: Vec<Endpoint>,
     /// Start time of the container by the engine's clock, milliseconds since the Unix epoch.
@@ -260,6 +260,11 @@ impl ReplicaObserved {
     pub fn has_ended(&self) -> bool {
         self.state == ReplicaState::Completed
             || (self.code == Some(ErrorCode::RestartExhausted) && self.details.contains_key(crate::FINAL_DETAIL))
+    }
+
+    /// Whether its container has started, and its health check has not passed yet.
+    pub fn awaits_health(&self) -> bool {
+        self.details.contains_key(crate::AWAITS_HEALTH_DETAIL)
     }
 
     /// Whether it cannot run before a user changes something, however long one waits.

@@ -1,0 +1,57 @@
+//! Keeps the name of a service that has no address from being looked up below a search domain. Pure.
+//!
+//! After any answer without an address, the C library goes on to `db.corp.example`, which a wildcard may lead anywhere. That question
+//! cannot be told from one that a program asks on purpose, except by the miss just before it.
+
+use std::collections::HashMap;
+use std::net::Ipv4Addr;
+use std::time::{Duration, Instant};
+
+/// The questions of one lookup follow each other at once.
+const ONE_LOOKUP: Duration = Duration::from_secs(2);
+/// Maximum number of misses that are remembered.
+const MAX_MISSES: usize = 4096;
+
+/// The recent misses, by the address that has asked and the name.
+#[derive(Debug, Default)]
+pub(super) struct Misses(HashMap<(Ipv4Addr, String), Instant>);
+
+impl Misses {
+    pub(super) fn note(&mut self, source: Ipv4Addr, name: String, now: Instant) {
+        if self.0.len() >= MAX_MISSES {
+            self.0.retain(|_, at| now.duration_since(*at) < ONE_LOOKUP);
+        }
+        if self.0.len() < MAX_MISSES {
+            self.0.insert((source, name), now);
+        }
+    }
+
+    /// Whether a name is one that has just been missed, with a search domain behind it.
+    pub(super) fn is_continued_by(&self, source: Ipv4Addr, name: &str, search: &[String], now: Instant) -> bool {
+        search.iter().any(|domain| {
+            let domain = domain.trim_end_matches('.').to_ascii_lowercase();
+            let missed = name.strip_suffix(&domain).and_then(|rest| rest.strip_suffix('.'));
+            let at = missed.and_then(|missed| self.0.get(&(source, missed.to_owned())));
+            at.is_some_and(|at| now.duration_since(*at) < ONE_LOOKUP)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_same_lookup_is_kept_from_the_search_domains() {
+        let (mut misses, now, asker) = (Misses::default(), Instant::now(), Ipv4Addr::new(10, 0, 0, 2));
+        misses.note(asker, "db".to_owned(), now);
+        let search = ["lan".to_owned(), "Corp.Test.".to_owned()];
+        let is_continued = |source, name, now| misses.is_continued_by(source, name, &search, now);
+        assert!(is_continued(asker, "db.lan", now) && is_continued(asker, "db.corp.test", now));
+        assert!(!is_continued(asker, "db.example.org", now) && !is_continued(asker, "web.lan", now));
+        assert!(
+            !is_continued(Ipv4Addr::new(10, 0, 0, 3), "db.lan", now)
+                && !is_continued(asker, "db.lan", now + ONE_LOOKUP)
+        );
+    }
+}
