@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{DependencyCondition, DeploymentSpec, NetworkMode, ServiceName, ServiceSpec};
+use jaco_types::{Dependency, DependencyCondition, DeploymentSpec, NetworkMode, ServiceName, ServiceSpec};
 
 use crate::service_plan::{PlannedReplica, ServicePlan};
 
@@ -55,31 +55,58 @@ pub(crate) fn planning_order(spec: &DeploymentSpec) -> Vec<&ServiceName> {
 ///
 /// A dependency is met when one of its replicas has the active revision and the required state, on a node that is not
 /// lost. A dependency that has no replicas at all never blocks, as waiting for it would never end.
+///
+/// `serves` says that the service has a container to lose. That one stays until the dependency has passed its trial.
 pub(crate) fn unmet(
     spec: &DeploymentSpec,
     service: &ServiceSpec,
     planned: &BTreeMap<&ServiceName, ServicePlan<'_>>,
+    serves: bool,
 ) -> Vec<ServiceName> {
     let mut names = Vec::new();
     for (name, dependency) in service.depends_on.iter().filter(|(_, dependency)| dependency.required) {
         let Some(target) = spec.services.get(name) else { continue };
         let has_none = target.replicas == 0 && target.placement != jaco_types::Placement::Global;
-        let met = planned.get(name).is_some_and(|plan| {
-            let counts =
-                |replica: &&PlannedReplica<'_>| replica.is_current && !replica.node_lost && !replica.is_on_trial;
-            let reached = plan
-                .replicas
-                .iter()
-                .filter(counts)
-                .filter(|replica| replica.state.is_some_and(|state| dependency.condition.is_met_by(state)))
-                .count();
-            let all = plan.wanted.map_or(plan.replicas.len(), |wanted| wanted as usize);
-            plan.is_skipped
-                || (reached > 0 && (dependency.condition != DependencyCondition::Completed || reached >= all))
-        });
-        if !has_none && !met {
+        if !has_none && !planned.get(name).is_some_and(|plan| is_met(*dependency, plan, serves)) {
             names.push(name.clone());
         }
     }
     names
+}
+
+fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool {
+    let condition = dependency.condition;
+    let meets = |replica: &&PlannedReplica<'_>| {
+        if replica.awaits_health {
+            // Its health may depend on the service that waits, so its trial could never pass.
+            return condition.is_met_before_health() && !(replica.is_on_trial && serves);
+        }
+        !replica.is_on_trial && replica.state.is_some_and(|state| condition.is_met_by(state))
+    };
+    let reached = plan.replicas.iter().filter(|replica| replica.is_current && !replica.node_lost).filter(meets).count();
+    let all = plan.wanted.map_or(plan.replicas.len(), |wanted| wanted as usize);
+    // A restart before the last replica is replaced would meet an old one again.
+    let is_too_early = dependency.restart && serves && plan.has_open_rollout();
+    plan.is_skipped || (reached > 0 && !is_too_early && (condition != DependencyCondition::Completed || reached >= all))
+}
+
+/// The services that get new containers only because of `depends_on.restart`, when `spec` follows `before`.
+pub(crate) fn to_restart(before: &DeploymentSpec, spec: &DeploymentSpec) -> Vec<ServiceName> {
+    let runs = |service: &ServiceSpec| service.replicas > 0 || service.placement == jaco_types::Placement::Global;
+    let (mut replaced, mut following) = (BTreeSet::new(), Vec::new());
+    for name in planning_order(spec) {
+        let Some((old, new)) = before.services.get(name).zip(spec.services.get(name)) else { continue };
+        if !runs(old) || !runs(new) || new.job.is_some() {
+            continue;
+        }
+        let is_changed = old.hash() != new.hash();
+        let follows = new.depends_on.iter().any(|(other, dependency)| dependency.restart && replaced.contains(other));
+        if is_changed || follows {
+            replaced.insert(name);
+        }
+        if follows && !is_changed {
+            following.push(name.clone());
+        }
+    }
+    following
 }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use jaco_state::Transaction;
 use jaco_types::{
     ClusterMeta, DependencyCondition, Deployment, DeploymentRevision, DeploymentSpec, DeploymentStatus, ErrorCode,
-    FailureAction, ReplicaDesired, ReplicaRole, RevisionCounter, Rollout, RolloutState, ServiceName, Stored,
+    FailureAction, ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState, RevisionCounter, Rollout, RolloutState,
+    ServiceName, Stored,
 };
 
 use crate::cluster::Cluster;
@@ -177,7 +178,11 @@ impl<'a> DeploymentPlanner<'a> {
         for name in dependencies::planning_order(spec) {
             let Some(service) = spec.services.get(name) else { continue };
             let job = self.pre_deploy.awaited_by(name).filter(|_| self.release.changes(name, service));
-            let unmet = dependencies::unmet(spec, service, &planned);
+            let own = by_service.get(name).map_or(&[][..], Vec::as_slice);
+            let serves = own.iter().any(|record| {
+                view.get::<ReplicaObserved>(record.id.as_str()).is_some_and(|seen| seen.state == ReplicaState::Running)
+            });
+            let unmet = dependencies::unmet(spec, service, &planned, serves);
             let must_complete = |name: &ServiceName| {
                 service
                     .depends_on
@@ -203,7 +208,7 @@ impl<'a> DeploymentPlanner<'a> {
                 gets_requests: !service.ports.is_empty() || spec.routes.iter().any(|route| route.service == *name),
                 services: &spec.services,
             };
-            let plan = plan_service(&input, cluster, by_service.get(name).map_or(&[], Vec::as_slice));
+            let plan = plan_service(&input, cluster, own);
             drop(input);
             planned.insert(name, plan);
         }

@@ -396,6 +396,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             is_current: record.revision == self.input.deployment.active_revision && record.spec_hash == self.hash,
             is_settled,
             is_on_trial: observed.is_some_and(|observed| observed.trial.is_some()),
+            awaits_health: observed.is_some_and(ReplicaObserved::awaits_health),
             node_lost: !cluster.availability(record.node).is_alive() && !is_completed(observed),
             state: observed.map(|observed| observed.state),
             code: observed.filter(|_| is_fresh).and_then(|observed| observed.code),

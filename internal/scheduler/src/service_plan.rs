@@ -69,6 +69,8 @@ pub(crate) struct PlannedReplica<'a> {
     pub(crate) node_lost: bool,
     /// Its container has not passed its trial yet.
     pub(crate) is_on_trial: bool,
+    /// Its container has started, and its health check has not passed yet.
+    pub(crate) awaits_health: bool,
     /// Its state, if the observation is of the record's generation.
     pub(crate) state: Option<ReplicaState>,
     /// The code of that state, if the observation is of the record's attempt.

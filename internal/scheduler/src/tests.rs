@@ -97,7 +97,7 @@ pub(crate) fn with_volume(mut service: ServiceSpec) -> ServiceSpec {
 }
 
 fn with_dependency(mut service: ServiceSpec, on: &str, condition: DependencyCondition, required: bool) -> ServiceSpec {
-    service.depends_on.insert(service_name(on), Dependency { condition, required });
+    service.depends_on.insert(service_name(on), Dependency { required, ..Dependency::on(condition) });
     service
 }
 

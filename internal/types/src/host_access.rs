@@ -114,7 +114,7 @@ impl HostAccess {
             // Handled by `container` and `mounts`.
             container: _,
         } = service;
-        depends_on.values().for_each(|Dependency { condition: _, required: _ }| ());
+        depends_on.values().for_each(|Dependency { condition: _, required: _, restart: _ }| ());
         for PublishedPort { protocol: _, host_port, target: _ } in ports {
             if *host_port < FIRST_FREE_PORT {
                 self.add("ports", host_port.to_string());

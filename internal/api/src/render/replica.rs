@@ -202,8 +202,9 @@ fn depends_on(view: &View, desired: &ReplicaDesired, spec: &ServiceSpec) -> Vec<
         .map(|(service, dependency)| {
             let best = best_state(view, &desired.deployment, service);
             let is_skipped = skipped.is_some_and(|skipped| skipped.contains_key(service));
-            let satisfied =
-                !dependency.required || is_skipped || best.is_some_and(|state| dependency.condition.is_met_by(state));
+            let is_met = best.is_some_and(|state| dependency.condition.is_met_by(state))
+                || (dependency.condition.is_met_before_health() && awaits_health(view, &desired.deployment, service));
+            let satisfied = !dependency.required || is_skipped || is_met;
             v1::DependsOn {
                 service: service.to_string(),
                 condition: dependency.condition.as_str().to_owned(),
@@ -212,6 +213,12 @@ fn depends_on(view: &View, desired: &ReplicaDesired, spec: &ServiceSpec) -> Vec<
             }
         })
         .collect()
+}
+
+fn awaits_health(view: &View, deployment: &DeploymentName, service: &ServiceName) -> bool {
+    let replicas = view.replicas_of(deployment).filter(|desired| desired.service == *service);
+    let mut observed = replicas.filter_map(|desired| view.get::<ReplicaObserved>(desired.id.as_str()));
+    observed.any(ReplicaObserved::awaits_health)
 }
 
 /// The state nearest to `running` among a service's current observations.

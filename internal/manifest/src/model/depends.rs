@@ -15,17 +15,18 @@ pub(crate) fn read(
 ) {
     if !matches!(field.node.value, crate::Value::Map(_)) {
         for (item, name) in read::texts(report, field, false) {
-            let started = Dependency { condition: DependencyCondition::Started, required: true };
+            let started = Dependency::on(DependencyCondition::Started);
             add(report, &item, &name, started, into);
         }
         return;
     }
     for entry in report.entries(field) {
         let child = field.child(entry);
-        let mut dependency = Dependency { condition: DependencyCondition::Started, required: true };
+        let mut dependency = Dependency::on(DependencyCondition::Started);
         for (key, value) in report.keyed(&child, &keys::DEPENDENCY) {
             match key {
                 "condition" => dependency.condition = condition(report, &value),
+                "restart" => dependency.restart = read::boolean(report, &value).unwrap_or(false),
                 _ => dependency.required = read::boolean(report, &value).unwrap_or(true),
             }
         }
@@ -70,6 +71,6 @@ pub(crate) fn imply(
     spot: FieldPosition,
     into: &mut BTreeMap<ServiceName, (Dependency, FieldPosition)>,
 ) {
-    let started = Dependency { condition: DependencyCondition::Started, required: true };
+    let started = Dependency::on(DependencyCondition::Started);
     into.entry(name).or_insert((started, spot));
 }

@@ -6,6 +6,7 @@
 use jaco_types::{DependencyCondition, NodeStatus, ReplicaDesired, ReplicaObserved, ServiceName};
 
 use super::{FinalState, Memory, Wanted, World, is_serving, split};
+use crate::engine::{Container, Health};
 
 /// Longest wait for any dependency.
 const LIMIT_MS: u64 = 120_000;
@@ -24,14 +25,15 @@ pub(super) fn awaited(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -
     };
     let view = world.records.view;
     let meets = |replica: &ReplicaDesired, condition: DependencyCondition| match interruption.caught_up_at {
-        _ if replica.node == world.records.node => is_ready_here(world, replica),
+        _ if replica.node == world.records.node => is_ready_here(world, replica, condition),
         None => now >= interruption.found_at + LEADER_LIMIT_MS,
         Some(caught_up_at) => {
             now >= caught_up_at + STALE_REPORTS_MS
                 && view.get::<NodeStatus>(&replica.node.to_string()).is_some_and(|status| !status.is_silent())
-                && view
-                    .get::<ReplicaObserved>(replica.id.as_str())
-                    .is_some_and(|observed| condition.is_met_by(observed.state))
+                && view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| {
+                    condition.is_met_by(observed.state)
+                        || (condition.is_met_before_health() && observed.awaits_health())
+                })
         }
     };
     // Work that was completed before the first start is not done again.
@@ -50,7 +52,11 @@ pub(super) fn awaited(world: &World<'_>, wanted: &Wanted<'_>, memory: &Memory) -
     unmet.map(|(name, _)| name.clone()).collect()
 }
 
-fn is_ready_here(world: &World<'_>, replica: &ReplicaDesired) -> bool {
-    split(world, &replica.id).current.is_some_and(|container| is_serving(container, world.facts.now))
+fn is_ready_here(world: &World<'_>, replica: &ReplicaDesired, condition: DependencyCondition) -> bool {
+    let is_ready = |container: &Container| {
+        is_serving(container, world.facts.now)
+            || (condition.is_met_before_health() && container.is_up() && container.health == Some(Health::Starting))
+    };
+    split(world, &replica.id).current.is_some_and(is_ready)
         || world.memory.get(&replica.id).is_some_and(|memory| memory.final_state == Some(FinalState::Completed))
 }

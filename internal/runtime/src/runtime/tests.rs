@@ -546,7 +546,7 @@ fn observation(desired: &jaco_types::ReplicaDesired, node: NodeId, state: Replic
 async fn a_failing_replica_starts_as_soon_as_its_dependency_runs_on_any_node() {
     let fixture = Fixture::new();
     let (db, mut web) = (testing::service("image"), testing::service("image"));
-    let needed = jaco_types::Dependency { condition: jaco_types::DependencyCondition::Started, required: true };
+    let needed = jaco_types::Dependency::on(jaco_types::DependencyCondition::Started);
     web.depends_on.insert(jaco_types::ServiceName::new("db").unwrap(), needed);
     let elsewhere = testing::desired("shop", "db", &db);
     let put = |state| {

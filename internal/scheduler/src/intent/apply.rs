@@ -47,7 +47,7 @@ pub struct Applied {
 pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> {
     let name = &request.spec.name;
     let before = view.get::<Deployment>(name.as_str());
-    let spec = &with_restarts(view, before, request);
+    let spec = &with_restarts(view, request);
     judge_reach(view, spec, &request.by)?;
     let admitted = judge_host_access(spec, &request.by, &AllowedBinds::of(view))?;
     check_hosts(view, spec)?;
@@ -88,18 +88,22 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     Ok(Applied { transaction, revision, previous_revision })
 }
 
-/// The spec to be stored, with the restart counts of the active revision. Manifests do not have these counts, and
-/// without them an apply of unchanged files would replace containers.
-fn with_restarts(view: &View, before: Option<&Deployment>, request: &ApplyRequest) -> Arc<DeploymentSpec> {
-    let key = before.map(|deployment| DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
-    let active = key.and_then(|key| view.get::<DeploymentRevision>(&key));
+/// The spec to be stored, with its restart counts. Manifests do not have these counts, so an apply takes those of the active
+/// revision: it would else replace the containers of unchanged files. `depends_on.restart` adds to them.
+fn with_restarts(view: &View, request: &ApplyRequest) -> Arc<DeploymentSpec> {
     let mut spec = Arc::clone(&request.spec);
-    let Some(active) = active.filter(|_| request.kind == RevisionKind::Apply) else { return spec };
-    for (name, service) in active.spec.services.iter().filter(|(_, service)| service.restarts > 0) {
+    let Some(active) = view.active_spec(&spec.name) else { return spec };
+    let is_apply = request.kind == RevisionKind::Apply;
+    for (name, service) in active.services.iter().filter(|(_, service)| is_apply && service.restarts > 0) {
         if spec.services.contains_key(name)
             && let Some(applied) = Arc::make_mut(&mut spec).services.get_mut(name)
         {
             applied.restarts = service.restarts;
+        }
+    }
+    for name in crate::dependencies::to_restart(active, &spec) {
+        if let Some(service) = Arc::make_mut(&mut spec).services.get_mut(&name) {
+            service.restarts = service.restarts.saturating_add(1);
         }
     }
     spec

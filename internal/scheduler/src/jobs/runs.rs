@@ -152,7 +152,7 @@ impl JobPlanner<'_> {
     fn awaited(&self, run: &JobRun, service: &ServiceSpec, cluster: &Cluster<'_>) -> Option<String> {
         let JobsInput { pass: Pass { view, .. }, spec, services, pre_deploy, .. } = *self.input;
         let migration = pre_deploy.awaited.first().filter(|name| ***name != self.job.name);
-        if let Some(name) = dependencies::unmet(spec, service, services).first().or(migration.copied()) {
+        if let Some(name) = dependencies::unmet(spec, service, services, false).first().or(migration.copied()) {
             return Some(name.to_string());
         }
         if let Some(unfinished) = self.in_the_way(run, cluster) {

@@ -126,3 +126,66 @@ fn a_chain_starts_in_order() {
     }
     assert_eq!(started, [1, 3, 5, 5]);
 }
+
+fn await_health(world: &World, id: &str, trial: Option<TrialState>) {
+    let details = [(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())].into();
+    world.put(ReplicaObserved { details, trial, ..observation(&world.replica(id), ReplicaState::Pending, None) });
+    world.plan_all();
+}
+
+#[test]
+fn a_plain_dependency_waits_for_the_start_and_not_for_the_health_check() {
+    for (condition, waits) in [(Started, false), (Healthy, true)] {
+        let world = World::current(&["a"]);
+        world.apply(shop(condition, true));
+        world.plan_all();
+        await_health(&world, "shop-db-0", None);
+        assert_eq!(!waiting_on(&world, "shop-web-0").is_empty(), waits, "{condition:?}");
+    }
+}
+
+#[test]
+fn a_dependency_on_trial_starts_a_new_service_and_replaces_no_serving_one() {
+    let world = World::current(&["a"]);
+    world.apply(shop(Started, true));
+    world.settle();
+    let mut changed = shop(Started, true);
+    changed.services.values_mut().for_each(|service| service.container.image.push_str("-new"));
+    changed.services.insert(service_name("setup"), with_dependency(service(1), "db", Started, true));
+    world.apply(changed);
+    world.plan_all();
+    assert_eq!(waiting_on(&world, "shop-setup-0"), ["db"]);
+    await_health(&world, "shop-db-0", Some(TrialState::Open));
+    assert!(waiting_on(&world, "shop-setup-0").is_empty());
+    assert_eq!(world.replica("shop-web-0").generation, 1);
+}
+
+#[test]
+fn restart_replaces_a_service_after_all_replicas_of_its_dependency_and_only_then() {
+    let shop = |image: &str, restart: bool| {
+        let follower = |of| {
+            let depends_on = [(service_name(of), Dependency { restart, ..Dependency::on(Started) })].into();
+            ServiceSpec { depends_on, ..service(1) }
+        };
+        spec("shop", [("db", with_image(service(2), image)), ("web", follower("db")), ("front", follower("web"))])
+    };
+    let world = World::current(&["a"]);
+    let generations = || ["shop-db-1", "shop-web-0", "shop-front-0"].map(|id| world.replica(id).generation);
+    for (image, restart, expected) in [("db:1", false, [1; 3]), ("db:2", false, [2, 1, 1]), ("db:2", true, [2, 1, 1])] {
+        world.apply(shop(image, restart));
+        world.settle();
+        assert_eq!(generations(), expected);
+    }
+    world.apply(shop("db:3", true));
+    world.plan_all();
+    world.start_all();
+    world.plan_all();
+    assert_eq!(generations(), [3, 1, 1], "the second replica has not passed its trial");
+    world.settle();
+    world.apply(shop("db:3", true));
+    world.settle();
+    assert_eq!(generations(), [3, 2, 2]);
+    world.change(&intent::ServiceChange::Restart([service_name("web")].into()));
+    world.settle();
+    assert_eq!(generations(), [3, 3, 3]);
+}

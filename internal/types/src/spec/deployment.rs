@@ -318,13 +318,23 @@ pub struct Dependency {
     pub condition: DependencyCondition,
     /// Whether replicas wait for it; with `false` they start without it.
     pub required: bool,
+    /// Whether replicas get new containers after a change has replaced those of the other service.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub restart: bool,
+}
+
+impl Dependency {
+    /// A required dependency without `restart`.
+    pub fn on(condition: DependencyCondition) -> Self {
+        Dependency { condition, required: true, restart: false }
+    }
 }
 
 /// State that at least one replica of the dependency must reach. The replica may run on any node, and must be of the current revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DependencyCondition {
-    /// `running`, `degraded` or `completed`.
+    /// `running`, `degraded`, `completed`, or started and waiting for its health check.
     Started,
     /// `running`.
     Healthy,
@@ -333,6 +343,11 @@ pub enum DependencyCondition {
 }
 
 impl DependencyCondition {
+    /// Whether a replica that [awaits its health check](crate::ReplicaObserved::awaits_health) meets the condition.
+    pub fn is_met_before_health(self) -> bool {
+        self == DependencyCondition::Started
+    }
+
     /// Whether a replica in this state meets the condition.
     pub fn is_met_by(self, state: crate::ReplicaState) -> bool {
         use crate::ReplicaState::{Completed, Degraded, Running};

@@ -196,7 +196,7 @@ fn a_failure_counts_when_it_is_of_this_attempt_and_no_other_replica_is_on_its_wa
 #[test]
 fn a_failing_replica_that_depends_on_others_has_a_second_chance() {
     let mut web = service("web:1", 1);
-    web.depends_on.insert(service_name("db"), Dependency { condition: DependencyCondition::Started, required: true });
+    web.depends_on.insert(service_name("db"), Dependency::on(DependencyCondition::Started));
     let shop = Shop::new(web);
     shop.replica(0, exhausted);
     assert_eq!(shop.after(34_999).review_at_ms, Some(APPLIED_AT_MS + 35_000));

@@ -20,7 +20,7 @@ fn dependencies() {
     assert_eq!((dependency.condition, dependency.required), (DependencyCondition::Healthy, false));
     check(&[
         ("depends_on: [db]", &[]),
-        ("depends_on: {db: {condition: service_started, restart: true}}", &["note:depends_on.restart"]),
+        ("depends_on: {db: {condition: service_started, restart: true}}", &[]),
         ("depends_on: {db: {condition: service_started, restart: false}}", &[]),
         ("depends_on: {db: {condition: service_completed_successfully}}", &[]),
         ("depends_on: {db: {condition: service_ready}}", &["unsupported_depends_on_condition"]),

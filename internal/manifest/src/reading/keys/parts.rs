@@ -90,14 +90,8 @@ pub static DEVICE_REQUEST: Table = Table {
 pub static DEVICE: Table = Table { scope: "devices", keys: &[yes("permissions"), yes("source"), yes("target")] };
 
 /// One entry of the map form of `depends_on`.
-pub static DEPENDENCY: Table = Table {
-    scope: "depends_on",
-    keys: &[
-        yes("condition"),
-        yes("required"),
-        note("restart", "`restart` has no effect: a replica that is replaced does not restart those that depend on it"),
-    ],
-};
+pub static DEPENDENCY: Table =
+    Table { scope: "depends_on", keys: &[yes("condition"), yes("required"), yes("restart")] };
 
 /// `healthcheck`.
 pub static HEALTHCHECK: Table = Table {

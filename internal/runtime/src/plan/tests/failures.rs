@@ -50,7 +50,7 @@ fn a_new_attempt_and_a_dependency_that_comes_up_end_the_pause() {
     sim.round();
     assert_eq!((sim.steps(), sim.memory[&id()].failures), (vec!["Start"], 0));
 
-    let needed = Dependency { condition: DependencyCondition::Started, required: true };
+    let needed = Dependency::on(DependencyCondition::Started);
     sim.wanted.as_mut().unwrap().1.depends_on.insert(ServiceName::new("db").unwrap(), needed);
     sim.db_runs = true;
     fail(&mut sim, 9);

@@ -12,7 +12,7 @@ async fn both_kinds() -> [Fixture; 2] {
     let service = ServiceSpec { restart: RestartMode::No, ..testing::service("image") };
     let replica = ReplicaDesired { trial: Some(Trial::default()), ..testing::desired("shop", "web", &service) };
     let mut waiting = testing::service("image");
-    let dependency = Dependency { condition: DependencyCondition::Completed, required: true };
+    let dependency = Dependency::on(DependencyCondition::Completed);
     waiting.depends_on.insert(replica.service.clone(), dependency);
     let (job, awaited) = (Fixture::new(), Fixture::new());
     let run = ReplicaDesired { role: ReplicaRole::Run, ..replica.clone() };
