@@ -31,7 +31,7 @@ use crate::sockets::{self, Inherited, KeptDns, KeptPorts};
 use crate::stop_order::STOP_ORDER;
 use crate::trust::Trust;
 use crate::watchdog::Watchdog;
-use crate::{data_dir, self_check, wipe};
+use crate::{data_dir, self_check, shutdown, wipe};
 
 /// How long the API waits at the start for the node to apply everything that it acknowledged before.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -285,6 +285,7 @@ impl Built {
             cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
             fatal = self.supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
+        shutdown::stop_containers(&self.config, &self.runtime).await;
         Ok(End::Stop)
     }
 

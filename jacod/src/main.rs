@@ -28,6 +28,7 @@ mod restore;
 mod runtime;
 mod self_check;
 mod sessions;
+mod shutdown;
 mod sockets;
 mod stop_order;
 mod traffic;

@@ -23,6 +23,7 @@ mod observe;
 mod pauses;
 mod records;
 mod serving;
+pub(crate) mod shutdown;
 mod signals;
 mod start_order;
 #[cfg(test)]
@@ -172,6 +173,13 @@ fn next_step(world: &World<'_>, id: &ReplicaId) -> Next {
         }
         let grace = world.facts.permits.grace(container.stop_grace, world.facts.now);
         return Next::Step(Step::Fence { container: container.id.clone(), grace });
+    }
+    if let Some(since_ms) = world.facts.shutdown_since_ms {
+        return match (shutdown::to_stop(world, id), shutdown::waits_until(world, id, since_ms)) {
+            (None, _) => Next::Nothing,
+            (Some(_), Some(until_ms)) => Next::At(until_ms),
+            (Some(container), None) => take_down(world, id, memory, container, false),
+        };
     }
     if let Some(old) = split.outgoing.iter().find(|old| old.is_up() && world.facts.is_on_held_volume(old)) {
         return take_down(world, id, memory, old, false);

@@ -11,6 +11,7 @@ mod one_off;
 mod reconciler;
 mod relevance;
 mod report;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 mod volumes;
@@ -143,6 +144,7 @@ pub(crate) struct Shared {
     machine: Machine,
     usage: UsageMeter,
     interventions: watch::Sender<interventions::Interventions>,
+    shutdown: watch::Sender<shutdown::Shutdown>,
     /// The daemon's directories that containers mount; `None` while the containers are not all known.
     mounted: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
     /// The anonymous volumes and files of the containers; `None` while the containers are not all known.
@@ -213,6 +215,7 @@ impl Runtime {
                 machine: options.machine,
                 usage: UsageMeter::default(),
                 interventions: watch::Sender::default(),
+                shutdown: watch::Sender::default(),
                 mounted: watch::Sender::default(),
                 holdings: watch::Sender::default(),
             }),

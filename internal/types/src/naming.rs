@@ -60,6 +60,9 @@ pub const CUT_OFF_DETAIL: &str = "cut_off";
 /// The detail of a replica whose container has started, and whose health check has not passed yet.
 pub const AWAITS_HEALTH_DETAIL: &str = "awaits_health";
 
+/// The detail of a replica whose node shuts down.
+pub const SHUTDOWN_DETAIL: &str = "shutdown";
+
 /// The detail of a problem that does not pass by itself: a user must change something first.
 pub const PERMANENT_DETAIL: &str = "permanent";
 

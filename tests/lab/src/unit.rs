@@ -35,6 +35,7 @@ const LEFT_OUT: &[&str] = &[
     "LogsDirectoryMode",
     "CPUWeight",
     "DeviceAllow",
+    "ExecStop",
     "FileDescriptorStoreMax",
     "IOWeight",
     "KillMode",

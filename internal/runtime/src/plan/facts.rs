@@ -34,6 +34,8 @@ pub struct Facts<'a> {
     pub held_volumes: &'a BTreeSet<String>,
     /// Wall time of the boot, or of the engine's return. A container that ended before may have been stopped by a shutdown.
     pub engine_since_ms: u64,
+    /// The monotonic time since which the machine shuts down. Containers are only stopped then.
+    pub shutdown_since_ms: Option<u64>,
     /// The length of a trial without a health check and without a `monitor`.
     pub default_monitor: std::time::Duration,
 }

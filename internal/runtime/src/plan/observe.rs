@@ -36,6 +36,11 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     if let Some(current) = split.current.filter(|current| !current.files.kept.is_empty()) {
         status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.kept.join(", "));
     }
+    if world.facts.shutdown_since_ms.is_some()
+        && !matches!(status.state, ReplicaState::Failed | ReplicaState::Completed)
+    {
+        status.details.insert(jaco_types::SHUTDOWN_DETAIL.to_owned(), "true".to_owned());
+    }
     let serves = status.state == ReplicaState::Running;
     Some(ReplicaObserved {
         id: id.clone(),
@@ -183,7 +188,9 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
         };
     }
     if memory.withdrawing.contains_key(&current.id) {
-        return Status::because(ReplicaState::Degraded, "the container is being restarted");
+        let is_shutdown = world.facts.shutdown_since_ms.is_some();
+        let why = if is_shutdown { "its node is shutting down" } else { "the container is being restarted" };
+        return Status::because(ReplicaState::Degraded, why);
     }
     if current.health == Some(Health::Starting) {
         return Status {

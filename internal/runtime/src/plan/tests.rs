@@ -144,6 +144,7 @@ impl Sim {
             retiring: &self.retiring,
             held_volumes: &BTreeSet::new(),
             engine_since_ms: self.engine_since_ms,
+            shutdown_since_ms: None,
             default_monitor: std::time::Duration::from_secs(10),
         };
         work(&World::new(&Records::read(&view, NODE), facts, &mut self.memory))

@@ -58,6 +58,7 @@ impl<'a> World<'a> {
         for (id, wanted) in &records.wanted {
             let current = split(self, id).current;
             let needs_stop = wanted.desired.role == jaco_types::ReplicaRole::EndedRun
+                || self.facts.shutdown_since_ms.is_some()
                 || current.is_some_and(|current| must_restart(self, current));
             let seed = || Memory::seed(records.committed.get(id).copied());
             let memory = self.memory.entry(id.clone()).or_insert_with(seed);

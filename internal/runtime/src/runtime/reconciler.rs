@@ -21,13 +21,14 @@ use tokio::task::{JoinError, JoinSet};
 use super::engine_events::{self, EngineUpdate};
 use super::interventions::Users;
 use super::job::job;
+use super::shutdown::Shutdown;
 use super::{RuntimeError, Shared, relevance, report};
 use crate::act::{Inspection, Job, Outcome};
 use crate::engine::{Container, EngineError};
 use crate::files::holding::Holding;
 use crate::network::NetworkStatus;
 use crate::now::Now;
-use crate::plan::{Facts, Memory, Records, Signals, Step, World, plan};
+use crate::plan::{Facts, Memory, Records, Signals, Step, World, plan, shutdown};
 use crate::pull::PullError;
 use activity::{Activity, NEVER};
 use containers::{EngineState, Listing};
@@ -132,6 +133,7 @@ impl Reconciler {
         let mut network = self.shared.runner.networks.status();
         network.mark_changed();
         let mut interventions = self.shared.interventions.subscribe();
+        let mut shutdown = self.shared.shutdown.subscribe();
         let mut wake_at = self.pass();
         loop {
             pulse.beat();
@@ -149,6 +151,7 @@ impl Reconciler {
                 Ok(()) = network.changed() => self.network.clone_from(&network.borrow()),
                 () = fencing::renewed(renewals) => {}
                 Ok(()) = interventions.changed() => {}
+                Ok(()) = shutdown.changed() => {}
                 () = tokio::time::sleep(wait) => {}
             }
             // One pass handles everything that has arrived so far.
@@ -252,6 +255,8 @@ impl Reconciler {
         let users = Users { records, containers: &self.containers, busy: &self.busy };
         self.shared.interventions.send_if_modified(|all| all.advance_holds(&users));
         let held_volumes = self.shared.interventions.borrow().held_volumes();
+        self.shared.shutdown.send_if_modified(|shutdown| shutdown.begin(now.mono_ms, self.containers.values()));
+        let shutdown_since_ms = self.shared.shutdown.borrow().since_ms();
         let facts = Facts {
             now,
             caught_up: self.caught_up,
@@ -264,11 +269,16 @@ impl Reconciler {
             retiring: &self.retiring,
             held_volumes: &held_volumes,
             engine_since_ms: self.engine_since_ms,
+            shutdown_since_ms,
             default_monitor: self.shared.default_monitor,
         };
         let mut world = World::new(records, facts, &mut self.memory);
         self.shared.runner.progress.retain(|id| world.knows(id));
         let plan = plan(&world);
+        if let Some(since_ms) = shutdown_since_ms.filter(|_| shutdown::is_over(&world)) {
+            let over = Shutdown::Over { since_ms };
+            self.shared.shutdown.send_if_modified(|state| std::mem::replace(state, over) != over);
+        }
         let guarded = fencing::guarded(&world, &plan);
         let jobs: Vec<Job> = plan.steps.into_iter().map(|(id, step)| job(&world, cluster, api, id, step)).collect();
         let observed = report::observe_all(&mut world);

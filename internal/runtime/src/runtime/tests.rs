@@ -13,6 +13,7 @@ mod left_by_runs;
 mod pins;
 mod put_back;
 mod replaced;
+mod shutdown;
 mod trials;
 mod unnamed;
 

@@ -36,18 +36,25 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 }
             }
         }
-        let Some(silent) = cluster.only_unreachable.filter(|_| only_answers) else { return };
+        if !only_answers || !cluster.has_rollouts {
+            return;
+        }
         for place in places {
-            let Some(replica) = place.replica.as_ref().filter(|replica| replica.record.node == silent) else {
+            let Some(replica) = &place.replica else { continue };
+            let own = replica.record.node;
+            let is_silent = cluster.only_unreachable == Some(own) && replica.is_good() && replica.serves;
+            let is_as_planned = replica.stays && (is_silent || (is_shut_down(replica) && replica.same_spec));
+            if !is_as_planned {
                 continue;
-            };
-            let is_as_planned = replica.stays && replica.is_good() && replica.serves;
+            }
             let id =
                 place.id.spare().ok().filter(|id| self.input.view.version::<ReplicaDesired>(id.as_str()).is_none());
-            let Some(id) = id.filter(|_| is_as_planned && !cluster.has_anonymous_volumes(replica.record)) else {
+            let Some(id) = id.filter(|_| !cluster.has_anonymous_volumes(replica.record)) else {
                 continue;
             };
-            let Some(node) = placer.place(cluster, place.number, |node| self.may_go_to(None, place, node)) else {
+            let Some(node) =
+                placer.place(cluster, place.number, |node| node != own && self.may_go_to(None, place, node))
+            else {
                 self.plan.needs_another_pass = true;
                 return;
             };
@@ -63,7 +70,13 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 hostname,
                 ..replica.record.clone()
             };
-            self.audit_move("spare_started", cluster, replica.record, node, "node_unreachable");
+            self.audit_move(
+                "spare_started",
+                cluster,
+                replica.record,
+                node,
+                if is_silent { "node_unreachable" } else { "node_shutdown" },
+            );
             self.plan.changes.push(Change::Put(Box::new(Put {
                 record,
                 placed: Some(node),
@@ -75,7 +88,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
 
     fn needs_spare(&mut self, cluster: &Cluster<'_>, replica: &ExistingReplica<'a>, spare: &ReplicaDesired) -> bool {
         let Some(node) = cluster.get(replica.record.node) else { return true };
-        if !replica.serves || !node.is_reporting {
+        if !replica.serves || !node.is_reporting || is_shut_down(replica) {
             return true;
         }
         // The spare of an unsteady node stays, or it would start and stop with each silence.
@@ -85,4 +98,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         self.plan.wake_at(until_ms);
         true
     }
+}
+
+/// A node that shuts down stops its containers before it falls silent.
+fn is_shut_down(replica: &ExistingReplica<'_>) -> bool {
+    replica.observed.is_some_and(|seen| seen.details.contains_key(jaco_types::SHUTDOWN_DETAIL))
 }

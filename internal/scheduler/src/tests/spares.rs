@@ -30,6 +30,18 @@ fn a_spare_ends_when_the_node_is_back_or_the_replica_runs_elsewhere() {
 }
 
 #[test]
+fn a_replica_whose_node_shuts_down_gets_a_spare_before_the_node_is_silent() {
+    let world = running(with_port(service(1)));
+    let (replica, details) = (world.replica("shop-web-0"), [(SHUTDOWN_DETAIL.to_owned(), "true".to_owned())].into());
+    world.put(ReplicaObserved { details, ..observation(&replica, ReplicaState::Pending, None) });
+    world.plan_all();
+    let spares: Vec<_> = world.replicas("shop").into_iter().filter(|other| other.role == ReplicaRole::Spare).collect();
+    assert!(spares.len() == 1 && spares[0].node != replica.node, "{spares:?}");
+    world.settle();
+    assert_eq!(world.ids("shop"), ["shop-web-0"]);
+}
+
+#[test]
 fn a_service_that_may_do_harm_twice_gets_no_spare() {
     let answering = || with_port(service(3));
     for web in [
