@@ -19,6 +19,7 @@ pub mod image;
 pub mod init;
 pub mod job;
 pub mod log;
+mod mishaps;
 pub mod network;
 pub mod node;
 pub mod node_list;

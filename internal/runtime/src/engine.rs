@@ -111,7 +111,7 @@ pub struct Container {
     pub last_health_at_ms: Option<u64>,
     /// Exit code of the last run that ended.
     pub exit_code: i64,
-    /// Whether the last run ended because memory ran out.
+    /// Whether memory has run out in the last run.
     pub oom_killed: bool,
     /// The engine's error of the last start.
     pub error: String,
@@ -217,6 +217,8 @@ pub struct ContainerEvent {
     pub action: String,
     /// The signal that the engine has sent to the container, if that is the event.
     pub signal: Option<SentSignal>,
+    /// The time at which the kernel has killed one of its processes for memory, if that is the event.
+    pub memory_kill_ms: Option<u64>,
 }
 
 /// A signal that the engine has sent to a container: for `docker stop` or `docker kill`, or at its own shutdown.

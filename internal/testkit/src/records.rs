@@ -248,6 +248,7 @@ pub fn replica_observed(desired: &ReplicaDesired, state: ReplicaState) -> Replic
         has_anonymous_volumes: false,
         history: Vec::new(),
         starting_endpoints: Default::default(),
+        mishaps: Default::default(),
         trial: None,
     }
 }

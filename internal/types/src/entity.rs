@@ -42,7 +42,8 @@ pub use mark::{Mark, NodeMark};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
 pub use replica::{
-    Endpoint, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole, StateChange,
+    Endpoint, LastEnding, Mishaps, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole,
+    StateChange,
 };
 pub use rollout::{RevisionOutcomes, Rollout, Trial, TrialState, service_key};
 pub use rules::{KindRules, Part, Visibility};

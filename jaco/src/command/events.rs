@@ -86,8 +86,9 @@ struct Log<'a> {
     not_before_ms: u64,
     /// The last audit event that was read.
     reached: Option<AuditPosition>,
-    /// Time of the last printed state of each replica, by replica id; milliseconds since the Unix epoch.
-    printed: BTreeMap<String, u64>,
+    /// Time of the last printed event of each kind, by replica id and kind; milliseconds since the Unix epoch. A kill may be
+    /// reported after a later state.
+    printed: BTreeMap<(String, String), u64>,
 }
 
 impl<'a> Log<'a> {
@@ -107,10 +108,13 @@ impl<'a> Log<'a> {
     async fn new_events(&mut self, replicas: &[Replica], deadline: Deadline) -> Result<Vec<Event>, UserError> {
         let mut events: Vec<Event> = self.audit(deadline).await?.into_iter().map(Event::from).collect();
         for replica in replicas {
-            let last_ms = self.printed.entry(replica.id.clone()).or_insert(self.not_before_ms.saturating_sub(1));
-            let new = Event::of_replica(replica)?.into_iter().filter(|event| event.ts_ms > *last_ms);
-            let new: Vec<Event> = new.collect();
-            *last_ms = new.iter().map(|event| event.ts_ms).max().unwrap_or(*last_ms);
+            let key = |event: &Event| (replica.id.clone(), event.event.clone());
+            let mut new = Event::of_replica(replica)?;
+            new.retain(|event| event.ts_ms >= self.not_before_ms && self.printed.get(&key(event)) < Some(&event.ts_ms));
+            for event in &new {
+                let last_ms = self.printed.entry(key(event)).or_default();
+                *last_ms = event.ts_ms.max(*last_ms);
+            }
             events.extend(new);
         }
         events.sort_by(Event::order);

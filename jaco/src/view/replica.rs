@@ -7,6 +7,7 @@ use jaco_proto::v1;
 use jaco_types::{ErrorCode, ReplicaState, UserError, size_text};
 use serde::Serialize;
 
+use super::mishaps::Mishaps;
 use super::{replica_state, upper};
 use crate::table::or_dash;
 use crate::text::{age, timestamp, timestamp_seconds};
@@ -39,6 +40,8 @@ pub struct Summary {
     pub ports: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull: Option<Pull>,
+    #[serde(flatten)]
+    pub mishaps: Mishaps,
     #[serde(skip)]
     started_at_ms: Option<u64>,
 }
@@ -110,6 +113,7 @@ impl TryFrom<v1::Replica> for Summary {
 
     fn try_from(wire: v1::Replica) -> Result<Self, UserError> {
         Ok(Summary {
+            mishaps: Mishaps::of(&wire),
             state: replica_state(wire.state)?,
             id: wire.id,
             host: wire.host,
@@ -196,7 +200,7 @@ pub fn status_row(replica: &Summary) -> [String; 6] {
         replica.host.clone(),
         short_id(&replica.container_id),
         or_dash(health),
-        replica.reason(),
+        Some(replica.reason()).filter(|reason| !reason.is_empty()).unwrap_or_else(|| replica.mishaps.text.clone()),
     ]
 }
 

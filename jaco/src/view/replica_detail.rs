@@ -6,6 +6,7 @@ use jaco_proto::v1;
 use jaco_types::{ReplicaState, UserError};
 use serde::Serialize;
 
+use super::mishaps::Mishaps;
 use super::replica::{Pull, Urgency, reason};
 use super::{explain, pairs, replica_state, upper};
 use crate::printer::Printable;
@@ -76,6 +77,8 @@ pub struct Detail {
     pub ports: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull: Option<Pull>,
+    #[serde(flatten)]
+    pub mishaps: Mishaps,
 }
 
 impl TryFrom<v1::Replica> for Detail {
@@ -90,6 +93,7 @@ impl TryFrom<v1::Replica> for Detail {
             Ok(StateChange { state: replica_state(wire.state)?, code: wire.code, at: timestamp(wire.at_ms) })
         };
         Ok(Detail {
+            mishaps: Mishaps::of(&wire),
             state: replica_state(wire.state)?,
             id: wire.id,
             deployment: wire.deployment,
@@ -153,6 +157,7 @@ impl Detail {
             ),
             ("Container", self.container_id.clone().unwrap_or_default()),
             ("Restarts", self.restart_count.to_string()),
+            ("Last mishap", self.mishaps.text.clone()),
             ("Started at", self.started_at.clone().unwrap_or_default()),
             ("Last health at", self.last_health_at.clone().unwrap_or_default()),
             ("Last attempt at", self.last_attempt_at.clone().unwrap_or_default()),

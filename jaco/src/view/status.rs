@@ -100,6 +100,14 @@ impl Status {
         format!("{running}/{all}")
     }
 
+    /// The mishaps of replicas that have no reason to show now.
+    fn mishaps(&self, screen: &Screen) -> String {
+        let recovered = self.replicas.iter().filter(|row| !row.mishaps.text.is_empty() && row.reason().is_empty());
+        recovered
+            .map(|row| explain::marked(false, &format!("{}: {}", row.id, row.mishaps.text), Some(screen)))
+            .collect()
+    }
+
     /// Explains deployments whose problem none of their replicas shows, such as a missing host.
     fn explained_deployments(&self, screen: &Screen) -> String {
         let is_explained =
@@ -166,7 +174,7 @@ impl Printable for Status {
                 .unwrap_or_default(),
             super::simple::notes(&self.job_notes, Some(screen)),
             section(self.replicas.is_empty(), "Replicas:", &replicas),
-            explain::explain(&self.replicas, Some(screen)),
+            explain::explain(&self.replicas, Some(screen)) + &self.mishaps(screen),
             section(self.routes.is_empty(), "Routes:", &self.routes()),
             if self.certs.is_empty() {
                 String::new()

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, ErrorCode, Node, NodeId, Protocol, PublishedPort, ReplicaDesired,
-    ReplicaId, ReplicaObserved, ReplicaState, ServiceName, ServiceSpec, StateChange,
+    Deployment, DeploymentName, DeploymentRevision, ErrorCode, LastEnding, Node, NodeId, Protocol, PublishedPort,
+    ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaState, ServiceName, ServiceSpec, StateChange,
 };
 
 use crate::replica_reports::{Reports, is_lost};
@@ -152,6 +152,11 @@ fn fill_observed(replica: &mut v1::Replica, state: ReplicaState, observed: &Repl
     if !observed.image.is_empty() {
         replica.image = observed.image.clone();
     }
+    replica.memory_kills_ms.clone_from(&observed.mishaps.memory_kills_ms);
+    replica.last_ending = observed
+        .mishaps
+        .last_ending
+        .map(|LastEnding { at_ms, exit_code, out_of_memory }| v1::LastEnding { at_ms, exit_code, out_of_memory });
     replica.state_history = observed.history.iter().map(state_change).collect();
 }
 

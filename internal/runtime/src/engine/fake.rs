@@ -143,7 +143,7 @@ impl FakeEngine {
         let signal = Some(SentSignal { number, at_ms: self.clock.now_ms() });
         let mut state = self.state();
         let Ok(container) = state.find(name).map(|found| found.id.clone()) else { return };
-        let event = ContainerEvent { container, action: "kill".to_owned(), signal };
+        let event = ContainerEvent { container, action: "kill".to_owned(), signal, memory_kill_ms: None };
         state.past.signals.push(event.clone());
         let _nobody_listens = self.events.send(Some(event));
     }
@@ -176,6 +176,7 @@ impl FakeEngine {
             container: id.to_owned(),
             action: action.to_owned(),
             signal: None,
+            memory_kill_ms: (action == "oom").then(|| self.clock.now_ms()),
         }));
     }
 

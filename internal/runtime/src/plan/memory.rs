@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{
-    CUT_OFF_DETAIL, ErrorCode, PERMANENT_DETAIL, ReplicaDesired, ReplicaObserved, ReplicaState, ServiceName,
-    StateChange,
+    CUT_OFF_DETAIL, ErrorCode, LastEnding, Mishaps, PERMANENT_DETAIL, ReplicaDesired, ReplicaObserved, ReplicaState,
+    ServiceName, StateChange,
 };
 
 use super::interruption::Interruption;
@@ -156,6 +156,8 @@ pub struct Memory {
     pub judged: Option<Run>,
     /// How the last failed run ended.
     pub ending: Option<Ending>,
+    /// What users are told of its past.
+    pub mishaps: Mishaps,
     /// No attempt before this monotonic time.
     pub retry_at: Option<u64>,
     /// The same time on the wall clock; only after a failure of the container, not of a step.
@@ -212,6 +214,7 @@ impl Memory {
             judged: run.filter(|_| failed && observed.state != ReplicaState::Running),
             ending: failed.then(|| Ending::read(&observed.details)),
             history: observed.history.clone(),
+            mishaps: observed.mishaps.clone(),
             final_state: FinalState::of(observed),
             ..Memory::default()
         }
@@ -227,6 +230,7 @@ impl Memory {
         self.final_state.take_if(|state| *state == FinalState::Failed || !stays_completed);
         if self.generation != desired.generation {
             self.restart_count = 0;
+            self.mishaps.last_ending = None;
             self.passed = None;
             self.closed = None;
             self.image = ImageState::Unknown;
@@ -249,6 +253,7 @@ impl Memory {
     /// replica.
     pub fn note(&mut self, container: &Container, now: Now, cause: EndCause) {
         let cut_off_at = self.cut_off_at.take();
+        self.note_missed_kill(container, now);
         if self.final_state.is_some() {
             return;
         }
@@ -295,10 +300,23 @@ impl Memory {
         self.final_state = (ended && self.policy.gives_up(self.failures)).then_some(FinalState::Failed);
         self.recent.retain(|at| at + FLAP_WINDOW_MS > now.mono_ms);
         self.recent.push(now.mono_ms);
-        self.ending = Some(Ending::of(container, cause));
+        let ending = Ending::of(container, cause);
+        let at_ms = container.finished_at_ms.filter(|_| ended).unwrap_or(now.wall_ms);
+        self.mishaps.last_ending =
+            Some(LastEnding { at_ms, exit_code: ending.exit_code, out_of_memory: ending.oom_killed });
+        self.ending = Some(ending);
         let pause = self.policy.pause_ms(self.failures);
         self.retry_at = Some(now.mono_ms + pause);
         self.next_attempt_ms = Some(now.wall_ms + pause);
+    }
+
+    /// The event of a kill is lost while the daemon is away, but the engine remembers that the run had one.
+    fn note_missed_kill(&mut self, container: &Container, now: Now) {
+        let is_known = self.mishaps.memory_kills_ms.last().copied() >= container.started_at_ms;
+        if container.oom_killed && !is_known {
+            let at_ms = container.finished_at_ms.filter(|_| !container.is_up()).unwrap_or(now.wall_ms);
+            self.mishaps.note_memory_kill(at_ms.max(container.started_at_ms.unwrap_or(0)));
+        }
     }
 
     /// Whether the replica has failed so often in a row that users must see it. Attempts continue.

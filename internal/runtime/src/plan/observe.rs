@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_types::{
-    AWAITS_HEALTH_DETAIL, Endpoint, ErrorCode, JoinedNetwork, Outgoing, ReplicaId, ReplicaObserved, ReplicaRole,
-    ReplicaState, ServiceName,
+    AWAITS_HEALTH_DETAIL, ClusterMeta, Endpoint, ErrorCode, JoinedNetwork, Mishaps, Outgoing, ReplicaId,
+    ReplicaObserved, ReplicaRole, ReplicaState, ServiceName,
 };
 
 use super::{
@@ -42,6 +42,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         status.details.insert(jaco_types::SHUTDOWN_DETAIL.to_owned(), "true".to_owned());
     }
     let serves = status.state == ReplicaState::Running;
+    let keeps_mishaps = world.records.view.cluster().is_some_and(ClusterMeta::has_probes);
     Some(ReplicaObserved {
         id: id.clone(),
         deployment: wanted.desired.deployment.clone(),
@@ -70,6 +71,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
             .current
             .or(split.outgoing.first().copied())
             .is_some_and(|found| !found.kept_volumes().is_empty() || found.files.has_changed_copy),
+        mishaps: if keeps_mishaps { memory.mishaps.clone() } else { Mishaps::default() },
         history: Vec::new(),
     })
 }

@@ -10,6 +10,7 @@ mod histories;
 mod holds;
 mod host_access;
 mod left_by_runs;
+mod mishaps;
 mod pins;
 mod put_back;
 mod replaced;
@@ -539,6 +540,7 @@ fn observation(desired: &jaco_types::ReplicaDesired, node: NodeId, state: Replic
         has_anonymous_volumes: false,
         history: Vec::new(),
         starting_endpoints: Default::default(),
+        mishaps: Default::default(),
         trial: None,
     }
 }

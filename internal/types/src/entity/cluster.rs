@@ -63,6 +63,14 @@ impl ClusterMeta {
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
 
+    /// First feature level with probes, `max_5xx`, the mishaps of replicas, and IPv6 as the default.
+    pub const PROBES_LEVEL: u32 = 7;
+
+    /// Whether every node supports [`Self::PROBES_LEVEL`].
+    pub fn has_probes(&self) -> bool {
+        self.feature_level >= Self::PROBES_LEVEL
+    }
+
     /// Whether every node supports [`Self::PROJECTS_LEVEL`].
     pub fn has_projects(&self) -> bool {
         self.feature_level >= Self::PROJECTS_LEVEL

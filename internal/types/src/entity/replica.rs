@@ -176,6 +176,45 @@ pub struct StateChange {
     pub at_ms: u64,
 }
 
+/// How a run of a replica has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastEnding {
+    /// The node's clock, milliseconds since the Unix epoch.
+    pub at_ms: u64,
+    /// `None` when its health check has failed, and the process did not end by itself.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub exit_code: Option<i64>,
+    /// Whether memory ran out.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub out_of_memory: bool,
+}
+
+/// What has gone wrong with a replica, also if it runs again. Since feature level 7.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Mishaps {
+    /// The last failure since its generation began.
+    #[serde(skip_serializing_if = "is_default")]
+    pub last_ending: Option<LastEnding>,
+    /// When the kernel has killed any of its processes for memory, newest last.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory_kills_ms: Vec<u64>,
+}
+
+impl Mishaps {
+    const KEPT_KILLS: usize = 10;
+    /// The engine may tell of one kill twice, and in two ways.
+    const ONE_KILL_MS: u64 = 1_000;
+
+    /// Adds a kill, unless it is known.
+    pub fn note_memory_kill(&mut self, at_ms: u64) {
+        if self.memory_kills_ms.iter().all(|known| known.abs_diff(at_ms) >= Self::ONE_KILL_MS) {
+            self.memory_kills_ms.push(at_ms);
+            self.memory_kills_ms.drain(..self.memory_kills_ms.len().saturating_sub(Self::KEPT_KILLS));
+        }
+    }
+}
+
 /// The state of a replica as its node reports it. Only that node writes this record, and only when something changes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaObserved {
@@ -234,6 +273,9 @@ pub struct ReplicaObserved {
     /// replica leaves the node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub has_anonymous_volumes: bool,
+    /// Its last failure, and its last ten kills for memory.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub mishaps: Mishaps,
     /// The last ten states, newest last.
     #[serde(default, skip_serializing_if = "is_default")]
     pub history: Vec<StateChange>,

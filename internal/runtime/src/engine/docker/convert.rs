@@ -261,11 +261,13 @@ pub(super) fn event(event: EventMessage) -> Result<ContainerEvent, EngineError> 
         reason: "an event names no container".to_owned(),
     })?;
     let action = event.action.unwrap_or_default();
+    let at_ms = event.time_nano.map(|nanos| nanos.unsigned_abs() / 1_000_000);
+    let memory_kill_ms = at_ms.filter(|_| action == "oom");
     let signal = (action == "kill").then(|| SentSignal {
         number: actor.attributes.unwrap_or_default().get("signal").and_then(|text| text.parse().ok()).unwrap_or(0),
-        at_ms: event.time_nano.map_or(u64::MAX, |nanos| nanos.unsigned_abs() / 1_000_000),
+        at_ms: at_ms.unwrap_or(u64::MAX),
     });
-    Ok(ContainerEvent { container, action, signal })
+    Ok(ContainerEvent { container, action, signal, memory_kill_ms })
 }
 
 /// The counters of a container; `None` when it does not run. As in `docker stats`, memory does not include cached files that the kernel

@@ -90,11 +90,12 @@ impl Reconciler {
             }
             EngineUpdate::Event(event) => {
                 self.signals.note(&event);
-                let busy = self
-                    .containers
-                    .get(&event.container)
-                    .and_then(replica_of)
-                    .is_some_and(|id| self.busy.contains(&id));
+                let replica = self.containers.get(&event.container).and_then(replica_of);
+                let memory = replica.as_ref().and_then(|id| self.memory.get_mut(id));
+                if let Some((memory, at_ms)) = memory.zip(event.memory_kill_ms) {
+                    memory.mishaps.note_memory_kill(at_ms);
+                }
+                let busy = replica.is_some_and(|id| self.busy.contains(&id));
                 // The step under way has probably caused the event itself, and inspects the container at its end.
                 let is_of_step = matches!(event.action.as_str(), "create" | "start" | "rename");
                 if !(busy && is_of_step) {
