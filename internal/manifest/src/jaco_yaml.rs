@@ -4,6 +4,7 @@
 
 mod autoscale;
 mod jobs;
+mod probe;
 mod route_options;
 mod route_target;
 mod routes;

@@ -244,6 +244,7 @@ impl<'a> Parts<'a> {
             placed.reschedule = overrides.reschedule;
             placed.on_secret_change = overrides.on_secret_change.clone();
             placed.draft.container.hooks.pre_backup.extend(overrides.pre_backup.clone());
+            placed.draft.container.probe = overrides.probe.clone().map(Box::new);
             if let Some(placement) = &overrides.placement {
                 placed.placement = placement.clone();
                 if *placement == Placement::Global && placed.draft.replicas.is_some() {

@@ -26,6 +26,7 @@ use jaco_types::{
 
 use crate::engine::ApiVersion;
 use crate::network::Addressing;
+use crate::probe::ProbeLabel;
 
 /// Stop grace of a container whose spec sets none: the engine's own default.
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(10);
@@ -200,6 +201,11 @@ fn labels(input: CreateInput<'_>) -> HashMap<String, String> {
         label::PRE_STOP.to_owned(),
         pre_stop.and_then(|hooks| serde_json::to_string(hooks).ok()).unwrap_or_default(),
     );
+    // Set always, too: the node would send the requests that an image names in it.
+    let network = input.deployment.networks_of(input.service).first().map(|network| network.scope.engine_name());
+    let probe = input.service.container.probe.as_deref().cloned().zip(network);
+    let probe = probe.and_then(|(probe, network)| serde_json::to_string(&ProbeLabel { network, probe }).ok());
+    labels.insert(label::PROBE.to_owned(), probe.unwrap_or_default());
     let desired = input.desired;
     labels.extend([
         (label::CLUSTER_ID.to_owned(), input.cluster_id.to_owned()),

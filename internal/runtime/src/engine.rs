@@ -79,13 +79,15 @@ pub enum ProcessState {
     Dead,
 }
 
-/// The result of a container's health check, as the engine reports it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// The result of a container's health check or probe, the best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Health {
-    /// No result yet.
-    Starting,
     /// Last check passed.
     Healthy,
+    /// No result yet.
+    Starting,
+    /// It was ready and is not now, but needs no restart. Only a probe finds this.
+    Unready,
     /// Too many checks in a row failed.
     Unhealthy,
 }

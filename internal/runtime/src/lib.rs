@@ -30,6 +30,7 @@ mod network;
 mod now;
 pub mod plan;
 mod port_probe;
+mod probe;
 mod progress;
 mod pull;
 mod put_back;

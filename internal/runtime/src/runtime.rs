@@ -38,6 +38,7 @@ use crate::lease::{Exclusive, StartRight};
 use crate::logs::{self, LogLine};
 use crate::network::Networks;
 use crate::port_probe::{self, PortProbe};
+use crate::probe::attempt::{self, Attempt};
 use crate::progress::{ProgressTable, Stats};
 use crate::pull::Pulls;
 use crate::specs::{NothingSealed, SpecOpener};
@@ -72,6 +73,8 @@ pub struct Options {
     pub default_monitor: Duration,
     /// Tries the ports of a container on trial.
     pub probe_port: PortProbe,
+    /// Tries the checks of probes.
+    pub attempt: Attempt,
     /// Containers that are created or started at a time.
     pub starts_at_once: usize,
     /// Time between two full listings of the engine when nothing happens.
@@ -104,6 +107,7 @@ impl Options {
             traffic: Arc::new(NoTraffic),
             withdraw_limit: Duration::from_secs(10),
             probe_port: port_probe::by_connecting(),
+            attempt: attempt::over_network(),
             starts_at_once: 8,
             default_monitor: Duration::from_secs(10),
             safety_tick: Duration::from_secs(30),
@@ -141,6 +145,7 @@ pub(crate) struct Shared {
     pub(crate) report_interval: Duration,
     pub(crate) exclusive: Option<Exclusive>,
     pub(crate) reconciled: AtomicBool,
+    attempt: Attempt,
     machine: Machine,
     usage: UsageMeter,
     interventions: watch::Sender<interventions::Interventions>,
@@ -213,6 +218,7 @@ impl Runtime {
                 exclusive: options.exclusive,
                 reconciled: AtomicBool::new(false),
                 machine: options.machine,
+                attempt: options.attempt,
                 usage: UsageMeter::default(),
                 interventions: watch::Sender::default(),
                 shutdown: watch::Sender::default(),

@@ -150,6 +150,8 @@ impl HostAccess {
             seed_choices: _,
             secrets: _,
             hooks: _,
+            // It reaches nothing but the container's own address.
+            probe: _,
             // Networks, names and addresses. The process could write names and addresses into its own files as well.
             networks,
             links: _,

@@ -35,6 +35,8 @@ pub mod label {
     pub const LEFT_VOLUMES: &str = "jaco.left-volumes";
     /// On a container: its `pre_stop` hooks as JSON. They must run even when the deployment is deleted.
     pub const PRE_STOP: &str = "jaco.pre-stop";
+    /// On a container: its probe as JSON, with the network in which the node asks.
+    pub const PROBE: &str = "jaco.probe";
     /// On a volume: the directory of the project that it stands for.
     pub const PROJECT_PATH: &str = "jaco.project-path";
     /// On a helper container: the node that made it.

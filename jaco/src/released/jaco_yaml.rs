@@ -47,6 +47,7 @@ fn smallest(path: &[&str]) -> Value {
         ["routes", ITEM, "redirect"] => json!({"to": "https://example.com"}),
         ["services" | "jobs", ITEM] => json!({"name": "web"}),
         ["services", ITEM, "autoscale"] => json!({"max": 1}),
+        ["services", ITEM, "probe"] => json!({"http": "/"}),
         _ => json!({}),
     }
 }
@@ -61,6 +62,10 @@ fn file_with(path: &[&str], value: Value) -> Value {
     if path == ["jobs", ITEM, "time_zone"] {
         // The key is read only together with a schedule.
         mapping["schedule"] = "0 3 * * *".into();
+    }
+    if path == ["services", ITEM, "probe", "tcp"] {
+        // It stands in the place of `http`.
+        mapping = json!({});
     }
     mapping[if *step == ANY_KEY { "name" } else { *step }] = value;
     file_with(outer, mapping)

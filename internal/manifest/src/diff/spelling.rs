@@ -35,7 +35,7 @@ pub(super) fn value(path: &str, value: &Value) -> String {
         | "healthcheck.timeout"
         | "healthcheck.start_period"
         | "healthcheck.start_interval" => value.as_u64().map(duration),
-        "autoscale.scale_up_after_ms" | "autoscale.scale_down_after_ms" => {
+        _ if path.ends_with("_ms") && (path.starts_with("autoscale.") || path.starts_with("probe.")) => {
             value.as_u64().map(|ms| duration(ms.saturating_mul(1_000_000)))
         }
         "update_config.max_failure_permille" | "rollback_config.max_failure_permille" => {

@@ -130,7 +130,7 @@ fn is_bcrypt(hash: &str) -> bool {
 }
 
 /// Whether the text may stand in a URL or a header's value as it is.
-fn is_word(text: &str) -> bool {
+pub(super) fn is_word(text: &str) -> bool {
     (1..=MAX_TEXT).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"<>`\\".contains(&byte))
 }

@@ -32,6 +32,8 @@ pub struct ServiceOverride {
     pub on_secret_change: OnSecretChange,
     /// Runs before a backup of its volumes, in place of a stop.
     pub pre_backup: Option<Hook>,
+    /// The checks that nodes make.
+    pub probe: Option<jaco_types::Probe>,
     /// Position of the whole entry.
     pub(crate) spot: FieldPosition,
 }
@@ -50,6 +52,7 @@ static SERVICE: Table = Table {
         key("keep_client_address"),
         key("on_secret_change"),
         key("pre_backup"),
+        key("probe"),
     ],
 };
 
@@ -72,7 +75,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
     let (mut name, mut replicas, mut mode, mut hosts) = (None, None, None, None);
     let (mut networks, mut exclusive, mut reschedule) = (None, false, Reschedule::Auto);
     let (mut has_name, mut keep_client_address, mut autoscale) = (false, false, None);
-    let (mut on_secret_change, mut pre_backup) = (OnSecretChange::default(), None);
+    let (mut on_secret_change, mut pre_backup, mut probe) = (OnSecretChange::default(), None, None);
     for (key, value) in report.keyed(field, &SERVICE) {
         match key {
             "name" => {
@@ -93,6 +96,8 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
                     .filter(|words| !words.is_empty())
                     .map(|command| Hook { command, ..Hook::default() })
             }
+            "probe" if value.is_null() => {}
+            "probe" => probe = super::probe::read(report, &value),
             "exclusive" => exclusive = read::boolean(report, &value).unwrap_or_default(),
             _ => match read::word(report, &value, &["auto", "always", "never"]) {
                 Some("always") => reschedule = Reschedule::Always,
@@ -122,6 +127,7 @@ fn service(report: &mut Report<'_>, field: &Field<'_>) -> Option<ServiceOverride
         reschedule,
         on_secret_change,
         pre_backup,
+        probe,
         spot: field.spot(),
     })
 }

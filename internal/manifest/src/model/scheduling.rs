@@ -1,10 +1,10 @@
-//! Adds jobs to the finished services, finds their placeholders, and checks that their autoscaling and rollout settings can work.
+//! Adds jobs to the finished services, finds their placeholders, and checks that their autoscaling, probes and rollout settings can work.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::{
-    ErrorCode, HealthTest, Healthcheck, Mount, NetworkMode, Placeholder, Placement, ReplaceOrder, RestartMode,
-    RouteTls, ServiceName, ServiceSpec, Templates, VolumeName, VolumeSpec,
+    ErrorCode, HealthTest, Healthcheck, Mount, NetworkMode, Placeholder, Placement, Protocol, ReplaceOrder,
+    RestartMode, RouteTls, ServiceName, ServiceSpec, Templates, VolumeName, VolumeSpec,
 };
 
 use crate::jaco_yaml::{JacoFile, JobEntry};
@@ -28,6 +28,7 @@ pub(super) fn complete(
             find_templates(name, service, volumes),
             autoscale_problem(jaco, name, service),
             follow_jobs(jaco, service),
+            complete_probe(jaco, name, service),
         ];
         problems.into_iter().flatten().for_each(|problem| report.invalid(&*spot, problem));
         let asks_for_overlap =
@@ -89,7 +90,7 @@ fn as_job(mut service: ServiceSpec, entry: &JobEntry) -> ServiceSpec {
     container.command = entry.command.clone().or(container.command.take());
     container.healthcheck = Some(Healthcheck { test: HealthTest::None, ..Healthcheck::default() });
     // A host name or an alias would make the run answer to the name of the service.
-    (container.container_name, container.hostname, container.hooks) = Default::default();
+    (container.container_name, container.hostname, container.hooks, container.probe) = Default::default();
     container.networks.values_mut().for_each(|network| (network.ipv4_address, network.aliases) = Default::default());
     (service.replicas, service.ports, service.autoscale, service.update_config, service.rollback_config) =
         Default::default();
@@ -106,6 +107,32 @@ fn follow_jobs(jaco: &JacoFile, service: &mut ServiceSpec) -> Option<&'static st
         awaited.iter().any(|job| !job.spec.pre_deploy),
         "it depends on a job, and only a job with `pre_deploy` can be waited for",
     )])
+}
+
+/// Gives checks without a port the one of the service's routes, or else its published one.
+fn complete_probe(jaco: &JacoFile, name: &ServiceName, service: &mut ServiceSpec) -> Option<&'static str> {
+    let probe = service.container.probe.as_mut()?;
+    let routes = jaco.routes.iter().map(|route| &route.spec);
+    let mut ports: BTreeSet<u16> = routes
+        .filter(|route| route.service == *name && route.options.redirect.is_none())
+        .map(|route| route.port)
+        .collect();
+    if ports.is_empty() {
+        ports.extend(service.ports.iter().filter(|port| port.protocol == Protocol::Tcp).map(|port| port.target));
+    }
+    let only_port = ports.first().filter(|_| ports.len() == 1);
+    let mut lacks_port = false;
+    for check in probe.ready.iter_mut().chain(&mut probe.alive).filter(|check| check.port == 0) {
+        check.port = only_port.copied().unwrap_or(0);
+        lacks_port |= only_port.is_none();
+    }
+    first_problem([
+        (
+            service.container.network_mode != NetworkMode::Networks,
+            "a `probe` needs an address of the container's own; with `network_mode`, use a `healthcheck`",
+        ),
+        (lacks_port, "the `probe` needs a `port`, as the service has not exactly one in its routes or its `ports`"),
+    ])
 }
 
 fn autoscale_problem(jaco: &JacoFile, name: &ServiceName, service: &ServiceSpec) -> Option<&'static str> {

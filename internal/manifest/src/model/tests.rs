@@ -5,6 +5,7 @@ mod cross;
 mod hostile;
 mod key_table;
 mod ports_and_mounts;
+mod probes;
 mod settings;
 mod top_level;
 

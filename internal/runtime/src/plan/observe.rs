@@ -194,11 +194,16 @@ fn up(world: &World<'_>, memory: &Memory, current: &Container, on_its_way: Repli
         let why = if is_shutdown { "its node is shutting down" } else { "the container is being restarted" };
         return Status::because(ReplicaState::Degraded, why);
     }
+    if current.health == Some(Health::Unready) {
+        return Status::because(ReplicaState::Degraded, format!("it is not ready: {}", current.health_output));
+    }
     if current.health == Some(Health::Starting) {
-        return Status {
-            details: BTreeMap::from([(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())]),
-            ..Status::because(on_its_way, "it has started, and is not healthy yet")
-        };
+        let mut details = BTreeMap::from([(AWAITS_HEALTH_DETAIL.to_owned(), "true".to_owned())]);
+        // The output of the engine's check may differ each time, and each change is a write to the store.
+        if current.last_health_at_ms.is_none() && !current.health_output.is_empty() {
+            details.insert("health_output".to_owned(), current.health_output.clone());
+        }
+        return Status { details, ..Status::because(on_its_way, "it has started, and is not healthy yet") };
     }
     if !is_serving(current, world.facts.now) {
         return Status::plain(on_its_way);

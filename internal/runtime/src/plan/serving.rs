@@ -9,7 +9,7 @@ pub fn is_serving(container: &Container, now: Now) -> bool {
     container.state == ProcessState::Running
         && match container.health {
             Some(Health::Healthy) => true,
-            Some(Health::Starting | Health::Unhealthy) => false,
+            Some(Health::Starting | Health::Unready | Health::Unhealthy) => false,
             // A start in the future means that the clock was set back since then. The process counts as serving: its true age is not known.
             None => container.started_at_ms.is_some_and(|started| {
                 started.saturating_add(UP_AFTER_MS) <= now.wall_ms || started > now.wall_ms.saturating_add(UP_AFTER_MS)

@@ -94,8 +94,13 @@ pub(super) fn routed_ports(wanted: &Wanted<'_>, container: &Container) -> Vec<So
     ports.into_iter().map(|port| SocketAddr::new(address, port)).collect()
 }
 
-/// `None` for a health check of the image, whose times the spec does not have. The engine's own verdict ends that trial.
 fn step_timeout(service: &ServiceSpec) -> Option<Duration> {
+    let probe = service.container.probe.as_ref().filter(|probe| probe.ready.is_some());
+    probe.map(|probe| probe.start_period()).max(health_timeout(service))
+}
+
+/// `None` for a health check of the image, whose times the spec does not have. The engine's own verdict ends that trial.
+fn health_timeout(service: &ServiceSpec) -> Option<Duration> {
     let check = service
         .container
         .healthcheck

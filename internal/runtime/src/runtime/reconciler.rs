@@ -5,6 +5,7 @@
 mod activity;
 mod containers;
 mod fencing;
+mod probes;
 mod reports;
 mod steps;
 
@@ -28,7 +29,8 @@ use crate::engine::{Container, EngineError};
 use crate::files::holding::Holding;
 use crate::network::NetworkStatus;
 use crate::now::Now;
-use crate::plan::{Facts, Memory, Records, Signals, Step, World, plan, shutdown};
+use crate::plan::{Facts, Memory, Records, Run, Signals, Step, World, plan, shutdown};
+use crate::probe::Prober;
 use crate::pull::PullError;
 use activity::{Activity, NEVER};
 use containers::{EngineState, Listing};
@@ -42,9 +44,18 @@ enum Done {
     EngineEventsEnded,
     CaughtUp(bool),
     Listed(Result<Listing, EngineError>),
-    Inspected { id: String, result: Box<Result<Inspection, EngineError>> },
+    Inspected {
+        id: String,
+        result: Box<Result<Inspection, EngineError>>,
+    },
     Step(Box<Outcome>),
-    Pulled { id: ReplicaId, generation: u64, result: Result<(), PullError> },
+    Pulled {
+        id: ReplicaId,
+        generation: u64,
+        result: Result<(), PullError>,
+    },
+    /// `None` when its container has gone meanwhile.
+    Probed(Option<Box<(Run, Prober)>>),
     Reported(Result<(), ProposeError>),
     NodeReported(Result<(), ProposeError>),
 }
@@ -63,6 +74,8 @@ pub(super) struct Reconciler {
     /// Containers that are being inspected, and whether they must be inspected again after that.
     inspecting: BTreeMap<String, bool>,
     signals: Signals,
+    /// By the engine ids of their containers.
+    probes: BTreeMap<String, probes::Probed>,
     network: Option<NetworkStatus>,
     /// The number of reconnections when the last full listing began.
     listed_reconnections: u64,
@@ -106,6 +119,7 @@ impl Reconciler {
             inspected: BTreeMap::new(),
             inspecting: BTreeMap::new(),
             signals: Signals::default(),
+            probes: BTreeMap::new(),
             network: None,
             listed_reconnections: 0,
             memory: BTreeMap::new(),
@@ -174,7 +188,8 @@ impl Reconciler {
     fn finish(&mut self, done: Result<Done, JoinError>) -> Result<(), RuntimeError> {
         let now = self.now();
         match done.map_err(|error| RuntimeError::TaskFailed(error.to_string()))? {
-            Done::EngineEventsEnded => {}
+            Done::EngineEventsEnded | Done::Probed(None) => {}
+            Done::Probed(Some(changed)) => self.probe_changed(changed.0, changed.1),
             Done::CaughtUp(caught_up) => {
                 self.catching_up.end();
                 self.caught_up = caught_up;

@@ -12,6 +12,7 @@ mod host_access;
 mod left_by_runs;
 mod mishaps;
 mod pins;
+mod probes;
 mod put_back;
 mod replaced;
 mod shutdown;

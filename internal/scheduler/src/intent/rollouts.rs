@@ -35,6 +35,10 @@ pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserE
         let text = format!("service {name} lists its peers, and so has {} replicas at most", Templates::MAX_PEERS);
         return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("service", name));
     }
+    if spec.needs_probes_level() && !view.cluster().is_some_and(ClusterMeta::has_probes) {
+        let text = "a node runs a version without `probe` and `max_5xx`: upgrade every node first";
+        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+    }
     if spec.needs_rollouts_level() { check_level(view) } else { Ok(()) }
 }
 

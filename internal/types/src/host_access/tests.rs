@@ -31,6 +31,7 @@ fn access_of(deployment: &DeploymentSpec) -> (String, String) {
 const TABLE: &[(&str, &str)] = &[
     (r#"{"image": "a", "container_name": "b", "command": ["c"], "entrypoint": ["d"], "environment": {"E": "f"}}"#, ""),
     (r#"{"digest": "sha256:00"}"#, ""),
+    (r#"{"probe": {"start_period_ms": 1}}"#, ""),
     (r#"{"user": "0:0", "working_dir": "/", "hostname": "host", "domainname": "d", "labels": {"a": "b"}}"#, ""),
     (r#"{"healthcheck": {"test": {"shell": "true"}}, "group_add": ["docker"], "init": true, "read_only": true}"#, ""),
     (r#"{"shm_size": 1, "stop_signal": "SIGINT", "stop_grace_period": 5, "tty": true, "stdin_open": true}"#, ""),

@@ -183,6 +183,9 @@ pub struct ContainerSpec {
     /// Commands around its life.
     #[serde(skip_serializing_if = "is_default")]
     pub hooks: Hooks,
+    /// The checks that its node makes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub probe: Option<Box<super::Probe>>,
 }
 
 /// A health check. A field that is `None` has the value of the image, or else the engine's default.

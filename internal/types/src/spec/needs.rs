@@ -74,6 +74,11 @@ impl DeploymentSpec {
             || self.volumes.values().any(|volume| volume.project.is_some() || !volume.driver_opts.is_empty())
     }
 
+    /// Whether it uses anything that came with [`crate::ClusterMeta::PROBES_LEVEL`].
+    pub fn needs_probes_level(&self) -> bool {
+        self.services.values().any(|service| service.container.probe.is_some())
+    }
+
     /// Whether it uses anything that came with [`crate::ClusterMeta::ROLLOUTS_LEVEL`].
     pub fn needs_rollouts_level(&self) -> bool {
         self.services.values().any(|service| {

@@ -118,7 +118,7 @@ impl Reconciler {
     }
 
     /// Inspects a container, or inspects it once more after the inspection that is under way.
-    fn inspect(&mut self, id: String) {
+    pub(super) fn inspect(&mut self, id: String) {
         if let Some(again) = self.inspecting.get_mut(&id) {
             *again = true;
             return;
@@ -184,6 +184,7 @@ impl Reconciler {
             self.apply_inspection(inspection, now);
         }
         self.signals.retain(|id| self.containers.contains_key(id));
+        self.probes.retain(|id, _| self.containers.contains_key(id));
         self.listing.not_before = now.after(self.shared.safety_tick);
     }
 
@@ -205,7 +206,8 @@ impl Reconciler {
         if self.inspected.get(&inspection.id).is_some_and(|known| *known > inspection.sequence) {
             return;
         }
-        let Some(container) = inspection.found else {
+        let Some(mut container) = inspection.found else {
+            self.probes.remove(&inspection.id);
             self.inspected.remove(&inspection.id);
             if let Some(removed) = self.containers.remove(&inspection.id)
                 && let Some(memory) = replica_of(&removed).and_then(|id| self.memory.get_mut(&id))
@@ -221,6 +223,7 @@ impl Reconciler {
             return;
         }
         if let Some(id) = replica_of(&container) {
+            self.follow_probe(&view, &mut container, now);
             let health_at = match container.last_health_at_ms {
                 None if is_serving(&container, now) => Some(now.wall_ms),
                 checked_at => checked_at,

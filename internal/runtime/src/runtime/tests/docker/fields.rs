@@ -156,6 +156,7 @@ fn everything(lab: &Lab) -> ContainerSpec {
             oom_score_adj: Some(100),
         },
         hooks: Default::default(),
+        probe: None,
         secrets: Default::default(),
         seeds: Default::default(),
         seed_choices: Default::default(),

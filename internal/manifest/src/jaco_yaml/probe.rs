@@ -1,0 +1,151 @@
+//! Reads the `probe` of a service in `jaco.yaml`.
+
+use std::time::Duration;
+
+use jaco_types::{Check, Probe};
+
+use super::key;
+use super::route_options::is_word;
+use super::route_target::port;
+use crate::reading::keys::Table;
+use crate::reading::read;
+use crate::reading::report::{Field, Report};
+use crate::reading::scalar::parse_bool;
+
+/// Interval, timeout and retries. A restart costs more than a pause in the routing, so `alive` is the more patient one.
+const READY: (Duration, Duration, u32) = (Duration::from_secs(2), Duration::from_secs(2), 3);
+const ALIVE: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(5), 6);
+const START_PERIOD: Duration = Duration::from_mins(2);
+/// A shorter interval would keep a node with many replicas busy.
+const LEAST_TIME: Duration = Duration::from_millis(100);
+const LONGEST_TIME: Duration = Duration::from_hours(24);
+
+static PROBE: Table = Table {
+    scope: "jaco.probe",
+    keys: &[
+        key("http"),
+        key("tcp"),
+        key("port"),
+        key("host"),
+        key("interval"),
+        key("timeout"),
+        key("retries"),
+        key("start_period"),
+        key("ready"),
+        key("alive"),
+    ],
+};
+static CHECK: Table = Table {
+    scope: "jaco.probe.check",
+    keys: &[key("http"), key("tcp"), key("port"), key("host"), key("interval"), key("timeout"), key("retries")],
+};
+
+/// The keys of `probe` itself, or of `ready` or `alive`, which fall back on those.
+#[derive(Debug, Clone, Default)]
+struct Given {
+    /// A path, or `None` for `tcp`.
+    way: Option<Option<String>>,
+    port: Option<u16>,
+    host: Option<String>,
+    interval: Option<Duration>,
+    timeout: Option<Duration>,
+    retries: Option<u32>,
+}
+
+/// A check without a port has the port 0, until the service's ports are known.
+pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> {
+    let (mut common, mut start_period, mut own) = (Given::default(), START_PERIOD, [None, None]);
+    if field.scalar().is_some() {
+        read::word(report, field, &["tcp"])?;
+        common.way = Some(None);
+    } else {
+        for (key, value) in report.keyed(field, &PROBE) {
+            match key {
+                "start_period" => start_period = time(report, &value).unwrap_or(start_period),
+                "ready" => own[0] = Some(value),
+                "alive" => own[1] = Some(value),
+                _ => common.read(report, key, &value),
+            }
+        }
+    }
+    let [ready, alive] = own;
+    let ready = check(report, ready.as_ref(), &common, READY);
+    let alive = check(report, alive.as_ref(), &common, ALIVE);
+    if ready.is_none() && alive.is_none() {
+        report.invalid(field, "checks nothing: write `http: /health` with a path of the service, or `tcp: true`");
+        return None;
+    }
+    Some(Probe { ready, alive, start_period_ms: milliseconds(start_period) })
+}
+
+fn check(
+    report: &mut Report<'_>,
+    field: Option<&Field<'_>>,
+    common: &Given,
+    (interval, timeout, retries): (Duration, Duration, u32),
+) -> Option<Check> {
+    let mut own = Given::default();
+    if let Some(field) = field {
+        match field.scalar().and_then(|scalar| parse_bool(&scalar.text)) {
+            Some(false) => return None,
+            Some(true) => {}
+            None => report.keyed(field, &CHECK).iter().for_each(|(key, value)| own.read(report, key, value)),
+        }
+        if own.way.is_none() && common.way.is_none() {
+            report.invalid(field, "needs `http` or `tcp`, here or directly under `probe`");
+        }
+    }
+    Some(Check {
+        path: own.way.or(common.way.clone())?,
+        port: own.port.or(common.port).unwrap_or(0),
+        host: own.host.or(common.host.clone()),
+        interval_ms: milliseconds(own.interval.or(common.interval).unwrap_or(interval)),
+        timeout_ms: milliseconds(own.timeout.or(common.timeout).unwrap_or(timeout)),
+        retries: own.retries.or(common.retries).unwrap_or(retries),
+    })
+}
+
+impl Given {
+    fn read(&mut self, report: &mut Report<'_>, key: &str, field: &Field<'_>) {
+        if matches!(key, "http" | "tcp") && self.way.is_some() {
+            report.invalid(field, "a check has `http` or `tcp`; remove one of them");
+        }
+        match key {
+            "http" => {
+                let path = read::text(report, field).unwrap_or_default();
+                if !path.starts_with('/') || !is_word(&path) {
+                    report.wrong_type(field, "a path such as /health; the port has the key `port`");
+                }
+                self.way = Some(Some(path));
+            }
+            "tcp" => {
+                if !field.is_null() && field.scalar().and_then(|scalar| parse_bool(&scalar.text)) != Some(true) {
+                    self.port = port(report, field);
+                }
+                self.way = Some(None);
+            }
+            "port" => self.port = port(report, field),
+            "host" => {
+                self.host = read::text(report, field);
+                if !self.host.as_deref().is_some_and(is_word) {
+                    report.wrong_type(field, "a host name such as shop.example.org");
+                }
+            }
+            "interval" => self.interval = time(report, field),
+            "timeout" => self.timeout = time(report, field),
+            _ => self.retries = read::integer(report, field, 1, 1000).and_then(|count| count.try_into().ok()),
+        }
+    }
+}
+
+fn time(report: &mut Report<'_>, field: &Field<'_>) -> Option<Duration> {
+    let time = read::duration(report, field)?;
+    if !(LEAST_TIME..=LONGEST_TIME).contains(&time) {
+        report.invalid(field, "must be between 100ms and 24h");
+    }
+    Some(time)
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,49 @@
+//! Tests the `probe` of `jaco.yaml`.
+
+use super::*;
+
+/// The two checks in short, or the errors.
+fn probe(text: &str, keys: &str) -> String {
+    let jaco = format!("{{deployment: shop, services: [{{name: web, probe: {text}}}]}}");
+    let (spec, diagnostics) = build_with(&jaco, &with_web(keys), &Options::default());
+    let Some(probe) = spec.and_then(|mut spec| spec.services.remove("web")?.container.probe) else {
+        return lines(&diagnostics);
+    };
+    let shown = [probe.ready, probe.alive].map(|check| {
+        check.map_or("-".to_owned(), |check| {
+            format!("{}{} {}ms x{}", check.port, check.path.unwrap_or_default(), check.interval_ms, check.retries)
+        })
+    });
+    shown.join(", ")
+}
+
+#[test]
+fn both_checks_take_the_common_keys_and_each_may_have_its_own() {
+    for (text, expected) in [
+        ("{http: /health}", "80/health 2000ms x3, 80/health 10000ms x6"),
+        ("tcp", "80 2000ms x3, 80 10000ms x6"),
+        ("{tcp: 5432, interval: 1s, alive: false}", "5432 1000ms x3, -"),
+        ("{http: /ready, port: 81, alive: {tcp: true, retries: 2}}", "81/ready 2000ms x3, 81 10000ms x2"),
+        ("{alive: {http: /live}}", "-, 80/live 10000ms x6"),
+    ] {
+        assert_eq!(probe(text, "ports: ['8080:80']"), expected);
+    }
+}
+
+#[test]
+fn a_probe_that_cannot_work_is_refused_with_the_way_out() {
+    for (text, keys, expected) in [
+        ("{http: /health}", "", "needs a `port`"),
+        ("tcp", "ports: ['81:80', '82:443']", "needs a `port`"),
+        ("{tcp: 80}", "network_mode: host", "use a `healthcheck`"),
+        ("{port: 80}", "", "checks nothing"),
+        ("{tcp: 80, ready: false, alive: false}", "", "checks nothing"),
+        ("{http: 'http://other/', port: 80}", "", "a path such as"),
+        (r#"{http: "/a\r\nX: 1", port: 80}"#, "", "a path such as"),
+        (r#"{http: /, host: "a\r\nX: 1", port: 80}"#, "", "a host name"),
+        ("{http: /, tcp: 80}", "", "remove one"),
+        ("{tcp: 80, interval: 1ms}", "", "between 100ms"),
+    ] {
+        assert!(probe(text, keys).contains(expected), "{text}: {}", probe(text, keys));
+    }
+}

@@ -1,0 +1,97 @@
+//! Runs the probes of the containers. Each has a task that ends only when its verdict changes, so a healthy one does not wake the loop.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_state::View;
+use jaco_task::CancellationToken;
+use jaco_types::ReplicaObserved;
+
+use super::{Done, Reconciler};
+use crate::engine::{Container, ProcessState};
+use crate::labels::replica_of;
+use crate::now::Now;
+use crate::plan::Run;
+use crate::probe::{ProbeLabel, Prober};
+use crate::runtime::Shared;
+
+/// The probe of a container that runs.
+pub(super) struct Probed {
+    run: Run,
+    address: Option<IpAddr>,
+    /// As of its last change of verdict.
+    prober: Prober,
+    /// Ends its task.
+    stop: CancellationToken,
+}
+
+impl Drop for Probed {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// Whether the store shows this run as serving.
+fn was_ready(view: &View, container: &Container) -> bool {
+    let observed = replica_of(container).and_then(|id| view.get::<ReplicaObserved>(id.as_str()));
+    observed.is_some_and(|observed| {
+        let is_this_run =
+            observed.container_id.as_ref() == Some(&container.id) && observed.started_at_ms == container.started_at_ms;
+        (is_this_run && !observed.endpoints.is_empty())
+            || observed.outgoing.as_ref().is_some_and(|outgoing| outgoing.container_id == container.id)
+    })
+}
+
+impl Reconciler {
+    /// Follows a container that was just inspected, and gives it the health that its probe has found.
+    pub(super) fn follow_probe(&mut self, view: &View, container: &mut Container, now: Now) {
+        let Some((probe, address)) = ProbeLabel::read(container) else { return };
+        let run = Run::of(container);
+        let known = self.probes.remove(&container.id).filter(|known| known.run == run);
+        let prober = match &known {
+            Some(known) => known.prober.clone(),
+            None => Prober::new(probe, now.mono_ms, was_ready(view, container)),
+        };
+        prober.judge(container);
+        if !container.is_up() {
+            return;
+        }
+        // A paused container would fail, and be restarted.
+        let address = address.filter(|_| container.state == ProcessState::Running);
+        let probed = known.filter(|known| known.address == address).unwrap_or_else(|| self.watch(run, address, prober));
+        self.probes.insert(container.id.clone(), probed);
+    }
+
+    fn watch(&mut self, run: Run, address: Option<IpAddr>, prober: Prober) -> Probed {
+        let stop = CancellationToken::new();
+        if let Some(address) = address {
+            let (shared, stopped, run, prober) = (Arc::clone(&self.shared), stop.clone(), run.clone(), prober.clone());
+            self.tasks.spawn(async move {
+                let changed = stopped.run_until_cancelled(until_change(&shared, address, prober)).await;
+                Done::Probed(changed.map(|prober| Box::new((run, prober))))
+            });
+        }
+        Probed { run, address, prober, stop }
+    }
+
+    pub(super) fn probe_changed(&mut self, run: Run, prober: Prober) {
+        let Some(known) = self.probes.get(&run.container).filter(|known| known.run == run) else { return };
+        let id = run.container.clone();
+        let probed = self.watch(run, known.address, prober);
+        self.probes.insert(id.clone(), probed);
+        self.inspect(id);
+    }
+}
+
+async fn until_change(shared: &Shared, address: IpAddr, mut prober: Prober) -> Prober {
+    let now_ms = || u64::try_from(shared.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
+    let before = prober.clone();
+    while prober.verdict() == before.verdict() {
+        let Some((kind, check, due_ms)) = prober.next() else { return std::future::pending().await };
+        tokio::time::sleep(Duration::from_millis(due_ms.saturating_sub(now_ms()))).await;
+        let result = (shared.attempt)(address, check.clone()).await;
+        prober.note(kind, result, now_ms());
+    }
+    prober
+}
