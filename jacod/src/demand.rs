@@ -1,6 +1,6 @@
 //! Measures the requests and the containers that the leader's autoscaler and rebalancer decide by.
 //!
-//! A node without autoscaled services and without pressure measures nothing.
+//! A node without autoscaled services and without pressure only counts the answers of its routes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,12 @@ use jaco_ingress::Ingress;
 use jaco_proto::v1;
 use jaco_runtime::Runtime;
 use jaco_state::{Store, View};
-use jaco_types::{DeploymentName, NodeId, ReplicaDesired, Route, ServiceName, Stored, service_key};
+use jaco_types::{
+    Deployment, DeploymentName, NodeId, ReplicaDesired, ReplicaObserved, Rollout, Route, ServiceName, Stored,
+    service_key,
+};
+
+use crate::route_answers::{AnswerCounter, Reading};
 
 /// Time between two measurements. Rates are averages over this time.
 pub(crate) const DEMAND_TICK: Duration = Duration::from_secs(3);
@@ -33,6 +38,7 @@ pub(crate) struct Measured {
     /// The routes of autoscaled services, by name.
     routes: BTreeMap<String, RouteRate>,
     replicas: BTreeMap<String, v1::ReplicaDemand>,
+    answers: AnswerCounter,
 }
 
 struct RouteRate {
@@ -43,6 +49,19 @@ struct RouteRate {
 
 fn is_autoscaled(view: &View, deployment: &DeploymentName, service: &ServiceName) -> bool {
     view.active_spec(deployment).and_then(|spec| spec.services.get(service)?.autoscaling()).is_some()
+}
+
+fn reading(view: &View, deployment: &DeploymentName, counts: (u64, u64)) -> Option<Reading> {
+    let open: Vec<&Rollout> = view.of_deployment::<Rollout>(deployment).filter(|rollout| rollout.is_open()).collect();
+    let serves = |replica: &ReplicaDesired| {
+        view.get::<ReplicaObserved>(replica.id.as_str()).is_some_and(|observed| observed.serving(replica).is_some())
+    };
+    let is_in_gap = open.iter().any(|rollout| {
+        rollout.step < rollout.total
+            && !view.replicas_of(deployment).any(|replica| replica.service == rollout.service && serves(replica))
+    });
+    let attempt = view.get::<Deployment>(deployment.as_str())?.attempt;
+    Some(Reading { counts, attempt, is_rolling: !open.is_empty(), is_in_gap })
 }
 
 impl DemandMeter {
@@ -95,14 +114,23 @@ impl DemandMeter {
 
     /// The last measurement. Requests in flight are counted now, because they may be waiting for a sleeping service.
     pub(crate) fn demand(&self) -> Option<v1::Demand> {
-        let measured =
-            Some(self.measured()).filter(|measured| !measured.routes.is_empty() || !measured.replicas.is_empty())?;
+        let (view, mut measured) = (self.store.view(), self.measured());
+        if view.count::<Route>() == 0 && measured.replicas.is_empty() {
+            return None;
+        }
         let (stats, mut services) = (self.ingress.stats(), BTreeMap::<String, v1::ServiceDemand>::new());
+        let readings = view.list::<Route>().take(MAX_ENTRIES).filter_map(|route| {
+            let requests = stats.routes.get(&route.key())?.finished.requests;
+            let [.., errors] = requests;
+            Some((route.key(), reading(&view, &route.deployment, (requests.iter().sum(), errors))?))
+        });
+        let routes = measured.answers.follow(readings, Instant::now());
         for (name, rate) in &measured.routes {
             let sum = services.entry(rate.service.clone()).or_default();
             sum.per_second += rate.per_second;
             sum.in_flight += stats.routes.get(name).map_or(0, |counters| counters.in_flight.max(counters.at_replicas));
         }
-        Some(v1::Demand { services, replicas: measured.replicas.clone() })
+        Some(v1::Demand { services, replicas: measured.replicas.clone(), routes })
+            .filter(|demand| *demand != v1::Demand::default())
     }
 }

@@ -25,6 +25,7 @@ mod recover;
 #[cfg(test)]
 mod released;
 mod restore;
+mod route_answers;
 mod runtime;
 mod self_check;
 mod sessions;

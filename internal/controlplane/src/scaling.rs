@@ -1,18 +1,18 @@
-//! Runs the autoscaler and the rebalancer on the leader, with the measurements from the nodes' heartbeats.
+//! Runs the autoscaler, the rebalancer and the watch over the errors of routes on the leader, with the measurements from the nodes' heartbeats.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jaco_scheduler::{Autoscaler, Pressure, Rebalancer, ReplicaUsage, UNREACHABLE_AFTER, Usage};
+use jaco_scheduler::{Autoscaler, Pressure, Rebalancer, ReplicaUsage, UNREACHABLE_AFTER, Usage, note_more_errors};
 use jaco_state::{Leadership, ProposeError, Store, View, commit};
 use jaco_task::{LoopBody, TaskContext};
-use jaco_types::{NodeId, ReplicaDesired};
+use jaco_types::{Deployment, NodeId, ReplicaDesired, Rollout, Route};
 use tokio::time::Instant;
 
 use crate::sessions::{NodeReport, SessionTable};
 
-/// Interval of the loop while a service is autoscaled. It is short, because requests for a sleeping service wait meanwhile.
+/// Interval of the loop while a service is autoscaled or rolled out. It is short, because requests for a sleeping service wait meanwhile.
 const BUSY_TICK: Duration = Duration::from_millis(500);
 /// A sample of pressure is stale after this many of its node's intervals.
 const STALE_INTERVALS: u64 = 3;
@@ -45,7 +45,8 @@ impl LoopBody for ScalingPass {
         let usage = usage(&view, self.table.reports(), now);
         let mut transactions = self.autoscaler.pass(&view, term, now, &usage);
         transactions.extend(self.rebalancer.pass(&view, term, now, &usage));
-        if self.autoscaler.has_services() {
+        transactions.extend(note_more_errors(&view, term, &usage));
+        if self.autoscaler.has_services() || view.list::<Rollout>().any(Rollout::is_open) {
             context.run_again_at(Instant::now() + BUSY_TICK);
         }
         for transaction in transactions {
@@ -70,6 +71,15 @@ fn usage(view: &View, reports: BTreeMap<NodeId, NodeReport>, now: Duration) -> U
             usage.replicas.extend(own.map(|replica| {
                 (replica.id.clone(), ReplicaUsage { nano_cpus: used.nano_cpus, memory: used.memory_bytes })
             }));
+        }
+        for (name, counted) in demand.routes {
+            let deployment =
+                view.get::<Route>(&name).and_then(|route| view.get::<Deployment>(route.deployment.as_str()));
+            if deployment.is_some_and(|deployment| deployment.attempt == counted.attempt) {
+                let sum = usage.answers.entry(name).or_default();
+                sum.before.add(counted.answers_before, counted.errors_before);
+                sum.since.add(counted.answers, counted.errors);
+            }
         }
         for (service, requests) in demand.services {
             let sum = usage.requests.entry(service).or_default();

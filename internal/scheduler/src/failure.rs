@@ -38,6 +38,11 @@ pub(crate) fn of_replica(observed: &ReplicaObserved) -> Failure {
     Failure { reason: format!("{} failed: {}", observed.id, cause(observed)), details }
 }
 
+pub(crate) fn of_answers(found: &jaco_types::MoreErrors) -> Failure {
+    let details = [("route".to_owned(), found.route.clone())].into();
+    Failure { reason: format!("{found}, above its `max_5xx`"), details }
+}
+
 /// The failure of a published port that no node can open.
 pub(crate) fn of_port(view: &View, port: &PublishedPort) -> Option<Failure> {
     let is_taken = |status: &NodeStatus| {

@@ -150,5 +150,6 @@ pub(crate) fn new_rollout(deployment: &Deployment, name: &ServiceName, service: 
         worked_before: false,
         started_at_ms: now_ms,
         batch_ended_at_ms: None,
+        more_errors: None,
     }
 }

@@ -13,6 +13,7 @@ mod host_access;
 mod host_paths;
 mod intents;
 mod jobs;
+mod more_errors;
 mod moves;
 mod nodes;
 mod one_shots;

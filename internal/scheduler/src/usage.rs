@@ -13,6 +13,36 @@ pub struct Usage {
     pub replicas: BTreeMap<ReplicaId, ReplicaUsage>,
     /// The requests for autoscaled services at all nodes together, by [`jaco_types::service_key`].
     pub requests: BTreeMap<String, Requests>,
+    /// The answers of the routes whose deployments have just changed, at all nodes together, by domain and path.
+    pub answers: BTreeMap<String, RouteAnswers>,
+}
+
+/// The answers of a route in the minutes before the present attempt of its deployment, and since.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub struct RouteAnswers {
+    pub before: Answers,
+    pub since: Answers,
+}
+
+/// A count of answers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Answers {
+    /// With any status.
+    pub all: u64,
+    /// With a status of 5xx.
+    pub errors: u64,
+}
+
+impl Answers {
+    /// Adds those of another node.
+    pub fn add(&mut self, all: u64, errors: u64) {
+        (self.all, self.errors) = (self.all.saturating_add(all), self.errors.saturating_add(errors));
+    }
+
+    pub(crate) fn permille(self) -> u32 {
+        (self.errors.saturating_mul(1000).checked_div(self.all).unwrap_or(0)).min(1000) as u32
+    }
 }
 
 /// The shares of a node's resources that are in use, from 0 to 1.

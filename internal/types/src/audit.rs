@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 69] = [
+pub const AUDIT_TYPES: [&str; 70] = [
     "apply",
     "delete",
     "rollback",
@@ -65,6 +65,7 @@ pub const AUDIT_TYPES: [&str; 69] = [
     "volume_use",
     "rollout_paused",
     "rollout_resumed",
+    "rollout_more_errors",
     "job_run",
     "job_failed",
     "job_skipped",

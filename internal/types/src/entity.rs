@@ -45,7 +45,7 @@ pub use replica::{
     Endpoint, LastEnding, Mishaps, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole,
     StateChange,
 };
-pub use rollout::{RevisionOutcomes, Rollout, Trial, TrialState, service_key};
+pub use rollout::{MoreErrors, RevisionOutcomes, Rollout, Trial, TrialState, service_key};
 pub use rules::{KindRules, Part, Visibility};
 pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};

@@ -24,6 +24,8 @@ pub struct Rollout {
     reason: String,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     details: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    warning: String,
 }
 
 /// The output of `rollout status`, and a part of `status`.
@@ -34,9 +36,10 @@ pub struct Rollouts {
 
 impl From<Vec<v1::Rollout>> for Rollouts {
     fn from(wire: Vec<v1::Rollout>) -> Self {
-        let convert = |v1::Rollout { deployment, service, state, target_revision, step, total, reason, details }| {
-            Rollout { deployment, service, state, target_revision, step, total, reason, details }
-        };
+        let convert =
+            |v1::Rollout { deployment, service, state, target_revision, step, total, reason, details, warning }| {
+                Rollout { deployment, service, state, target_revision, step, total, reason, details, warning }
+            };
         Rollouts { rollouts: wire.into_iter().map(convert).collect() }
     }
 }
@@ -54,6 +57,10 @@ impl Rollouts {
                 );
                 reasons += &explain::outputs(&row.details, "  ", screen);
             }
+            if !row.warning.is_empty() {
+                let text = format!("{name}, revision {}: {}", row.target_revision, row.warning);
+                reasons += &explain::marked(true, &text, screen);
+            }
             table.row([
                 name,
                 upper(&row.state),
@@ -64,10 +71,14 @@ impl Rollouts {
         screen.map_or_else(|| table.render(), |screen| table.fit(screen)) + &reasons
     }
 
-    /// The rollouts that have not completed; `None` when there are none.
+    /// The rollouts that have not completed, or have a warning; `None` when there are none.
     pub fn unfinished(&self, screen: Option<&Screen>) -> Option<String> {
-        let rollouts: Vec<Rollout> =
-            self.rollouts.iter().filter(|row| row.state != RolloutState::Completed.as_str()).cloned().collect();
+        let rollouts: Vec<Rollout> = self
+            .rollouts
+            .iter()
+            .filter(|row| row.state != RolloutState::Completed.as_str() || !row.warning.is_empty())
+            .cloned()
+            .collect();
         (!rollouts.is_empty()).then(|| Rollouts { rollouts }.text(screen))
     }
 }

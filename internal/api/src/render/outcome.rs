@@ -15,6 +15,7 @@ use jaco_types::{
 };
 
 use super::replica::is_current;
+use super::scheduling::warning;
 use crate::replica_reports::is_lost;
 
 /// A node that cannot open a published port has reported it by this time after the change.
@@ -28,7 +29,7 @@ enum Verdict {
     Waiting,
     /// Without news the wait ends at this time.
     WaitingUntil(u64),
-    /// With notes about containers on lost nodes.
+    /// With notes about containers on lost nodes, and about routes with more errors.
     Reached(Vec<String>),
     Failed(UserError),
 }
@@ -114,7 +115,11 @@ impl<'a> Change<'a> {
         if self.deployment.status != DeploymentStatus::Active || !all_run {
             return Verdict::Waiting;
         }
-        let Some(notes) = self.old_containers() else { return Verdict::Waiting };
+        let Some(mut notes) = self.old_containers() else { return Verdict::Waiting };
+        if active.spec.limits_errors() && self.is_undecided(None) {
+            return Verdict::Waiting;
+        }
+        notes.extend(self.view.of_deployment::<Rollout>(name).find_map(|rollout| warning(self.deployment, rollout)));
         let has_ports = !standings.is_empty() && active.spec.services.values().any(|service| !service.ports.is_empty());
         self.after(active.applied_at_ms, if has_ports { PORTS_TRIED_MS } else { 0 }, Verdict::Reached(notes))
     }

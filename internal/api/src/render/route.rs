@@ -88,6 +88,7 @@ fn options(options: &RouteOptions) -> BTreeMap<String, String> {
         timeout_ms,
         sticky,
         compress,
+        max_5xx_permille,
     } = options;
     let all = [
         ("allow", list(allow)),
@@ -111,6 +112,7 @@ fn options(options: &RouteOptions) -> BTreeMap<String, String> {
         ("timeout", list(timeout_ms.map(|ms| format!("{:?}", Duration::from_millis(ms))))),
         ("sticky", list(sticky.then_some("cookie"))),
         ("compress", list(compress.iter().map(|encoding| encoding.as_str()))),
+        ("max_5xx", list(max_5xx_permille.map(|share| format!("{}%", f64::from(share) / 10.0)))),
     ];
     all.into_iter().filter(|(_, text)| !text.is_empty()).map(|(key, text)| (key.to_owned(), text)).collect()
 }

@@ -12,7 +12,7 @@ pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl I
     let is_current = move |rollout: &&Rollout| {
         !rollout.is_open() || aborted.is_none_or(|aborted| aborted.target_revision != rollout.target_revision)
     };
-    aborted.into_iter().chain(view.of_deployment::<Rollout>(&deployment.name).filter(is_current)).map(|rollout| {
+    aborted.into_iter().chain(view.of_deployment::<Rollout>(&deployment.name).filter(is_current)).map(move |rollout| {
         v1::Rollout {
             deployment: rollout.deployment.to_string(),
             service: rollout.service.to_string(),
@@ -22,8 +22,15 @@ pub(crate) fn rollouts<'a>(view: &'a View, deployment: &'a Deployment) -> impl I
             total: rollout.total,
             reason: rollout.reason.clone(),
             details: rollout.details.clone(),
+            warning: warning(deployment, rollout).unwrap_or_default(),
         }
     })
+}
+
+/// A warning concerns only the release that is active.
+pub(super) fn warning(deployment: &Deployment, rollout: &Rollout) -> Option<String> {
+    let found = rollout.more_errors.as_ref().filter(|_| rollout.target_revision == deployment.active_revision)?;
+    Some(found.to_string())
 }
 
 pub(crate) fn jobs<'a>(view: &'a View, deployment: &'a Deployment) -> impl Iterator<Item = v1::Job> {

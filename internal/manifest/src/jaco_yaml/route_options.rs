@@ -51,6 +51,7 @@ pub(super) fn read(report: &mut Report<'_>, key: &str, field: &Field<'_>, option
                 read::duration(report, field).and_then(|time| time.as_millis().try_into().ok()).filter(|ms| *ms > 0)
         }
         "sticky" => options.sticky = read::word(report, field, &["cookie"]).is_some(),
+        "max_5xx" => options.max_5xx_permille = permille(report, field),
         "compress" => options.compress = encodings(report, field),
         _ => {
             let sides = members(report, field, &HEADERS, &[]);
@@ -165,6 +166,16 @@ fn redirect(report: &mut Report<'_>, field: &Field<'_>) -> Option<Redirect> {
     }
     let status = keys.get("status").and_then(|status| read::word(report, status, &["301", "302", "303", "307", "308"]));
     Some(Redirect { to, status: status.and_then(|status| status.parse().ok()).unwrap_or(308), keep_path })
+}
+
+/// The sign is needed: `0.5` could mean half of all answers, or one in 200.
+fn permille(report: &mut Report<'_>, field: &Field<'_>) -> Option<u32> {
+    let percent = read::text(report, field)?.strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
+    let percent = percent.filter(|percent| (0.0..100.0).contains(percent));
+    if percent.is_none() {
+        report.wrong_type(field, "a share below 100%, such as 5%");
+    }
+    percent.map(|percent| (percent * 10.0).round() as u32)
 }
 
 fn encodings(report: &mut Report<'_>, field: &Field<'_>) -> Vec<Encoding> {

@@ -38,6 +38,7 @@ static ROUTE: Table = Table {
         key("timeout"),
         key("sticky"),
         key("compress"),
+        key("max_5xx"),
     ],
 };
 

@@ -186,3 +186,13 @@ fn seeds_say_merge_or_keep_for_a_path_in_any_spelling() {
         assert!(!codes(wrong).is_empty(), "{wrong}");
     }
 }
+
+#[test]
+fn max_5xx_is_a_share_in_percent() {
+    let route = |share: &str| format!("routes: [{{domain: a.b, service: w, port: 1, max_5xx: {share}}}]");
+    let (read, _) = file(&format!("deployment: a\n{}", route("2.5%")));
+    assert_eq!(read.routes[0].spec.options.max_5xx_permille, Some(25));
+    for share in ["0.5", "100%", "-1%", "NaN%"] {
+        assert_eq!(codes(&route(share)), ["validation_failed"].into(), "{share}");
+    }
+}

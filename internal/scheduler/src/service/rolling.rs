@@ -1,6 +1,6 @@
 //! Keeps the rollout record of a service, and chooses the replicas that are replaced in a pass.
 
-use jaco_types::{FailureAction, Rollout, RolloutState, Trial, TrialState, service_key};
+use jaco_types::{DeploymentSpec, FailureAction, Rollout, RolloutState, Trial, TrialState, service_key};
 
 use super::*;
 use crate::failure::{self, Failure};
@@ -8,6 +8,9 @@ use crate::rollout::{Decision, Health, next};
 
 /// A node has tried to open a newly published port by this time after the apply.
 const PORTS_TRIED_MS: u64 = 1_500;
+/// With `max_5xx` a rollout stays open this long after its last trial: requests must have met the new containers.
+const ANSWERS_WATCHED_MS: u64 = 10_000;
+const WATCHING: &str = "it watches the answers of the routes";
 
 /// When a replica gets its new container.
 enum Turn {
@@ -179,7 +182,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         health
     }
 
-    /// The policy's decision, and the failure behind it. Newly published ports are on trial as well.
+    /// The policy's decision, and the failure behind it. Newly published ports and the answers of routes are on trial as well.
     fn decide(
         &mut self,
         rollout: &Rollout,
@@ -187,10 +190,16 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         replicas: &[&ExistingReplica<'a>],
     ) -> (Decision, Option<Failure>) {
         let ServiceInput { view, facts, release, name, spec, .. } = self.input;
+        let attempt = self.input.deployment.attempt;
+        let watches_answers = rollout.worked_before
+            && release.has_way_back()
+            && view.active_spec(&rollout.deployment).is_some_and(DeploymentSpec::limits_errors);
+        let errors = rollout.more_errors.as_ref().filter(|found| found.is_over_limit && found.attempt == attempt);
         let taken = release.new_ports(name, spec).find_map(|port| failure::of_port(view, port));
+        let failure = taken.or(errors.filter(|_| watches_answers).map(failure::of_answers));
         match self.policy.failure_action {
-            FailureAction::Rollback if taken.is_some() => return (Decision::Abort, taken),
-            FailureAction::Pause if taken.is_some() => return (Decision::Pause, taken),
+            FailureAction::Rollback if failure.is_some() => return (Decision::Abort, failure),
+            FailureAction::Pause if failure.is_some() => return (Decision::Pause, failure),
             FailureAction::Rollback | FailureAction::Pause | FailureAction::Continue => {}
         }
         let decision = next(rollout, &self.policy, health, facts.wall_ms);
@@ -200,6 +209,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         if decision == Decision::Complete && awaits_ports {
             self.plan.wake_at(ports_tried_ms);
             return (Decision::Wait, None);
+        }
+        let since_ms = rollout.batch_ended_at_ms.filter(|_| rollout.reason == WATCHING).unwrap_or(facts.wall_ms);
+        let until_ms = since_ms.min(facts.wall_ms) + ANSWERS_WATCHED_MS;
+        if decision == Decision::Complete && watches_answers && facts.wall_ms < until_ms {
+            return (Decision::Delay { since_ms: since_ms.min(facts.wall_ms), until_ms }, None);
         }
         (
             decision,
@@ -233,7 +247,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             }
             Decision::Delay { since_ms, until_ms } => {
                 rollout.batch_ended_at_ms = Some(since_ms);
-                rollout.reason = "it waits for its `delay`".to_owned();
+                rollout.reason = if health.outdated == 0 { WATCHING } else { "it waits for its `delay`" }.to_owned();
                 self.plan.wake_at(until_ms);
             }
             Decision::Hold => {

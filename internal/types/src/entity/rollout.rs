@@ -37,6 +37,31 @@ pub struct Rollout {
     /// The end of the last batch, while `delay` runs.
     #[serde(default, skip_serializing_if = "is_default")]
     pub batch_ended_at_ms: Option<u64>,
+    /// The route that has answered with more errors since it began. Since feature level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub more_errors: Option<MoreErrors>,
+}
+
+/// A rise of a route's share of 5xx answers. Shares are in thousandths.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MoreErrors {
+    /// Domain and path.
+    pub route: String,
+    /// The deployment's attempt during which it was found.
+    pub attempt: u64,
+    /// The share in the minutes before that attempt.
+    pub before_permille: u32,
+    /// The share since.
+    pub permille: u32,
+    /// It is above the route's `max_5xx`.
+    pub is_over_limit: bool,
+}
+
+impl std::fmt::Display for MoreErrors {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let [before, now] = [self.before_permille, self.permille].map(|share| f64::from(share) / 10.0);
+        write!(f, "the share of 5xx answers of {} has risen from {before} % to {now} %", self.route)
+    }
 }
 
 /// The key of a [`Rollout`] or a [`crate::Job`].

@@ -76,7 +76,12 @@ impl DeploymentSpec {
 
     /// Whether it uses anything that came with [`crate::ClusterMeta::PROBES_LEVEL`].
     pub fn needs_probes_level(&self) -> bool {
-        self.services.values().any(|service| service.container.probe.is_some())
+        self.services.values().any(|service| service.container.probe.is_some()) || self.limits_errors()
+    }
+
+    /// Whether one of its routes has `max_5xx`.
+    pub fn limits_errors(&self) -> bool {
+        self.routes.iter().any(|route| route.options.max_5xx_permille.is_some())
     }
 
     /// Whether it uses anything that came with [`crate::ClusterMeta::ROLLOUTS_LEVEL`].

@@ -104,6 +104,9 @@ pub struct RouteOptions {
     /// The encodings with which answers are compressed, the preferred one first.
     #[serde(skip_serializing_if = "is_default")]
     pub compress: Vec<Encoding>,
+    /// A rollout fails when it raises the share of 5xx answers above this, in thousandths. Since feature level 7.
+    #[serde(skip_serializing_if = "is_default")]
+    pub max_5xx_permille: Option<u32>,
 }
 
 impl RouteOptions {

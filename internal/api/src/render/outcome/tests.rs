@@ -92,6 +92,7 @@ impl Shop {
             worked_before: true,
             started_at_ms: APPLIED_AT_MS,
             batch_ended_at_ms: None,
+            more_errors: None,
         }
     }
 

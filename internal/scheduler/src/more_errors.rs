@@ -1,0 +1,71 @@
+//! Finds the rollouts after whose beginning a route answers with more errors. Pure.
+//!
+//! A release can pass its health check, and fail every real request.
+
+use std::collections::BTreeMap;
+
+use jaco_state::{Transaction, View};
+use jaco_types::{ClusterMeta, Deployment, MoreErrors, Rollout, RolloutState, Route, Stored};
+
+use crate::draft;
+use crate::usage::{RouteAnswers, Usage};
+
+/// Fewer errors may be chance.
+const LEAST_ERRORS: u64 = 5;
+/// A share has risen when it has doubled, by at least the first of these thousandths; or when it has grown by the second.
+const RISE: (u32, u32) = (5, 100);
+/// A known rise is written again when it has grown by this many thousandths.
+const WORTH_A_WRITE: u32 = 100;
+
+/// The transactions that note each rise on the rollouts that may have caused it.
+pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transaction> {
+    if !view.cluster().is_some_and(ClusterMeta::has_probes) {
+        return Vec::new();
+    }
+    let mut noted: BTreeMap<String, Rollout> = BTreeMap::new();
+    for (name, answers) in &usage.answers {
+        let Some(route) = view.get::<Route>(name) else { continue };
+        let Some(deployment) = view.get::<Deployment>(route.deployment.as_str()) else { continue };
+        let Some(found) = rise(route, deployment, *answers) else { continue };
+        // The route's own service may be a proxy, so the cause can be in any service of the deployment.
+        let is_of_release = |rollout: &&Rollout| {
+            rollout.target_revision == deployment.active_revision && rollout.state != RolloutState::Aborted
+        };
+        for rollout in view.of_deployment::<Rollout>(&deployment.name).filter(is_of_release) {
+            let known = noted.get(&rollout.key()).unwrap_or(rollout).more_errors.as_ref();
+            if known.is_none_or(|known| is_worse(&found, known)) {
+                noted.insert(rollout.key(), Rollout { more_errors: Some(found.clone()), ..rollout.clone() });
+            }
+        }
+    }
+    noted.into_values().map(|rollout| transaction(view, term, rollout)).collect()
+}
+
+fn rise(route: &Route, deployment: &Deployment, answers: RouteAnswers) -> Option<MoreErrors> {
+    let (before_permille, permille) = (answers.before.permille(), answers.since.permille());
+    let has_risen = permille >= before_permille + before_permille.clamp(RISE.0, RISE.1);
+    (has_risen && answers.since.errors >= LEAST_ERRORS).then(|| MoreErrors {
+        route: route.key(),
+        attempt: deployment.attempt,
+        before_permille,
+        permille,
+        is_over_limit: route.options.max_5xx_permille.is_some_and(|limit| permille > limit),
+    })
+}
+
+fn is_worse(found: &MoreErrors, known: &MoreErrors) -> bool {
+    found.attempt != known.attempt
+        || (found.is_over_limit, found.permille) >= (known.is_over_limit, known.permille + WORTH_A_WRITE)
+}
+
+fn transaction(view: &View, term: u64, rollout: Rollout) -> Transaction {
+    let (key, mut transaction) = (rollout.key(), draft::begin(view, term, &rollout.deployment));
+    transaction.check_unchanged::<Rollout>(key.clone(), view.version::<Rollout>(&key));
+    let is_first = view.get::<Rollout>(&key).is_some_and(|stored| stored.more_errors.is_none());
+    if let Some(found) = rollout.more_errors.as_ref().filter(|_| is_first) {
+        let subject = [("deployment", rollout.deployment.to_string()), ("service", rollout.service.to_string())];
+        transaction.audit("rollout_more_errors", subject.into_iter().chain([("reason", found.to_string())]));
+    }
+    transaction.put(rollout);
+    transaction
+}

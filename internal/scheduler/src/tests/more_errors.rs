@@ -1,0 +1,66 @@
+//! Tests what becomes of a rollout after which a route answers with more errors.
+
+use super::*;
+use crate::{Answers, RouteAnswers, Usage, note_more_errors};
+
+/// Every replica of revision 2 has passed its trial. The route leads to a proxy that has not changed.
+fn rolled_out(max_5xx_permille: Option<u32>) -> World {
+    let world = World::current(&["a"]);
+    for image in ["web:1", "web:2"] {
+        let mut release = spec("shop", [("web", with_image(service(2), image)), ("proxy", service(1))]);
+        release.routes.push(RouteSpec {
+            domain: Domain::new("shop.test").unwrap(),
+            path: String::new(),
+            service: service_name("proxy"),
+            port: 80,
+            tls: RouteTls::Off,
+            strip_path: false,
+            options: RouteOptions { max_5xx_permille, ..RouteOptions::default() },
+        });
+        world.apply(release);
+        world.settle();
+    }
+    world
+}
+
+/// Reports errors among 1,000 answers before and since. Returns the number of writes.
+fn report(world: &World, before: u64, since: u64) -> usize {
+    let [before, since] = [before, since].map(|errors| Answers { all: 1000, errors });
+    let usage =
+        Usage { answers: [("shop.test".to_owned(), RouteAnswers { before, since })].into(), ..Usage::default() };
+    let written = note_more_errors(&world.view(), TERM, &usage).into_iter().map(|write| world.commit(write).unwrap());
+    let count = written.count();
+    world.plan_all();
+    count
+}
+
+fn rollout(world: &World) -> Rollout {
+    world.view().get::<Rollout>("shop/web").unwrap().clone()
+}
+
+#[test]
+fn a_rise_is_noted_once_also_after_the_rollout_and_aborts_nothing() {
+    let world = rolled_out(None);
+    assert_eq!([(0, 4), (30, 50), (600, 650)].map(|(before, since)| report(&world, before, since)), [0; 3]);
+    assert_eq!([(2, 40), (2, 45), (2, 905)].map(|(before, since)| report(&world, before, since)), [1, 0, 1]);
+    let said = rollout(&world).more_errors.unwrap().to_string();
+    assert_eq!(said, "the share of 5xx answers of shop.test has risen from 0.2 % to 90.5 %");
+    assert_eq!((rollout(&world).state, world.audited("rollout_more_errors").len()), (RolloutState::Completed, 1));
+}
+
+#[test]
+fn with_a_limit_the_rollout_stays_open_for_a_while_and_a_rise_above_it_aborts() {
+    let world = rolled_out(Some(50));
+    report(&world, 0, 50);
+    world.wait(9);
+    assert_eq!(rollout(&world).state, RolloutState::InProgress);
+    world.wait(1);
+    assert_eq!(rollout(&world).state, RolloutState::Completed);
+
+    let world = rolled_out(Some(50));
+    report(&world, 0, 50);
+    report(&world, 0, 51);
+    let deployment = world.deployment("shop");
+    assert_eq!(deployment.active_revision, 1);
+    assert!(deployment.outcomes.last_abort.unwrap().reason.ends_with("to 5.1 %, above its `max_5xx`"));
+}
