@@ -194,9 +194,12 @@ fn check_size(
 
 /// Turns the client's header fields into those for a replica. Returns the client's side of an upgrade, if it asks for one.
 fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Option<OnUpgrade> {
-    let Routed { client, origin, destination, .. } = routed;
+    let Routed { client, origin, destination, route } = routed;
     let upgradable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
     let switch = headers::clean_request(request.headers_mut(), upgradable);
+    if !route.controlled_fields.is_empty() {
+        headers::remove_other_spellings(request.headers_mut(), &route.controlled_fields);
+    }
     if request.version() == Version::HTTP_2 {
         headers::join_cookies(request.headers_mut());
     }

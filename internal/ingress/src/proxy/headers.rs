@@ -56,9 +56,12 @@ pub(crate) fn clean_request(headers: &mut HeaderMap, upgradable: bool) -> Option
     upgrade.filter(|protocol| switches && upgradable && !has_token(protocol, "h2c"))
 }
 
-/// Further fields that concern only the connection, or that only a proxy may set. CGI, WSGI, Rack and PHP read `X_Forwarded_For` as
-/// `X-Forwarded-For`, so no name with an underscore is passed on.
+/// Further fields that concern only the connection, or that only a proxy may set, in any spelling.
 fn is_proxy_field(name: &str) -> bool {
+    if name.bytes().any(|byte| folded(byte) != byte) {
+        let plain: String = name.bytes().map(|byte| char::from(folded(byte))).collect();
+        return matches!(plain.as_str(), "content-length" | "transfer-encoding") || is_proxy_field(&plain);
+    }
     matches!(
         name,
         "keep-alive"
@@ -70,7 +73,24 @@ fn is_proxy_field(name: &str) -> bool {
             | "x-original-url"
             | "x-rewrite-url"
     ) || name.starts_with("x-forwarded-")
-        || name.contains('_')
+}
+
+/// CGI, WSGI, Rack and PHP turn names into variables, in which `X_Forwarded_For` and `X-Forwarded-For` are the same. Some of them
+/// treat all punctuation so.
+fn folded(byte: u8) -> u8 {
+    if byte.is_ascii_alphanumeric() { byte } else { b'-' }
+}
+
+/// Removes the fields that a program would take for one of the `controlled` fields, though their names differ.
+pub(crate) fn remove_other_spellings(headers: &mut HeaderMap, controlled: &[HeaderName]) {
+    let is_alike =
+        |one: &HeaderName, other: &HeaderName| one.as_str().bytes().map(folded).eq(other.as_str().bytes().map(folded));
+    let is_other_spelling =
+        |name: &&HeaderName| !controlled.contains(name) && controlled.iter().any(|own| is_alike(own, name));
+    let found: Vec<HeaderName> = headers.keys().filter(is_other_spelling).cloned().collect();
+    for name in found {
+        headers.remove(name);
+    }
 }
 
 /// Approximate size of the fields in bytes.

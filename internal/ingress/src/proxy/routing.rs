@@ -54,15 +54,30 @@ impl Destination {
         let found = table.router.find_target(self.host(), &self.target);
         match (self.scheme, found) {
             (scheme, Some((found, path))) if scheme == Scheme::Http || found.value.tls.needs_certificate() => {
+                let path = self.passed_on(table, found.value, path);
                 Ok((Arc::clone(found.value), without_prefix(path, found.strip)?))
             }
-            (Scheme::Http, _) => Ok((table.http_fallback.clone().ok_or(Refusal::NoRoute)?, self.target.normal.clone())),
+            (Scheme::Http, _) => {
+                let fallback = table.http_fallback.clone().ok_or(Refusal::NoRoute)?;
+                let path = self.passed_on(table, &fallback, &self.target.normal).clone();
+                Ok((fallback, path))
+            }
             (Scheme::Https, _) => Err(match table.tls_target(Some(self.host())) {
                 // Browsers reuse a connection for every name in its certificate. After this answer they open a new one.
                 TlsTarget::Passthrough(_) => Refusal::Misdirected,
                 TlsTarget::Certificate(_) | TlsTarget::NoCertificate => Refusal::NoRoute,
             }),
         }
+    }
+
+    /// The target as it was sent, unless a program could then serve another path than the `matched` one, on which something was decided.
+    fn passed_on<'a>(&'a self, table: &LiveTable, route: &LiveRoute, matched: &'a PathAndQuery) -> &'a PathAndQuery {
+        let Some(sent) = &self.target.sent else { return matched };
+        let was_judged = route.options.forward_auth.is_some() || self.challenge_token().is_some();
+        if was_judged || *matched != self.target.normal || !table.router.may_pass_as_sent(self.host(), &self.target) {
+            return matched;
+        }
+        sent
     }
 
     /// Whether a client that used this scheme is sent to HTTPS.
@@ -73,7 +88,7 @@ impl Destination {
 
     /// The same URL with HTTPS. NAT may map port 443 to another, so the URL has `https_port` only if `Host` has a port other than 80.
     pub(super) fn https_url(&self, https_port: u16) -> String {
-        let target = self.target.normal.as_str().trim_start_matches('*');
+        let target = self.target.as_sent().as_str().trim_start_matches('*');
         match self.host().rsplit_once(':') {
             Some((name, port)) if port.parse() != Ok(HTTP_PORT) => format!("https://{name}:{https_port}{target}"),
             Some((name, _)) => format!("https://{name}{target}"),

@@ -25,6 +25,8 @@ pub(crate) struct LiveRoute {
     pub(crate) auth_upstreams: Option<Arc<UpstreamSet>>,
     pub(crate) request_headers: HeaderEdits,
     pub(crate) response_headers: HeaderEdits,
+    /// The fields of a request that its options set or remove. The application trusts them.
+    pub(crate) controlled_fields: Vec<HeaderName>,
 }
 
 /// The part of a route that outlives a change of the table.
@@ -64,6 +66,8 @@ impl LiveRoute {
     ) -> Option<Self> {
         let opened = table.secrets.route_options.get(&state.name);
         let options = opened.unwrap_or(&rule.options).clone();
+        let copied = options.forward_auth.iter().flat_map(|auth| &auth.copy_headers);
+        let controlled = options.request_headers.set.keys().chain(&options.request_headers.remove).chain(copied);
         Some(LiveRoute {
             state,
             tls: rule.tls,
@@ -73,6 +77,7 @@ impl LiveRoute {
             auth_upstreams: rule.auth_backend.and_then(|backend| sets.get(backend).cloned()),
             request_headers: HeaderEdits::new(&options.request_headers, SecretText::reveal),
             response_headers: HeaderEdits::new(&options.response_headers, String::as_str),
+            controlled_fields: controlled.filter_map(|name| name.parse().ok()).collect(),
             options,
         })
     }

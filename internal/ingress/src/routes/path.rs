@@ -1,4 +1,4 @@
-//! Brings paths into the one form in which they are compared with routes and passed on. Pure.
+//! Brings paths into the one form in which they are compared with routes. Pure.
 //!
 //! Many programs take different spellings of a path for the same path. If the ingress compared paths as they are written, `//admin`
 //! would bypass the route that protects `/admin`, and still reach a program that serves it as `/admin`.
@@ -20,6 +20,8 @@ pub(crate) struct BadPath;
 #[derive(Debug)]
 pub(crate) struct Target {
     pub(crate) normal: PathAndQuery,
+    /// The target as it was sent; `None` if that is the normal form.
+    pub(crate) sent: Option<PathAndQuery>,
     /// The target as a program reads it that takes `%2F` for a slash; `None` when the path has no `%2F`.
     pub(crate) slashes_decoded: Option<PathAndQuery>,
 }
@@ -42,8 +44,27 @@ impl Target {
             (Cow::Borrowed(_), Some(as_sent)) if !as_sent.as_str().starts_with('?') => as_sent.clone(),
             _ => with_query(&path, uri.query())?,
         };
-        Ok(Target { normal, slashes_decoded })
+        let sent = match path {
+            Cow::Owned(path) if path != uri.path() => Some(with_query(uri.path(), uri.query())?),
+            Cow::Owned(_) | Cow::Borrowed(_) => None,
+        };
+        Ok(Target { normal, sent, slashes_decoded })
     }
+
+    /// The target as it was sent.
+    pub(crate) fn as_sent(&self) -> &PathAndQuery {
+        self.sent.as_ref().unwrap_or(&self.normal)
+    }
+}
+
+/// Whether all programs agree on the folder in which this path begins. They differ on dot segments, on `\`, on a stray `%` and on
+/// bytes beyond ASCII, and some read a leading `//` as the start of a host.
+pub(crate) fn has_one_reading(path: &str) -> bool {
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    !path.starts_with("//")
+        && path.bytes().all(|byte| is_plain(byte) || b"%[]{}|^".contains(&byte))
+        && path.split('%').skip(1).all(is_escape)
+        && unescape(path).split('/').all(|segment| !matches!(segment, "." | ".."))
 }
 
 fn with_query(path: &str, query: Option<&str>) -> Result<PathAndQuery, BadPath> {

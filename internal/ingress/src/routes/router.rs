@@ -64,7 +64,7 @@ impl<T> Router<T> {
         }
     }
 
-    /// Finds the rule for a target, and the form in which the target is to be passed on.
+    /// Finds the rule for a target, and the form of the target that the rule matches.
     ///
     /// Some programs read `%2F` as a slash, so `/admin%2Fx` must not bypass the rule for `/admin`. If the target belongs to another rule
     /// when it is read that way, that rule applies, and the target is passed on with slashes. Otherwise `%2F` stays.
@@ -82,6 +82,27 @@ impl<T> Router<T> {
     /// Finds the rule of this host with the longest prefix of `path`, else the host's catch-all. `host` may be written as in a `Host`
     /// header: in any case, with or without a port or a trailing dot. `path` must be in normal form.
     pub fn find(&self, host: &str, path: &str) -> Option<Found<'_, T>> {
+        let host = self.host(host)?;
+        host.longest_prefix(path)
+            .map(|(length, rule)| Found { value: &rule.value, strip: if rule.strip { length } else { 0 } })
+            .or_else(|| host.catch_all.as_ref().map(|rule| Found { value: &rule.value, strip: 0 }))
+    }
+
+    /// Whether no program can take the target, as it was sent, for one of another rule than that of its normal form.
+    pub(crate) fn may_pass_as_sent(&self, host: &str, target: &Target) -> bool {
+        let Some(host) = self.host(host).filter(|host| !host.prefixes.is_empty()) else { return true };
+        let (sent, normal) = (target.as_sent().path(), target.normal.path());
+        let begins_alike = match host.longest_prefix(normal) {
+            None => true,
+            Some((length, rule)) => {
+                let rest = normal.get(..length).and_then(|prefix| sent.strip_prefix(prefix));
+                rest.is_some_and(|rest| !(rule.strip && rest.starts_with("//")))
+            }
+        };
+        begins_alike && path::has_one_reading(sent)
+    }
+
+    fn host(&self, host: &str) -> Option<&Host<T>> {
         let name = fold_host(host)?;
         let wildcard = || {
             let is_label = |label: &str| {
@@ -90,10 +111,7 @@ impl<T> Router<T> {
             let (_, base) = name.split_once('.').filter(|(label, _)| is_label(label))?;
             self.hosts.get(format!("*.{base}").as_str())
         };
-        let host = self.hosts.get(name.as_ref()).or_else(wildcard)?;
-        host.longest_prefix(path)
-            .map(|(length, rule)| Found { value: &rule.value, strip: if rule.strip { length } else { 0 } })
-            .or_else(|| host.catch_all.as_ref().map(|rule| Found { value: &rule.value, strip: 0 }))
+        self.hosts.get(name.as_ref()).or_else(wildcard)
     }
 }
 

@@ -52,10 +52,25 @@ async fn paths_are_stripped_where_asked() {
         ("/apix", "/apix"),
         ("/keep/x", "/keep/x"),
         ("/a%20b/?q=%2F", "/a%20b/?q=%2F"),
-        ("/a%2fb//?q=//%61", "/a%2Fb/?q=//%61"),
+        ("/a%2fb//?q=//%61", "/a%2fb//?q=//%61"),
+        ("/api/bucket//%7Ekey%c3", "/bucket//%7Ekey%c3"),
+        ("/%61pi/bucket//key", "/bucket/key"),
+        ("/keep/./a//b", "/keep/a/b"),
+        ("//a//b", "/a/b"),
     ] {
         let reply = client.get(sent).await;
         assert!(reply.text().starts_with(&format!("GET {seen} HTTP/1.1\n")), "{sent}: {}", reply.text());
+    }
+}
+
+#[tokio::test]
+async fn the_only_route_of_a_domain_gets_every_path_as_it_was_sent() {
+    let replica = Replica::describing().await;
+    let (_ingress, address) = start(&table(&[replica.address]));
+    let mut client = Client::connect(address).await;
+    for path in ["/resize/300/https://img.test/a.png", "//bucket/dir//key", "/%c3%a4%7E", "/a/./b/../c", "/100%"] {
+        let reply = client.get(path).await;
+        assert!(reply.text().starts_with(&format!("GET {path} HTTP/1.1\n")), "{path}: {}", reply.text());
     }
 }
 

@@ -238,3 +238,14 @@ async fn requests_are_counted_by_route_and_logged_without_their_query_unless_ask
         );
     }
 }
+
+#[tokio::test]
+async fn fields_with_underscores_arrive_unless_they_spell_one_that_the_route_controls() {
+    let replica = Replica::describing().await;
+    let options = json!({"request_headers": {"set": {"x-tenant": "a"}, "remove": ["remote_user"]}});
+    let (_ingress, address) = start(&table_with(&[replica.address], options));
+    let fields = [("api_key", "k"), ("x_tenant", "forged"), ("remote-user", "forged"), ("remote_user", "forged")];
+    let reply = ask(address, "/", &fields).await;
+    let seen = reply.text();
+    assert!(seen.contains("api_key: k\n") && seen.contains("x-tenant: a\n") && !seen.contains("forged"), "{seen}");
+}

@@ -106,12 +106,16 @@ fn fields_in_which_a_client_describes_itself_are_replaced() {
         ("x_forwarded_for", "6.6.6.6"),
         ("x-forwarded_for", "6.6.6.6"),
         ("x_real_ip", "6.6.6.6"),
-        ("remote_user", "root"),
-        ("_", "1"),
+        ("x.forwarded.for", "6.6.6.6"),
+        ("x_forwarded_user", "root"),
+        ("content_length", "1"),
+        ("transfer_encoding", "chunked"),
     ] {
         assert_eq!(passed(&[(name, value), (name, value)]), own, "{name}");
     }
-    assert_eq!(passed(&[("x-forward", "1")]).len(), own.len() + 1);
+    for name in ["x-forward", "api_key", "user_id", "_"] {
+        assert_eq!(passed(&[(name, "1")]).len(), own.len() + 1, "{name}");
+    }
 }
 
 #[test]
