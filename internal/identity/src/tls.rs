@@ -17,6 +17,7 @@
 #![allow(clippy::disallowed_methods)] // Here, and nowhere else, TLS configurations are made.
 
 mod accept;
+mod any_server;
 mod authorities;
 mod connect;
 mod credential;

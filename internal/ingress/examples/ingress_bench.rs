@@ -33,7 +33,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             service: ServiceName::new("upstream")?,
             port: upstream.port(),
             protocol: UpstreamProtocol::Http1,
-            endpoints: vec![Endpoint { remote: None, address: upstream, container: "upstream".to_owned() }],
+            endpoints: vec![Endpoint {
+                remote: None,
+                protocol: None,
+                address: upstream,
+                container: "upstream".to_owned(),
+            }],
             is_starting: false,
             may_sleep: false,
         }],

@@ -36,9 +36,14 @@ pub struct Limits {
     pub http2_stream_window: u32,
     /// The same for all requests of a connection.
     pub http2_window: u32,
+    /// Bytes of an answer that an h2c replica on another node may send before the client takes them: 300 Mbit/s at 25 ms.
+    pub distant_answer_bytes: usize,
+    /// Answers that may use that much at once. Further ones get `piece_bytes`.
+    pub distant_answers: usize,
     /// Time a client has to send a whole request head: until then its connection only takes up room.
     pub header_timeout: Duration,
-    /// Time a connection may stay open between two requests; longer than the minute for which many clients keep idle connections.
+    /// Time a connection may stay open between two requests; longer than the ten minutes for which clouds' balancers keep theirs, as a
+    /// request that meets the close fails.
     pub idle_timeout: Duration,
     /// Time for which a body may stand still because the client neither sends nor takes its next part, or because the replica does not
     /// take it. Then the connection is closed; over HTTP/2 only the request ends.
@@ -105,8 +110,10 @@ impl Default for Limits {
             http2_streams: 100,
             http2_stream_window: 64 * 1024,
             http2_window: 1024 * 1024,
+            distant_answer_bytes: 2 * 1024 * 1024,
+            distant_answers: 64,
             header_timeout: Duration::from_secs(10),
-            idle_timeout: Duration::from_secs(75),
+            idle_timeout: Duration::from_secs(620),
             stall_timeout: Duration::from_secs(60),
             connect_timeout: Duration::from_secs(3),
             response_timeout: None,

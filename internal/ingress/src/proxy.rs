@@ -28,6 +28,7 @@ use response_body::ResponseBody;
 use routing::{Destination, Routed};
 use tally::Tally;
 
+mod attempt;
 mod basic_auth;
 mod compress;
 pub(crate) mod exchange;

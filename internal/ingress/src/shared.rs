@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arc_swap::ArcSwap;
 use ipnet::IpNet;
-use jaco_identity::{SessionTickets, SystemWallClock, WallClock, WebAcceptor, WebCertificate, WebError};
+use jaco_identity::{SessionTickets, SystemWallClock, WallClock, WebAcceptor, WebCertificate, WebConnector, WebError};
 use jaco_types::{HTTPS_PORT, UnavailablePorts};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -39,11 +39,14 @@ pub(crate) struct Shared {
     /// One permit, so that bcrypt never takes more than one core.
     pub(crate) password_check: Arc<Semaphore>,
     pub(crate) encoders: Arc<Semaphore>,
+    /// Answers of distant h2c replicas that have a wide window.
+    pub(crate) distant_answers: Arc<Semaphore>,
     pub(crate) access_log: Option<AccessLog>,
     pub(crate) https_port: u16,
     pub(crate) trusted_proxies: Vec<IpNet>,
     tickets: Arc<SessionTickets>,
     placeholder: OnceLock<Result<WebAcceptor, WebError>>,
+    container_tls: OnceLock<Result<WebConnector, WebError>>,
     pub(crate) stats: Box<[WorkerStats]>,
     /// Published ports that cannot be opened, with the reason.
     pub(crate) unavailable_ports: watch::Sender<UnavailablePorts>,
@@ -92,11 +95,13 @@ impl Shared {
             held: Arc::new(ClientCount::new(limits.held_requests, limits.held_requests)),
             password_check: Arc::new(Semaphore::new(1)),
             encoders: Arc::new(Semaphore::new(limits.encoders)),
+            distant_answers: Arc::new(Semaphore::new(limits.distant_answers)),
             access_log: None,
             https_port: HTTPS_PORT,
             trusted_proxies: Vec::new(),
             tickets: Arc::new(SessionTickets::new(SystemWallClock)),
             placeholder: OnceLock::new(),
+            container_tls: OnceLock::new(),
             stats: (0..workers).map(|_| WorkerStats::default()).collect(),
             unavailable_ports: watch::Sender::default(),
             stop: Stop::default(),
@@ -122,6 +127,11 @@ impl Shared {
             )
         };
         self.placeholder.get_or_init(make).clone().map_err(io::Error::other)
+    }
+
+    /// Connects to containers that speak HTTPS.
+    pub(crate) fn container_tls(&self) -> io::Result<WebConnector> {
+        self.container_tls.get_or_init(WebConnector::unverified).clone().map_err(io::Error::other)
     }
 
     /// Puts a table in force. Returns false if it already is.

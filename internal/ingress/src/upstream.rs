@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http1;
 use jaco_types::NodeId;
 use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
@@ -20,9 +20,12 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::routes::table::UpstreamProtocol;
 use crate::short_hash::short_hash;
 use body::RequestBody;
+use http2_pool::{Http2Connection, Http2Pool, Window};
 
+mod answer_first;
 pub(crate) mod body;
 pub(crate) mod connect;
+pub(crate) mod http2_pool;
 pub(crate) mod relay;
 #[cfg(test)]
 mod tests;
@@ -58,7 +61,7 @@ pub(crate) struct Upstream {
 #[repr(align(128))]
 struct IdlePool {
     http1: Mutex<Vec<IdleConnection>>,
-    http2: Mutex<Option<http2::SendRequest<RequestBody>>>,
+    http2: Mutex<Http2Pool>,
 }
 
 /// An HTTP/1 connection to an upstream. Dropping it closes it at once. The HTTP library alone would first wait until the upstream has
@@ -66,6 +69,8 @@ struct IdlePool {
 pub(crate) struct Http1Connection {
     pub(crate) sender: http1::SendRequest<RequestBody>,
     pub(crate) task: AbortOnDropHandle<()>,
+    /// The name in its TLS handshake. Servers refuse requests for other names on it.
+    pub(crate) server_name: Option<Box<str>>,
 }
 
 struct IdleConnection {
@@ -113,7 +118,7 @@ impl Upstream {
         if withdrawn {
             for pool in &self.pools {
                 lock(&pool.http1).clear();
-                *lock(&pool.http2) = None;
+                *lock(&pool.http2) = Http2Pool::default();
             }
         }
     }
@@ -147,15 +152,20 @@ impl Upstream {
     }
 
     /// An idle HTTP/1 connection of this worker that can take a request now.
-    pub(crate) fn take_http1(&self, worker: usize, max_idle: Duration) -> Option<Http1Connection> {
+    pub(crate) fn take_http1(
+        &self,
+        worker: usize,
+        max_idle: Duration,
+        server_name: Option<&str>,
+    ) -> Option<Http1Connection> {
         let mut idle = lock(&self.pools.get(worker)?.http1);
         let mut position = idle.len();
         while position > 0 {
             position -= 1;
-            let sender = &idle.get(position)?.connection.sender;
+            let Http1Connection { sender, server_name: own_name, .. } = &idle.get(position)?.connection;
             if sender.is_closed() {
                 idle.swap_remove(position);
-            } else if sender.is_ready() {
+            } else if sender.is_ready() && own_name.as_deref() == server_name {
                 let found = idle.swap_remove(position);
                 if found.since.elapsed() < max_idle {
                     return Some(found.connection);
@@ -181,18 +191,16 @@ impl Upstream {
         }
     }
 
-    pub(crate) fn shared_http2(&self, worker: usize) -> Option<http2::SendRequest<RequestBody>> {
-        let mut shared = lock(&self.pools.get(worker)?.http2);
-        if shared.as_ref().is_some_and(http2::SendRequest::is_closed) {
-            *shared = None;
-        }
-        shared.clone()
+    pub(crate) fn shared_http2(&self, worker: usize, window: Window) -> Option<Http2Connection> {
+        lock(&self.pools.get(worker)?.http2).with_room(window)
     }
 
-    pub(crate) fn share_http2(&self, worker: usize, sender: http2::SendRequest<RequestBody>) {
+    pub(crate) fn share_http2(&self, worker: usize, connection: &Http2Connection, bound: usize) {
         if let Some(pool) = self.pools.get(worker) {
             let mut shared = lock(&pool.http2);
-            *shared = (!self.is_withdrawn()).then_some(sender);
+            if !self.is_withdrawn() {
+                shared.add(connection, bound);
+            }
         }
     }
 
@@ -200,10 +208,7 @@ impl Upstream {
     pub(crate) fn sweep(&self, worker: usize, max_idle: Duration) {
         let Some(pool) = self.pools.get(worker) else { return };
         lock(&pool.http1).retain(|idle| !idle.connection.sender.is_closed() && idle.since.elapsed() < max_idle);
-        let mut shared = lock(&pool.http2);
-        if shared.as_ref().is_some_and(|sender| sender.is_closed() || self.active() == 0) {
-            *shared = None;
-        }
+        lock(&pool.http2).close_idle();
     }
 }
 

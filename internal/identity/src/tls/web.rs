@@ -13,6 +13,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{StartHandshake, TlsConnector, client, server};
 
+use super::any_server::AnyServer;
 use super::tickets::SessionTickets;
 use crate::web::{WebCertificate, WebError, certified_key, provider, read_chain};
 
@@ -85,7 +86,7 @@ impl WebAcceptor {
     }
 }
 
-/// Connects to HTTPS servers outside of the cluster. Cheap to clone.
+/// Connects to HTTPS servers that are no nodes. Cheap to clone.
 #[derive(Clone)]
 pub struct WebConnector(TlsConnector);
 
@@ -102,7 +103,15 @@ impl WebConnector {
         Ok(WebConnector(Arc::new(config).into()))
     }
 
-    /// Makes the handshake, and verifies that the server is `host`. The caller sets the deadline.
+    /// For the cluster's own containers: accepts any certificate.
+    pub fn unverified() -> Result<Self, WebError> {
+        let verifier = Arc::new(AnyServer(provider().signature_verification_algorithms.supported_schemes()));
+        let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let builder = builder.map_err(WebError::of)?.dangerous().with_custom_certificate_verifier(verifier);
+        Ok(WebConnector(Arc::new(builder.with_no_client_auth()).into()))
+    }
+
+    /// Makes the handshake with the server `host`. The caller sets the deadline.
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         host: &str,

@@ -11,16 +11,16 @@ use http::{Method, Request, Response, Uri, Version};
 use hyper::body::Incoming;
 use tokio::time::Instant;
 
+use super::attempt::{self, Failure};
 use super::reply::Refusal;
 use super::request_body::{EndsUpload, Upload};
 use super::response_body::BorrowedConnection;
 use super::routing::Routed;
 use crate::client::admission::ClientGuard;
-use crate::proxy_protocol::Addresses;
 use crate::routes::live_route::LiveRoute;
 use crate::routes::table::UpstreamProtocol;
 use crate::upstream::body::RequestBody;
-use crate::upstream::{InFlightGuard, UpstreamSet, connect};
+use crate::upstream::{InFlightGuard, UpstreamSet};
 use crate::worker::Worker;
 
 /// How often a held request tries again. No event tells when a program begins to listen.
@@ -58,16 +58,6 @@ pub(super) struct Outbound<'a> {
     held: Option<(Instant, ClientGuard)>,
 }
 
-/// Why a try failed.
-enum Failure {
-    /// No connection could be opened, so the request was not sent.
-    Unconnected(Box<Request<RequestBody>>),
-    /// The connection ended before an answer began; `request` is there if it was never written.
-    Unanswered { request: Option<Box<Request<RequestBody>>>, reused: bool },
-    /// The answer is not valid HTTP.
-    Unreadable,
-}
-
 impl<'a> Outbound<'a> {
     pub(super) fn new(
         routed: &'a Routed<'a>,
@@ -102,17 +92,29 @@ impl<'a> Outbound<'a> {
                 Some(target) => target,
                 None => Box::pin(self.hold()).await?,
             };
-            let protocol = target.upstream().key.protocol;
+            // HTTP/2 has no upgrades. Most servers with h2c take them over HTTP/1.1 on the same port.
+            let tries_upgrade =
+                target.upstream().key.protocol == UpstreamProtocol::H2c && request.headers().contains_key(UPGRADE);
+            let protocol = if tries_upgrade { UpstreamProtocol::Http1 } else { target.upstream().key.protocol };
             self.adapt(&mut request, protocol)?;
             let sent = match protocol {
                 UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 => {
-                    send_http1(worker, target, request, &addresses, self.fresh_only).await
+                    attempt::http1(worker, target, request, &addresses, None, self.fresh_only).await
                 }
-                UpstreamProtocol::H2c => Box::pin(send_http2(worker, target, request, &addresses)).await,
+                UpstreamProtocol::Https => {
+                    let name = self.routed.destination.server_name(target.upstream().key.address.ip());
+                    Box::pin(attempt::http1(worker, target, request, &addresses, Some(&name), self.fresh_only)).await
+                }
+                UpstreamProtocol::H2c => Box::pin(attempt::http2(worker, target, request, &addresses)).await,
             };
             match sent {
                 Ok((answer, borrowed)) => {
                     return Ok((answer, BorrowedConnection { _upload: self.upload.map(EndsUpload), ..borrowed }));
+                }
+                Err((Failure::Unanswered { reused: false, .. } | Failure::Unreadable, _)) if tries_upgrade => {
+                    let (method, mut headers) = self.repeatable.clone().ok_or(Refusal::Upstream)?;
+                    headers.remove(UPGRADE);
+                    request = rebuild(method, headers);
                 }
                 Err((failure, target)) => request = self.after_failure(worker, failure, &target)?,
             }
@@ -184,7 +186,7 @@ impl<'a> Outbound<'a> {
     fn adapt(&self, request: &mut Request<RequestBody>, protocol: UpstreamProtocol) -> Result<(), Refusal> {
         let (host, path) = (&self.routed.destination.host, &self.path);
         match protocol {
-            UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 => {
+            UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 | UpstreamProtocol::Https => {
                 // Most requests already have the right target. A request that was tried over HTTP/2 before has lost its Host field.
                 if request.uri().authority().is_some() || request.uri().path_and_query() != Some(path) {
                     *request.uri_mut() = Uri::from(path.clone());
@@ -202,6 +204,13 @@ impl<'a> Outbound<'a> {
                 parts.path_and_query = Some(path.clone());
                 *request.uri_mut() = Uri::from_parts(parts).map_err(|_| Refusal::BadHost)?;
                 *request.version_mut() = Version::HTTP_2;
+                // A call that streams in both directions may be silent for long. Pings tell whether its client is still there.
+                if let Some(upload) = &self.upload
+                    && self.routed.client.activity.is_multiplexed()
+                    && !request.headers().contains_key(CONTENT_LENGTH)
+                {
+                    upload.allow_pauses();
+                }
                 for name in [HOST, TRANSFER_ENCODING, CONNECTION, UPGRADE] {
                     request.headers_mut().remove(name);
                 }
@@ -269,70 +278,4 @@ fn rebuild(method: Method, headers: HeaderMap) -> Request<RequestBody> {
     *request.method_mut() = method;
     *request.headers_mut() = headers;
     request
-}
-
-type Sent = Result<Answer, (Failure, InFlightGuard)>;
-
-async fn send_http1(
-    worker: &Arc<Worker>,
-    target: InFlightGuard,
-    request: Request<RequestBody>,
-    addresses: &Addresses,
-    fresh_only: bool,
-) -> Sent {
-    let limits = &worker.shared.limits;
-    let idle = if fresh_only { None } else { target.upstream().take_http1(worker.index, limits.upstream_idle_timeout) };
-    let reused = idle.is_some();
-    let mut connection = match idle {
-        Some(connection) => connection,
-        None => match Box::pin(connect::http1(worker, target.upstream(), addresses)).await {
-            Ok(connection) => connection,
-            Err(error) => {
-                tracing::debug!(address = %target.upstream().key.address, %error, "upstream not reached");
-                return Err((Failure::Unconnected(Box::new(request)), target));
-            }
-        },
-    };
-    let answer = connection.sender.try_send_request(request).await;
-    match answer {
-        Ok(answer) => Ok((
-            answer,
-            BorrowedConnection { worker: Arc::clone(worker), target, connection: Some(connection), _upload: None },
-        )),
-        Err(mut error) => {
-            let request = error.take_message().map(Box::new);
-            Err((failure_of(error.error(), request, reused), target))
-        }
-    }
-}
-
-async fn send_http2(
-    worker: &Arc<Worker>,
-    target: InFlightGuard,
-    request: Request<RequestBody>,
-    addresses: &Addresses,
-) -> Sent {
-    let shared = target.upstream().shared_http2(worker.index);
-    let reused = shared.is_some();
-    let mut sender = match shared {
-        Some(sender) => sender,
-        None => match connect::http2(worker, target.upstream(), addresses).await {
-            Ok(sender) => sender,
-            Err(_error) => return Err((Failure::Unconnected(Box::new(request)), target)),
-        },
-    };
-    let answer = sender.try_send_request(request).await;
-    match answer {
-        Ok(answer) => {
-            Ok((answer, BorrowedConnection { worker: Arc::clone(worker), target, connection: None, _upload: None }))
-        }
-        Err(mut error) => {
-            let request = error.take_message().map(Box::new);
-            Err((failure_of(error.error(), request, reused), target))
-        }
-    }
-}
-
-fn failure_of(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, reused: bool) -> Failure {
-    if error.is_parse() { Failure::Unreadable } else { Failure::Unanswered { request, reused } }
 }

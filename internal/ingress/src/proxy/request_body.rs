@@ -1,7 +1,7 @@
 //! Streams the body of a request from the client to an upstream, without ever holding all of it.
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker, ready};
 
@@ -19,6 +19,8 @@ use crate::worker::OWN_END;
 #[derive(Default)]
 pub(crate) struct Upload {
     failure: AtomicU8,
+    /// The client may be silent for any length of time.
+    may_pause: AtomicBool,
     /// Ends the task that sends the body, when it is sent over HTTP/2.
     task: OnceLock<CancellationToken>,
     /// The route that counts its bytes, and their limit.
@@ -32,6 +34,10 @@ impl Upload {
     /// Call it before the body is read.
     pub(crate) fn set_route(&self, route: &Arc<RouteState>, limit: Option<u64>) {
         self.route.get_or_init(|| (Arc::clone(route), limit));
+    }
+
+    pub(crate) fn allow_pauses(&self) {
+        self.may_pause.store(true, Relaxed);
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -118,7 +124,7 @@ impl Streamed {
         // This is called only after the connection to the replica has taken the piece before.
         self.exchange.body_offered(false);
         let polled = self.next_frame(cx);
-        self.exchange.body_awaited(polled.is_pending());
+        self.exchange.body_awaited(polled.is_pending() && !self.upload.may_pause.load(Relaxed));
         let Some(frame) = ready!(polled) else { return Poll::Ready(None) };
         let frame = match frame {
             Ok(frame) => frame,

@@ -8,11 +8,13 @@ use std::time::Instant;
 use bytes::{Buf, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::proxy::compress::Encoder;
 use crate::proxy::exchange::{Exchange, NotTaken, Piece};
 use crate::proxy::request_body::EndsUpload;
 use crate::proxy::tally::Tally;
+use crate::upstream::http2_pool::Http2Connection;
 use crate::upstream::{Http1Connection, InFlightGuard};
 use crate::worker::Worker;
 
@@ -22,6 +24,8 @@ pub(crate) struct BorrowedConnection {
     pub(crate) target: InFlightGuard,
     /// `None` for HTTP/2, whose connections are shared.
     pub(crate) connection: Option<Http1Connection>,
+    /// Only for HTTP/2: its place on a connection, and its right to a wide window.
+    pub(crate) _stream: Option<Box<(Http2Connection, Option<OwnedSemaphorePermit>)>>,
     /// `None` for a request without a body.
     pub(crate) _upload: Option<EndsUpload>,
 }

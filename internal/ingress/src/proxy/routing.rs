@@ -1,11 +1,12 @@
 //! Decides which route a request belongs to, and whether it is redirected. Pure.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, StatusCode};
-use jaco_types::{HTTP_PORT, Redirect, RouteTls};
+use jaco_types::{Domain, HTTP_PORT, Redirect, RouteTls};
 
 use super::origin::Origin;
 use super::reply::Refusal;
@@ -36,6 +37,15 @@ pub(super) struct Destination {
 impl Destination {
     fn host(&self) -> &str {
         self.host.to_str().unwrap_or_default()
+    }
+
+    /// The name for a TLS handshake with the container at `address`: the host, if that is a domain name.
+    pub(super) fn server_name(&self, address: IpAddr) -> String {
+        let name = self.host().split(':').next().unwrap_or_default();
+        match Domain::new(&name.trim_end_matches('.').to_ascii_lowercase()) {
+            Ok(domain) if !name.starts_with('*') => domain.as_str().to_owned(),
+            Ok(_) | Err(_) => address.to_string(),
+        }
     }
 
     /// Tokens are base64url. Any other character could lead out of the folder in a program that reads paths in its own way.

@@ -129,7 +129,7 @@ impl Registry {
                 let key = UpstreamKey {
                     address: endpoint.address,
                     container: endpoint.container.clone(),
-                    protocol: backend.protocol,
+                    protocol: endpoint.protocol.unwrap_or(backend.protocol),
                     remote: endpoint.remote,
                 };
                 self.upstream(key, setup.workers)

@@ -15,11 +15,16 @@ use crate::routes::table::{Backend, Endpoint, PortRule, RouteRule, Table, Upstre
 #[cfg(test)]
 mod tests;
 
-/// Label of a service that wants its requests over HTTP/2 without TLS: `jaco.io/h2c: "true"`.
+/// Label of a service that wants its requests over HTTP/2 without TLS.
 pub const H2C_LABEL: &str = "jaco.io/h2c";
 
-/// Label of a service that wants the PROXY protocol: `"true"`, or its container ports such as `"443,8443"`.
-const PROXY_PROTOCOL_LABEL: &str = "jaco.io/proxy-protocol";
+/// The labels by which a service asks for a protocol; the first one that applies counts. The value is `"true"`, or container ports such
+/// as `"443,8443"`.
+const PROTOCOL_LABELS: [(&str, UpstreamProtocol); 3] = [
+    ("jaco.io/proxy-protocol", UpstreamProtocol::ProxyV2),
+    ("jaco.io/https", UpstreamProtocol::Https),
+    (H2C_LABEL, UpstreamProtocol::H2c),
+];
 
 type ServiceKey<'a> = (&'a DeploymentName, &'a ServiceName);
 
@@ -61,14 +66,16 @@ pub fn render(view: &View, own: NodeId) -> Table {
         *positions.entry(destination).or_insert_with_key(|destination: &Destination<'_>| {
             let Destination { key, port, .. } = *destination;
             let may_sleep = may_sleep(view, key);
+            let protocol = protocol_of(view.active_spec(key.0), key.1, port).unwrap_or_default();
+            let endpoints = candidates.get(&key).map(|found| endpoints(view, found, destination, protocol));
             table.backends.push(Backend {
                 deployment: key.0.clone(),
                 service: key.1.clone(),
                 port,
-                protocol: protocol(view, key, port),
+                protocol,
                 may_sleep,
                 is_starting: (may_sleep || starting.contains(&key)) && !candidates.contains_key(&key),
-                endpoints: candidates.get(&key).map(|found| endpoints(found, destination)).unwrap_or_default(),
+                endpoints: endpoints.unwrap_or_default(),
             });
             table.backends.len() - 1
         })
@@ -181,15 +188,22 @@ fn may_sleep(view: &View, (deployment, service): ServiceKey<'_>) -> bool {
 }
 
 /// Containers on unreachable nodes are used only when there are no others. They may still answer: perhaps only their daemon is away.
-fn endpoints(candidates: &[Candidate], destination: &Destination<'_>) -> Vec<Endpoint> {
+fn endpoints(
+    view: &View,
+    candidates: &[Candidate],
+    destination: &Destination<'_>,
+    usual: UpstreamProtocol,
+) -> Vec<Endpoint> {
     let only_doubtful = candidates.iter().all(|candidate| candidate.is_doubtful);
-    let endpoint = |candidate: &Candidate| Endpoint {
-        address: SocketAddr::new(
-            candidate.address,
-            *destination.other_ports.get(&candidate.revision).unwrap_or(&destination.port),
-        ),
-        container: candidate.container.clone(),
-        remote: candidate.remote,
+    let (deployment, service) = destination.key;
+    let endpoint = |candidate: &Candidate| {
+        let port = *destination.other_ports.get(&candidate.revision).unwrap_or(&destination.port);
+        Endpoint {
+            address: SocketAddr::new(candidate.address, port),
+            container: candidate.container.clone(),
+            remote: candidate.remote,
+            protocol: protocol_of(view.spec(deployment, candidate.revision), service, port).filter(|own| *own != usual),
+        }
     };
     candidates.iter().filter(|candidate| only_doubtful || !candidate.is_doubtful).map(endpoint).collect()
 }
@@ -214,15 +228,10 @@ fn is_https_only(view: &View, route: &Route) -> bool {
     route.tls.needs_certificate() && ((is_issued && is_renewed) || view.custom_certificate(&route.domain).is_some())
 }
 
-fn protocol(view: &View, (deployment, service): ServiceKey<'_>, port: u16) -> UpstreamProtocol {
-    let label = |name| view.active_spec(deployment)?.services.get(service)?.container.labels.get(name);
-    if label(PROXY_PROTOCOL_LABEL)
-        .is_some_and(|ports| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port)))
-    {
-        UpstreamProtocol::ProxyV2
-    } else if label(H2C_LABEL).is_some_and(|value| value == "true") {
-        UpstreamProtocol::H2c
-    } else {
-        UpstreamProtocol::Http1
-    }
+/// `None` if the revision is not stored, or lacks the service.
+fn protocol_of(revision: Option<&DeploymentSpec>, service: &ServiceName, port: u16) -> Option<UpstreamProtocol> {
+    let labels = &revision?.services.get(service)?.container.labels;
+    let names_port = |ports: &String| ports == "true" || ports.split(',').any(|named| named.trim().parse() == Ok(port));
+    let asked = PROTOCOL_LABELS.iter().find(|(label, _)| labels.get(*label).is_some_and(names_port));
+    Some(asked.map_or(UpstreamProtocol::Http1, |(_, protocol)| *protocol))
 }

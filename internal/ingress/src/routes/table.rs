@@ -94,6 +94,8 @@ pub enum UpstreamProtocol {
     H2c,
     /// Each connection begins with a header of the PROXY protocol, version 2. It carries one request of HTTP/1.1, or passed-on bytes.
     ProxyV2,
+    /// HTTP/1.1 with keep-alive, inside TLS.
+    Https,
 }
 
 /// The address at which one container answers.
@@ -106,4 +108,7 @@ pub struct Endpoint {
     /// The container's node, if that is not this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remote: Option<NodeId>,
+    /// Its protocol, if that is not the backend's: it runs a revision with other labels.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub protocol: Option<UpstreamProtocol>,
 }

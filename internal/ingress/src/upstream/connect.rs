@@ -1,16 +1,20 @@
 //! Opens connections to upstreams.
 
+use std::future::{Future as _, poll_fn};
 use std::io;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
 
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::body::RequestBody;
+use super::answer_first::AnswerFirst;
+use super::http2_pool::{Http2Connection, Window};
+use super::lock;
 use crate::limits::Limits;
 use crate::listen;
 use crate::proxy_protocol::Addresses;
@@ -50,13 +54,27 @@ pub(crate) async fn tcp(
     Ok(stream)
 }
 
+/// With a `server_name`, the connection has TLS.
 pub(crate) async fn http1(
     worker: &Arc<Worker>,
     upstream: &Upstream,
     addresses: &Addresses,
+    server_name: Option<&str>,
 ) -> Result<Http1Connection, ConnectError> {
-    let piece = worker.shared.limits.piece_bytes;
-    let stream = TokioIo::new(tcp(&worker.shared.limits, upstream, addresses).await?);
+    let limits = &worker.shared.limits;
+    let stream = AnswerFirst::new(tcp(limits, upstream, addresses).await?);
+    let Some(name) = server_name else { return http1_over(worker, upstream, stream).await };
+    let connector = worker.shared.container_tls()?;
+    let stream = timeout(limits.connect_timeout, Box::pin(connector.connect(name, stream))).await??;
+    Ok(Http1Connection { server_name: Some(name.into()), ..Box::pin(http1_over(worker, upstream, stream)).await? })
+}
+
+async fn http1_over(
+    worker: &Worker,
+    upstream: &Upstream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<Http1Connection, ConnectError> {
+    let (piece, stream) = (worker.shared.limits.piece_bytes, TokioIo::new(stream));
     // Vectored writes would save a copy of uploaded bodies, but make every request without a body slower.
     let (sender, connection) = http1::Builder::new().max_buf_size(piece).writev(false).handshake(stream).await?;
     let (address, lost) = (upstream.key.address, upstream.lost.clone());
@@ -65,30 +83,40 @@ pub(crate) async fn http1(
             tracing::debug!(%address, %error, "connection to an upstream ended");
         }
     });
-    Ok(Http1Connection { sender, task: AbortOnDropHandle::new(task) })
+    Ok(Http1Connection { sender, task: AbortOnDropHandle::new(task), server_name: None })
 }
 
 pub(crate) async fn http2(
     worker: &Arc<Worker>,
     upstream: &Upstream,
     addresses: &Addresses,
-) -> Result<http2::SendRequest<RequestBody>, ConnectError> {
-    let piece = worker.shared.limits.piece_bytes;
-    let stream = tcp(&worker.shared.limits, upstream, addresses).await?;
+    window: Window,
+) -> Result<Http2Connection, ConnectError> {
+    let limits = &worker.shared.limits;
+    let stream_window = match window {
+        Window::Narrow => limits.piece_bytes,
+        Window::Wide => limits.distant_answer_bytes,
+    };
+    let stream = tcp(limits, upstream, addresses).await?;
     let executor = TrackedExecutor(worker.upstreams.clone());
     let (sender, connection) = http2::Builder::new(executor)
         .timer(TokioTimer::new())
-        .initial_stream_window_size(u32::try_from(piece).unwrap_or(HTTP2_WINDOW))
+        // Until the upstream has named its limit.
+        .initial_max_send_streams(1)
+        .initial_stream_window_size(u32::try_from(stream_window).unwrap_or(HTTP2_WINDOW))
         .initial_connection_window_size(HTTP2_WINDOW)
-        .max_send_buf_size(piece)
+        .max_send_buf_size(limits.piece_bytes)
         .handshake(TokioIo::new(stream))
         .await?;
     let (address, lost) = (upstream.key.address, upstream.lost.clone());
+    let driver = Arc::new(Mutex::new(connection));
+    let shared = Http2Connection::new(sender, window, &driver);
     worker.upstreams.spawn(async move {
-        if let Some(Err(error)) = lost.run_until_cancelled(connection).await {
+        let driven = poll_fn(|cx| Pin::new(&mut *lock(&driver)).poll(cx));
+        if let Some(Err(error)) = lost.run_until_cancelled(driven).await {
             tracing::debug!(%address, %error, "connection to an upstream ended");
         }
     });
-    upstream.share_http2(worker.index, sender.clone());
-    Ok(sender)
+    upstream.share_http2(worker.index, &shared, limits.upstream_idle);
+    Ok(shared)
 }

@@ -12,3 +12,4 @@ mod ports;
 mod route_options;
 mod support;
 mod tls;
+mod upstreams;

@@ -142,7 +142,7 @@ pub(crate) fn backend(endpoints: &[SocketAddr]) -> Backend {
         protocol: UpstreamProtocol::Http1,
         endpoints: endpoints
             .iter()
-            .map(|address| Endpoint { remote: None, address: *address, container: container(*address) })
+            .map(|address| Endpoint { remote: None, protocol: None, address: *address, container: container(*address) })
             .collect(),
         is_starting: false,
         may_sleep: false,

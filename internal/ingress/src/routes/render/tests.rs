@@ -133,13 +133,19 @@ fn ports_and_routes_to_one_container_port_share_a_backend() {
 }
 
 #[test]
-fn the_label_asks_for_h2c() {
-    for (value, expected) in
-        [("true", UpstreamProtocol::H2c), ("false", UpstreamProtocol::Http1), ("yes", UpstreamProtocol::Http1)]
-    {
+fn labels_ask_for_a_protocol_on_all_ports_or_on_some() {
+    let own_port = format!("1, {}", route("").port);
+    for (label, value, expected) in [
+        ("jaco.io/h2c", "true", UpstreamProtocol::H2c),
+        ("jaco.io/h2c", "false", UpstreamProtocol::Http1),
+        ("jaco.io/h2c", "yes", UpstreamProtocol::Http1),
+        ("jaco.io/h2c", "1", UpstreamProtocol::Http1),
+        ("jaco.io/h2c", own_port.as_str(), UpstreamProtocol::H2c),
+        ("jaco.io/https", "true", UpstreamProtocol::Https),
+    ] {
         let table = table_of(|transaction| {
             let mut web = service("web:1", 1);
-            web.container.labels = [("jaco.io/h2c".to_owned(), value.to_owned())].into();
+            web.container.labels = [(label.to_owned(), value.to_owned())].into();
             let mut shop = deployed(deployment_spec("shop", [("web", web)]));
             (shop.deployment.active_revision, shop.revision.revision) = (3, 3);
             shop.put_into(transaction);

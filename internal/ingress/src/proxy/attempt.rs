@@ -1,0 +1,107 @@
+//! Makes one try of a request at one replica, on a pooled connection or a new one.
+
+use std::sync::Arc;
+
+use http::Request;
+
+use super::outbound::Answer;
+use super::response_body::BorrowedConnection;
+use crate::proxy_protocol::Addresses;
+use crate::upstream::body::RequestBody;
+use crate::upstream::http2_pool::Window;
+use crate::upstream::{InFlightGuard, connect};
+use crate::worker::Worker;
+
+/// Why a try failed.
+pub(super) enum Failure {
+    /// No connection could be opened, so the request was not sent.
+    Unconnected(Box<Request<RequestBody>>),
+    /// The connection ended before an answer began; `request` is there if it was never written.
+    Unanswered { request: Option<Box<Request<RequestBody>>>, reused: bool },
+    /// The answer is not valid HTTP.
+    Unreadable,
+}
+
+type Sent = Result<Answer, (Failure, InFlightGuard)>;
+
+pub(super) async fn http1(
+    worker: &Arc<Worker>,
+    target: InFlightGuard,
+    request: Request<RequestBody>,
+    addresses: &Addresses,
+    server_name: Option<&str>,
+    fresh_only: bool,
+) -> Sent {
+    let limits = &worker.shared.limits;
+    let idle = if fresh_only {
+        None
+    } else {
+        target.upstream().take_http1(worker.index, limits.upstream_idle_timeout, server_name)
+    };
+    let reused = idle.is_some();
+    let mut connection = match idle {
+        Some(connection) => connection,
+        None => match Box::pin(connect::http1(worker, target.upstream(), addresses, server_name)).await {
+            Ok(connection) => connection,
+            Err(error) => {
+                tracing::debug!(address = %target.upstream().key.address, %error, "upstream not reached");
+                return Err((Failure::Unconnected(Box::new(request)), target));
+            }
+        },
+    };
+    let answer = connection.sender.try_send_request(request).await;
+    match answer {
+        Ok(answer) => Ok((
+            answer,
+            BorrowedConnection {
+                worker: Arc::clone(worker),
+                target,
+                connection: Some(connection),
+                _stream: None,
+                _upload: None,
+            },
+        )),
+        Err(mut error) => {
+            let request = error.take_message().map(Box::new);
+            Err((failure_of(error.error(), request, reused), target))
+        }
+    }
+}
+
+pub(super) async fn http2(
+    worker: &Arc<Worker>,
+    target: InFlightGuard,
+    request: Request<RequestBody>,
+    addresses: &Addresses,
+) -> Sent {
+    let permit =
+        target.upstream().key.remote.and_then(|_| Arc::clone(&worker.shared.distant_answers).try_acquire_owned().ok());
+    let window = if permit.is_some() { Window::Wide } else { Window::Narrow };
+    let shared = target.upstream().shared_http2(worker.index, window);
+    let reused = shared.is_some();
+    let mut connection = match shared {
+        Some(connection) => connection,
+        None => match connect::http2(worker, target.upstream(), addresses, window).await {
+            Ok(connection) => connection,
+            Err(_error) => return Err((Failure::Unconnected(Box::new(request)), target)),
+        },
+    };
+    let answer = connection.sender.try_send_request(request).await;
+    match answer {
+        Ok(answer) => {
+            let _stream = Some(Box::new((connection, permit)));
+            Ok((
+                answer,
+                BorrowedConnection { worker: Arc::clone(worker), target, connection: None, _stream, _upload: None },
+            ))
+        }
+        Err(mut error) => {
+            let request = error.take_message().map(Box::new);
+            Err((failure_of(error.error(), request, reused), target))
+        }
+    }
+}
+
+fn failure_of(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, reused: bool) -> Failure {
+    if error.is_parse() { Failure::Unreadable } else { Failure::Unanswered { request, reused } }
+}

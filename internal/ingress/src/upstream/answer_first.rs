@@ -1,0 +1,62 @@
+//! Lets the answer of an upstream be read though the upstream takes no more of the request.
+//!
+//! A program that refuses an upload answers and closes at once. The next write then fails, and the HTTP library would give up without
+//! looking at the answer, which has arrived by then.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+/// A stream on which a failed write is reported only after everything was read.
+pub(super) struct AnswerFirst<S> {
+    stream: S,
+    write_failed: bool,
+    is_read: bool,
+}
+
+impl<S: Unpin> AnswerFirst<S> {
+    pub(super) fn new(stream: S) -> Self {
+        AnswerFirst { stream, write_failed: false, is_read: false }
+    }
+
+    fn write<T>(&mut self, write: impl FnOnce(Pin<&mut S>) -> Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+        match ready!(write(Pin::new(&mut self.stream))) {
+            // The end of reading wakes the task: it is the same task that writes.
+            Err(_) if !self.is_read => {
+                self.write_failed = true;
+                Poll::Pending
+            }
+            result => Poll::Ready(result),
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for AnswerFirst<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buf.filled().len();
+        let result = ready!(Pin::new(&mut self.stream).poll_read(cx, buf));
+        if buf.filled().len() == before && !self.is_read {
+            self.is_read = true;
+            if self.write_failed {
+                cx.waker().wake_by_ref();
+            }
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for AnswerFirst<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.write(|stream| stream.poll_write(cx, buf))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.write(|stream| stream.poll_flush(cx))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

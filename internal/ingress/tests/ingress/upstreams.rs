@@ -1,0 +1,153 @@
+//! Tests replicas that speak other protocols than plain HTTP/1.1, or that answer before they have read.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body::Frame;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::server::conn::{http1, http2};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use jaco_identity::{HelloReader, SessionTickets, SystemWallClock, WebAcceptor, WebCertificate};
+use jaco_ingress::{Limits, RouteRule, Table, UpstreamProtocol};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::support::*;
+
+async fn server<F: Future<Output = ()> + Send + 'static>(
+    tasks: &mut JoinSet<()>,
+    serve: impl Fn(TcpStream) -> F + Send + 'static,
+) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tasks.spawn(async move {
+        let mut served = JoinSet::new();
+        loop {
+            let (stream, _) = listener.accept().await.unwrap();
+            served.spawn(serve(stream));
+        }
+    });
+    address
+}
+
+fn speaking(protocol: UpstreamProtocol, address: SocketAddr) -> Table {
+    let mut table = table(&[address]);
+    table.backends[0].protocol = protocol;
+    table
+}
+
+/// Speaks only HTTP/2, allows two streams on a connection, and never ends its answers.
+async fn two_streams(stream: TcpStream) {
+    let service = service_fn(async |_| {
+        let (feed, body) = fed_body();
+        Ok::<_, Infallible>(Response::new(body.map_frame(move |frame| (frame, &feed).0).boxed_unsync()))
+    });
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    let _end = builder.max_concurrent_streams(2).serve_connection(TokioIo::new(stream), service).await;
+}
+
+#[tokio::test]
+async fn an_early_refusal_of_an_upload_reaches_the_client() {
+    let mut tasks = JoinSet::new();
+    let refusing = server(&mut tasks, async |mut stream| {
+        stream.read_exact(&mut vec![0; 100_000]).await.unwrap();
+        stream.write_all(b"HTTP/1.1 413 Too Large\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno").await.unwrap();
+    })
+    .await;
+    let (_ingress, address) = start(&table(&[refusing]));
+    let upload = Bytes::from(vec![0; 8 << 20]);
+    for round in 0..40 {
+        let mut client = http2(address, &mut tasks).await;
+        let answer = client.send_request(request("POST", "http://a.example/", text(upload.clone()))).await.unwrap();
+        assert_eq!(answer.status(), 413, "round {round}");
+    }
+}
+
+#[tokio::test]
+async fn a_container_with_a_certificate_of_its_own_is_asked_by_the_name_of_each_request() {
+    let mut tasks = JoinSet::new();
+    let secure = server(&mut tasks, async |mut stream| {
+        let tickets = Arc::new(SessionTickets::new(SystemWallClock));
+        let acceptor = WebAcceptor::new(&WebCertificate::placeholder(1_000_000_000_000).unwrap(), &tickets).unwrap();
+        let (mut reader, mut bytes) = (HelloReader::default(), [0; 4096]);
+        let hello = loop {
+            let length = stream.read(&mut bytes).await.unwrap();
+            if let Some(hello) = reader.read(&bytes[..length]).unwrap() {
+                break hello;
+            }
+        };
+        let name = hello.server_name().unwrap();
+        let service = service_fn(|_| std::future::ready(Ok::<_, Infallible>(Response::new(text(name.clone())))));
+        let stream = TokioIo::new(acceptor.accept(hello, stream).await.unwrap());
+        let _end = http1::Builder::new().serve_connection(stream, service).await;
+    })
+    .await;
+    let mut table = speaking(UpstreamProtocol::Https, secure);
+    table.routes.push(RouteRule { domain: "b.example".to_owned(), ..route("", false, 0) });
+    let (_ingress, address) = start(&table);
+    let mut client = Client::connect(address).await;
+    for name in ["a.example", "b.example", "a.example"] {
+        let mut request = get("/");
+        request.headers_mut().insert("host", format!("{name}:80").parse().unwrap());
+        assert_eq!(Reply::read(client.send(request).await.unwrap()).await.text(), name);
+    }
+}
+
+#[tokio::test]
+async fn endless_streams_beyond_the_limit_of_an_h2c_replica_hold_up_no_request() {
+    let mut tasks = JoinSet::new();
+    let (_ingress, address) = start(&speaking(UpstreamProtocol::H2c, server(&mut tasks, two_streams).await));
+    let mut client = http2(address, &mut tasks).await;
+    let mut open = Vec::new();
+    for number in 0..9 {
+        let answer = tokio::time::timeout(PATIENCE, client.send_request(get("http://a.example/"))).await;
+        open.push(answer.unwrap_or_else(|_| panic!("stream {number} waits")).unwrap());
+    }
+    assert!(open.iter().all(|answer| answer.status() == 200));
+}
+
+#[tokio::test]
+async fn an_upgrade_reaches_an_h2c_replica_over_http1_if_it_speaks_that() {
+    let mut tasks = JoinSet::new();
+    let both = Replica::describing().await;
+    let ask = async |replica| {
+        let (ingress, address) = start(&speaking(UpstreamProtocol::H2c, replica));
+        let mut request = get("/");
+        request.headers_mut().insert("connection", "upgrade".parse().unwrap());
+        request.headers_mut().insert("upgrade", "websocket".parse().unwrap());
+        let mut client = Client::connect(address).await;
+        (client.send(request).await.unwrap(), client, ingress)
+    };
+    let (answer, _client, _ingress) = ask(both.address).await;
+    let seen = Reply::read(answer).await;
+    assert!(
+        seen.text().starts_with("GET / HTTP/1.1\n") && seen.text().contains("upgrade: websocket"),
+        "{}",
+        seen.text()
+    );
+    assert_eq!(ask(server(&mut tasks, two_streams).await).await.0.status(), 200);
+}
+
+#[tokio::test]
+async fn a_call_that_streams_to_an_h2c_replica_may_be_silent_before_any_answer() {
+    let mut tasks = JoinSet::new();
+    let echo = Replica::start(async |request: Request<Incoming>| {
+        Response::new(text(request.into_body().collect().await.unwrap().to_bytes()))
+    })
+    .await;
+    let limits = Limits { stall_timeout: Duration::from_millis(200), ..Limits::default() };
+    let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, echo.address), limits);
+    let (feed, body) = fed_body();
+    let answer = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
+    tokio::time::sleep(Duration::from_millis(700)).await;
+    feed.send(Frame::data("late".into())).await.unwrap();
+    drop(feed);
+    assert_eq!(Reply::read(answer.await.unwrap()).await.text(), "late");
+}
