@@ -50,7 +50,7 @@ impl ClientConnection {
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        self.give_back(self.unread.reserved_bytes());
+        self.unread.connection_ends(self);
         self.worker.closed();
         if let Some(counters) = self.first_route.get().and_then(|route| route.counters.get(self.worker.index)) {
             counters.connections.fetch_sub(1, Relaxed);

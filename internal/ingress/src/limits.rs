@@ -32,10 +32,16 @@ pub struct Limits {
     pub piece_bytes: usize,
     /// Concurrent requests on one HTTP/2 connection; the client holds further ones back. The least that RFC 9113, 6.5.2 recommends.
     pub http2_streams: u32,
-    /// Bytes of a request's body that a client may send over HTTP/2 before a replica takes them.
+    /// Bytes of a request's body that a client may send over HTTP/2 before a replica takes them. The window is renewed when half of it
+    /// is used, and that half is what Linux has in flight for HTTP/1.1.
     pub http2_stream_window: u32,
     /// The same for all requests of a connection.
     pub http2_window: u32,
+    /// Bytes that all HTTP/2 connections may hold of such bodies, beyond what their requests have reserved. Above it, a connection is read
+    /// only as fast as replicas take its bodies.
+    pub read_ahead: usize,
+    /// The same for one connection: its whole window, with the buffers of its frames.
+    pub read_ahead_per_connection: usize,
     /// Bytes of an answer that an h2c replica on another node may send before the client takes them: 300 Mbit/s at 25 ms.
     pub distant_answer_bytes: usize,
     /// Answers that may use that much at once. Further ones get `piece_bytes`.
@@ -108,8 +114,10 @@ impl Default for Limits {
             memory: 2 * 1024 * 1024 * 1024,
             piece_bytes: 32 * 1024,
             http2_streams: 100,
-            http2_stream_window: 64 * 1024,
-            http2_window: 1024 * 1024,
+            http2_stream_window: 8 * 1024 * 1024,
+            http2_window: 20 * 1024 * 1024,
+            read_ahead: 256 * 1024 * 1024,
+            read_ahead_per_connection: 48 * 1024 * 1024,
             distant_answer_bytes: 2 * 1024 * 1024,
             distant_answers: 64,
             header_timeout: Duration::from_secs(10),
@@ -141,6 +149,9 @@ impl Default for Limits {
     }
 }
 
+/// Bytes of a body over HTTP/2 that may wait for a replica at the expense of their own request.
+pub(crate) const UPLOAD_BYTES: usize = 64 * 1024;
+
 /// A client that takes less than this from a connection on which an answer waits counts as not reading at all.
 const SLOWEST_BYTES_PER_SECOND: u128 = 1024;
 
@@ -150,7 +161,7 @@ impl Limits {
     /// They are for the head, for two pieces of the answer (one on its way to the client, one read ahead), and for the parts of the body
     /// that were read ahead from the client or wait for the replica.
     pub(crate) fn memory_of(&self, head: usize, body: Option<u64>) -> usize {
-        let most = 2 * self.header_bytes.max(self.http2_stream_window as usize) + self.piece_bytes;
+        let most = 2 * self.header_bytes.max(UPLOAD_BYTES) + self.piece_bytes;
         let body = body.and_then(|length| usize::try_from(length).ok()).map_or(most, |length| length.min(most));
         head + body + 2 * self.piece_bytes
     }

@@ -33,6 +33,8 @@ pub(crate) struct Shared {
     pub(crate) clients: Arc<ClientCount>,
     /// Memory that requests in flight have reserved.
     pub(crate) memory: Budget,
+    /// Memory that HTTP/2 connections have borrowed for uploads.
+    pub(crate) read_ahead: Budget,
     pub(crate) rates: Rates,
     /// Requests that wait for a starting replica.
     pub(crate) held: Arc<ClientCount>,
@@ -91,6 +93,7 @@ impl Shared {
             state: Mutex::default(),
             clients: Arc::new(ClientCount::new(limits.connections, limits.connections_per_client)),
             memory: Budget::default(),
+            read_ahead: Budget::default(),
             rates: Rates::default(),
             held: Arc::new(ClientCount::new(limits.held_requests, limits.held_requests)),
             password_check: Arc::new(Semaphore::new(1)),

@@ -191,12 +191,15 @@ impl AsyncRead for ClientStream {
             buf.put_slice(&self.prefix.split_to(length));
             return Poll::Ready(Ok(()));
         }
+        if let Some(frames) = &mut self.frames {
+            ready!(frames.poll_room(cx))?;
+        }
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
         if polled.is_ready() && buf.filled().len() > before {
             self.activity.bytes_arrived();
             if let (Some(frames), Some(bytes)) = (&mut self.frames, buf.filled().get(before..)) {
-                frames.read(bytes)?;
+                frames.read(bytes);
             }
         }
         polled

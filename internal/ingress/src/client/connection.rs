@@ -90,7 +90,7 @@ async fn serve_http(
     let streams = StreamExecutor(Arc::clone(&connection));
     let service = service_fn(move |request| Box::pin(proxy::serve(Arc::clone(&connection), request)));
     if multiplexed {
-        // Fixed windows: adaptive ones grow with the client's bandwidth, beyond these limits.
+        // Fixed windows: adaptive ones grow with the client's bandwidth, beyond these limits. `FrameReader` guards the memory.
         let served = http2::Builder::new(streams)
             .timer(TokioTimer::new())
             .keep_alive_interval(Some(limits.stall_timeout))

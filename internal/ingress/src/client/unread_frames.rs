@@ -1,70 +1,157 @@
 //! Counts the HTTP/2 DATA frames that no replica has taken yet, and reserves memory for them.
 //!
+//! The windows of a connection are wide, so that an upload is fast over a long way. They are no limit for memory: each upload has
+//! reserved only [`UPLOAD_BYTES`]. A connection that has more waiting borrows from a pool of the node, and is not read while the pool
+//! has no room.
+//!
 //! The HTTP/2 library hands out each frame as a part of the buffer that it was read into. So one waiting byte keeps a whole buffer in
-//! memory, even if the rest of it was used long ago. The window of a stream limits the waiting bytes, not their buffers.
+//! memory, even if the rest of it was used long ago.
 
+use std::future::Future as _;
 use std::io;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use tokio::time::Sleep;
 
 use crate::client::ClientConnection;
+use crate::client::admission::Budget;
+use crate::limits::UPLOAD_BYTES;
 
 /// Size of a buffer of the HTTP/2 library.
 const BUFFER: usize = 8 * 1024;
 
-/// Frames whose memory is reserved together, so that ordinary uploads rarely touch the budget.
-const STEP: usize = 64;
+/// Memory is reserved and borrowed in such steps, so that ordinary uploads rarely touch the budgets.
+const STEP: usize = 64 * BUFFER;
+
+/// Uploads of one connection whose own reservations count towards what may wait.
+const COUNTED_UPLOADS: usize = 16;
+
+/// Time without a new frame after which every upload has seen the frames that are meant for it.
+const SETTLED: Duration = Duration::from_millis(100);
 
 /// Frames that wait on one connection.
 #[derive(Default)]
 pub(crate) struct UnreadFrames {
-    waiting: AtomicUsize,
-    /// Frames whose buffers are reserved; a multiple of [`STEP`].
-    reserved: AtomicUsize,
+    counts: Mutex<Counts>,
+    /// The connection's share of the pool.
+    share: Budget,
+}
+
+#[derive(Default)]
+struct Counts {
+    waiting: Frames,
     /// Request bodies that are being read.
-    uploads: AtomicUsize,
+    uploads: usize,
+    /// Those of them that wait for the client.
+    starved: usize,
+    /// Bytes of the client's memory, for the buffers of the frames.
+    reserved: usize,
+    /// Bytes of the pool.
+    borrowed: usize,
+    /// The task of the connection, while the pool has no room.
+    paused: Option<Waker>,
+}
+
+/// A number of frames, and the size of their payloads.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Frames {
+    count: usize,
+    bytes: usize,
+}
+
+impl Counts {
+    fn needs_pool(&self) -> bool {
+        self.waiting.bytes > self.uploads.clamp(1, COUNTED_UPLOADS) * UPLOAD_BYTES
+    }
+
+    /// The memory that the waiting frames hold at most.
+    fn held(&self) -> usize {
+        self.waiting.bytes + self.waiting.count * BUFFER
+    }
 }
 
 impl UnreadFrames {
-    pub(crate) fn upload_begins(&self) {
-        self.uploads.fetch_add(1, Relaxed);
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.counts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets the count to zero with the end of the last upload. The library throws away frames that arrive after their stream has ended;
-    /// without this they would count as waiting for ever.
+    pub(crate) fn upload_begins(&self) {
+        self.counts().uploads += 1;
+    }
+
+    /// Notes that an upload begins or ceases to wait for the client.
+    pub(crate) fn set_starved(&self, starved: bool) {
+        let mut counts = self.counts();
+        counts.starved = if starved { counts.starved + 1 } else { counts.starved.saturating_sub(1) };
+    }
+
     pub(crate) fn upload_ends(&self, client: &ClientConnection) {
-        if self.uploads.fetch_sub(1, Relaxed) == 1 {
-            self.waiting.store(0, Relaxed);
-            client.give_back(self.reserved.swap(0, Relaxed) * BUFFER);
+        let mut counts = self.counts();
+        counts.uploads = counts.uploads.saturating_sub(1);
+        if counts.uploads == 0 {
+            self.forget(client, &mut counts);
+        }
+    }
+
+    /// Gives everything back when the connection ends.
+    pub(crate) fn connection_ends(&self, client: &ClientConnection) {
+        self.forget(client, &mut self.counts());
+    }
+
+    /// Counts no frame as waiting. The library throws away frames that arrive after their stream has ended; without this they would count
+    /// for ever.
+    fn forget(&self, client: &ClientConnection, counts: &mut Counts) {
+        counts.waiting = Frames::default();
+        if counts.reserved + counts.borrowed > 0 {
+            client.give_back(std::mem::take(&mut counts.reserved));
+            client.worker.shared.read_ahead.give_back(&self.share, std::mem::take(&mut counts.borrowed));
+        }
+        if let Some(task) = counts.paused.take() {
+            task.wake();
         }
     }
 
     /// Notes that the body of a request has taken one frame.
-    pub(crate) fn frame_taken(&self, client: &ClientConnection) {
-        // The end of another upload may have set the count to zero while this frame was waiting.
-        let before = self.waiting.fetch_update(Relaxed, Relaxed, |waiting| waiting.checked_sub(1)).unwrap_or_default();
-        // One more step stays reserved than needed, so that small changes of the count do not touch the budget each time.
-        if self.reserved.load(Relaxed) >= before + 2 * STEP {
-            self.reserved.fetch_sub(STEP, Relaxed);
-            client.give_back(STEP * BUFFER);
+    pub(crate) fn frame_taken(&self, client: &ClientConnection, bytes: usize) {
+        let mut counts = self.counts();
+        // The end of another upload may have set the counts to zero while this frame was waiting.
+        counts.waiting.count = counts.waiting.count.saturating_sub(1);
+        counts.waiting.bytes = if counts.waiting.count == 0 { 0 } else { counts.waiting.bytes.saturating_sub(bytes) };
+        // One more step is kept than needed, so that small changes do not touch the budgets each time.
+        if counts.reserved >= counts.waiting.count * BUFFER + 2 * STEP {
+            counts.reserved -= STEP;
+            client.give_back(STEP);
+        }
+        if counts.borrowed >= counts.held() + 2 * STEP {
+            counts.borrowed -= STEP;
+            client.worker.shared.read_ahead.give_back(&self.share, STEP);
+        }
+        if let Some(task) = counts.paused.take() {
+            task.wake();
         }
     }
 
-    /// Counts frames that were read from the client. Returns false if the client may not reserve memory for their buffers.
-    fn frames_arrived(&self, client: &ClientConnection, frames: usize) -> bool {
-        let waiting = self.waiting.fetch_add(frames, Relaxed) + frames;
-        while self.reserved.load(Relaxed) < waiting {
-            if !client.reserve(STEP * BUFFER) {
-                return false;
+    /// Ready when the waiting frames are paid for, so that more may be read. An error ends the connection.
+    fn poll_paid(&self, client: &ClientConnection, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let (shared, mut counts) = (&client.worker.shared, self.counts());
+        let most = (shared.limits.read_ahead, shared.limits.read_ahead_per_connection);
+        while counts.needs_pool() && counts.borrowed < counts.held() {
+            if !shared.read_ahead.take(&self.share, STEP, most) {
+                counts.paused = Some(cx.waker().clone());
+                return Poll::Pending;
             }
-            self.reserved.fetch_add(STEP, Relaxed);
+            counts.borrowed += STEP;
         }
-        true
-    }
-
-    /// Bytes that are still reserved; the connection gives them back when it ends.
-    pub(crate) fn reserved_bytes(&self) -> usize {
-        self.reserved.load(Relaxed) * BUFFER
+        while counts.reserved + counts.borrowed < counts.waiting.count * BUFFER {
+            if !client.reserve(STEP) {
+                return Poll::Ready(Err(io::Error::other("the client sends small frames faster than they are read")));
+            }
+            counts.reserved += STEP;
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -72,20 +159,46 @@ impl UnreadFrames {
 pub(crate) struct FrameReader {
     client: Arc<ClientConnection>,
     heads: Heads,
+    /// Runs from the last frame on, for as long as the connection uses the pool.
+    settling: Option<Pin<Box<Sleep>>>,
 }
 
 impl FrameReader {
     pub(crate) fn new(client: Arc<ClientConnection>) -> Self {
-        FrameReader { client, heads: Heads::default() }
+        FrameReader { client, heads: Heads::default(), settling: None }
     }
 
-    /// Counts the frames that begin in these bytes. An error ends the connection.
-    pub(crate) fn read(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let frames = self.heads.data_frames(bytes);
-        if frames == 0 || self.client.unread.frames_arrived(&self.client, frames) {
-            return Ok(());
+    /// Ready when more may be read. An error ends the connection.
+    pub(crate) fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let unread = &self.client.unread;
+        while let Some(timer) = &mut self.settling
+            && timer.as_mut().poll(cx).is_ready()
+        {
+            let mut counts = unread.counts();
+            if counts.starved == counts.uploads {
+                unread.forget(&self.client, &mut counts);
+                self.settling = None;
+            } else {
+                timer.as_mut().reset(tokio::time::Instant::now() + SETTLED);
+            }
         }
-        Err(io::Error::other("the client sends small frames faster than its requests are read"))
+        unread.poll_paid(&self.client, cx)
+    }
+
+    /// Counts the frames that begin in these bytes.
+    pub(crate) fn read(&mut self, bytes: &[u8]) {
+        let frames = self.heads.data_frames(bytes);
+        if frames.count == 0 {
+            return;
+        }
+        let mut counts = self.client.unread.counts();
+        counts.waiting.count += frames.count;
+        counts.waiting.bytes += frames.bytes;
+        match &mut self.settling {
+            Some(timer) => timer.as_mut().reset(tokio::time::Instant::now() + SETTLED),
+            None if counts.needs_pool() => self.settling = Some(Box::pin(tokio::time::sleep(SETTLED))),
+            None => {}
+        }
     }
 }
 
@@ -103,9 +216,9 @@ impl Heads {
     const LENGTH: usize = 9;
     const DATA: u8 = 0;
 
-    /// The number of DATA frames with a payload whose heads end in these bytes.
-    fn data_frames(&mut self, mut bytes: &[u8]) -> usize {
-        let mut found = 0;
+    /// The DATA frames with a payload whose heads end in these bytes.
+    fn data_frames(&mut self, mut bytes: &[u8]) -> Frames {
+        let mut found = Frames::default();
         loop {
             let skipped = self.payload.min(bytes.len());
             self.payload -= skipped;
@@ -124,7 +237,9 @@ impl Heads {
                 let [high, middle, low, kind, ..] = self.head;
                 self.payload = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
                 self.filled = 0;
-                found += usize::from(kind == Self::DATA && self.payload > 0);
+                if kind == Self::DATA && self.payload > 0 {
+                    found = Frames { count: found.count + 1, bytes: found.bytes + self.payload };
+                }
             }
         }
     }
@@ -149,8 +264,9 @@ mod tests {
             .concat();
         for cut in [1, 2, 8, 9, 10, 1000, bytes.len()] {
             let mut heads = Heads::default();
-            let found: usize = bytes.chunks(cut).map(|part| heads.data_frames(part)).sum();
-            assert_eq!((found, heads.filled, heads.payload), (3, 0, 0), "cut every {cut} bytes");
+            let parts = bytes.chunks(cut).map(|part| heads.data_frames(part));
+            let found = parts.fold((0, 0), |(count, bytes), part| (count + part.count, bytes + part.bytes));
+            assert_eq!((found, heads.filled, heads.payload), ((3, 16_390), 0, 0), "cut every {cut} bytes");
         }
     }
 }

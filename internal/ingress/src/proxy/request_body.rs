@@ -64,6 +64,8 @@ impl Drop for EndsUpload {
 struct Streamed {
     incoming: Incoming,
     received_bytes: u64,
+    /// Over HTTP/2: it waits for the client.
+    is_starved: bool,
     exchange: Arc<Exchange>,
     upload: Arc<Upload>,
 }
@@ -75,8 +77,13 @@ pub(crate) fn stream_body(incoming: Incoming, exchange: &Arc<Exchange>) -> (Requ
     }
     exchange.client.unread.upload_begins();
     let upload = Arc::new(Upload::default());
-    let streamed =
-        Streamed { incoming, received_bytes: 0, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
+    let streamed = Streamed {
+        incoming,
+        received_bytes: 0,
+        is_starved: false,
+        exchange: Arc::clone(exchange),
+        upload: Arc::clone(&upload),
+    };
     (RequestBody::Streamed(Box::pin(streamed)), Some(upload))
 }
 
@@ -99,15 +106,23 @@ impl Body for Streamed {
 
 impl Streamed {
     fn next_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let frame = ready!(Pin::new(&mut self.incoming).poll_frame(cx));
-        let client = &self.exchange.client;
-        if client.activity.is_multiplexed()
-            && let Some(Ok(frame)) = &frame
-            && frame.data_ref().is_some_and(|data| !data.is_empty())
-        {
-            client.unread.frame_taken(client);
+        let polled = Pin::new(&mut self.incoming).poll_frame(cx);
+        if self.exchange.client.activity.is_multiplexed() {
+            self.set_starved(polled.is_pending());
+            if let Poll::Ready(Some(Ok(frame))) = &polled
+                && let Some(data) = frame.data_ref().filter(|data| !data.is_empty())
+            {
+                self.exchange.client.unread.frame_taken(&self.exchange.client, data.len());
+            }
         }
-        Poll::Ready(frame)
+        polled
+    }
+
+    fn set_starved(&mut self, starved: bool) {
+        if self.is_starved != starved {
+            self.is_starved = starved;
+            self.exchange.client.unread.set_starved(starved);
+        }
     }
 
     /// Throws away the frames that have arrived, as no replica will take them: they must not go on counting as waiting.
@@ -160,6 +175,7 @@ impl Drop for Streamed {
         // A dropped body is neither awaited from the client nor offered to the replica.
         self.exchange.body_awaited(false);
         self.exchange.body_offered(false);
+        self.set_starved(false);
         client.unread.upload_ends(&client);
     }
 }

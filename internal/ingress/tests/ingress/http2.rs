@@ -349,3 +349,56 @@ async fn small_frames_that_no_replica_reads_are_paid_from_the_clients_memory() {
         assert_ne!(client.0.read_buf(&mut answer).await.unwrap(), 0, "the connection was closed");
     }
 }
+
+/// Sends `most` bytes to `path`, until the client's side has stood still for a while. Returns how many were taken.
+async fn upload(client: &mut http2::SendRequest<TestBody>, path: &str, most: usize, tasks: &mut JoinSet<()>) -> usize {
+    let (feed, body) = fed_body();
+    let answer = client.send_request(request("POST", &format!("http://a.example{path}"), body));
+    let (piece, mut sent) = (Bytes::from(vec![0; 16 * 1024]), 0);
+    while sent < most && feed.send_timeout(http_body::Frame::data(piece.clone()), 2 * SHORT).await.is_ok() {
+        sent += piece.len();
+    }
+    tasks.spawn(async move {
+        let _kept = (answer.await, feed);
+    });
+    sent
+}
+
+#[tokio::test]
+async fn an_upload_runs_megabytes_ahead_of_its_replica_and_holds_up_no_other_request() {
+    let (mut tasks, (full, _listener, _waiting)) = (JoinSet::new(), full_listener().await);
+    let (other, mut table) = (replica().await, table(&[full]));
+    table.routes.push(route("/other", false, 1));
+    table.backends.push(backend(&[other.address]));
+    let (_ingress, address) = start_with(&table, Limits { connect_timeout: PATIENCE, ..Limits::default() });
+    let mut client = http2(address, &mut tasks).await;
+    let sent = upload(&mut client, "/", 64 << 20, &mut tasks).await;
+    assert!((8 << 20..10 << 20).contains(&sent), "{sent}");
+    let answer = tokio::time::timeout(PATIENCE / 2, client.send_request(get("http://a.example/other"))).await;
+    assert_eq!(answer.unwrap().unwrap().status(), 200);
+}
+
+#[tokio::test]
+async fn without_room_in_the_pool_an_upload_is_read_only_as_fast_as_its_replica_takes_it() {
+    let (mut tasks, (full, _listener, _waiting)) = (JoinSet::new(), full_listener().await);
+    let reading = Replica::start(async |request: Request<Incoming>| {
+        Response::new(text(request.into_body().collect().await.unwrap().to_bytes().len().to_string()))
+    })
+    .await;
+    let mut table = table(&[full]);
+    table.routes.push(route("/read", false, 1));
+    table.backends.push(backend(&[reading.address]));
+    let wide = 1 << 30;
+    let limits = Limits { read_ahead: 0, http2_stream_window: wide, http2_window: wide, ..Limits::default() };
+    let (_ingress, address) = start_with(&table, Limits { connect_timeout: PATIENCE, ..limits });
+    let mut client = http2(address, &mut tasks).await;
+    let body = Bytes::from(vec![0; 16 << 20]);
+    // What is still on its way after a refusal belongs to no upload, and must not keep the connection from being read.
+    for (host, expected) in [("unknown.example", 404), ("a.example", 200)] {
+        let answer = client.send_request(request("POST", &format!("http://{host}/read"), text(body.clone())));
+        assert_eq!(tokio::time::timeout(PATIENCE, answer).await.unwrap().unwrap().status(), expected);
+    }
+    // Only the buffers of the two sockets take anything.
+    let sent = upload(&mut client, "/", 128 << 20, &mut tasks).await;
+    assert!(sent < 64 << 20, "{sent}");
+}
