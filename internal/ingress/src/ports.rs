@@ -20,6 +20,7 @@ use holder::Holders;
 use inherited::Unclaimed;
 use port::{Port, PortKey, Shares};
 
+mod asked;
 mod flows;
 mod holder;
 mod inherited;
@@ -146,7 +147,7 @@ impl Listeners {
     fn listen(&mut self, key: PortKey) -> io::Result<Open> {
         let socket = match self.unclaimed.take(key) {
             Some(inherited) => inherited,
-            None => PortSocket::bind(key, self.address)?,
+            None => PortSocket::bind_widest(key, self.address)?,
         };
         let closed = CancellationToken::new();
         let (shared, shares) = (Arc::clone(&self.shared), Arc::clone(&self.shares));
@@ -159,6 +160,7 @@ impl Listeners {
                 Some(listener)
             }
             PortSocket::Udp(socket) => {
+                asked::enable(&socket)?;
                 let socket = UdpSocket::from_std(socket)?;
                 self.keeper.keep(key.0, key.1, socket.as_fd());
                 self.tasks.spawn(udp::serve(port, socket));

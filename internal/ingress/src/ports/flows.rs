@@ -11,8 +11,8 @@ use jaco_types::client_network;
 #[cfg(test)]
 mod tests;
 
-/// Published port, and the client's address.
-pub(super) type FlowKey = (u16, SocketAddr);
+/// The address and published port that the client asks, and its own address.
+pub(super) type FlowKey = (SocketAddr, SocketAddr);
 
 /// A flow in use moves up in the order at most once in this time, so that frequent datagrams cost little.
 const STEP_MS: u64 = 1000;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, UdpSocket};
 use std::os::fd::{AsFd, BorrowedFd};
 
 use jaco_types::Protocol;
@@ -44,7 +44,15 @@ pub enum PortSocket {
 }
 
 impl PortSocket {
-    pub(super) fn bind(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
+    /// Binds `address`. If that stands for both families and cannot be had, binds IPv4 alone: another program may have the port for IPv6.
+    pub(super) fn bind_widest(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
+        match PortSocket::bind(key, address) {
+            Err(_) if address == Ipv6Addr::UNSPECIFIED => PortSocket::bind(key, Ipv4Addr::UNSPECIFIED.into()),
+            result => result,
+        }
+    }
+
+    fn bind(key: PortKey, address: IpAddr) -> io::Result<PortSocket> {
         let address = SocketAddr::new(address, key.1);
         match key.0 {
             Protocol::Tcp => listen::bind_tcp(address, false).map(PortSocket::Tcp),

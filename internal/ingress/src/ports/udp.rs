@@ -10,6 +10,7 @@ use tokio::net::UdpSocket;
 use tokio::sync::{Mutex, Notify};
 use tokio::task::JoinSet;
 
+use super::asked::{self, Ends};
 use super::flows::FlowKey;
 use super::port::{Flow, Port};
 use crate::upstream::{InFlightGuard, Upstream, UpstreamSet};
@@ -27,12 +28,12 @@ pub(super) async fn serve(port: Port, listener: UdpSocket) {
         tokio::select! {
             () = closed.cancelled() => return,
             Some(_ended) = answers.join_next() => {}
-            received = listener.socket.recv_from(&mut datagram) => {
+            received = asked::receive(&listener.socket, &mut datagram) => {
                 // An error here was caused by an earlier answer to a client that has vanished; the next datagram is unaffected.
-                if let Ok((length, client)) = received
+                if let Ok((length, ends)) = received
                     && let Some(data) = datagram.get(..length)
                 {
-                    listener.forward(client, data, &mut answers).await;
+                    listener.forward(ends, data, &mut answers).await;
                 }
             }
         }
@@ -51,37 +52,41 @@ impl Listener {
         self.port.shared.clock.now_ms()
     }
 
+    fn key_of(&self, ends: Ends) -> FlowKey {
+        ((ends.asked, self.port.key.1).into(), ends.client)
+    }
+
     /// Forwards one datagram. If it cannot be sent, it is lost, as datagrams may be.
-    async fn forward(self: &Arc<Self>, client: SocketAddr, data: &[u8], answers: &mut JoinSet<()>) {
+    async fn forward(self: &Arc<Self>, ends: Ends, data: &[u8], answers: &mut JoinSet<()>) {
         let Some(set) = self.port.shared.table.load().ports.get(&self.port.key).cloned() else { return };
         // Two tries: that a replica is gone shows only when the next datagram fails.
         for _ in 0..2 {
-            let Some(flow) = self.flow_of(client, &set).or_else(|| self.open(client, &set, answers)) else { return };
+            let Some(flow) = self.flow_of(ends, &set).or_else(|| self.open(ends, &set, answers)) else { return };
             match flow.socket.send(data).await {
                 Ok(_sent) => return,
                 Err(error) => {
-                    tracing::debug!(%client, %error, "a flow's replica does not take datagrams");
+                    tracing::debug!(client = %ends.client, %error, "a flow's replica does not take datagrams");
                     self.eject(&flow.upstream);
-                    self.end(client, &flow);
+                    self.end(ends, &flow);
                 }
             }
         }
     }
 
     /// The client's flow, unless its replica may no longer be used.
-    fn flow_of(&self, client: SocketAddr, set: &UpstreamSet) -> Option<Arc<Flow>> {
+    fn flow_of(&self, ends: Ends, set: &UpstreamSet) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
-        let key = (self.port.key.1, client);
+        let key = self.key_of(ends);
         let flow = self.port.shares.flows().used(&key, now_ms, |flow| flow.answered.load(Relaxed)).cloned()?;
         if set.contains(&flow.upstream) && !flow.upstream.is_withdrawn() {
             flow.used_ms.store(now_ms, Relaxed);
             return Some(flow);
         }
-        self.end(client, &flow);
+        self.end(ends, &flow);
         None
     }
 
-    fn open(self: &Arc<Self>, client: SocketAddr, set: &UpstreamSet, answers: &mut JoinSet<()>) -> Option<Arc<Flow>> {
+    fn open(self: &Arc<Self>, ends: Ends, set: &UpstreamSet, answers: &mut JoinSet<()>) -> Option<Arc<Flow>> {
         let now_ms = self.now_ms();
         let in_flight = set.choose(rand::random(), now_ms, &[])?;
         let upstream = Arc::clone(in_flight.upstream());
@@ -92,7 +97,7 @@ impl Listener {
             answered: AtomicBool::new(false),
             ended: Notify::new(),
         });
-        let key = (self.port.key.1, client);
+        let key = self.key_of(ends);
         if let Some(evicted) = self.port.shares.flows().add(key, now_ms, Arc::clone(&flow)) {
             evicted.ended.notify_one();
         }
@@ -105,8 +110,8 @@ impl Listener {
         upstream.eject(self.now_ms(), self.port.shared.limits.eject_for);
     }
 
-    fn end(&self, client: SocketAddr, flow: &Arc<Flow>) {
-        self.port.shares.flows().remove(&(self.port.key.1, client), |known| Arc::ptr_eq(known, flow));
+    fn end(&self, ends: Ends, flow: &Arc<Flow>) {
+        self.port.shares.flows().remove(&self.key_of(ends), |known| Arc::ptr_eq(known, flow));
         flow.ended.notify_one();
     }
 }
@@ -165,7 +170,8 @@ impl ReturnPath {
         self.flow.answered.store(true, Relaxed);
         self.flow.used_ms.store(self.listener.now_ms(), Relaxed);
         if let Some(data) = answer.get(..length)
-            && let Err(error) = self.listener.socket.send_to(data, self.key.1).await
+            && let Err(error) =
+                asked::answer(&self.listener.socket, data, Ends { asked: self.key.0.ip(), client: self.key.1 }).await
         {
             tracing::debug!(client = %self.key.1, %error, "an answer cannot be sent");
         }

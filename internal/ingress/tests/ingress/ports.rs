@@ -267,3 +267,31 @@ async fn a_withdrawal_waits_for_tcp_connections() {
     let (drained, ()) = tokio::join!(ingress.withdraw(&name, PATIENCE), async { drop(stream) });
     assert_eq!(drained, WithdrawalResult::Idle);
 }
+
+#[tokio::test]
+async fn a_udp_answer_comes_from_the_address_that_was_asked() {
+    let echo = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let (replica, mut tasks) = (echo.local_addr().unwrap(), JoinSet::new());
+    tasks.spawn(async move {
+        let mut data = [0; 16];
+        while let Ok((length, from)) = echo.recv_from(&mut data).await {
+            echo.send_to(&data[..length], from).await.unwrap();
+        }
+    });
+    for listens_on in ["0.0.0.0", "::"] {
+        let port = free_port().await;
+        let options = Options { http: Vec::new(), port_address: listens_on.parse().unwrap(), ..options() };
+        let ingress = Ingress::start(options).unwrap();
+        ingress.apply(&port_table(Protocol::Udp, port, &[replica]));
+        let client = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        for last in [2, 3, 1, 2] {
+            let asked = SocketAddr::from(([127, 0, 0, last], port));
+            jaco_testkit::eventually("the asked address answers", async || {
+                client.send_to(b"?", asked).await.unwrap();
+                let answer = tokio::time::timeout(Duration::from_millis(200), client.recv_from(&mut [0; 16])).await;
+                answer.is_ok_and(|answer| answer.unwrap().1 == asked)
+            })
+            .await;
+        }
+    }
+}

@@ -5,7 +5,7 @@ use super::{FlowKey, FlowTable, STEP_MS};
 const NONE: [u16; 0] = [];
 
 fn key(client: &str, port: u16) -> FlowKey {
-    (53, (client.parse::<IpAddr>().unwrap(), port).into())
+    (([192, 0, 2, 1], 53).into(), (client.parse::<IpAddr>().unwrap(), port).into())
 }
 
 /// A table in which the value of each flow is the port of its client.
