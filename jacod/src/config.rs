@@ -115,6 +115,8 @@ pub(crate) struct Config {
     pub(crate) http_addr: SocketAddr,
     /// The ingress's HTTPS listener.
     pub(crate) https_addr: SocketAddr,
+    /// Whether routes and published ports answer over IPv6 too; `None`: as is usual in the cluster.
+    pub(crate) ipv6: Option<bool>,
     /// The engine's socket.
     pub(crate) docker_socket: PathBuf,
     /// Paths that every deployment may bind on this node.

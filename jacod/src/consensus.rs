@@ -42,6 +42,7 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
         ipam_pool: config.ipam_pool,
         mesh_cidr: config.mesh_cidr,
         node_down_after_ms: as_millis(config.node_down_after),
+        serves_ipv6: config.feature_level >= ClusterMeta::IPV6_LEVEL,
     };
     JoiningMachine {
         store: store.clone(),

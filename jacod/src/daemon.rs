@@ -31,7 +31,7 @@ use crate::sockets::{self, Inherited, KeptDns, KeptPorts};
 use crate::stop_order::STOP_ORDER;
 use crate::trust::Trust;
 use crate::watchdog::Watchdog;
-use crate::{data_dir, self_check, shutdown, wipe};
+use crate::{data_dir, ipv6, self_check, shutdown, wipe};
 
 /// How long the API waits at the start for the node to apply everything that it acknowledged before.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -184,8 +184,8 @@ fn load(loaded: Loaded) -> anyhow::Result<Process> {
     let control = inherited.control(&config.unix_socket)?;
     control.set_nonblocking(true)?;
     let listeners = Listeners::bind(&config)?;
-    let http = inherited.http(Scheme::Http, config.http_addr);
-    let https = inherited.http(Scheme::Https, config.https_addr);
+    let http = inherited.http(Scheme::Http, &ipv6::fitting(config.http_addr, config.ipv6));
+    let https = inherited.http(Scheme::Https, &ipv6::fitting(config.https_addr, config.ipv6));
     let dns = Arc::new(inherited.dns(config.dns_port));
     let signals =
         StopSignals { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? };

@@ -15,6 +15,7 @@ mod diagnostics;
 mod fencing;
 mod files;
 mod images;
+mod ipv6;
 mod listeners;
 mod logging;
 mod metrics;

@@ -90,17 +90,17 @@ impl Inherited {
         bind_control(path)
     }
 
-    /// Ingress listeners kept by the service manager that are bound to this address.
-    pub(crate) fn http(&mut self, scheme: Scheme, address: SocketAddr) -> Vec<TcpListener> {
+    /// Ingress listeners kept by the service manager that are bound to one of these addresses.
+    pub(crate) fn http(&mut self, scheme: Scheme, addresses: &[SocketAddr]) -> Vec<TcpListener> {
         let (matching, stale): (Vec<TcpListener>, Vec<TcpListener>) = self
             .take_named(&[&listener_name(scheme)])
             .into_iter()
             .map(TcpListener::from)
-            .partition(|listener| listener.local_addr().is_ok_and(|bound| bound == address));
+            .partition(|listener| listener.local_addr().is_ok_and(|bound| addresses.contains(&bound)));
         if !stale.is_empty() {
             tracing::info!(
                 listeners = stale.len(),
-                "kept listeners of another address are closed: {}_addr was changed",
+                "kept listeners of another address are closed: {}_addr or ipv6 was changed",
                 scheme.as_str()
             );
             for listener in stale {

@@ -110,6 +110,7 @@ impl Api {
             ca_certificate: joined.authority,
             peers: joined.nodes.iter().map(|node| node.address.clone()).collect(),
             nodes: joined.nodes.into_iter().map(node_key).collect(),
+            serves_ipv6: joined.serves_ipv6,
         })
     }
 

@@ -148,5 +148,6 @@ fn meta() -> ClusterMeta {
         ipam_pool: "10.64.0.0/10".parse().expect("a network"),
         mesh_cidr: "10.63.0.0/16".parse().expect("a network"),
         node_down_after_ms: 10_000,
+        serves_ipv6: false,
     }
 }

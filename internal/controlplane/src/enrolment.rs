@@ -64,6 +64,8 @@ pub struct Joined {
     pub authority: String,
     /// The other nodes.
     pub nodes: Vec<JoinedNode>,
+    /// See [`jaco_types::ClusterMeta::serves_ipv6`].
+    pub serves_ipv6: bool,
 }
 
 impl Enrolment {
@@ -132,6 +134,7 @@ impl Enrolment {
             certificate,
             authority: authority_certificate(&view)?,
             nodes: nodes_for_joiner(&view, join.node.id),
+            serves_ipv6: view.cluster().is_some_and(|cluster| cluster.serves_ipv6),
         })
     }
 

@@ -61,6 +61,7 @@ struct JoinedCluster {
     incarnation: u64,
     /// The nodes that joined before it.
     nodes: Vec<JoinedNode>,
+    serves_ipv6: bool,
 }
 
 /// The first transaction of a cluster, and the answer for the caller once it is committed.
@@ -139,8 +140,12 @@ impl JoiningMachine {
         if meta.has_https() {
             first.put(self.acme.clone());
         }
-        let cluster =
-            JoinedCluster { cluster_id: meta.cluster_id.clone(), incarnation: meta.incarnation, nodes: Vec::new() };
+        let cluster = JoinedCluster {
+            cluster_id: meta.cluster_id.clone(),
+            incarnation: meta.incarnation,
+            nodes: Vec::new(),
+            serves_ipv6: meta.serves_ipv6,
+        };
         self.install(&directory, &certificate, authority.certificate(), cluster)?;
         let answer = v1::InitResponse {
             cluster_id: meta.cluster_id.clone(),
@@ -188,7 +193,12 @@ impl JoiningMachine {
             address: node.cluster_address,
         });
         let nodes = nodes.collect();
-        let cluster = JoinedCluster { cluster_id: answer.cluster_id, incarnation: answer.incarnation, nodes };
+        let cluster = JoinedCluster {
+            cluster_id: answer.cluster_id,
+            incarnation: answer.incarnation,
+            nodes,
+            serves_ipv6: answer.serves_ipv6,
+        };
         self.install(&self.directory()?, &certificate, authority, cluster)
     }
 
@@ -209,6 +219,7 @@ impl JoiningMachine {
             ca_fingerprint: authority.fingerprint().to_string(),
             peers: cluster.nodes.iter().map(|node| node.address.clone()).collect(),
             nodes: cluster.nodes,
+            serves_ipv6: cluster.serves_ipv6,
         };
         directory.write_join(&record).map_err(failed)
     }

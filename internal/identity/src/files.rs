@@ -102,6 +102,9 @@ pub struct JoinRecord {
     /// the store contains its own join.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<JoinedNode>,
+    /// The cluster's `serves_ipv6`. The node opens its ports before it has a copy of the store.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub serves_ipv6: bool,
 }
 
 /// A node that was in the cluster when this node joined.

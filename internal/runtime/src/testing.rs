@@ -111,6 +111,7 @@ pub(crate) fn cluster(id: &str, pool: &str) -> ClusterMeta {
         ipam_pool: pool.parse().unwrap(),
         mesh_cidr: "10.243.0.0/16".parse().unwrap(),
         node_down_after_ms: 10_000,
+        serves_ipv6: false,
     }
 }
 

@@ -34,6 +34,7 @@ pub(crate) fn cluster(incarnation: u64) -> ClusterMeta {
         ipam_pool: "10.244.0.0/16".parse().unwrap(),
         mesh_cidr: "10.245.0.0/16".parse().unwrap(),
         node_down_after_ms: 10_000,
+        serves_ipv6: false,
     }
 }
 

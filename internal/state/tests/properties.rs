@@ -431,6 +431,7 @@ fn cluster(incarnation: u64) -> ClusterMeta {
         ipam_pool: "10.244.0.0/16".parse().unwrap(),
         mesh_cidr: "10.245.0.0/16".parse().unwrap(),
         node_down_after_ms: 1,
+        serves_ipv6: false,
     }
 }
 

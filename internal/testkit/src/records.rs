@@ -47,6 +47,7 @@ pub fn cluster_meta() -> ClusterMeta {
         ipam_pool: "10.244.0.0/16".parse().unwrap(),
         mesh_cidr: "10.245.0.0/16".parse().unwrap(),
         node_down_after_ms: 10_000,
+        serves_ipv6: false,
     }
 }
 

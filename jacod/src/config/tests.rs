@@ -149,6 +149,7 @@ fn cluster(config: &Config) -> jaco_types::ClusterMeta {
         ipam_pool: config.ipam_pool,
         mesh_cidr: config.mesh_cidr,
         node_down_after_ms: 30_000,
+        serves_ipv6: false,
     }
 }
 

@@ -224,10 +224,11 @@ fn build_ingress(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> 
     if trust.is_none() && process.http.is_empty() {
         crate::listeners::check_ingress_ports(config)?;
     }
+    let serves_ipv6 = config.ipv6.unwrap_or_else(|| trust.is_some_and(|trust| trust.record.serves_ipv6));
     let listeners = |kept: &mut Vec<_>, address| match kept.is_empty() {
         // Any command of `jaco` starts the daemon. Ports 80 and 443 must stay free until the node belongs to a cluster.
         true if trust.is_none() => Vec::new(),
-        true => vec![HttpListener::Bind(address)],
+        true => vec![HttpListener::Bind(crate::ipv6::listener_address(address, serves_ipv6))],
         false => kept.drain(..).map(HttpListener::Inherited).collect(),
     };
     let options = IngressOptions {
@@ -238,6 +239,7 @@ fn build_ingress(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> 
         cache_key: trust.map(|trust| trust.seal_key.clone()),
         cache_file: Some(config.data_dir.join("ingress/cache/routes.json")),
         ports: process.inherited.ports().into_iter().chain(process.ports.take()).collect(),
+        port_address: crate::ipv6::port_address(serves_ipv6),
         port_keeper: process.ports.clone(),
         ..IngressOptions::new(listeners(&mut process.http, config.http_addr))
     };

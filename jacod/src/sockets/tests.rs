@@ -69,7 +69,7 @@ fn inherited_descriptors_are_sorted_by_name() {
         inherited.ports().iter().map(|socket| (socket.protocol(), socket.local_addr().unwrap())).collect();
     assert_eq!(ports, [(Protocol::Tcp, web_address), (Protocol::Udp, dns_address)]);
     assert!(inherited.ports().is_empty());
-    assert_eq!(inherited.http(Scheme::Http, http_address).len(), 1);
+    assert_eq!(inherited.http(Scheme::Http, &[http_address]).len(), 1);
     assert_eq!(inherited.by_name.len(), 1, "the one without a known name");
 }
 
@@ -80,7 +80,7 @@ fn kept_listeners_of_another_address_are_taken_out_of_service() {
     let at_the_manager = listener.try_clone().unwrap();
     let mut inherited =
         Inherited { by_name: BTreeMap::from([("ingress-http".to_owned(), vec![OwnedFd::from(listener)])]) };
-    assert!(inherited.http(Scheme::Http, SocketAddr::from(([127, 0, 0, 2], old.port()))).is_empty());
+    assert!(inherited.http(Scheme::Http, &[SocketAddr::from(([127, 0, 0, 2], old.port()))]).is_empty());
     assert!(TcpStream::connect(old).is_err(), "it still takes connections");
     TcpListener::bind(old).expect("it is in the way of a new one");
     drop(at_the_manager);

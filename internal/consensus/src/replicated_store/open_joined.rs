@@ -48,6 +48,7 @@ mod tests {
 
     fn record(peers: &[&str]) -> JoinRecord {
         JoinRecord {
+            serves_ipv6: false,
             cluster_id: "c".to_owned(),
             node_id: OWN,
             hostname: Hostname::new("a").unwrap(),

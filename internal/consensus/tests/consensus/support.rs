@@ -41,6 +41,7 @@ pub(crate) fn meta() -> ClusterMeta {
         ipam_pool: "10.64.0.0/10".parse().unwrap(),
         mesh_cidr: "10.63.0.0/16".parse().unwrap(),
         node_down_after_ms: 10_000,
+        serves_ipv6: false,
     }
 }
 

@@ -69,6 +69,7 @@ impl FirstNode<'_> {
             ca_fingerprint: authority.fingerprint().to_string(),
             peers: Vec::new(),
             nodes: Vec::new(),
+            serves_ipv6: view.cluster().is_some_and(|cluster| cluster.serves_ipv6),
         };
         self.directory.write_join(&record).map_err(failed)
     }

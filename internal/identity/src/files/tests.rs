@@ -48,6 +48,7 @@ impl Rig {
 
 fn join_record() -> JoinRecord {
     JoinRecord {
+        serves_ipv6: false,
         cluster_id: fixture::CLUSTER.to_owned(),
         node_id: NodeId(0xab),
         hostname: Hostname::new("alpha").unwrap(),

@@ -29,9 +29,15 @@ pub struct ClusterMeta {
     pub mesh_cidr: Ipv4Net,
     /// Silence after which a node is down, milliseconds.
     pub node_down_after_ms: u64,
+    /// Whether routes and published ports answer over IPv6 too, unless a node says otherwise. Not in a cluster that an earlier version has
+    /// made: the firewalls of its hosts may know only IPv4.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub serves_ipv6: bool,
 }
 
 impl ClusterMeta {
+    /// First feature level at which a new cluster [serves IPv6](Self::serves_ipv6).
+    pub const IPV6_LEVEL: u32 = 7;
     /// First feature level with the mesh. A node of a lower level reaches no container of another node.
     pub const MESH_LEVEL: u32 = 3;
 

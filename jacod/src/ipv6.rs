@@ -1,0 +1,61 @@
+//! Decides whether the ingress listens on the addresses of IPv6 too.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
+
+use socket2::{Domain, Socket, Type};
+
+/// The address for both families, if `address` stands for all of IPv4.
+fn widened(address: SocketAddr) -> SocketAddr {
+    if address.ip() == Ipv4Addr::UNSPECIFIED { (Ipv6Addr::UNSPECIFIED, address.port()).into() } else { address }
+}
+
+/// A kernel may be built or booted without IPv6.
+fn host_has_it() -> bool {
+    TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0)).is_ok()
+}
+
+/// The address on which published ports listen.
+pub(crate) fn port_address(is_wanted: bool) -> IpAddr {
+    if is_wanted && host_has_it() { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+}
+
+/// The address on which the ingress listens for this configured one. Another program that has the port for IPv6 alone keeps it.
+pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> SocketAddr {
+    let wide = widened(configured);
+    if !is_wanted || wide == configured {
+        return configured;
+    }
+    let probe = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|socket| {
+        socket.set_reuse_address(true)?;
+        socket.bind(&wide.into())
+    });
+    match probe {
+        Ok(()) => wide,
+        Err(error) => {
+            tracing::warn!(%error, port = configured.port(), "the ingress cannot listen for IPv6");
+            configured
+        }
+    }
+}
+
+/// The addresses of kept listeners that still fit the configured address and the key `ipv6`.
+pub(crate) fn fitting(configured: SocketAddr, key: Option<bool>) -> Vec<SocketAddr> {
+    match key {
+        Some(true) if host_has_it() => vec![widened(configured)],
+        Some(_) => vec![configured],
+        None => vec![configured, widened(configured)],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_address_for_all_of_ipv4_is_widened_and_only_if_that_is_wanted() {
+        let [all, one]: [SocketAddr; 2] = ["0.0.0.0:0", "127.0.0.1:0"].map(|text| text.parse().unwrap());
+        assert_eq!([listener_address(all, false), listener_address(one, true)], [all, one]);
+        assert_eq!(listener_address(all, true).is_ipv6(), host_has_it());
+        assert_eq!((fitting(all, Some(false)), fitting(all, None)), (vec![all], vec![all, widened(all)]));
+    }
+}
