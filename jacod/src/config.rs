@@ -12,7 +12,7 @@ mod tests;
 mod values;
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use jaco_ingress::AccessLogOptions;
 use jaco_runtime::DockerEngine;
 use jaco_types::{AcmeSettings, Hostname, PublicName};
 
-pub(crate) use address::{Interface, choose_address, interfaces};
+pub(crate) use address::{Earlier, Interface, candidates, choose_address, interfaces};
 pub(crate) use cluster::ClusterSettings;
 pub(crate) use file::default_path;
 
@@ -71,6 +71,10 @@ pub(crate) struct Config {
     pub(crate) listen_addr: SocketAddr,
     /// Address for the traffic between nodes: consensus and sessions.
     pub(crate) cluster_addr: SocketAddr,
+    /// Whether the address of these two was chosen among the machine's, and is not from the file.
+    pub(crate) is_address_chosen: bool,
+    /// The address at which others reach the two, if the machine itself does not have it.
+    pub(crate) advertise_ip: Option<IpAddr>,
     /// Other names and addresses that clients reach this node by; they are in its certificate.
     pub(crate) public_names: Vec<PublicName>,
     /// The control socket.
@@ -189,6 +193,11 @@ impl Config {
         if let Some(path) = std::env::var_os("JACO_DATA_DIR").filter(|path| !path.is_empty()) {
             self.data_dir = path.into();
         }
+    }
+
+    /// `listen_addr` or `cluster_addr` as other machines reach it.
+    pub(crate) fn advertised(&self, bound: SocketAddr) -> SocketAddr {
+        (self.advertise_ip.unwrap_or(bound.ip()), bound.port()).into()
     }
 
     /// A driver for the engine.

@@ -12,6 +12,7 @@ use jaco_types::{ClusterMeta, UserError};
 use tokio_util::sync::CancellationToken;
 
 use crate::config::Config;
+use crate::own_address;
 use crate::own_node::own_record;
 
 /// This node's part in the consensus of its cluster.
@@ -58,6 +59,11 @@ pub(crate) fn joining_machine(config: &Config, store: &ReplicatedStore, clock: A
 }
 
 impl ClusterConsensus {
+    fn restart_as_node(&self) {
+        own_address::keep(&self.config);
+        self.rebuild.cancel();
+    }
+
     fn joining_machine(&self) -> JoiningMachine {
         joining_machine(&self.config, &self.replicated_store, Arc::clone(&self.clock))
     }
@@ -71,16 +77,16 @@ impl Consensus for ClusterConsensus {
     ) -> BoxFuture<'a, Result<v1::InitResponse, UserError>> {
         Box::pin(async move {
             let answer = self.joining_machine().found(request, actor).await?;
-            self.rebuild.cancel();
-            Ok(answer)
+            self.restart_as_node();
+            Ok(v1::InitResponse { address_note: own_address::note_on_choice(&self.config), ..answer })
         })
     }
 
     fn join(&self, request: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>> {
         Box::pin(async move {
             let answer = self.joining_machine().join(request).await?;
-            self.rebuild.cancel();
-            Ok(answer)
+            self.restart_as_node();
+            Ok(v1::NodeJoinResponse { address_note: own_address::note_on_choice(&self.config), ..answer })
         })
     }
 

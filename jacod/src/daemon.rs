@@ -31,7 +31,7 @@ use crate::sockets::{self, Inherited, KeptDns, KeptPorts};
 use crate::stop_order::STOP_ORDER;
 use crate::trust::Trust;
 use crate::watchdog::Watchdog;
-use crate::{data_dir, ipv6, self_check, shutdown, wipe};
+use crate::{data_dir, ipv6, own_address, self_check, shutdown, wipe};
 
 /// How long the API waits at the start for the node to apply everything that it acknowledged before.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -143,6 +143,9 @@ pub(crate) async fn run(loaded: Loaded) -> anyhow::Result<()> {
     let mut process = load(loaded)?;
     loop {
         let built = build::build(&mut process).await?;
+        if built.cluster.is_some() {
+            own_address::keep(&process.config);
+        }
         process.watchdog.watch(&built.supervisor);
         built.spawn();
         let outcome = built.serve(&mut process.signals).await;
@@ -283,6 +286,9 @@ impl Built {
             _ = signals.interrupt.recv() => tracing::info!("stopping: SIGINT"),
             () = self.rebuild.cancelled() => return Ok(End::Rebuild),
             cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
+            () = own_address::until_replaced(&self.config) => {
+                anyhow::bail!("this machine no longer has the address {}; the next start takes its new one", self.config.cluster_addr.ip())
+            }
             fatal = self.supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
         shutdown::stop_containers(&self.config, &self.runtime).await;

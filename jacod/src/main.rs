@@ -21,6 +21,7 @@ mod logging;
 mod metrics;
 mod network;
 mod other_nodes;
+mod own_address;
 mod own_node;
 mod recover;
 #[cfg(test)]

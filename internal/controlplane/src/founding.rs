@@ -102,7 +102,7 @@ impl JoiningMachine {
         let this = self.clone();
         let accepted = tokio::task::spawn_blocking(move || this.accept(answer, &authority)).await;
         accepted.map_err(|error| internal("the join was cut off", error))??;
-        Ok(v1::NodeJoinResponse { cluster_id, hostname: self.node.hostname.to_string() })
+        Ok(v1::NodeJoinResponse { cluster_id, hostname: self.node.hostname.to_string(), address_note: String::new() })
     }
 
     /// Makes the keys and records of a new cluster, and writes this node's files.
@@ -154,6 +154,7 @@ impl JoiningMachine {
             ca_certificate: authority.certificate().to_pem(),
             operator_certificate,
             grpc_address: self.node.grpc_address.clone(),
+            address_note: String::new(),
         };
         Ok(Prepared { meta, first, answer })
     }

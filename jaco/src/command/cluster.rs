@@ -94,6 +94,9 @@ async fn init(arguments: &InitArguments, invocation: &Invocation<'_>) -> Result<
         }
         Err(error) => return Err(error.into()),
     };
+    if !answer.address_note.is_empty() {
+        invocation.note(&answer.address_note);
+    }
     let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
     let context = order.map(|order| order.write(signed(&answer)));
     let written = matches!(context, Some(Ok(()))).then(|| arguments.context_file.clone()).flatten();

@@ -220,6 +220,9 @@ async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<
     let client = invocation.connect_locally().await?;
     let request = NodeJoinRequest { peer: arguments.peer.clone(), token, server_name: invocation.server_name() };
     let answer = client.node_join(request, deadline).await?;
+    if !answer.address_note.is_empty() {
+        invocation.note(&answer.address_note);
+    }
     let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
     let status = daemon_ready::until_initialized(invocation, deadline).await?;
     let own = status.nodes.iter().find(|node| node.hostname == answer.hostname);

@@ -1,6 +1,7 @@
 //! Chooses the address that a node binds and advertises, when its file does not name one.
 
 use std::net::Ipv4Addr;
+use std::path::{Path, PathBuf};
 
 /// An IPv4 address of an interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,30 +19,88 @@ enum Rank {
     Overlay,
 }
 
-/// The address to bind and advertise: private LAN (RFC 1918) before overlay, ties by interface name; never loopback, link-local,
-/// public, nor an interface of containers, virtual machines or our own. `None` when no interface qualifies.
-pub(crate) fn choose_address(interfaces: &[Interface]) -> Option<Ipv4Addr> {
-    interfaces
-        .iter()
-        .filter(|interface| !is_virtual(&interface.name))
-        .filter_map(|interface| rank(interface).map(|rank| (rank, &interface.name, interface.address)))
-        .min()
-        .map(|(_, _, address)| address)
+/// What a data directory tells about the address that its node had.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    /// The machine is no node.
+    Nothing,
+    /// It is the node of a version that took the lowest address at each start.
+    Lowest,
+    Address(Ipv4Addr),
+}
+
+fn address_file(data_dir: &Path) -> PathBuf {
+    data_dir.join("node/address")
+}
+
+impl Earlier {
+    pub(crate) fn read(data_dir: &Path) -> Earlier {
+        match std::fs::read_to_string(address_file(data_dir)).ok().and_then(|text| text.trim().parse().ok()) {
+            Some(address) => Earlier::Address(address),
+            None if data_dir.join("node/join.json").exists() => Earlier::Lowest,
+            None => Earlier::Nothing,
+        }
+    }
+
+    /// Notes the address for the next start.
+    pub(crate) fn keep(data_dir: &Path, address: Ipv4Addr) -> std::io::Result<()> {
+        if Earlier::read(data_dir) == Earlier::Address(address) {
+            return Ok(());
+        }
+        let (path, new) = (address_file(data_dir), address_file(data_dir).with_extension("new"));
+        std::fs::write(&new, format!("{address}\n"))?;
+        std::fs::File::open(&new)?.sync_all()?;
+        std::fs::rename(new, path)
+    }
+}
+
+/// The addresses that the node could bind and advertise, the best one first; never loopback, link-local, public, nor an interface of
+/// containers, virtual machines or our own.
+///
+/// A private LAN (RFC 1918) comes before an overlay. An interface without a public address comes before one with: a private address
+/// beside a public one is often the provider's, and other servers do not reach it. Of one interface the first address is its own, and
+/// later ones may float.
+pub(crate) fn candidates(interfaces: &[Interface]) -> Vec<&Interface> {
+    let is_uplink = |name: &str| interfaces.iter().any(|other| other.name == name && is_public(other.address));
+    let is_host_bridge =
+        |name: &str| ["lxdbr", "lxcbr", "incusbr", "podman"].iter().any(|prefix| name.starts_with(prefix));
+    let mut found: Vec<_> = usable(interfaces).collect();
+    found.sort_by_key(|&interface| {
+        (is_host_bridge(&interface.name), rank(interface), is_uplink(&interface.name), &interface.name)
+    });
+    found
+}
+
+fn usable(interfaces: &[Interface]) -> impl Iterator<Item = &Interface> {
+    interfaces.iter().filter(|interface| !is_virtual(&interface.name) && rank(interface).is_some())
+}
+
+/// The address to bind and advertise: the one that the node had, while the machine has it. `None` when no interface qualifies.
+pub(crate) fn choose_address(interfaces: &[Interface], earlier: Earlier) -> Option<Ipv4Addr> {
+    let kept = match earlier {
+        Earlier::Nothing => None,
+        Earlier::Lowest => {
+            usable(interfaces).min_by_key(|&interface| (rank(interface), &interface.name, interface.address))
+        }
+        Earlier::Address(address) => usable(interfaces).find(|interface| interface.address == address),
+    };
+    kept.or_else(|| candidates(interfaces).first().copied()).map(|interface| interface.address)
+}
+
+fn is_public(address: Ipv4Addr) -> bool {
+    !(address.is_loopback()
+        || address.is_link_local()
+        || address.is_unspecified()
+        || address.is_private()
+        || is_shared(address))
 }
 
 /// A public address of the machine. It is never chosen without the operator, as that could open the cluster's ports to
 /// the internet by accident.
 pub(super) fn public_address(interfaces: &[Interface]) -> Option<&Interface> {
-    let is_local = |address: Ipv4Addr| {
-        address.is_loopback()
-            || address.is_link_local()
-            || address.is_unspecified()
-            || address.is_private()
-            || is_shared(address)
-    };
     interfaces
         .iter()
-        .filter(|interface| !is_virtual(&interface.name) && !is_local(interface.address))
+        .filter(|interface| !is_virtual(&interface.name) && is_public(interface.address))
         .min_by(|left, right| (&left.name, left.address).cmp(&(&right.name, right.address)))
 }
 

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::address::public_address;
 use super::values::{
-    access_log, address_range, duration, duration_or_default, local_address, network, not_53, pool, port, public_names,
-    quota, socket_address,
+    access_log, address_range, duration, duration_or_default, host_address, local_address, network, not_53, pool, port,
+    public_names, quota, socket_address,
 };
-use super::{Config, Interface, LogLevel, Surroundings, binds, choose_address};
+use super::{Config, Earlier, Interface, LogLevel, Surroundings, binds, choose_address};
 
 /// The keys of `jacod.yaml`.
 #[derive(Debug, Deserialize, Serialize)]
@@ -23,6 +23,7 @@ pub(super) struct File {
     data_dir: PathBuf,
     listen_addr: String,
     cluster_addr: String,
+    advertise_ip: Option<String>,
     unix_socket: PathBuf,
     wg_port: u32,
     mesh_offload: bool,
@@ -70,6 +71,7 @@ impl Default for File {
             data_dir: "/var/lib/jaco".into(),
             listen_addr: "0.0.0.0:7000".into(),
             cluster_addr: "0.0.0.0:7001".into(),
+            advertise_ip: None,
             unix_socket: "/var/run/jaco/jaco.sock".into(),
             wg_port: 51820,
             mesh_offload: true,
@@ -124,6 +126,7 @@ pub(super) fn write(config: &Config) -> String {
         data_dir: config.data_dir.clone(),
         listen_addr: config.listen_addr.to_string(),
         cluster_addr: config.cluster_addr.to_string(),
+        advertise_ip: config.advertise_ip.map(|address| address.to_string()),
         unix_socket: config.unix_socket.clone(),
         wg_port: u32::from(config.wg_port),
         mesh_offload: config.mesh_offload,
@@ -207,7 +210,8 @@ impl File {
         let level_text = surroundings.log_override.as_deref().unwrap_or(&self.log_level);
         let log_level = problems.keep(
             "log_level",
-            LogLevel::parse(level_text).ok_or_else(|| format!("{level_text:?} is none of debug, info, warn, error")),
+            LogLevel::parse(&level_text.to_ascii_lowercase())
+                .ok_or_else(|| format!("{level_text:?} is none of debug, info, warn, error")),
         );
         let ipam_pool = problems.keep("ipam_pool", pool(&self.ipam_pool));
         let mesh_cidr = problems.keep("mesh_cidr", network(&self.mesh_cidr));
@@ -258,9 +262,12 @@ impl File {
         let hostname_text = self.hostname.as_deref().unwrap_or(&surroundings.system_hostname);
         let hostname = problems.keep("hostname", Hostname::new(hostname_text).map_err(|error| error.to_string()));
         let public_names = problems.keep("public_names", public_names(&self.public_names));
-        let addresses = listen
-            .zip(cluster)
-            .and_then(|(listen, cluster)| problems.keep("listen_addr", resolve(listen, cluster, surroundings)));
+        let addresses = listen.zip(cluster).and_then(|(listen, cluster)| {
+            problems.keep("listen_addr", resolve(listen, cluster, surroundings, Earlier::read(&self.data_dir)))
+        });
+        let is_address_chosen = [listen, cluster].iter().flatten().all(|address| address.ip().is_unspecified());
+        let advertise_ip =
+            self.advertise_ip.as_deref().and_then(|text| problems.keep("advertise_ip", host_address(text)));
         let (
             Some(http_addr),
             Some(https_addr),
@@ -303,6 +310,8 @@ impl File {
             data_dir: self.data_dir,
             listen_addr,
             cluster_addr,
+            is_address_chosen,
+            advertise_ip,
             public_names,
             unix_socket: self.unix_socket,
             wg_port,
@@ -394,11 +403,12 @@ fn resolve(
     listen: SocketAddr,
     cluster: SocketAddr,
     surroundings: &Surroundings,
+    earlier: Earlier,
 ) -> Result<(SocketAddr, SocketAddr), String> {
     let explicit = [listen, cluster].into_iter().map(|address| address.ip()).find(|ip| !ip.is_unspecified());
     let chosen = match explicit {
         Some(address) => address,
-        None => choose_address(&surroundings.interfaces)
+        None => choose_address(&surroundings.interfaces, earlier)
             .map(IpAddr::V4)
             .ok_or_else(|| no_private_address(surroundings, listen.port(), cluster.port()))?,
     };

@@ -99,7 +99,7 @@ fn the_environment_overrides_the_level() {
 #[test]
 fn private_lan_before_overlay_and_never_public() {
     let interface = |name: &str, address: [u8; 4]| Interface { name: name.into(), address: address.into() };
-    let choose = |list: &[Interface]| choose_address(list);
+    let choose = |list: &[Interface]| choose_address(list, Earlier::Nothing);
     assert_eq!(
         choose(&[
             interface("tailscale0", [100, 100, 1, 1]),
@@ -186,4 +186,37 @@ fn values_that_the_cluster_fixed_are_in_force() {
     let read = Config::parse(&text, &surroundings()).unwrap();
     assert_eq!((read.node_down_after, read.hostname.as_str()), (Duration::from_secs(30), "first-name"));
     assert_eq!(read.http_addr, config.http_addr);
+}
+
+#[test]
+fn a_node_keeps_its_address_while_it_has_it() {
+    let interface = |name: &str, address: &str| Interface { name: name.into(), address: address.parse().unwrap() };
+    let chosen = |list: &[Interface], earlier| choose_address(list, earlier).unwrap().to_string();
+    let droplet = [interface("eth0", "203.0.113.5"), interface("eth0", "10.17.0.5"), interface("eth1", "10.114.0.2")];
+    let floating = [interface("eth0", "10.0.0.9"), interface("eth0", "10.0.0.2")];
+    let with_bridge = [interface("lxdbr0", "10.9.0.1"), interface("tailscale0", "100.64.0.7")];
+    assert_eq!(
+        [&droplet[..], &floating, &with_bridge].map(|list| chosen(list, Earlier::Nothing)),
+        ["10.114.0.2", "10.0.0.9", "100.64.0.7"]
+    );
+
+    let directory = tempfile::tempdir().unwrap();
+    let earlier = || Earlier::read(directory.path());
+    std::fs::create_dir(directory.path().join("node")).unwrap();
+    std::fs::write(directory.path().join("node/join.json"), "").unwrap();
+    assert_eq!(chosen(&floating, earlier()), "10.0.0.2", "an upgrade changes no address");
+    Earlier::keep(directory.path(), "10.17.0.5".parse().unwrap()).unwrap();
+    assert_eq!([chosen(&droplet, earlier()), chosen(&floating, earlier())], ["10.17.0.5", "10.0.0.9"]);
+}
+
+#[test]
+fn a_node_behind_nat_binds_one_address_and_announces_another() {
+    let config = Config::parse("advertise_ip: 203.0.113.5\nlog_level: INFO", &surroundings()).unwrap();
+    let node = crate::own_node::own_record(&config, jaco_types::NodeId(1), 0);
+    assert_eq!(
+        [node.address, node.grpc_address, node.cluster_address],
+        ["203.0.113.5", "203.0.113.5:7000", "203.0.113.5:7001"]
+    );
+    assert_eq!(config.cluster_addr.to_string(), "192.168.1.5:7001");
+    assert!(problems("advertise_ip: 203.0.113.5:7000")[0].contains("without a port"));
 }

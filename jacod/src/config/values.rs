@@ -116,3 +116,12 @@ pub(super) fn access_log(text: &str, with_query: bool) -> Result<Option<AccessLo
         _ => Err(format!("{text:?} is none of off, journal, or a path such as /var/log/jaco/access.log")),
     }
 }
+
+/// The address of one machine, without a port.
+pub(super) fn host_address(text: &str) -> Result<std::net::IpAddr, String> {
+    let address =
+        text.parse().ok().filter(|address: &std::net::IpAddr| !address.is_unspecified() && !address.is_multicast());
+    address.ok_or_else(|| {
+        format!("{text:?} is not the address of a machine; write one such as 203.0.113.5, without a port")
+    })
+}

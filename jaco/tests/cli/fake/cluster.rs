@@ -8,6 +8,7 @@ impl Cluster for Service {
         let request = request.into_inner();
         let signed = !request.operator_certificate_request.is_empty();
         let answer = InitResponse {
+            address_note: String::new(),
             cluster_id: "c0ffee".into(),
             cluster_name: request.name.clone(),
             ca_fingerprint: FINGERPRINT.into(),
@@ -51,7 +52,7 @@ impl Cluster for Service {
     async fn node_join(&self, request: Request<NodeJoinRequest>) -> Result<Response<NodeJoinResponse>, Status> {
         *self.0.joined.lock().unwrap() = Some(request.into_inner());
         *self.0.beginning.lock().unwrap() = 2;
-        Ok(Response::new(NodeJoinResponse { cluster_id: "c0ffee".into(), hostname: "n1".into() }))
+        Ok(Response::new(NodeJoinResponse { cluster_id: "c0ffee".into(), hostname: "n1".into(), ..Default::default() }))
     }
 
     async fn issue_join_token(
