@@ -26,6 +26,7 @@ pub mod node_label;
 pub mod port_forward;
 pub mod ps;
 pub mod push;
+mod readdress;
 pub mod recover;
 pub mod registry;
 pub mod restore;

@@ -90,6 +90,10 @@ impl Consensus for ClusterConsensus {
         })
     }
 
+    fn own_address(&self) -> String {
+        self.config.advertised(self.config.cluster_addr).to_string()
+    }
+
     fn since_majority(&self) -> Duration {
         self.replicated_store.since_majority()
     }

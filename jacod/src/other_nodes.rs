@@ -23,6 +23,16 @@ impl OtherDaemons {
 }
 
 impl OtherNodes for OtherDaemons {
+    fn is_at<'a>(&'a self, node: jaco_types::NodeId, address: &'a str) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(async move { self.client().ok()?.is_at(node, address).await })
+    }
+
+    fn note_move(&self, node: jaco_types::NodeId, address: String) {
+        if let Ok(client) = self.client() {
+            client.note_move(node, address);
+        }
+    }
+
     fn ask<'a>(
         &'a self,
         node: &'a Node,

@@ -46,6 +46,7 @@ questions! {
     ReadBlob(BlobPiece) -> BlobPiece;
     ReadImageBlob(ImageBlobRequest) -> ImagePiece;
     ReceiveVolume(ReceiveVolumeRequest) -> ReceiveVolumeResponse;
+    Relocate(RelocateRequest) -> RelocateResponse;
     Replicas(NodeReplicasRequest) -> NodeReplicasResponse;
     RoutesApplied(RoutesAppliedRequest) -> RoutesAppliedResponse;
     SetLogLevel(NodeLogLevelRequest) -> SetLogLevelResponse;

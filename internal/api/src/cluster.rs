@@ -132,6 +132,12 @@ impl Cluster for Api {
         .await
     }
 
+    async fn readdress(&self, request: Request<v1::ReaddressRequest>) -> Answer<v1::ReaddressResponse> {
+        identity(&request)?;
+        self.view()?;
+        self.find_moved_nodes(request.into_inner()).await.map(Response::new).map_err(|error| to_status(&error))
+    }
+
     async fn node_reset(&self, request: Request<v1::NodeResetRequest>) -> Answer<v1::NodeOperationResponse> {
         identity(&request)?;
         self.view()?;

@@ -49,6 +49,9 @@ pub trait Consensus: Send + Sync + 'static {
     /// Joins this node to an existing cluster. The daemon then rebuilds all its parts.
     fn join(&self, request: v1::NodeJoinRequest) -> BoxFuture<'_, Result<v1::NodeJoinResponse, UserError>>;
 
+    /// `host:port` at which other nodes reach this one now.
+    fn own_address(&self) -> String;
+
     /// The present state of consensus.
     fn status(&self) -> ConsensusStatus;
 
@@ -91,6 +94,14 @@ pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
 
 /// Calls the daemons of other nodes. Each call fails with `unreachable` when the node does not answer.
 pub trait OtherNodes: Send + Sync + 'static {
+    /// Whether this node answers at this address. `None`: nothing takes connections there.
+    fn is_at<'a>(&'a self, _node: NodeId, _address: &'a str) -> BoxFuture<'a, Option<bool>> {
+        Box::pin(std::future::ready(None))
+    }
+
+    /// Looks for the node at this address from now on, whatever the store says.
+    fn note_move(&self, _node: NodeId, _address: String) {}
+
     /// Sends an encoded question. [`crate::ask`] is the way to use it.
     fn ask<'a>(
         &'a self,

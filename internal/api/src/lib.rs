@@ -36,6 +36,7 @@ mod peer_service;
 mod pins;
 mod questions;
 mod read;
+mod readdress;
 mod redact;
 mod render;
 mod renewal;

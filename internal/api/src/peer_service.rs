@@ -201,6 +201,10 @@ impl Internal for InternalApi {
         Ok(Response::new(Box::pin(self.daemon()?.sessions.serve(caller.node, Box::pin(messages)).map(Ok))))
     }
 
+    async fn relocate(&self, request: Request<v1::RelocateRequest>) -> Result<Response<v1::RelocateResponse>, Status> {
+        self.answer(request).await
+    }
+
     async fn admit(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         self.answer(request).await
     }

@@ -133,6 +133,10 @@ impl Internal for Renewal {
         not_here()
     }
 
+    async fn relocate(&self, _: Request<v1::RelocateRequest>) -> Result<Response<v1::RelocateResponse>, Status> {
+        not_here()
+    }
+
     async fn admit(&self, _: Request<v1::JoinRequest>) -> Result<Response<v1::JoinResponse>, Status> {
         not_here()
     }

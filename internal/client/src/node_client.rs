@@ -95,6 +95,8 @@ struct Inner {
     /// Gives the keys that a node may have, as SHA-256 in lower-case hex; `None` for an unknown node.
     keys: OnceLock<Box<NodeKeys>>,
     shared: Mutex<HashMap<(NodeId, Purpose), Shared>>,
+    /// Addresses that are tried before those that the callers know.
+    moved: Mutex<HashMap<NodeId, String>>,
 }
 
 /// The purpose of a shared connection. Logs have their own: readers that pause may fill its window, and consensus must not wait for them.
@@ -120,7 +122,14 @@ struct Shared {
 impl NodeClient {
     /// `connector` must present this node's certificate, and trust the cluster's authority.
     pub fn new(connector: Connector) -> Self {
-        NodeClient { inner: Arc::new(Inner { connector, keys: OnceLock::new(), shared: Mutex::default() }) }
+        NodeClient {
+            inner: Arc::new(Inner {
+                connector,
+                keys: OnceLock::new(),
+                shared: Mutex::default(),
+                moved: Mutex::default(),
+            }),
+        }
     }
 
     /// From now on, accepts a node only with the keys that `keys` gives for it (SHA-256, lower-case hex). If `keys` gives
@@ -128,6 +137,20 @@ impl NodeClient {
     /// [`NodeClient::new`], because the store with the keys is opened later.
     pub fn expect_keys(&self, keys: impl Fn(NodeId) -> Option<Vec<String>> + Send + Sync + 'static) {
         let _kept = self.inner.keys.set(Box::new(keys));
+    }
+
+    /// Whether this node answers at this address. `None`: nothing takes connections there.
+    pub async fn is_at(&self, node: NodeId, address: &str) -> Option<bool> {
+        match self.inner.open_at(node, address).await {
+            Ok(_stream) => Some(true),
+            Err(OpenError::Late | OpenError::Tcp(_)) => None,
+            Err(_other_node) => Some(false),
+        }
+    }
+
+    /// From now on, looks for the node at this address first. A wrong one does no harm: every connection proves which node it reaches.
+    pub fn note_move(&self, node: NodeId, address: String) {
+        self.inner.moved().insert(node, address);
     }
 
     /// Sends one raft message and returns its answer. The node may still act on the message after `deadline` has passed.
@@ -299,7 +322,22 @@ enum OpenError {
 }
 
 impl Inner {
+    fn moved(&self) -> std::sync::MutexGuard<'_, HashMap<NodeId, String>> {
+        self.moved.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn open(&self, node: NodeId, address: &str) -> Result<TlsStream<TcpStream>, OpenError> {
+        let moved = self.moved().get(&node).filter(|moved| *moved != address).cloned();
+        let Some(moved) = moved else { return self.open_at(node, address).await };
+        if let Ok(stream) = self.open_at(node, &moved).await {
+            return Ok(stream);
+        }
+        let stream = self.open_at(node, address).await?;
+        self.moved().remove(&node);
+        Ok(stream)
+    }
+
+    async fn open_at(&self, node: NodeId, address: &str) -> Result<TlsStream<TcpStream>, OpenError> {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let stream = connected.map_err(|_| OpenError::Late)?.map_err(OpenError::Tcp)?;
         stream.set_nodelay(true).map_err(OpenError::Tcp)?;

@@ -51,6 +51,8 @@ calls! {
     pub node_join = ClusterClient.node_join(NodeJoinRequest) -> NodeJoinResponse, NotIdempotent;
     /// Makes a copy of a node a machine that belongs to no cluster.
     pub node_reset = ClusterClient.node_reset(NodeResetRequest) -> NodeOperationResponse, NotIdempotent;
+    /// Makes the nodes find each other at new addresses.
+    pub readdress = ClusterClient.readdress(ReaddressRequest) -> ReaddressResponse, NotIdempotent;
     /// The nodes of the cluster.
     pub node_list = ClusterClient.node_list(NodeListRequest) -> NodeListResponse, Read;
     /// The progress of an operation on a node.

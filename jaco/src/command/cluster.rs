@@ -29,6 +29,8 @@ pub enum Command {
     Settings,
     /// Make this node the only member of its cluster, whose majority is lost for good; jacod is stopped meanwhile.
     Recover(super::recover::Arguments),
+    /// Bring the nodes together after all their addresses have changed; on any one of them.
+    Readdress(super::readdress::Arguments),
     /// Install a release on all nodes, one after the other.
     Upgrade(super::self_upgrade::Source),
     /// Seal everything with a new data key.
@@ -56,6 +58,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Init(arguments) => init(arguments, invocation).await,
         Command::Status => status(invocation).await,
         Command::Recover(arguments) => super::recover::run(arguments, invocation).await,
+        Command::Readdress(arguments) => super::readdress::run(arguments, invocation).await,
         Command::Set(arguments) => super::settings::set(arguments, invocation).await,
         Command::Settings => super::settings::show(invocation).await,
         Command::Upgrade(source) => super::cluster_upgrade::run(source, invocation).await,

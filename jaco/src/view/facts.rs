@@ -193,6 +193,14 @@ pub struct Volumes {
     pub replaced: Vec<VolumeFacts>,
 }
 
+/// Of `cluster readdress`.
+#[derive(Serialize)]
+pub struct Readdressed {
+    /// The address of each node that was found.
+    pub found: std::collections::BTreeMap<String, String>,
+    pub missing: Vec<String>,
+}
+
 /// Of `volume prune`.
 #[derive(Serialize)]
 pub struct Pruned {

@@ -42,6 +42,7 @@ Cluster/NodeProgress    yes    yes    yes      yes   -    -        yes
 Cluster/NodeRemove      yes    -      -        yes   -    -        -
 Cluster/NodeReset       yes    -      -        -     -    -        -
 Cluster/NodeUncordon    yes    -      -        yes   -    -        -
+Cluster/Readdress       yes    -      -        -     -    -        -
 Cluster/RotateCa        yes    -      -        yes   -    -        -
 Cluster/RotateKey       yes    -      -        yes   -    -        -
 Cluster/Status          yes    yes    yes      yes   yes  yes      yes
@@ -87,6 +88,7 @@ Internal/PruneImages    -      -      -        -     -    -        -
 Internal/ReadBlob       -      -      -        -     -    -        -
 Internal/ReadImageBlob  -      -      -        -     -    -        -
 Internal/ReceiveVolume  -      -      -        -     -    -        -
+Internal/Relocate       -      -      -        -     -    -        -
 Internal/Replicas       -      -      -        -     -    -        -
 Internal/RoutesApplied  -      -      -        -     -    -        -
 Internal/Session        -      -      -        -     -    -        -

@@ -168,6 +168,10 @@ impl Consensus for FakeDaemon {
         Box::pin(async { Err(UserError::new(ErrorCode::Unreachable, "nobody is there")) })
     }
 
+    fn own_address(&self) -> String {
+        "10.0.0.1:7001".to_owned()
+    }
+
     fn since_majority(&self) -> Duration {
         Duration::from_millis(self.silence_ms.load(Ordering::Relaxed))
     }

@@ -122,6 +122,10 @@ impl Cluster for Service {
         Ok(Response::new(NodeOperationResponse { hostname: request.hostname }))
     }
 
+    async fn readdress(&self, _: Request<ReaddressRequest>) -> Result<Response<ReaddressResponse>, Status> {
+        Ok(Response::new(ReaddressResponse { found: Default::default(), missing: vec!["n2".to_owned()] }))
+    }
+
     async fn node_reset(&self, _: Request<NodeResetRequest>) -> Result<Response<NodeOperationResponse>, Status> {
         Ok(Response::new(NodeOperationResponse { hostname: "n4".to_owned() }))
     }
