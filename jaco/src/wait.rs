@@ -20,6 +20,7 @@ use crate::view::{explain, replica, replica_state};
 
 pub mod daemon_ready;
 mod leaving;
+pub mod mesh;
 pub mod node;
 mod older_daemon;
 pub mod rollout;

@@ -48,9 +48,9 @@ pub(crate) struct OwnNetwork {
 }
 
 impl NodeNetwork for OwnNetwork {
-    fn check_mesh(&self) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
-        Box::pin(async {
-            let check = self.discovery.check_mesh().await?;
+    fn check_mesh(&self, quick: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
+        Box::pin(async move {
+            let check = self.discovery.check_mesh(quick).await?;
             let view = self.store.view();
             let others = view.list::<Node>().filter(|node| node.id != self.node);
             let mut paths: Vec<_> = others.map(|node| path(&view, node, check.answered.get(&node.id))).collect();

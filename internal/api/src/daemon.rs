@@ -174,8 +174,8 @@ pub trait Containers: Send + Sync + 'static {
 
 /// Reaches the mesh and the ingress of this node.
 pub trait NodeNetwork: Send + Sync + 'static {
-    /// Measures the way to every other node.
-    fn check_mesh(&self) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>>;
+    /// Measures the way to every other node; if `quick`, without its speed.
+    fn check_mesh(&self, quick: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>>;
 
     /// Tries an address from the network of a container.
     fn try_connection(

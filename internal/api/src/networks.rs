@@ -90,7 +90,8 @@ impl Networks for Api {
     ) -> Result<Response<v1::CheckMeshResponse>, Status> {
         identity(&request)?;
         self.view()?;
-        let mut checked = self.parts().network.check_mesh().await.map_err(|error| to_status(&error))?;
+        let mut checked =
+            self.parts().network.check_mesh(request.get_ref().quick).await.map_err(|error| to_status(&error))?;
         checked.problems.extend(crate::marks::unconfirmed(&self.parts().consensus.status().sightings));
         Ok(Response::new(checked))
     }

@@ -100,16 +100,17 @@ impl Discovery {
         self.host.close();
     }
 
-    /// Measures the way to every other node.
-    pub async fn check_mesh(&self) -> Result<MeshCheck, UserError> {
+    /// Measures the way to every other node; if `quick`, without its speed.
+    pub async fn check_mesh(&self, quick: bool) -> Result<MeshCheck, UserError> {
         let (host, turn) = (Arc::clone(&self.host), Arc::clone(&self.checking).lock_owned().await);
         let check = move || -> std::io::Result<MeshCheck> {
             let (_turn, peers) = (turn, host.peers.borrow().clone());
             let paths = probe::measure(&peers)?;
             let mut answered = BTreeMap::new();
             for (peer, path) in peers.iter().filter_map(|peer| Some((peer, *paths.get(&peer.address)?))) {
-                let bits_per_second =
-                    (answered.len() < SPEED_TESTS).then(|| probe::speed(peer.address, path.mtu)).transpose()?;
+                let bits_per_second = (!quick && answered.len() < SPEED_TESTS)
+                    .then(|| probe::speed(peer.address, path.mtu))
+                    .transpose()?;
                 answered.insert(peer.node, PeerCheck { path, bits_per_second });
             }
             Ok(MeshCheck { device: host.device(), answered })

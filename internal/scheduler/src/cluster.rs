@@ -56,6 +56,8 @@ pub(crate) struct ClusterNode<'a> {
     pub(crate) is_reporting: bool,
     /// See [`jaco_types::ShortSilences`].
     pub(crate) unsteady_until_ms: Option<u64>,
+    /// Its mesh device fails, so its containers reach no other node.
+    pub(crate) lacks_mesh: bool,
     pub(crate) capacity: Cow<'a, Amounts>,
     /// Desired replicas of all deployments, those of this pass included.
     pub(crate) load: Load,
@@ -248,6 +250,7 @@ fn read_node<'a>(view: &'a View, node: &'a Node, facts: &Facts) -> ClusterNode<'
             && operation.is_some_and(|operation| operation.force || operation.kind == NodeOperationKind::Remove),
         is_reporting: !matches!(state, NodeState::Unreachable | NodeState::Down | NodeState::Joining),
         unsteady_until_ms: status.and_then(|status| status.short_silences.unsteady_until_ms(facts.wall_ms)),
+        lacks_mesh: status.is_some_and(|status| status.details.contains_key(jaco_types::MESH_DETAIL)),
         capacity: match facts.capacity.get(&node.id).filter(|_| node.resources.is_empty()) {
             Some(reported) => {
                 Cow::Owned([(CPUS.to_owned(), reported.nano_cpus), (MEMORY.to_owned(), reported.memory)].into())

@@ -88,17 +88,25 @@ impl<'a> Placer<'a> {
         let can_take = |node: NodeId| {
             is_allowed(node) && !full.contains(&node) && cluster.get(node).is_some_and(|node| node.can_take(need))
         };
-        let node = match self.mode {
-            Placement::Spread if !self.rules.spread_over.is_empty() => self.least_by_labels(cluster, can_take)?,
-            Placement::Spread => self.least_of_service(cluster, can_take)?,
-            Placement::Pack => self.fullest(cluster, can_take)?,
-            Placement::Hosts(hosts) => self.listed(cluster, hosts, number, can_take)?,
-            // The id of a global replica names its node, so there is nothing to choose.
-            Placement::Global => return None,
-        };
+        // A node without the mesh gets only what can go nowhere else.
+        let is_in_mesh = |node: NodeId| cluster.get(node).is_some_and(|node| !node.lacks_mesh);
+        let node = self
+            .choose(cluster, number, |node| can_take(node) && is_in_mesh(node))
+            .or_else(|| self.choose(cluster, number, can_take))?;
         *self.counts.entry(node).or_insert(0) += 1;
         cluster.add_load(node, need);
         Some(node)
+    }
+
+    fn choose(&mut self, cluster: &Cluster<'_>, number: u32, can_take: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        match self.mode {
+            Placement::Spread if !self.rules.spread_over.is_empty() => self.least_by_labels(cluster, can_take),
+            Placement::Spread => self.least_of_service(cluster, can_take),
+            Placement::Pack => self.fullest(cluster, can_take),
+            Placement::Hosts(hosts) => self.listed(cluster, hosts, number, can_take),
+            // The id of a global replica names its node, so there is nothing to choose.
+            Placement::Global => None,
+        }
     }
 
     /// The move that levels out the eligible nodes when two of them differ by two replicas or more. It goes from the
@@ -117,7 +125,7 @@ impl<'a> Placer<'a> {
             })
         };
         let to = emptier()
-            .filter(|node| node.can_take(&self.need) && node.unsteady_until_ms.is_none())
+            .filter(|node| node.can_take(&self.need) && node.unsteady_until_ms.is_none() && !node.lacks_mesh)
             .min_by_key(|node| (count(node.id), node.load.replicas));
         match to {
             Some(to) => Levelling::Move { from, to: to.id },

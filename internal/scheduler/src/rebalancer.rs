@@ -236,7 +236,9 @@ impl Rebalancer {
             (option.relief() >= RELIEF, Skip::ReliefFloor),
             (!self.moved.contains_key(&option.replica.id), Skip::CooldownReplica),
             (
-                dst.unsteady_until_ms.is_none() && (!has_room || request.refusal(cluster, dst).is_none()),
+                dst.unsteady_until_ms.is_none()
+                    && !dst.lacks_mesh
+                    && (!has_room || request.refusal(cluster, dst).is_none()),
                 Skip::NoEligibleDst,
             ),
             (keeps_placement, Skip::AntiAffinity),

@@ -42,5 +42,5 @@ async fn test_mesh(invocation: &Invocation<'_>) -> Result<CheckMeshResponse, Use
     let unreachable =
         |_| UserError::new(jaco_types::ErrorCode::Unreachable, "see `systemctl status jaco`, and run this as root");
     let client = invocation.connect_locally().await.map_err(unreachable)?;
-    client.check_mesh(CheckMeshRequest {}, invocation.deadline(super::NORMAL)).await
+    client.check_mesh(CheckMeshRequest::default(), invocation.deadline(super::NORMAL)).await
 }

@@ -6,8 +6,8 @@ use clap::{Args, Subcommand, ValueEnum};
 use jaco_client::secrets;
 use jaco_proto::v1::{
     CordonRequest, IssueJoinTokenRequest, ListRequest, ListVolumesResponse, NodeAcceptDataRequest, NodeDrainRequest,
-    NodeJoinRequest, NodeListRequest, NodeRemoveRequest, NodeResetRequest, NodeStatusRequest, NodeUncordonRequest,
-    SetLogLevelRequest, Volume,
+    NodeJoinRequest, NodeListRequest, NodeRemoveRequest, NodeResetRequest, NodeState, NodeStatusRequest,
+    NodeUncordonRequest, SetLogLevelRequest, Volume,
 };
 use jaco_types::{ErrorCode, UserError};
 
@@ -211,7 +211,8 @@ async fn issue_join_token(ttl: Duration, show_ca: bool, invocation: &Invocation<
     };
     let answer = client.issue_join_token(request, invocation.deadline(SHORT)).await?;
     let token = secrets::join_token(&secret, &answer.ca_fingerprint)?;
-    invocation.printer().show(&JoinToken::new(token, answer, show_ca))
+    let needs_sudo = !rustix::process::geteuid().is_root() || std::path::Path::new("/usr/bin/sudo").exists();
+    invocation.printer().show(&JoinToken { needs_sudo, ..JoinToken::new(token, answer, show_ca) })
 }
 
 async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -227,12 +228,23 @@ async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<
     let status = daemon_ready::until_initialized(invocation, deadline).await?;
     let own = status.nodes.iter().find(|node| node.hostname == answer.hostname);
     let state = own.map(|node| node_state(node.status)).transpose()?;
+    let others =
+        status.nodes.iter().filter(|node| node.hostname != answer.hostname && node.status() == NodeState::Ready);
+    let others = Vec::from_iter(others.map(|node| node.hostname.as_str()));
+    let has_mesh = status.feature_level >= jaco_types::ClusterMeta::MESH_LEVEL && !others.is_empty();
+    let mesh_problem = if has_mesh { crate::wait::mesh::problem(&others, invocation).await } else { None };
+    if let Some(problem) = &mesh_problem {
+        invocation.warn(&format!(
+            "this node has joined, but its containers do not reach those of other nodes: {problem}. `jaco doctor` checks it again"
+        ));
+    }
     let view = Joined {
         cluster_id: answer.cluster_id,
         hostname: answer.hostname,
         status: state.unwrap_or(jaco_types::NodeState::Joining),
         systemd_enabled: unit.enabled,
         unit: unit.text,
+        mesh_problem,
     };
     invocation.printer().show(&view)
 }
@@ -326,8 +338,7 @@ async fn drain(hostname: &str, force: bool, no_wait: bool, invocation: &Invocati
     }
     let names = view.staying.into_keys().collect::<Vec<_>>().join(",");
     let nodes = client.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await.unwrap_or_default().nodes;
-    let is_down =
-        nodes.iter().any(|node| node.hostname == hostname && node.status() == jaco_proto::v1::NodeState::Down);
+    let is_down = nodes.iter().any(|node| node.hostname == hostname && node.status() == NodeState::Down);
     let way_out = if force {
         ""
     } else if is_down {

@@ -72,6 +72,9 @@ pub struct JoinToken {
     pub ca_fingerprint: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_cert: Option<String>,
+    /// False for root on a host without `sudo`.
+    #[serde(skip)]
+    pub needs_sudo: bool,
 }
 
 impl JoinToken {
@@ -83,6 +86,7 @@ impl JoinToken {
             peer_addrs: wire.peer_addrs,
             ca_fingerprint: wire.ca_fingerprint,
             ca_cert: show_ca.then_some(wire.ca_certificate),
+            needs_sudo: true,
         }
     }
 }
@@ -90,8 +94,9 @@ impl JoinToken {
 impl Printable for JoinToken {
     fn table(&self) -> String {
         let peer = self.peer_addrs.first().map_or("<host:port of a member>", String::as_str);
+        let sudo = if self.needs_sudo { "sudo " } else { "" };
         let text = format!(
-            "Run this on the machine that is to join; it works once, until {}:\n  sudo jaco node join --peer={peer} --token={}\n",
+            "Run this as root on the joining machine; it works once, until {}:\n  {sudo}jaco node join --peer={peer} --token={}\n",
             self.expires_at, self.token
         );
         match &self.ca_cert {
@@ -112,6 +117,9 @@ pub struct Joined {
     pub hostname: String,
     pub status: NodeState,
     pub systemd_enabled: bool,
+    /// Why the mesh does not reach the other nodes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mesh_problem: Option<String>,
     /// A sentence about the systemd unit.
     #[serde(skip)]
     pub unit: String,

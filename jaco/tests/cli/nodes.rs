@@ -93,8 +93,8 @@ fn join_takes_its_token_from_flag_input_or_environment_and_the_socket_only() {
 fn a_join_token_is_made_here_and_ends_with_the_fingerprint() {
     let fake = Fake::start();
     let end = run(&mut jaco_at(&fake.socket(), &["node", "issue-join-token", "--ttl", "1h"]));
-    let line = end.stdout.lines().find(|line| line.starts_with("  sudo jaco node join ")).unwrap();
-    let token = line.strip_prefix("  sudo jaco node join --peer=10.0.0.1:7000 --token=").unwrap();
+    let line = end.stdout.lines().find(|line| line.contains(" jaco node join ")).unwrap();
+    let token = line.split_once(" jaco node join --peer=10.0.0.1:7000 --token=").unwrap().1;
     let (secret, fingerprint) = token.split_once('.').unwrap();
     assert_eq!((secret.len(), fingerprint), (64, FINGERPRINT));
     let request = fake.script.join_token.lock().unwrap().clone().unwrap();

@@ -88,7 +88,7 @@ fn a_command_to_copy_is_whole_on_a_narrow_terminal() {
     let mut command = jaco_at(&fake.socket(), &["node", "issue-join-token"]);
     assert!(on(&mut command, &theirs).status().unwrap().success());
     let text = read_until(&mut ours, FINGERPRINT);
-    assert!(text.contains("  sudo jaco node join --peer=10.0.0.1:7000 --token="), "{text:?}");
+    assert!(text.contains(" jaco node join --peer=10.0.0.1:7000 --token="), "{text:?}");
 }
 
 #[test]

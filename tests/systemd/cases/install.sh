@@ -26,7 +26,7 @@ starts() { local host; for host in 1 2 3; do on $host sh -c 'docker ps --quiet |
 form_cluster() {
     local host
     on 1 jaco cluster init --name test -o json | jq -r .recovery_key >"$shared/recovery.key"
-    for host in 2 3; do on $host sh -c "$(on 1 jaco node issue-join-token | sed -n 's/^ *sudo //p')" >/dev/null; done
+    for host in 2 3; do on $host sh -c "$(on 1 jaco node issue-join-token | grep -o 'jaco node join.*')" >/dev/null; done
     soon prints 3 on 1 sh -c 'jaco node list | grep -c READY'
 }
 

@@ -284,7 +284,7 @@ impl Containers for FakeDaemon {
 }
 
 impl crate::NodeNetwork for FakeDaemon {
-    fn check_mesh(&self) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
+    fn check_mesh(&self, _: bool) -> BoxFuture<'_, Result<v1::CheckMeshResponse, UserError>> {
         Box::pin(async { Ok(Default::default()) })
     }
 

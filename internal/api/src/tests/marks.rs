@@ -42,7 +42,7 @@ async fn the_status_names_a_copy_and_data_that_waits() {
         "{details:?}"
     );
     let mut networks = v1::networks_client::NetworksClient::new(server.channel.clone());
-    let for_doctor = networks.check_mesh(v1::CheckMeshRequest {}).await.unwrap().into_inner();
+    let for_doctor = networks.check_mesh(v1::CheckMeshRequest::default()).await.unwrap().into_inner();
     assert_eq!(for_doctor.problems.get("unconfirmed"), details.get("unconfirmed"));
     server.end().await;
 }

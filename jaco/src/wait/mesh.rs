@@ -1,0 +1,63 @@
+//! Waits until a node that has joined reaches the others through the mesh.
+
+use std::time::Duration;
+
+use jaco_proto::v1::{CheckMeshRequest, CheckMeshResponse};
+use jaco_types::MESH_DETAIL;
+use tokio::time::Instant;
+
+use crate::command::SHORT;
+use crate::invocation::Invocation;
+
+/// The nodes exchange their keys through the store, and a first handshake that comes too early is repeated after 5 s.
+const PATIENCE: Duration = Duration::from_secs(12);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Why the mesh does not reach all of the nodes `expected`. `None` if it does, or if the daemon cannot tell. Each path is tried with an
+/// echo, so both directions count.
+pub async fn problem(expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
+    let (client, end) = (invocation.connect_locally().await.ok()?, Instant::now() + PATIENCE);
+    loop {
+        let check = client.check_mesh(CheckMeshRequest { quick: true }, invocation.deadline(SHORT)).await.ok()?;
+        let problem = problem_in(&check, expected)?;
+        if check.problems.contains_key(MESH_DETAIL) || Instant::now() >= end {
+            return Some(problem);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn problem_in(check: &CheckMeshResponse, expected: &[&str]) -> Option<String> {
+    if let Some(reason) = check.problems.get(MESH_DETAIL) {
+        return Some(reason.clone());
+    }
+    let silent = check.paths.iter().filter(|path| path.mtu.is_none() && expected.contains(&path.hostname.as_str()));
+    let silent = Vec::from_iter(silent.map(|path| match path.endpoint.as_str() {
+        "" => path.hostname.clone(),
+        endpoint => format!("{} ({endpoint})", path.hostname),
+    }));
+    (!silent.is_empty())
+        .then(|| format!("no answer from {}; firewalls must let UDP through both ways", silent.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_proto::v1::MeshPath;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_device_and_a_silent_node_that_should_answer_are_named() {
+        let path = |hostname: &str, mtu| MeshPath {
+            hostname: hostname.into(),
+            endpoint: "192.0.2.2:51820".into(),
+            mtu,
+            ..Default::default()
+        };
+        let mut check = CheckMeshResponse { paths: vec![path("a", Some(1420)), path("b", None)], ..Default::default() };
+        assert_eq!(problem_in(&check, &["a"]), None);
+        assert!(problem_in(&check, &["a", "b"]).unwrap().starts_with("no answer from b (192.0.2.2:51820)"));
+        check.problems.insert(MESH_DETAIL.into(), "port 51820 is taken".into());
+        assert_eq!(problem_in(&check, &["a"]).as_deref(), Some("port 51820 is taken"));
+    }
+}
