@@ -16,8 +16,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// # Errors
 /// The engine did not answer, or refused.
 pub(crate) fn stop(socket: &Path, container: &str, grace: Duration) -> io::Result<()> {
-    let request = format!("POST /containers/{container}/stop?t={}", grace.as_secs());
-    match ask(socket, &request, grace)? {
+    let request = format!("/containers/{container}/stop?t={}", grace.as_secs());
+    match call(socket, "POST", &request, grace)? {
         // Stopped; did not run; does not exist.
         204 | 304 | 404 => Ok(()),
         status => Err(io::Error::other(format!("the engine answers {status}"))),
@@ -30,8 +30,16 @@ pub(crate) fn stop(socket: &Path, container: &str, grace: Duration) -> io::Resul
 /// # Errors
 /// The engine did not answer.
 pub(crate) fn has_ended(socket: &Path, container: &str) -> io::Result<bool> {
-    let status = ask(socket, &format!("GET /containers/{container}/top"), Duration::ZERO)?;
+    let status = call(socket, "GET", &format!("/containers/{container}/top"), Duration::ZERO)?;
     Ok(matches!(status, 404 | 409))
+}
+
+/// Engine 29 knows no API before 1.44, and engine 20.10 none after 1.41. A version is refused before anything is done.
+fn call(socket: &Path, method: &str, path: &str, work: Duration) -> io::Result<u16> {
+    match ask(socket, &format!("{method} /v1.44{path}"), work)? {
+        400 => ask(socket, &format!("{method} /v1.41{path}"), work),
+        status => Ok(status),
+    }
 }
 
 /// Sends a request without a body, and returns the status of the answer. An HTTP library would be more code than these few lines.

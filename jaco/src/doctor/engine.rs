@@ -34,9 +34,13 @@ pub fn ask(socket: &Path) -> (Engine, Vec<Taken>) {
     let Some(api) = field("ApiVersion") else {
         return (Engine::NoAnswer(socket.to_owned(), "it names no ApiVersion".to_owned()), Vec::new());
     };
-    let live_restore = get(socket, "/info").map_or(LiveRestore::Unknown, |info| live_restore(&info));
+    let info = get(socket, &format!("/v{api}/info")).unwrap_or_default();
+    if let Some(kind) = unsuitable(&version, &info) {
+        return (kind, Vec::new());
+    }
+    let live_restore = live_restore(&info);
     let version = field("Version").unwrap_or_else(|| "of unknown version".to_owned());
-    let networks = get(socket, "/networks").map(|networks| foreign(&networks)).unwrap_or_default();
+    let networks = get(socket, &format!("/v{api}/networks")).map(|networks| foreign(&networks)).unwrap_or_default();
     (Engine::Answers { version, api, live_restore }, networks)
 }
 
@@ -79,6 +83,22 @@ fn parse_answer(answer: &[u8]) -> Result<Value, String> {
     serde_json::from_str(body).map_err(|error| error.to_string())
 }
 
+/// An engine that answers like Docker's, but cannot run the containers of a node.
+fn unsuitable(version: &Value, info: &Value) -> Option<Engine> {
+    let mut components = version["Components"].as_array().into_iter().flatten();
+    if components.any(|component| component["Name"].as_str().is_some_and(|name| name.starts_with("Podman"))) {
+        return Some(Engine::Podman);
+    }
+    info["DockerRootDir"].as_str().is_some_and(|root| root.starts_with("/var/snap/")).then_some(Engine::Snap)
+}
+
+/// Whether `docker` on this machine is the script with which Podman imitates it.
+pub fn is_imitated(program: &Path) -> bool {
+    let mut start = Vec::new();
+    let read = std::fs::File::open(program).and_then(|file| file.take(4096).read_to_end(&mut start));
+    read.is_ok() && start.starts_with(b"#!") && String::from_utf8_lossy(&start).contains("podman")
+}
+
 fn live_restore(info: &Value) -> LiveRestore {
     let in_swarm = info["Swarm"]["LocalNodeState"].as_str().is_some_and(|state| state != "inactive");
     match info["LiveRestoreEnabled"].as_bool() {
@@ -119,6 +139,22 @@ mod tests {
         for answer in [&b"SSH-2.0-x"[..], b"HTTP/1.0 500 no\r\n\r\n{}", b"HTTP/1.0 200 OK\r\n\r\nno"] {
             assert!(parse_answer(answer).is_err());
         }
+    }
+
+    #[test]
+    fn podman_and_the_snap_are_told_from_docker() {
+        let kind = |component: &str, root: &str| {
+            unsuitable(
+                &serde_json::json!({ "Components": [{ "Name": component }] }),
+                &serde_json::json!({ "DockerRootDir": root }),
+            )
+        };
+        assert_eq!(kind("Engine", "/var/lib/docker"), None);
+        assert_eq!(kind("Podman Engine", "/var/lib/containers/storage"), Some(Engine::Podman));
+        assert_eq!(kind("Engine", "/var/snap/docker/common/var-lib-docker"), Some(Engine::Snap));
+        let script = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&script, "#!/bin/sh\nexec /usr/bin/podman \"$@\"\n").unwrap();
+        assert!(is_imitated(script.path()) && !is_imitated(Path::new("/bin/sh")));
     }
 
     #[test]

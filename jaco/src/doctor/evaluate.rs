@@ -52,7 +52,7 @@ fn config(config: &Config) -> Check {
 
 fn engine(engine: &Engine) -> Check {
     let name = "engine";
-    let start = "install and start the Docker engine: apt-get install docker.io && systemctl start docker";
+    let start = "install the Docker engine (docker.io on Debian, moby-engine on Fedora, or docker-ce), then: systemctl start docker";
     match engine {
         Engine::NoSocket(path) => {
             bad(name, Severity::Missing, format!("there is no engine socket at {}", path.display()), start)
@@ -68,6 +68,18 @@ fn engine(engine: &Engine) -> Check {
             Severity::Missing,
             format!("{} does not answer: {reason}", path.display()),
             "look at: systemctl status docker",
+        ),
+        Engine::Podman => bad(
+            name,
+            Severity::Missing,
+            "`docker` is Podman's imitation here, which JACO does not work with",
+            "install docker-ce or moby-engine in the place of the package podman-docker; Podman and its containers can stay",
+        ),
+        Engine::Snap => bad(
+            name,
+            Severity::Missing,
+            "Docker is the snap, which cannot mount JACO's files into containers",
+            "`snap disable docker` stops it and its containers, and keeps their volumes in /var/snap/docker; then install docker.io",
         ),
         Engine::Answers { version, api, live_restore: _ } => match api_version(api) {
             Some(found) if found >= OLDEST_API => ok(name, format!("engine {version}, API {api}")),
@@ -94,7 +106,7 @@ fn live_restore_check(found: LiveRestore) -> Option<Check> {
             name,
             Severity::Warning,
             "containers stop whenever the engine restarts, such as for an upgrade",
-            "write { \"live-restore\": true } into /etc/docker/daemon.json, then: systemctl reload docker",
+            "add the key \"live-restore\": true to the JSON in /etc/docker/daemon.json, and keep its other keys; then: systemctl reload docker",
         )),
         LiveRestore::Unknown => None,
     }
@@ -210,7 +222,7 @@ fn space(space: &Result<Space, String>) -> Check {
                 size_text(space.total),
                 space.directory.display()
             );
-            let fix = "make room, for example: docker system prune";
+            let fix = "make room, for example with `jaco image prune`; Docker's own prune commands can take the data of stopped containers";
             if space.available < LEAST_SPACE {
                 return bad(name, Severity::Missing, details, fix);
             }

@@ -51,6 +51,10 @@ pub enum Engine {
     Denied(PathBuf),
     /// The socket exists, but there is no valid answer; with the reason.
     NoAnswer(PathBuf, String),
+    /// Podman imitates Docker.
+    Podman,
+    /// Docker from the snap, which sees few paths of the host.
+    Snap,
     /// The engine answers.
     Answers { version: String, api: String, live_restore: LiveRestore },
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::process::Command;
 
-use super::facts::{Addresses, AppArmor, Cgroup, Clock, Config, Facts, Installation, Space, Sync};
+use super::facts::{Addresses, AppArmor, Cgroup, Clock, Config, Engine, Facts, Installation, Space, Sync};
 use super::listeners::holders;
 use super::routes::routes;
 use super::{config, engine};
@@ -57,6 +57,8 @@ pub async fn gather(paths: &Paths) -> Facts {
     let data_dir = paths.data_dir.as_ref().unwrap_or(&configured.data_dir);
     let directory = nearest(data_dir);
     let (engine, mut taken) = engine::ask(paths.docker_socket.as_ref().unwrap_or(&configured.docker_socket));
+    let is_podman = matches!(engine, Engine::NoSocket(_)) && engine::is_imitated(Path::new("/usr/bin/docker"));
+    let engine = if is_podman { Engine::Podman } else { engine };
     taken.extend(routes());
     Facts {
         config: Config { path: paths.config.clone(), file: configured.file },

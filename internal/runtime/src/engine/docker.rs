@@ -9,6 +9,7 @@ mod incomplete_images;
 mod login;
 mod past;
 mod processes;
+mod versioned;
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
@@ -97,8 +98,7 @@ impl DockerEngine {
     async fn negotiate(&self) -> Result<(Docker, EngineVersion), EngineError> {
         // The client's own timeout must be longer than all of ours, which differ by call.
         let docker = Docker::connect_with_unix(&self.socket, 24 * 3600, API_DEFAULT_VERSION)
-            .map_err(|error| convert::error(&self.socket, "connect", &error))?
-            .with_request_modifier(login::with_url_alphabet);
+            .map_err(|error| convert::error(&self.socket, "connect", &error))?;
         let docker = self.bounded("version", SHORT, docker.negotiate_version()).await?;
         let version = self.bounded("version", SHORT, docker.version()).await?;
         let client_version = docker.client_version();
@@ -106,6 +106,8 @@ impl DockerEngine {
             u32::try_from(client_version.major_version).unwrap_or_default(),
             u32::try_from(client_version.minor_version).unwrap_or_default(),
         );
+        let docker = docker
+            .with_request_modifier(move |request| versioned::with_version(login::with_url_alphabet(request), api));
         *self.client.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(docker.clone());
         Ok((docker, EngineVersion { engine: version.version.unwrap_or_default(), api }))
     }
@@ -117,7 +119,15 @@ impl DockerEngine {
         call: impl Future<Output = Result<T, bollard::errors::Error>>,
     ) -> Result<T, EngineError> {
         match tokio::time::timeout(bound, call).await {
-            Ok(result) => result.map_err(|error| convert::error(&self.socket, operation, &error)),
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(error)) => {
+                let failure = convert::error(&self.socket, operation, &error);
+                // Another engine may answer the next call, so its version is negotiated again.
+                if versioned::is_refused(&error) || matches!(failure, EngineError::Unreachable { .. }) {
+                    *self.client.write().unwrap_or_else(std::sync::PoisonError::into_inner) = None;
+                }
+                Err(failure)
+            }
             Err(_) => Err(EngineError::Timeout { operation: operation.to_owned(), seconds: bound.as_secs() }),
         }
     }
