@@ -288,6 +288,11 @@ pub trait Engine: EngineData + EngineImages + Send + Sync + 'static {
     fn version(&self) -> BoxFuture<'_, Result<EngineVersion, EngineError>>;
     /// Checks that the engine answers.
     fn ping(&self) -> BoxFuture<'_, Result<(), EngineError>>;
+
+    /// Whether the engine confines its containers with SELinux.
+    fn has_selinux(&self) -> BoxFuture<'_, Result<bool, EngineError>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
     /// Makes a container and returns its id.
     fn create_container<'a>(
         &'a self,

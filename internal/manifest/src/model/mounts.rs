@@ -116,9 +116,11 @@ impl Options {
                 "ro" => options.read_only = true,
                 "rw" => options.read_only = false,
                 "nocopy" => options.nocopy = true,
-                "z" | "Z" => {
-                    report.note("volumes.options", field, "SELinux labels are not changed; set them on the node")
-                }
+                "z" | "Z" => report.note(
+                    "volumes.options",
+                    field,
+                    "JACO labels the project's files for SELinux, but no paths of the node",
+                ),
                 word if PROPAGATIONS.contains(&word) => options.propagation = Some(word.to_owned()),
                 other => {
                     report.note("volumes.options", field, format!("the option {:?} has no effect", shorten(other)));

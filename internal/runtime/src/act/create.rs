@@ -41,7 +41,9 @@ impl StepRunner {
             body.image = Some(view.with_late_pin(names, stored).container.engine_image());
         }
         self.clear_command(job, &mut body).await?;
+        let mut own_files = Vec::from_iter(addressing.resolv_conf.clone());
         for mount in self.files.options.layout.mounts(&target.desired, &service.container) {
+            own_files.extend(mount.source.clone());
             body.host_config.get_or_insert_default().mounts.get_or_insert_default().push(mount);
         }
         if target.one_off.is_some() {
@@ -56,6 +58,9 @@ impl StepRunner {
             if !job.cluster.records_volumes() {
                 anonymous_volumes::remember(&mut body, unmounted);
             }
+        }
+        if self.engine.has_selinux().await.map_err(|error| step_error(job, &error))? {
+            container::selinux::label(body.host_config.get_or_insert_default(), &own_files);
         }
         let id = match self.engine.create_container(&name, platform.as_deref(), body).await {
             Ok(id) => id,

@@ -70,6 +70,8 @@ pub struct DockerEngine {
     known_settings: incomplete_images::KnownSettings,
     /// The folder of the engine's data.
     root: tokio::sync::OnceCell<Option<String>>,
+    /// Forgotten with each negotiation, as a restart of the engine may change it.
+    has_selinux: RwLock<Option<bool>>,
 }
 
 impl DockerEngine {
@@ -81,6 +83,7 @@ impl DockerEngine {
             processes: Processes::default(),
             known_settings: Default::default(),
             root: Default::default(),
+            has_selinux: RwLock::new(None),
         }
     }
 
@@ -109,6 +112,7 @@ impl DockerEngine {
         let docker = docker
             .with_request_modifier(move |request| versioned::with_version(login::with_url_alphabet(request), api));
         *self.client.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(docker.clone());
+        *self.has_selinux.write().unwrap_or_else(std::sync::PoisonError::into_inner) = None;
         Ok((docker, EngineVersion { engine: version.version.unwrap_or_default(), api }))
     }
 
@@ -149,6 +153,20 @@ impl Engine for DockerEngine {
         async move {
             let docker = self.client().await?;
             self.bounded("ping", SHORT, docker.ping()).await.map(|_| ())
+        }
+        .boxed()
+    }
+
+    fn has_selinux(&self) -> BoxFuture<'_, Result<bool, EngineError>> {
+        async move {
+            let docker = self.client().await?;
+            if let Some(known) = *self.has_selinux.read().unwrap_or_else(std::sync::PoisonError::into_inner) {
+                return Ok(known);
+            }
+            let options = self.bounded("info", SHORT, docker.info()).await?.security_options;
+            let found = options.into_iter().flatten().any(|option| option.starts_with("name=selinux"));
+            *self.has_selinux.write().unwrap_or_else(std::sync::PoisonError::into_inner) = Some(found);
+            Ok(found)
         }
         .boxed()
     }

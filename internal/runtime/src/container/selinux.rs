@@ -1,0 +1,45 @@
+//! Has the engine label the files that the node itself mounts into a container. Pure.
+//!
+//! With SELinux a container may read nothing below `/var/lib` or `/run`, so it would lack its resolver, secrets and project files. The
+//! engine labels only what is bound in the short form.
+
+use bollard::models::{HostConfig, Mount, MountType};
+
+/// Turns the binds of `own` sources into the short form with `z`. That label is shared, as replicas share files. Paths of the host are
+/// left alone: a new label there could lock the host's own programs out.
+pub(crate) fn label(host: &mut HostConfig, own: &[String]) {
+    let short_form = |mount: &Mount| {
+        let (source, target) = (mount.source.as_ref()?, mount.target.as_ref()?);
+        let access = if mount.read_only == Some(true) { "ro" } else { "rw" };
+        let fits = mount.typ == Some(MountType::BIND)
+            && own.contains(source)
+            && !source.contains(':')
+            && !target.contains(':');
+        fits.then(|| format!("{source}:{target}:{access},z"))
+    };
+    let mut binds = Vec::new();
+    if let Some(mounts) = &mut host.mounts {
+        mounts.retain(|mount| short_form(mount).map(|bind| binds.push(bind)).is_none());
+    }
+    host.binds.get_or_insert_default().extend(binds);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::files::layout::bind;
+
+    #[test]
+    fn the_nodes_own_files_get_a_label_and_paths_of_the_host_do_not() {
+        let of_host = bind(Path::new("/srv"), "/srv", false);
+        let mounts = vec![bind(Path::new("/run/jaco/s"), "/run/secrets", true), of_host.clone()];
+        let mut host = HostConfig { mounts: Some(mounts), ..Default::default() };
+        label(&mut host, &["/run/jaco/s".to_owned()]);
+        assert_eq!(
+            (host.binds.unwrap(), host.mounts.unwrap()),
+            (vec!["/run/jaco/s:/run/secrets:ro,z".to_owned()], vec![of_host])
+        );
+    }
+}
