@@ -9,6 +9,13 @@ groups:
         annotations:
           summary: '{{ $labels.node }} gives no metrics'
           description: 'Run `jaco node list`, and `journalctl -u jaco` on that node.'
+      - alert: JacoNoTargets
+        expr: absent(up{job="jaco"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus knows no node, so no other alert can fire'
+          description: 'Check the address and the token under http_sd_configs.'
       - alert: JacoNodeNotReady
         expr: max by (hostname, state) (jaco_node_state{job="jaco", state!~"ready|draining"})
         for: 2m

@@ -10,7 +10,8 @@ scrape_configs:
     authorization: {type: Bearer, credentials_file: jaco.token}
     tls_config: {ca_file: jaco-ca.crt}
     http_sd_configs:
-      # The address of any node. Prometheus keeps the last list while that node is away.
+      # The address of any node. Prometheus keeps the last list while that node is away, but not over its own restart.
+      # So repeat this entry for a second node; a target that both name is scraped once.
       - url: https://192.0.2.1:7000/discovery
         refresh_interval: 15s
         authorization: {type: Bearer, credentials_file: jaco.token}

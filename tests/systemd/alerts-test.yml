@@ -7,6 +7,7 @@ tests:
       - {series: 'jaco_node_state{job="jaco", node="a", hostname="c", state="draining"}', values: 1x10}
       - {series: 'jaco_node_state{job="shop/web", hostname="forged", state="down"}', values: 1x10}
       - {series: 'jaco_build_info{job="jaco", node="a", version="1"}', values: 1x3000}
+      - {series: 'up{job="jaco", node="a"}', values: 1x3000}
       - {series: 'jaco_backup_timestamp_seconds{job="jaco", node="a"}', values: 0x3000}
     promql_expr_test:
       - expr: sum by (alertname, hostname) (ALERTS{alertstate="firing"})
@@ -19,8 +20,16 @@ tests:
         exp_samples: [{labels: '{alertname="JacoBackupOld"}', value: 1}]
   # A cluster that has never made a backup.
   - interval: 1m
-    input_series: [{series: 'jaco_build_info{job="jaco", node="a", version="1"}', values: 1x70}]
+    input_series:
+      - {series: 'jaco_build_info{job="jaco", node="a", version="1"}', values: 1x70}
+      - {series: 'up{job="jaco", node="a"}', values: 1x70}
     promql_expr_test:
       - expr: sum by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 65m
         exp_samples: [{labels: '{alertname="JacoBackupOld"}', value: 1}]
+  # Prometheus has restarted while the node that it asks is down.
+  - interval: 1m
+    promql_expr_test:
+      - expr: sum by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="JacoNoTargets"}', value: 1}]

@@ -191,9 +191,22 @@ pub(crate) fn is_overdue(issued: &IssuedCertificate, now_ms: u64) -> bool {
 }
 
 /// The pause after this many failures in a row. A very short-lived certificate gets several tries before its end.
+///
+/// After a day of failures the pause grows to a day: Let's Encrypt pauses a name that keeps failing more often than that.
 pub(crate) fn backoff_ms(failures: u32, issued: Option<&IssuedCertificate>, now_ms: u64) -> u64 {
-    let usual = (15 * MINUTE_MS) << (failures.clamp(1, 3) - 1);
+    let doublings = failures.clamp(1, 3) - 1 + failures.saturating_sub(24).min(5);
+    let usual = ((15 * MINUTE_MS) << doublings).min(DAY_MS);
     issued.filter(|issued| now_ms < issued.not_after_ms).map_or(usual, |issued| usual.min(issued.life_ms() / 12))
+}
+
+/// The pause if a busy CA has named one. It counts for the first few failures; then the usual pause protects the CA.
+pub(crate) fn pause_of_busy_ca(
+    class: FailureClass,
+    retry_after: Option<std::time::Duration>,
+    failures: u32,
+) -> Option<u64> {
+    let asked = retry_after.filter(|_| class == FailureClass::CaUnreachable && failures <= 5)?;
+    Some(u64::try_from(asked.as_millis()).unwrap_or(HOUR_MS).clamp(5_000, HOUR_MS))
 }
 
 /// Whether a failure on staging holds production back. Only validation and CAA failures are likely to repeat there, and

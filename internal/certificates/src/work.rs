@@ -167,6 +167,8 @@ impl Job {
         let (count, backoff_ms) = if failure.class == FailureClass::NameNotFound {
             // The CA was not asked.
             (before, 0)
+        } else if let Some(pause_ms) = plan::pause_of_busy_ca(failure.class, failure.retry_after, before + 1) {
+            (before + 1, pause_ms)
         } else if on_staging {
             (before + 1, STAGING_BACKOFF_MS)
         } else {

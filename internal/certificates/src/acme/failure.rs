@@ -57,6 +57,10 @@ impl Failure {
             "connection" | "dns" | "incorrectResponse" | "tls" | "unauthorized" => said(FailureClass::Validation),
             "caa" => said(FailureClass::Caa)
                 .with_advice("add a CAA record for this CA, or choose another with `jaco cluster set acme_ca=URL`"),
+            "rateLimited" if problem.detail.as_deref().is_some_and(|detail| detail.contains("unpause")) => {
+                said(FailureClass::RateLimited)
+                    .with_advice("waiting does not help: open the CA's link, then run `jaco certificate retry`")
+            }
             "rateLimited" => {
                 said(FailureClass::RateLimited).with_advice("the order is made again when the limit allows it")
             }

@@ -38,7 +38,13 @@ fn a_wrong_clock_causes_neither_a_flood_of_orders_nor_an_expiry() {
 
 #[test]
 fn new_settings_end_the_backoff_but_not_the_wait_that_the_ca_asked_for() {
-    assert_eq!([1, 2, 3, 99].map(|count| backoff_ms(count, None, NOW) / MINUTE_MS), [15, 30, 60, 60]);
+    assert_eq!(
+        [1, 2, 3, 24, 25, 99].map(|count| backoff_ms(count, None, NOW) / MINUTE_MS),
+        [15, 30, 60, 60, 120, 1440]
+    );
+    let busy = |class, failures| pause_of_busy_ca(class, Some(std::time::Duration::from_secs(7)), failures);
+    assert_eq!(busy(FailureClass::CaUnreachable, 1), Some(7_000));
+    assert_eq!([busy(FailureClass::CaUnreachable, 6), busy(FailureClass::Validation, 1)], [None, None]);
     let failure = CertificateFailure {
         class: FailureClass::RateLimited,
         message: String::new(),

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use croner::parser::{CronParser, Seconds, Year};
+use croner::parser::{CronParser, FixedTimeRule, Seconds, Year};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use serde::{Deserialize, Serialize};
@@ -90,7 +90,12 @@ impl Schedule {
 
     /// The first time after this one. Both are milliseconds since the Unix epoch.
     pub fn next_after(&self, time_ms: u64) -> Result<u64, ScheduleError> {
-        let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
+        // As in cron, lists and ranges are fixed times too: they run once, also in an hour that is skipped or repeated.
+        let parser = CronParser::builder()
+            .seconds(Seconds::Disallowed)
+            .year(Year::Disallowed)
+            .fixed_time_rule(FixedTimeRule::NoWildcard)
+            .build();
         let text = Some(&self.cron).filter(|text| text.is_ascii() && text.len() <= Self::MAX_BYTES);
         let cron = text.and_then(|text| parser.parse(text).ok()).ok_or(ScheduleError::Pattern)?;
         let zone = TimeZone::get(&self.time_zone).map_err(|_| ScheduleError::TimeZone)?;
@@ -120,9 +125,19 @@ mod tests {
     }
 
     #[test]
+    fn each_time_of_a_list_runs_once_on_the_days_when_the_clocks_change() {
+        let schedule = Schedule { cron: "30 2,14 * * *".into(), time_zone: "Europe/Berlin".into() };
+        // Noon before the last Sundays of March and of October 2027.
+        for noon in [1_806_148_800_000, 1_824_897_600_000] {
+            let times = std::iter::successors(Some(noon), |time| schedule.next_after(*time).ok()).skip(1);
+            assert_eq!(times.take_while(|time| *time < noon + 46 * 3_600_000).count(), 4, "{noon}");
+        }
+    }
+
+    #[test]
     fn the_next_time_is_never_in_the_past_during_a_repeated_hour() {
         const AUTUMN_2027: u64 = 1_824_940_800_000;
-        for cron in ["30 2 * * *", "*/10 * * * *"] {
+        for cron in ["30 2 * * *", "30 2,14 * * *", "*/10 * * * *"] {
             let schedule = Schedule { cron: cron.into(), time_zone: "Europe/Berlin".into() };
             for time in (0..180).map(|minute| AUTUMN_2027 + minute * 60_000) {
                 assert!(schedule.next_after(time).unwrap() > time, "{cron} at {time}");
