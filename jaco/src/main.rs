@@ -18,6 +18,7 @@ mod files;
 mod full_screen;
 mod global;
 mod invocation;
+mod linux;
 mod live;
 mod names;
 mod pager;

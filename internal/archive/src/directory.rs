@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
-use rustix::fs::{AtFlags, CWD, Mode, Timespec, Timestamps, XattrFlags};
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, XattrFlags};
 
 use crate::entry::{Entry, EntryKind, attributes, if_present, invalid, is_copied_attribute};
 
@@ -54,7 +54,7 @@ impl<'a> Directory<'a> {
             EntryKind::HardLink(first) => return fs::hard_link(self.locate(first)?, &path),
             EntryKind::File => write_sparse(&File::create_new(&path)?, content, entry.size)?,
             EntryKind::Link(target) => std::os::unix::fs::symlink(target, &path)?,
-            EntryKind::Fifo => rustix::fs::mkfifoat(CWD, &path, Mode::RUSR)?,
+            EntryKind::Fifo => crate::linux::make_fifo(&path)?,
         }
         set_metadata(&path, entry)
     }
@@ -80,7 +80,7 @@ impl<'a> Directory<'a> {
 }
 
 pub(crate) fn sync(root: &Path) -> io::Result<()> {
-    Ok(rustix::fs::syncfs(File::open(root)?)?)
+    crate::linux::sync_file_system(root)
 }
 
 pub(crate) fn remove(path: &Path) -> io::Result<()> {

@@ -10,6 +10,7 @@ mod directory;
 mod entry;
 mod frames;
 pub mod helper;
+mod linux;
 mod mirror;
 mod restore;
 mod room;

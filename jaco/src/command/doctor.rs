@@ -28,6 +28,7 @@ pub struct Arguments {
 const MISSING: u8 = 1;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    crate::linux::require("doctor")?;
     let config = arguments.config.clone().or_else(|| invocation.daemon_config()).unwrap_or_else(|| DEFAULT_PATH.into());
     let paths = Paths { config, data_dir: arguments.data_dir.clone(), docker_socket: arguments.docker_socket.clone() };
     let mut checks = evaluate(&gather(&paths).await);

@@ -23,6 +23,7 @@ const WARNING: &str = "this node becomes the only member of the cluster: what on
      they are refused until each has joined anew; make sure that none of them still runs";
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    crate::linux::require("cluster recover")?;
     if arguments.yes {
         invocation.warn(WARNING);
     }

@@ -41,6 +41,7 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    crate::linux::require("restore")?;
     let found = Found::at(&arguments.input)?;
     let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), found.state().into()];
     // In one word, so that a name that begins with a hyphen is not taken for a flag.

@@ -44,6 +44,7 @@ pub struct Arguments {
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    crate::linux::require("self-upgrade")?;
     let Source { url, allow_downgrade } = &arguments.source;
     jaco_types::check_release_url(url)?;
     invocation.refuse_remote_flags()?;

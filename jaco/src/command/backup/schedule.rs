@@ -39,6 +39,7 @@ pub(super) struct Arguments {
 }
 
 pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    crate::linux::require("backup schedule")?;
     invocation.refuse_remote_flags()?;
     if (arguments.off || arguments.sets.dir.is_some()) && !rustix::process::geteuid().is_root() {
         return Err(UserError::new(ErrorCode::PermissionDenied, "a schedule needs root; run it with sudo").into());

@@ -94,8 +94,7 @@ pub(super) fn check_owners(path: &Path) -> Result<(), UserError> {
     for part in path.ancestors() {
         let found = fs::metadata(part).map_err(at_path(part)).map_err(local)?;
         // An NFS server usually shows root's files as those of nobody.
-        let is_squashed = found.uid() == NOBODY
-            && rustix::fs::statfs(part).is_ok_and(|system| system.f_type == rustix::fs::NFS_SUPER_MAGIC);
+        let is_squashed = found.uid() == NOBODY && crate::linux::is_on_nfs(part);
         let is_ours = found.uid() == 0 || found.uid() == rustix::process::geteuid().as_raw() || is_squashed;
         let is_open = found.mode() & 0o002 != 0 && (part == path || found.mode() & 0o1000 == 0);
         if !is_ours || is_open {

@@ -1,0 +1,24 @@
+//! Makes the calls that only Linux has. Only nodes unpack archives, but the client's other systems compile this crate too.
+
+use std::io;
+use std::path::Path;
+
+#[cfg(target_os = "linux")]
+pub(crate) fn make_fifo(path: &Path) -> io::Result<()> {
+    Ok(rustix::fs::mkfifoat(rustix::fs::CWD, path, rustix::fs::Mode::RUSR)?)
+}
+
+#[cfg(target_os = "linux")]
+pub(crate) fn sync_file_system(root: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(std::fs::File::open(root)?)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn make_fifo(_path: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn sync_file_system(_root: &Path) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -1,0 +1,26 @@
+//! Keeps apart what only Linux has, so that the client can be built for other systems.
+
+use std::path::Path;
+
+use jaco_types::{ErrorCode, UserError};
+
+/// Refuses a command that works on the files, units or daemon of a node.
+pub fn require(command: &str) -> Result<(), UserError> {
+    if cfg!(target_os = "linux") {
+        return Ok(());
+    }
+    Err(UserError::new(
+        ErrorCode::Usage,
+        format!("`jaco {command}` works on a node, and nodes run Linux: run it there"),
+    ))
+}
+
+#[cfg(target_os = "linux")]
+pub fn is_on_nfs(path: &Path) -> bool {
+    rustix::fs::statfs(path).is_ok_and(|system| system.f_type == rustix::fs::NFS_SUPER_MAGIC)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub fn is_on_nfs(_path: &Path) -> bool {
+    false
+}
