@@ -44,6 +44,8 @@ pub struct EnvFile {
     pub variables: Vec<Variable>,
     /// References to variables that have no value: name and line.
     pub unset: Vec<(String, usize)>,
+    /// Variables whose closing quote is followed by text, which is ignored: name and line.
+    pub cut: Vec<(String, usize)>,
 }
 
 /// Maximum number of bytes of a file. The expanded values of its lines with references have the same limit, all together.
@@ -65,16 +67,20 @@ pub fn parse(
         return Err(vec![too_large(&at(1))]);
     }
     let text = text.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(text);
-    let text = std::str::from_utf8(text).map_err(|error| {
-        let before = text.get(..error.valid_up_to()).unwrap_or_default();
-        let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-        vec![Diagnostic::new(Severity::Error, ErrorCode::ParseFailed, "the file is not UTF-8 text").at(&at(line))]
-    })?;
-    let text = text.replace("\r\n", "\n");
+    let is_utf8 = std::str::from_utf8(text).is_ok();
+    let text = String::from_utf8_lossy(text).replace("\r\n", "\n");
     let result = match format {
         Format::Dotenv => reader::dotenv(&text, outer),
         Format::Raw => reader::raw(&text),
     };
+    // Other encodings do no harm in comments.
+    let result = result.and_then(|file| {
+        let is_garbled = |variable: &&Variable| variable.value.as_ref().is_some_and(|value| value.contains('\u{FFFD}'));
+        match file.variables.iter().find(is_garbled).filter(|_| !is_utf8).map(|variable| variable.line) {
+            Some(line) => Err(vec![reader::Problem { line, message: Some("the file is not UTF-8 text".to_owned()) }]),
+            None => Ok(file),
+        }
+    });
     result.map_err(|problems| {
         let report = |problem: reader::Problem| match problem.message {
             Some(message) => Diagnostic::new(Severity::Error, ErrorCode::ParseFailed, message).at(&at(problem.line)),

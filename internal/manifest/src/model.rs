@@ -12,6 +12,7 @@ mod draft;
 mod health;
 mod image_build;
 mod ipam;
+mod label_proxies;
 mod lifecycle;
 mod limits;
 mod mounts;
@@ -79,6 +80,7 @@ pub fn build(
     let secrets = secrets::declared(&mut report, &parts.secrets, &used, &of_builds);
     parts.let_awaited_services_end(&mut report);
     check::all(&mut report, &root, jaco, &parts.drafts, options);
+    label_proxies::warn(&mut report, &parts.drafts);
     let paths_to_make = parts.drafts.values().flat_map(|placed| placed.draft.paths_to_make.clone()).collect();
     let mut services = parts
         .drafts

@@ -89,6 +89,16 @@ pub struct Existing<'a> {
     pub started: BTreeSet<&'a str>,
 }
 
+/// Refuses a project that mounts this many different paths, if those are too many.
+pub fn check_count(paths: usize) -> Result<(), UserError> {
+    if paths <= MAX_PATHS {
+        return Ok(());
+    }
+    let text =
+        format!("the project mounts {paths} paths and the limit is {MAX_PATHS}; mount their directories instead");
+    Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_PATHS))
+}
+
 /// Gives each project mount its content, and turns the directories that are written to into volumes.
 pub fn bind(
     spec: &mut DeploymentSpec,
@@ -96,13 +106,7 @@ pub fn bind(
     existing: &Existing<'_>,
 ) -> Result<(), UserError> {
     let paths: Vec<String> = used_paths(spec).into_keys().map(str::to_owned).collect();
-    if paths.len() > MAX_PATHS {
-        let text = format!(
-            "the project mounts {} paths and the limit is {MAX_PATHS}; mount their directories instead",
-            paths.len()
-        );
-        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_PATHS));
-    }
+    check_count(paths.len())?;
     let mut volumes = BTreeMap::new();
     for path in paths {
         let found = found.get(&path).ok_or_else(|| {

@@ -11,6 +11,7 @@ mod load;
 mod node;
 mod position;
 mod scalar;
+mod slips;
 
 #[cfg(test)]
 mod tests;

@@ -100,6 +100,8 @@ pub struct Survey {
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// What each path becomes.
     pub plan: Vec<Planned>,
+    /// What is accepted, though it may be a mistake.
+    pub warnings: Vec<UserError>,
     /// Every problem. Nothing may be sent if there is one.
     pub errors: Vec<UserError>,
 }

@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use jaco_manifest::interpolate::Variables;
-use jaco_manifest::project_paths::{below, normal, used_paths};
+use jaco_manifest::project_paths::{below, check_count, normal, used_paths};
 use jaco_types::{
     BlobId, DeploymentSpec, ErrorCode, MAX_SECRET_BYTES, ProjectMount, SecretSource, UserError, size_text,
 };
@@ -89,6 +89,7 @@ pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Loc
         .filter_map(|(key, secret)| surveyor.read_secret(key, &secret.source, variables).err())
         .collect();
     let paths = used_paths(spec);
+    errors.extend(check_count(paths.len()).err());
     let volumes: Vec<&str> = paths.keys().copied().filter(|path| surveyor.is_volume(path, &paths)).collect();
     surveyor.volumes = volumes.iter().map(|path| surveyor.folders.locate(path)).collect();
     for given in choices
@@ -184,6 +185,15 @@ impl Surveyor<'_> {
     }
 
     fn plan_files(&mut self, path: &str, mounts: &[&ProjectMount]) -> Result<(), UserError> {
+        // A link without a target may lead to a disk that is not mounted.
+        let is_missing =
+            self.folders.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        if is_missing && !mounts.iter().map(|mount| mount.target.as_str()).chain([path]).any(is_named_like_a_file) {
+            let tree = Tree::empty(&self.folders.base).map_err(|error| invalid(path, error))?;
+            self.survey.warnings.push(invalid(path, "it does not exist, so an empty directory is mounted"));
+            self.ship(path, tree, Found::Directory, Becomes::Files);
+            return Ok(());
+        }
         let absolute = self.folders.locate_allowed(path)?;
         let tree = self.list(&absolute).map_err(|error| invalid(path, error))?;
         match (absolute.is_dir(), mounts.iter().all(|mount| mount.read_only)) {

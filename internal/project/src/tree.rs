@@ -74,6 +74,11 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
+    /// A directory without entries, with the permissions of this one.
+    pub(crate) fn empty(model: &Path) -> io::Result<Tree> {
+        Ok(Tree { root: model.to_owned(), entries: vec![(PathBuf::new(), model.metadata()?)] })
+    }
+
     /// The content of `volumes` is left out: those directories are mounted over this one.
     pub(crate) fn list(
         root: &Path,

@@ -151,11 +151,13 @@ pub fn config(input: CreateInput<'_>) -> Result<CreateRequest, CreateError> {
     } else {
         connect
     };
+    // Programs that look at the engine, such as Traefik, take a container's port from these.
+    let published = input.service.ports.iter().map(|port| format!("{}/{}", port.target, port.protocol.as_str()));
     let body = ContainerCreateBody {
         hostname: spec.hostname.clone(),
         domainname: spec.domainname.clone(),
         user: spec.user.clone(),
-        exposed_ports: exposed_ports(&spec.expose),
+        exposed_ports: exposed_ports(&spec.expose.iter().cloned().chain(published).collect::<Vec<_>>()),
         tty: Some(spec.tty),
         open_stdin: Some(spec.stdin_open),
         env: Some(environment(input)),

@@ -170,6 +170,10 @@ async fn request(
     if !found.errors.is_empty() {
         return Err(Failure::Errors(found.errors));
     }
+    if arguments.files.strict && !found.warnings.is_empty() {
+        return Err(Failure::Errors(found.warnings));
+    }
+    found.warnings.iter().for_each(|warning| invocation.warn(&warning.message));
     if !found.plan.is_empty() && invocation.speaks_text() {
         invocation.note(&crate::view::volume::plan(&Vec::from_iter(found.plan.iter().map(described))));
     }

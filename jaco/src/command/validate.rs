@@ -78,7 +78,8 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     };
     // Files such as certificates are often made after the check, so their problems are only warnings here.
     let paths = reading.texts.as_ref().map(|texts| survey(texts, PathChoices::default(), Vec::new));
-    for problem in paths.unwrap_or_default().errors {
+    let paths = paths.unwrap_or_default();
+    for problem in paths.errors.into_iter().chain(paths.warnings) {
         if files.strict {
             reading.errors.push(problem);
         } else {

@@ -63,6 +63,7 @@ pub fn described(planned: &Planned) -> (String, String) {
         Becomes::File => "project file".to_owned(),
         Becomes::FileOfEachReplica => "project file, a copy for each replica".to_owned(),
         Becomes::Volume => "volume".to_owned(),
+        Becomes::SeededVolume if planned.bytes == 0 => return (planned.path.clone(), "volume".to_owned()),
         Becomes::SeededVolume => "seeded volume".to_owned(),
         Becomes::CopiedVolume(bytes) => format!("volume, copied once, {}", size_text(*bytes)),
         Becomes::EmptiedVolume => "volume, without this machine's data".to_owned(),

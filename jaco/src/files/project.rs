@@ -112,6 +112,14 @@ impl Files for Source {
     fn exists(&self, path: &str) -> bool {
         self.text(path).is_some() || Disk::new(".").exists(path)
     }
+
+    fn is_directory(&self, path: &str) -> bool {
+        Disk::new(".").is_directory(path)
+    }
+
+    fn is_executable(&self, path: &str) -> bool {
+        Disk::new(".").is_executable(path)
+    }
 }
 
 /// The kinds of paths that a user can name.

@@ -1,4 +1,4 @@
-refuses './certs: it does not exist' apply
+says './certs: it does not exist' jaco apply --dry-run
 says 'Warning: ./certs' jaco validate
 mkdir certs; echo certs >.gitignore; echo key >certs/key; chown 70:71 certs/key; chmod 640 certs/key
 says 'seeded volume*`:ro` frees' apply

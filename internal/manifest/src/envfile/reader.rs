@@ -163,9 +163,13 @@ impl<'a> Reader<'a> {
         let after = body.get(end + 1..).unwrap_or_default();
         let after = after.get(..after.find('\n').unwrap_or(after.len())).unwrap_or_default();
         if !after.trim().is_empty() && !after.trim_start().starts_with('#') {
-            let message = format!("text follows the closing quote of {}", quote(name));
-            self.advance(end + 2);
-            return Err(Stop::Line(message));
+            // Anything but a bare word may be the rest of a value whose quote was meant to be escaped.
+            if check_name(after.trim()).is_err() {
+                let message = format!("text follows the closing quote of {}", quote(name));
+                self.advance(end + 2);
+                return Err(Stop::Line(message));
+            }
+            self.file.cut.push((name.to_owned(), self.line));
         }
         let value = match quote_mark {
             '\'' => inside.replace("\\'", "'"),

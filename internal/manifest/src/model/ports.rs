@@ -115,6 +115,15 @@ fn open(report: &mut Report<'_>, item: &Field<'_>, entry: &Publication, ports: &
         );
         return only_expose(expose, entry);
     }
+    let is_choice = host.len() > 1 && entry.target.len() == 1;
+    if is_choice {
+        report.note(
+            "ports.choice",
+            item,
+            format!("of this range, port {} opens, and leads to all replicas", host.start()),
+        );
+    }
+    let host = &if is_choice { *host.start()..=*host.start() } else { host.clone() };
     let (many_hosts, many_targets) = (host.clone().count(), entry.target.clone().count());
     if many_hosts != many_targets {
         report.invalid(

@@ -114,11 +114,30 @@ fn image(report: &mut Report<'_>, field: &Field<'_>) -> String {
     if text.is_empty() {
         return text;
     }
-    // The engine checks the reference in full; this refuses texts that cannot be one.
+    // The engine checks the reference in full, but only when a revision is stored already.
     if text.len() > 1024 || text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         report.invalid(field, "is no image reference: write `name`, `name:tag` or `registry/name:tag`");
+    } else if let Some(problem) = reference_problem(&text).filter(|_| !jaco_types::Placeholder::is_in(&text)) {
+        report.invalid(field, format!("is no image reference: {problem}"));
     }
     text
+}
+
+fn reference_problem(text: &str) -> Option<&'static str> {
+    let name = text.split('@').next().unwrap_or_default();
+    // Only the name of a registry may have capitals and a port.
+    let path = name.split_once('/').filter(|(first, _)| first.contains(['.', ':'])).map_or(name, |(_, path)| path);
+    let (path, tag) = path.split_once(':').map_or((path, None), |(path, tag)| (path, Some(tag)));
+    let is_made_of = |text: &str, signs: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || signs.contains(c));
+    if tag == Some("") || text.ends_with('@') || name.split('/').chain([path]).any(str::is_empty) {
+        Some("a part of it is empty; is a variable not set?")
+    } else if path.rsplit('/').next().is_some_and(|last| last.contains(|c: char| c.is_ascii_uppercase())) {
+        Some("its name must be in lower case")
+    } else if !is_made_of(path, "._-/") || tag.is_some_and(|tag| !is_made_of(tag, "._-") || tag.len() > 128) {
+        Some("its name and its tag have only letters, digits, `.`, `_` and `-`")
+    } else {
+        None
+    }
 }
 
 fn environment(report: &mut Report<'_>, field: &Field<'_>, draft: &mut Draft) {

@@ -204,8 +204,25 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
         return None;
     }
     if let Some(line) = field.scalar() {
-        return match super::scalar::split_words(&line.text) {
-            Ok(words) => Some(words),
+        // docker compose, unlike a shell, takes `\'` inside single quotes for a quote.
+        let split = |text: &str| super::scalar::split_words(text);
+        return match split(&line.text).or_else(|problem| split(&line.text.replace("\\'", "'\\''")).map_err(|_| problem))
+        {
+            Ok(words) => {
+                let is_bare = |word: &&str| matches!(*word, "&&" | "||" | "|" | ";");
+                if let Some(sign) = words
+                    .iter()
+                    .map(String::as_str)
+                    .find(is_bare)
+                    .filter(|sign| line.text.contains(&format!(" {sign} ")))
+                {
+                    let message = format!(
+                        "no shell reads this line, so `{sign}` is an argument; docker compose ends the command there. Write `sh -c '…'`"
+                    );
+                    report.warn("command.operator", field, message);
+                }
+                Some(words)
+            }
             Err(problem) => {
                 report.invalid(field, format!("is no command line: {problem}"));
                 None

@@ -6,10 +6,14 @@ use super::files::{Files, ReadError};
 use super::paths;
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::{Interpolator, Variables};
+use crate::merge;
 use crate::yaml::{Budget, Node, Position, Value, load, quote};
 
 /// Maximum number of files of a project, files of variables included.
 const FILES: usize = 256;
+
+/// Maximum number of documents in one file.
+const DOCUMENTS: usize = 16;
 
 /// The state while one project is read.
 pub(super) struct ProjectReader<'a> {
@@ -81,7 +85,7 @@ impl<'a> ProjectReader<'a> {
         self.diagnostics.push(diagnostic);
     }
 
-    /// Reads, parses and interpolates a document; an empty one is an empty map.
+    /// Reads, parses and interpolates a file; an empty one is an empty map. Several documents in it are merged, as files are.
     pub(super) fn document(
         &mut self,
         location: &Location,
@@ -89,7 +93,19 @@ impl<'a> ProjectReader<'a> {
         at: Option<(&Position, &str)>,
     ) -> Option<(Node, Vec<u8>)> {
         let text = self.read(&location.path, "compose file", at)?;
-        let mut node = match load(&location.path, &text, Budget::default()) {
+        let mut merged = None;
+        for part in split_documents(&text) {
+            let node = self.parse(&location.path, &part, variables)?;
+            merged = Some(match merged {
+                None => node,
+                Some(base) => merge::merge(base, node, &mut Vec::new(), &mut self.diagnostics),
+            });
+        }
+        Some((merged?, text))
+    }
+
+    fn parse(&mut self, path: &str, text: &[u8], variables: &Variables) -> Option<Node> {
+        let mut node = match load(path, text, Budget::default()) {
             Ok(node) => node,
             Err(problems) => {
                 problems.into_iter().for_each(|problem| self.diagnostics.push(problem));
@@ -105,7 +121,7 @@ impl<'a> ProjectReader<'a> {
             return None;
         }
         self.interpolator.apply(&mut node, variables, &mut self.diagnostics);
-        Some((node, text))
+        Some(node)
     }
 
     /// Whether the project has been refused for its size. Nothing more is to be copied then, not even to count it.
@@ -142,6 +158,22 @@ impl<'a> ProjectReader<'a> {
         diagnostic.at = at.cloned();
         self.diagnostics.push(diagnostic);
     }
+}
+
+/// The documents of a file, each after as many empty lines as come before it, so that positions stay true. The rest of a file with
+/// too many stays together, which the parser refuses.
+fn split_documents(text: &[u8]) -> Vec<Vec<u8>> {
+    let mut parts = vec![Vec::new()];
+    let mut has_content = false;
+    for (number, line) in text.split_inclusive(|byte| *byte == b'\n').enumerate() {
+        let begins_one = line.strip_prefix(b"---").is_some_and(|rest| rest.first().is_none_or(u8::is_ascii_whitespace));
+        if begins_one && has_content && parts.len() < DOCUMENTS && text.len() <= Budget::default().text_bytes {
+            parts.push(vec![b'\n'; number]);
+        }
+        has_content |= line.trim_ascii_start().first().is_some_and(|first| !b"#%".contains(first));
+        parts.last_mut().into_iter().for_each(|part| part.extend(line));
+    }
+    parts
 }
 
 /// Adds the field to a diagnostic and, when the field belongs to a service, the service.

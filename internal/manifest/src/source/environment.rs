@@ -40,6 +40,11 @@ fn read(
                 warning.details.insert("variable".to_owned(), name);
                 reader.diagnostics.push(warning);
             }
+            for (name, line) in file.cut {
+                let message = format!("the text after the closing quote of {} is ignored", quote(&name));
+                let warning = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
+                reader.diagnostics.push(warning.at(&Position { file: path.into(), line, column: 1 }));
+            }
             Some(file.variables)
         }
         Err(problems) => {

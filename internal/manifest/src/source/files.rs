@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Read};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
 use thiserror::Error;
@@ -35,6 +36,16 @@ pub trait Files {
 
     /// Whether a file of that name exists.
     fn exists(&self, path: &str) -> bool;
+
+    /// Whether the path is a directory.
+    fn is_directory(&self, _path: &str) -> bool {
+        false
+    }
+
+    /// Whether the file may be run as a program.
+    fn is_executable(&self, _path: &str) -> bool {
+        false
+    }
 }
 
 /// Files of the disk, with paths relative to a directory.
@@ -63,12 +74,31 @@ impl Files for Disk {
         }
         let mut content = Vec::new();
         std::fs::File::open(&path).map_err(failed)?.take(READ_LIMIT).read_to_end(&mut content).map_err(failed)?;
-        Ok(content)
+        Ok(from_utf16(&content).map_or(content, String::into_bytes))
+    }
+
+    fn is_directory(&self, path: &str) -> bool {
+        self.root.join(path).is_dir()
+    }
+
+    fn is_executable(&self, path: &str) -> bool {
+        self.root.join(path).metadata().is_ok_and(|file| file.permissions().mode() & 0o100 != 0)
     }
 
     fn exists(&self, path: &str) -> bool {
         self.root.join(path).exists()
     }
+}
+
+/// The text of a file that begins with the mark of UTF-16, as Windows PowerShell writes them.
+fn from_utf16(content: &[u8]) -> Option<String> {
+    let (mark, rest) = content.split_first_chunk::<2>()?;
+    let unit = match mark {
+        [0xFF, 0xFE] => u16::from_le_bytes,
+        [0xFE, 0xFF] => u16::from_be_bytes,
+        _ => return None,
+    };
+    char::decode_utf16(rest.as_chunks().0.iter().copied().map(unit)).collect::<Result<_, _>>().ok()
 }
 
 /// Files in memory, for tests.

@@ -187,7 +187,11 @@ fn included_variables(
         None => {
             let default = reader.real_path(base, ".env");
             let own = paths::normal(base) == paths::normal(&from.base);
-            if !own && reader.files.exists(&default) { vec![default] } else { Vec::new() }
+            if !own && reader.files.exists(&default) && !reader.files.is_directory(&default) {
+                vec![default]
+            } else {
+                Vec::new()
+            }
         }
     };
     let mut result = Variables::new();

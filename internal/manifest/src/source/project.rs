@@ -193,7 +193,8 @@ fn own_variables(
         return environment::read_variables(reader, &path, Some(&node.at), &none).unwrap_or_default();
     }
     let default = paths::join(&reader.project_directory.clone(), ".env");
-    if !reader.files.exists(&default) {
+    // A Python environment often has this name.
+    if !reader.files.exists(&default) || reader.files.is_directory(&default) {
         return Variables::new();
     }
     if request.jaco_path.is_some() {

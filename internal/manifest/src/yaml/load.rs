@@ -1,7 +1,6 @@
 //! Loads a YAML text: checks its encoding, parses it, and passes the parser's events to the builder.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use jaco_types::ErrorCode;
@@ -11,6 +10,7 @@ use super::budget::Budget;
 use super::build::{Builder, Tagged};
 use super::node::Node;
 use super::position::Position;
+use super::slips::{Padding, Slip};
 use crate::diagnostic::{Diagnostic, Severity};
 
 /// Reads one YAML 1.2 document. `file` is the name that positions carry.
@@ -31,31 +31,28 @@ pub fn load(file: &str, text: &[u8], budget: Budget) -> Result<Node, Vec<Diagnos
         match read_events(&text, &mut builder, &padding) {
             Ok(()) => return builder.finish(),
             Err(Stop::Refused(diagnostic)) => return Err(vec![*diagnostic]),
-            Err(Stop::Outdented { index, line, diagnostic }) => {
+            Err(Stop::Repairable { slip, index, line, diagnostic }) => {
                 // The cost: parsing again up to `index`, and copying the text, which is some thirty times as fast.
                 let Some(left) = work_left.checked_sub(index + text.len() / 32) else { return Err(vec![*diagnostic]) };
                 work_left = left;
-                let pad = padding.get(&line).copied().unwrap_or_default().max(1);
-                text = Cow::Owned(indented(&text, index, pad));
-                *padding.entry(line).or_default() += pad;
+                let Some(repaired) = slip.repair(&text, index, line, &mut padding) else {
+                    return Err(vec![*diagnostic]);
+                };
+                text = Cow::Owned(repaired);
             }
         }
     }
 }
 
-/// Maximum number of bytes that are parsed again to accept lines inside brackets with too little indentation.
+/// Maximum number of bytes that are parsed again to accept the slips that other parsers accept.
 const REPAIR_BYTES: usize = 8 << 20;
-
-/// Spaces that were added before a line, by line number.
-type Padding = HashMap<usize, usize>;
 
 /// Why reading ended early.
 enum Stop {
     Refused(Box<Diagnostic>),
-    /// The first token of a line inside brackets, at the character `index`, is indented less than YAML requires. Other parsers accept
-    /// this, and many files close a list in the column of its key. The parser checks it inside brackets only, where indentation has no
-    /// meaning, so the line can be moved to the right.
-    Outdented {
+    /// A slip at the character `index`.
+    Repairable {
+        slip: Slip,
         index: usize,
         line: usize,
         diagnostic: Box<Diagnostic>,
@@ -66,15 +63,6 @@ impl From<Box<Diagnostic>> for Stop {
     fn from(diagnostic: Box<Diagnostic>) -> Self {
         Stop::Refused(diagnostic)
     }
-}
-
-/// The text with `pad` more spaces before the line of the character with this index.
-fn indented(text: &str, index: usize, pad: usize) -> String {
-    let offset = text.char_indices().nth(index).map_or(text.len(), |(offset, _)| offset);
-    let before = text.get(..offset).unwrap_or_default();
-    let start = before.rfind(['\n', '\r']).map_or(0, |end| end + 1);
-    let (head, tail) = text.split_at_checked(start).unwrap_or((text, ""));
-    format!("{head}{}{tail}", " ".repeat(pad))
 }
 
 fn parse_failed(message: impl Into<String>, at: &Position) -> Box<Diagnostic> {
@@ -133,12 +121,14 @@ fn read_events(text: &str, builder: &mut Builder, padding: &Padding) -> Result<(
         let (event, span) = event.map_err(|error| {
             let marker = error.marker();
             let at = place(builder, marker);
-            let diagnostic = parse_failed(format!("not valid YAML: {}", error.info()), &at);
-            match error.info() {
-                "invalid indentation" | "invalid indentation in flow construct" => {
-                    Stop::Outdented { index: marker.index(), line: at.line, diagnostic }
-                }
-                _ => Stop::Refused(diagnostic),
+            let has_hard_space =
+                text.lines().skip(at.line.saturating_sub(2)).take(2).any(|line| line.contains('\u{A0}'));
+            let hint =
+                if has_hard_space { "; there is a no-break space (U+00A0) here, which looks like a blank" } else { "" };
+            let diagnostic = parse_failed(format!("not valid YAML: {}{hint}", error.info()), &at);
+            match Slip::of(error.info()) {
+                Some(slip) => Stop::Repairable { slip, index: marker.index(), line: at.line, diagnostic },
+                None => Stop::Refused(diagnostic),
             }
         })?;
         let at = place(builder, &span.start);

@@ -1,0 +1,45 @@
+//! Warns of a proxy that finds its services through the engine's socket: it sees only those of its own node.
+
+use std::collections::BTreeMap;
+
+use jaco_types::{Mount, ServiceName};
+
+use super::ServiceWithOverrides;
+use super::draft::Draft;
+use crate::reading::report::Report;
+
+/// Services that a warning names.
+const NAMED: usize = 5;
+
+pub(super) fn warn(report: &mut Report<'_>, services: &BTreeMap<ServiceName, ServiceWithOverrides>) {
+    let drafts = || services.iter().map(|(name, service)| (name, &service.draft));
+    let Some((proxy, draft)) = drafts().find(|(_, draft)| mounts_engine_socket(draft)) else { return };
+    let labelled = drafts().filter(|(name, draft)| *name != proxy && asks_a_proxy(draft));
+    let names: Vec<String> = labelled.map(|(name, _)| format!("`{name}`")).collect();
+    if names.is_empty() {
+        return;
+    }
+    let more = if names.len() > NAMED { " and more" } else { "" };
+    let message = format!(
+        "a proxy finds {}{more} by their labels only on its own node; write routes in jaco.yaml in its place, or put all of \
+         them on one node with `placement: hosts`",
+        names.get(..NAMED).unwrap_or(&names).join(", ")
+    );
+    report.warn("labels.proxy", &draft.spot, message);
+}
+
+fn mounts_engine_socket(draft: &Draft) -> bool {
+    draft
+        .container
+        .mounts
+        .iter()
+        .any(|mount| matches!(mount, Mount::Bind { source, .. } if source.ends_with("/docker.sock")))
+}
+
+/// Traefik, caddy-docker-proxy or nginx-proxy.
+fn asks_a_proxy(draft: &Draft) -> bool {
+    let is_for_proxy = |(key, value): (&String, &String)| {
+        (key.starts_with("traefik.") && value != "false") || key == "caddy" || key.starts_with("caddy_")
+    };
+    draft.container.labels.iter().any(is_for_proxy) || draft.container.environment.contains_key("VIRTUAL_HOST")
+}

@@ -1,0 +1,100 @@
+//! Repairs the slips in a text that YAML forbids and docker compose accepts. No repair changes a value.
+
+use std::collections::HashMap;
+
+/// Spaces that were added before a line, by line number.
+pub(super) type Padding = HashMap<usize, usize>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Slip {
+    /// A line inside brackets is indented too little, as when a list is closed in the column of its key.
+    OutdentedInBrackets,
+    /// The same for a further line of a quoted text.
+    OutdentedInQuotes,
+    /// A comment follows a quote or a bracket without a blank.
+    CloseComment,
+    TabAfterColon,
+}
+
+impl Slip {
+    /// The slip behind a message of the parser.
+    pub(super) fn of(message: &str) -> Option<Slip> {
+        match message {
+            "invalid indentation" | "invalid indentation in flow construct" => Some(Slip::OutdentedInBrackets),
+            "invalid indentation in quoted scalar" => Some(Slip::OutdentedInQuotes),
+            "comments must be separated from other tokens by whitespace" => Some(Slip::CloseComment),
+            "':' must be followed by a valid YAML whitespace" => Some(Slip::TabAfterColon),
+            _ => None,
+        }
+    }
+
+    /// The text without this slip, which the parser has met at the character `index` of this line.
+    pub(super) fn repair(self, text: &str, index: usize, line: usize, padding: &mut Padding) -> Option<String> {
+        let offset = text.char_indices().nth(index).map_or(text.len(), |(offset, _)| offset);
+        let (before, rest) = text.split_at_checked(offset)?;
+        let line_start = before.rfind(['\n', '\r']).map_or(0, |end| end + 1);
+        match self {
+            Slip::OutdentedInBrackets => {
+                let pad = padding.get(&line).copied().unwrap_or_default().max(1);
+                *padding.entry(line).or_default() += pad;
+                let (head, tail) = text.split_at_checked(line_start)?;
+                Some(format!("{head}{}{tail}", " ".repeat(pad)))
+            }
+            Slip::OutdentedInQuotes => {
+                let (quoted, after) = rest.split_at_checked(quoted_length(rest)?)?;
+                let (pad, breaks) = (offset - line_start + 1, quoted.matches('\n').count());
+                // Anything else after the quote means that an earlier one was not closed.
+                let ends_value =
+                    after.trim_start_matches([' ', '\t']).chars().next().is_none_or(|next| ",]}#\r\n".contains(next));
+                if breaks == 0 || !ends_value || pad.saturating_mul(breaks) > MAX_PADDING {
+                    return None;
+                }
+                (1..=breaks).for_each(|further| *padding.entry(line + further).or_default() += pad);
+                Some(format!("{before}{}{after}", quoted.replace('\n', &format!("\n{}", " ".repeat(pad)))))
+            }
+            Slip::CloseComment => rest.starts_with('#').then(|| format!("{before} {rest}")),
+            Slip::TabAfterColon => {
+                let key = before.trim_end_matches('\t');
+                (key.len() < before.len()).then(|| format!("{key}{}{rest}", " ".repeat(before.len() - key.len())))
+            }
+        }
+    }
+}
+
+/// Most spaces that one repair adds.
+const MAX_PADDING: usize = 64 * 1024;
+
+/// The bytes of the quoted text with which `text` begins.
+fn quoted_length(text: &str) -> Option<usize> {
+    let mut chars = text.char_indices().peekable();
+    let (_, quote) = chars.next().filter(|(_, first)| matches!(first, '"' | '\''))?;
+    while let Some((offset, c)) = chars.next() {
+        let is_doubled = quote == '\'' && c == quote && chars.peek().is_some_and(|(_, next)| *next == quote);
+        if is_doubled || (quote == '"' && c == '\\') {
+            chars.next();
+        } else if c == quote {
+            return Some(offset + 1);
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::yaml::{Budget, emit, load};
+
+    #[test]
+    fn a_text_with_a_slip_means_the_same_as_without() {
+        let read = |text: &str| load("a", text.as_bytes(), Budget::default()).map(|node| emit(&node));
+        for (slipped, right) in [
+            ("a:\n  b: [\"x\", \"y \\\" &&\n  z\"]\n  c: 1", "{a: {b: [x, 'y \" && z'], c: 1}}"),
+            ("a:\n  b: 'it''s\n\n  so'\n", "a: {b: \"it's\\nso\"}"),
+            ("ä: \"b\"# note\nc: [d]# too", "{ä: b, c: [d]}"),
+            ("a:\t\tb", "a: b"),
+        ] {
+            assert_eq!(read(slipped).unwrap(), read(right).unwrap(), "{slipped}");
+        }
+        assert!(read("a:\n  b: \"open\n  c: \"d\"\n").is_err());
+        assert!(read("a:\n  b:\u{A0}c\n  d: e").unwrap_err()[0].message.contains("no-break space"));
+    }
+}
