@@ -85,7 +85,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Token(command) => token::run(command, invocation).await,
         Command::Whoami => whoami::run(invocation).await,
         Command::Context(command) => context::run(command, invocation),
-        Command::Apply(arguments) => apply::run(arguments, invocation).await,
+        Command::Apply(arguments) => Box::pin(apply::run(arguments, invocation)).await,
         Command::Status(arguments) => status::run(arguments, invocation).await,
         Command::Get(command) => get::run(command, invocation).await,
         Command::Ls => get::run(&get::Command::Deployments, invocation).await,

@@ -1,6 +1,7 @@
 //! Finds, reads and checks the user's files: `jaco.yaml` and compose files.
 
 pub mod builds;
+pub mod deployed;
 mod local_build;
 pub mod manifest;
 pub mod paths;
@@ -8,4 +9,5 @@ pub mod project;
 pub mod push;
 mod saved_image;
 mod second_name;
+mod shell;
 pub mod upload;

@@ -112,6 +112,9 @@ impl fmt::Display for Diagnostic {
     }
 }
 
+/// The detail of a note that only says what was read. It is no finding, so `--strict` lets it pass.
+pub(crate) const INFORMS: &str = "informs";
+
 /// All diagnostics of a manifest, in the order found. Reading goes on after an error, so that all problems are reported at once.
 #[derive(Debug, Default)]
 pub struct Diagnostics {
@@ -136,7 +139,7 @@ impl Diagnostics {
 
     /// `--strict`: notes and warnings become errors.
     pub fn make_strict(&mut self) {
-        for diagnostic in &mut self.list {
+        for diagnostic in self.list.iter_mut().filter(|diagnostic| !diagnostic.details.contains_key(INFORMS)) {
             diagnostic.severity = Severity::Error;
         }
     }

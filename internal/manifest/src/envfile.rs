@@ -61,6 +61,17 @@ pub fn parse(
     format: Format,
     outer: &dyn Fn(&str) -> Option<String>,
 ) -> Result<EnvFile, Vec<Diagnostic>> {
+    parse_after(file, text, format, outer, &|_| None)
+}
+
+/// The same for a file that follows others. A reference that is found nowhere else is looked up with `before`.
+pub(crate) fn parse_after(
+    file: &str,
+    text: &[u8],
+    format: Format,
+    outer: &dyn Fn(&str) -> Option<String>,
+    before: &dyn Fn(&str) -> Option<String>,
+) -> Result<EnvFile, Vec<Diagnostic>> {
     let file: Arc<str> = Arc::from(file);
     let at = |line: usize| Position { file: Arc::clone(&file), line, column: 1 };
     if text.len() > LIMIT_BYTES {
@@ -70,7 +81,7 @@ pub fn parse(
     let is_utf8 = std::str::from_utf8(text).is_ok();
     let text = String::from_utf8_lossy(text).replace("\r\n", "\n");
     let result = match format {
-        Format::Dotenv => reader::dotenv(&text, outer),
+        Format::Dotenv => reader::dotenv(&text, outer, before),
         Format::Raw => reader::raw(&text),
     };
     // Other encodings do no harm in comments.

@@ -10,6 +10,7 @@ mod template;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_types::ErrorCode;
@@ -28,6 +29,12 @@ pub const EXPANSION_BYTES: usize = 8 << 20;
 /// Expands the documents of one project.
 #[derive(Debug)]
 pub struct Interpolator {
+    /// Variables that count where the project has none of their name.
+    pub(crate) implicit: Variables,
+    /// The names that were asked for.
+    pub(crate) used: BTreeSet<String>,
+    /// Whether it is an error that the source of a mount begins with an unset variable.
+    pub(crate) guards_mounts: bool,
     /// Unset variables that have their warning already.
     warned: BTreeSet<String>,
     /// Mistakes found so far; only the first [`MAX_PROBLEMS`] are reported.
@@ -37,7 +44,14 @@ pub struct Interpolator {
 
 impl Default for Interpolator {
     fn default() -> Self {
-        Interpolator { warned: BTreeSet::new(), mistakes: 0, bytes_left: EXPANSION_BYTES }
+        Interpolator {
+            implicit: Variables::new(),
+            used: BTreeSet::new(),
+            guards_mounts: false,
+            warned: BTreeSet::new(),
+            mistakes: 0,
+            bytes_left: EXPANSION_BYTES,
+        }
     }
 }
 
@@ -53,8 +67,14 @@ impl Interpolator {
                 if !scalar.text.contains('$') {
                     return;
                 }
-                match self.expand(&scalar.text, variables) {
+                match self.expand(&scalar.text, variables, path) {
                     Ok(expanded) => {
+                        if self.guards_mounts
+                            && let Some(error) = unset_source(&scalar.text, &expanded, path)
+                        {
+                            diagnostics.push(error.at(&node.at).field(dotted(path)));
+                            return;
+                        }
                         self.warn(&expanded, &node.at, path, diagnostics);
                         scalar.text = expanded.text;
                         scalar.plain &= !expanded.touched;
@@ -85,8 +105,15 @@ impl Interpolator {
         }
     }
 
-    fn expand(&mut self, text: &str, variables: &Variables) -> Result<Expanded, Problem> {
-        let expanded = Template::parse(text)?.expand(&|name| variables.get(name).cloned(), self.bytes_left)?;
+    fn expand(&mut self, text: &str, variables: &Variables, path: &[String]) -> Result<Expanded, Problem> {
+        // The project's name is not known before its `name` is.
+        let implicit = Some(&self.implicit).filter(|_| path != ["name"]);
+        let used = RefCell::new(&mut self.used);
+        let lookup = |name: &str| {
+            used.borrow_mut().insert(name.to_owned());
+            variables.get(name).or_else(|| implicit?.get(name)).cloned()
+        };
+        let expanded = Template::parse(text)?.expand(&lookup, self.bytes_left)?;
         self.bytes_left -= expanded.text.len().min(self.bytes_left);
         Ok(expanded)
     }
@@ -105,6 +132,25 @@ impl Interpolator {
             }
         }
     }
+}
+
+/// The error for `${DATA}/etc:/config` without `DATA`, which would mount the node's `/etc`.
+fn unset_source(text: &str, expanded: &Expanded, path: &[String]) -> Option<Diagnostic> {
+    let keys: Vec<&str> = path.iter().map(String::as_str).collect();
+    let (["services", service, "volumes", _] | ["services", service, "volumes", _, "source"]) = keys.as_slice() else {
+        return None;
+    };
+    let begins_with =
+        |name: &&String| [format!("${{{name}}}/"), format!("${name}/")].iter().any(|start| text.starts_with(start));
+    let name = expanded.unset.iter().find(begins_with)?;
+    let message = format!(
+        "the variable {} is not set, so another path of the node would be mounted; set it in `.env`, or write `${{{name}:-}}` if \
+         it may be empty",
+        quote(name)
+    );
+    let mut error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message).service(*service);
+    error.details.insert("variable".to_owned(), name.clone());
+    Some(error)
 }
 
 fn report(problem: &Problem, at: &Position, path: &[String]) -> Diagnostic {

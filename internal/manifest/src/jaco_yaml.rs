@@ -24,7 +24,7 @@ use crate::project_paths::{SeedChoice, normal};
 use crate::reading::keys::{Key, Table, Verdict};
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
-use crate::{Diagnostics, Node, Position};
+use crate::{Diagnostics, Node, Position, Reading};
 
 /// The content of `jaco.yaml`, checked without the compose file. The default stands for a missing `jaco.yaml`, when a compose file is
 /// validated alone.
@@ -61,6 +61,8 @@ static FILE: Table = Table {
         key("services"),
         key("jobs"),
         key("seeds"),
+        key("reading"),
+        key("shell_variables"),
     ],
 };
 
@@ -89,6 +91,9 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "acme_email" => email = Some(value),
             "jobs" => file.jobs = jobs::read(&mut report, &value),
             "seeds" => file.seeds = seeds(&mut report, &value),
+            // The client has followed these two already.
+            "reading" => _ = read::variant(&mut report, &value, Reading::ALL, Reading::as_str),
+            "shell_variables" => _ = switch(&mut report, &value),
             "routes" => routes = Some(value),
             _ => file.services = services::read(&mut report, &value),
         }

@@ -12,3 +12,5 @@ mod spelling;
 
 /// Maximum number of published host ports of a deployment.
 pub const MAX_PORTS: usize = 1_000;
+
+pub use scalar::parse_bool;

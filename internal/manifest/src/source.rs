@@ -9,13 +9,17 @@
 
 mod documents;
 mod environment;
+mod executables;
 mod extends;
 mod files;
+mod folder;
 mod include;
 mod paths;
 mod profiles;
 mod project;
+mod reading;
 mod render;
+mod variables;
 
 #[cfg(test)]
 mod tests;
@@ -24,4 +28,6 @@ pub use files::{Disk, Files, MapFiles, ReadError};
 pub(crate) use paths::rebased;
 pub(crate) use project::read;
 pub use project::{COMPOSE_NAMES, MAX_TEXT_BYTES, Project, ProjectRequest, read_project};
+pub use reading::{Reading, with_reading_mark};
 pub(crate) use render::{finish_received, marked_service_keys};
+pub use variables::{COMPOSE_VARIABLES, PROJECT_VARIABLE};

@@ -2,15 +2,17 @@
 
 use clap::Args;
 use jaco_client::Client;
+use jaco_manifest::PROJECT_VARIABLE;
 use jaco_project::{Blob, local_mounts};
-use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, ProjectPath, SecretValues};
+use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, GetDeploymentResponse, ProjectPath, SecretValues};
 use jaco_types::{ErrorCode, UserError};
 
 use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::builds::{BuildPlace, Builds};
-use crate::files::manifest::{PROJECT_VARIABLE, Texts, compose_folders, compose_project, read};
+use crate::files::deployed::Readings;
+use crate::files::manifest::{Texts, compose_folders, compose_project};
 use crate::files::paths::{PathChoices, described, survey, to_wire};
 use crate::files::project::Selection;
 use crate::files::upload::upload;
@@ -70,11 +72,19 @@ pub struct Arguments {
 pub const DIFFERENCES: u8 = 10;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let reading = read(&arguments.files, invocation.environment());
-    print_remarks(invocation, &reading.remarks);
+    let readings = Readings::of(&arguments.files, invocation);
+    let asked = if readings.are_refused() { Err(refused(Vec::new())) } else { look_up(&readings, invocation).await };
+    // Mistakes in the files are told first, also when there is no cluster to ask.
+    let (mut choice, client) = match asked {
+        Ok((client, active)) => (readings.choose(active), Ok(client)),
+        Err(failure) => (readings.unasked(), Err(failure)),
+    };
+    let reading = std::mem::take(&mut choice.reading);
+    let unseen = |remarks: &[Remark]| if arguments.dry_run { remarks.to_vec() } else { choice.unseen(remarks) };
+    print_remarks(invocation, &unseen(&reading.remarks));
     let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
     let (mut request, blobs, builds) = request(texts, arguments, invocation).await?;
-    let client = invocation.connect().await?;
+    let client = client?;
     builds.run(&client, &mut request, invocation).await?;
     if (arguments.copy_compose_data || request.is_second || request.pull) && !arguments.dry_run {
         refuse_older_daemon(&client, &request, invocation).await?;
@@ -87,7 +97,11 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
     let wait_deadline = invocation.deadline(WAIT);
     let answer = client.apply(request, invocation.deadline(NORMAL)).await?;
-    print_remarks(invocation, &new_remarks(&reading.remarks, &answer)?);
+    let of_daemon = new_remarks(&reading.remarks, &answer)?;
+    // Only the daemon's notes about the files can have been seen. Others tell what this apply does.
+    let (of_files, others): (Vec<_>, Vec<_>) =
+        of_daemon.into_iter().partition(|remark| remark.details.contains_key("feature"));
+    print_remarks(invocation, &[unseen(&of_files), others].concat());
     if arguments.dry_run {
         if invocation.speaks_text() {
             for volume in &answer.compose_volumes {
@@ -112,6 +126,15 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         Applied::new(answer, Some(outcome), reading.remarks)
     })
     .await
+}
+
+async fn look_up(
+    readings: &Readings,
+    invocation: &Invocation<'_>,
+) -> Result<(Client, [Option<GetDeploymentResponse>; 2]), Failure> {
+    let client = invocation.connect().await?;
+    let active = readings.look_up(&client, invocation).await?;
+    Ok((client, active))
 }
 
 /// A daemon before 0.0.3 would start empty beside compose's data, let a second deployment write to the data of the first, and

@@ -4,19 +4,19 @@ use std::path::{Path, PathBuf};
 
 use jaco_manifest::model::Options;
 use jaco_manifest::yaml::{Budget, load};
-use jaco_manifest::{Diagnostic, Disk, Files, ProjectRequest, Severity, check};
-use jaco_types::{ErrorCode, UserError};
+use jaco_manifest::{Diagnostic, Disk, Files, PROJECT_VARIABLE, ProjectRequest, Severity, check};
+use jaco_types::UserError;
 
 use super::project::{Selection, find, folders_name};
+use super::shell;
 use crate::global::Environment;
 use crate::view::remark::Remark;
-
-/// The variable by which docker compose names a project.
-pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
 /// The result of reading the files.
 #[derive(Default)]
 pub struct Reading {
+    /// Whether a flag or a key has chosen the way to read.
+    pub is_chosen: bool,
     /// The texts to send; `None` when there are errors.
     pub texts: Option<Texts>,
     /// The errors, in the order in which they were found.
@@ -29,6 +29,10 @@ pub struct Reading {
 pub struct Texts {
     pub jaco_yaml: String,
     pub compose_yaml: String,
+    /// Whether that is the user's own text, byte for byte.
+    pub is_verbatim: bool,
+    /// The way in which the files were read.
+    pub way: jaco_manifest::Reading,
     /// Their meaning; `None` for a compose file that is checked alone.
     pub spec: Option<jaco_types::DeploymentSpec>,
     /// The folder at which the project's paths begin.
@@ -43,15 +47,18 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Reading {
         Ok(project) => project,
         Err(error) => return Reading { errors: vec![error], ..Reading::default() },
     };
-    let mut reading = check_project(&project.files, &project.request, selection.strict, environment);
+    let key = project.setting("reading").and_then(|word| jaco_manifest::Reading::parse(&word));
+    if selection.reading.is_none() && key.is_some() {
+        let mut chosen = selection.clone();
+        chosen.reading = key;
+        return read(&chosen, environment);
+    }
+    let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
+    let shell_wins = selection.shell_variables || project.setting("shell_variables").is_some_and(is_on);
+    let mut reading = check_project(&project.files, &project.request, (selection.strict, shell_wins), environment);
+    reading.is_chosen = selection.reading.is_some();
     // These notes are about the choice of files and not about their content, so `--strict` does not make them errors.
-    let note = |message| Remark {
-        severity: "note",
-        code: ErrorCode::ValidationFailed.as_str().to_owned(),
-        message,
-        details: Default::default(),
-    };
-    reading.remarks.splice(0..0, project.notes.into_iter().map(note));
+    reading.remarks.splice(0..0, project.notes.into_iter().map(|message| Remark::plain("note", message)));
     reading
 }
 
@@ -78,15 +85,30 @@ pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Read
     match selection.request(environment) {
         Ok(request) => {
             let request = ProjectRequest { compose: selection.compose.clone(), ..request };
-            check_project(&Disk::new("."), &request, selection.strict, environment)
+            check_project(&Disk::new("."), &request, (selection.strict, selection.shell_variables), environment)
         }
         Err(error) => Reading { errors: vec![error], ..Reading::default() },
     }
 }
 
 /// Reads and checks a project. With `strict`, notes and warnings are errors.
-fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, environment: Environment<'_>) -> Reading {
-    let checked = check(files, request, &Options::default());
+fn check_project(
+    files: &dyn Files,
+    request: &ProjectRequest,
+    (strict, shell_wins): (bool, bool),
+    environment: Environment<'_>,
+) -> Reading {
+    let mut request = request.clone();
+    let mut checked = check(files, &request, &Options::default());
+    // A value from the shell may make the files ask for further variables.
+    while shell_wins
+        && let found = shell::passed_over(&checked, &request, environment)
+        && !found.is_empty()
+    {
+        request.variables.extend(found);
+        checked = check(files, &request, &Options::default());
+    }
+    let passed_over = shell::warning(&checked, &shell::passed_over(&checked, &request, environment));
     let mut diagnostics = checked.resolution.diagnostics;
     if strict {
         diagnostics.make_strict();
@@ -106,9 +128,12 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
             message.push_str(&format!("; this shell has it, and -e {name} takes it from there"));
         }
     }
+    reading.remarks.extend(passed_over);
     reading.texts = checked.project.filter(|_| reading.errors.is_empty()).map(|project| Texts {
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,
+        is_verbatim: project.is_verbatim,
+        way: request.reading,
         spec: checked.resolution.spec,
         directory: project.directory,
         variables: project.variables,

@@ -4,7 +4,9 @@ use std::path::Path;
 
 use clap::{Args, ValueHint};
 use jaco_manifest::yaml::{Budget, Node, load};
-use jaco_manifest::{COMPOSE_NAMES, Disk, Files, ProjectRequest, ReadError, read_project};
+use jaco_manifest::{
+    COMPOSE_NAMES, COMPOSE_VARIABLES, Disk, Files, PROJECT_VARIABLE, ProjectRequest, ReadError, Reading, read_project,
+};
 use jaco_types::{DeploymentName, ErrorCode, UserError};
 
 use crate::global::Environment;
@@ -33,9 +35,19 @@ pub struct Selection {
     /// File of variables in place of the project's own.
     #[arg(long, value_name = "PATH", value_hint = ValueHint::FilePath)]
     env_file: Vec<String>,
+    /// Let the shell's variables win over those of files.
+    #[arg(long)]
+    pub shell_variables: bool,
+    /// How to read the files: compose, or earlier.
+    #[arg(long, value_name = "WAY", value_parser = parse_reading)]
+    pub reading: Option<Reading>,
     /// Refuse what would only be noted or warned of.
     #[arg(long)]
     pub strict: bool,
+}
+
+fn parse_reading(word: &str) -> Result<Reading, &'static str> {
+    Reading::parse(word).ok_or("it is compose or earlier")
 }
 
 impl Selection {
@@ -59,6 +71,12 @@ impl Selection {
             profiles: self.profile.clone(),
             env_files: self.env_file.clone(),
             variables: self.env.iter().map(variable).collect::<Result<_, _>>()?,
+            compose_variables: COMPOSE_VARIABLES
+                .iter()
+                .filter_map(|name| Some(((*name).to_owned(), environment(name)?)))
+                .collect(),
+            reading: self.reading.unwrap_or_default(),
+            current_folder: current_folder(environment),
             ..ProjectRequest::default()
         })
     }
@@ -72,6 +90,14 @@ impl Selection {
     pub fn has_paths(&self) -> bool {
         self.path.is_some() || !self.file.is_empty()
     }
+}
+
+/// The current folder as the shell names it, with the links through which it has come there.
+fn current_folder(environment: Environment<'_>) -> Option<String> {
+    let real = std::env::current_dir().ok()?;
+    let typed = environment("PWD")
+        .filter(|typed| typed.starts_with('/') && Path::new(typed).canonicalize().is_ok_and(|target| target == real));
+    typed.or_else(|| real.to_str().map(str::to_owned))
 }
 
 /// The names that a `jaco.yaml` can have. If both files exist, the first one is used.
@@ -150,14 +176,26 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
             return Err(wrong(&text, path));
         }
     }
-    let directory = folder.or_else(|| compose.first().map(|path| directory_of(path))).unwrap_or_default();
+    let mut request = selection.request(environment)?;
+    let mut directory = folder.or_else(|| compose.first().map(|path| directory_of(path))).unwrap_or_default();
     let mut notes = Vec::new();
+    if !selection.has_paths()
+        && selection.compose.is_empty()
+        && !has_project("", &request)
+        && let Some(above) = project_above()
+    {
+        notes.push(format!("this folder has no compose file, so the project in {} is used", quote(&above)));
+        directory = above;
+    }
     let jaco = match jaco {
         Some(path) => Some(path),
         None => find_jaco_yaml(&directory, !compose.is_empty(), &mut notes)?,
     };
     compose.extend(selection.compose.iter().cloned());
-    let request = ProjectRequest { jaco_path: jaco, compose, ..selection.request(environment)? };
+    (request.jaco_path, request.compose) = (jaco, compose);
+    if let Some(name) = &selection.project_name {
+        request.compose_variables.insert(PROJECT_VARIABLE.to_owned(), name.to_string());
+    }
     let Some(path) = request.jaco_path.clone() else {
         return without_jaco(request, directory, selection.project_name.as_ref(), notes);
     };
@@ -168,16 +206,40 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         let refusal = || wrong(&format!("-p needs a line such as `deployment: shop` in {}", quote(&path)), &path);
         files.generated = Some((path.clone(), renamed.ok_or_else(refusal)?));
     }
-    Ok(Project { request, files, notes })
+    let mut project = Project { request, files, notes };
+    project.request.project_name = project.setting("deployment");
+    Ok(project)
+}
+
+impl Project {
+    /// The value of a top-level key of its `jaco.yaml`, unchecked.
+    pub fn setting(&self, key: &str) -> Option<String> {
+        let path = self.request.jaco_path.as_ref()?;
+        Some(load(path, &self.files.read(path).ok()?, Budget::default()).ok()?.get(key)?.as_str()?.to_owned())
+    }
+}
+
+/// Whether a folder has files with default names, or `COMPOSE_FILE` may name some.
+fn has_project(directory: &str, request: &ProjectRequest) -> bool {
+    const NAME: &str = "COMPOSE_FILE";
+    let mut files = request.env_files.iter().cloned().chain([join(directory, ".env")]);
+    let names_files =
+        |path: String| Disk::new(".").read(&path).is_ok_and(|text| String::from_utf8_lossy(&text).contains(NAME));
+    COMPOSE_NAMES.iter().chain(&JACO_NAMES).any(|name| Path::new(&join(directory, name)).exists())
+        || [&request.variables, &request.compose_variables].iter().any(|variables| variables.contains_key(NAME))
+        || files.any(names_files)
+}
+
+/// The nearest folder above this one with a project, as docker compose looks for it.
+fn project_above() -> Option<String> {
+    let levels = std::env::current_dir().ok()?.components().count();
+    (1..levels).map(|up| vec![".."; up].join("/")).find(|folder| has_project(folder, &ProjectRequest::default()))
 }
 
 /// The deployment that the files in the current folder describe, if there is one.
 pub fn deployment_here() -> Option<String> {
-    let project = find(&Selection::default(), &|_| None).ok()?;
-    let path = project.request.jaco_path?;
-    let text = project.files.read(&path).ok()?;
-    let name = load(&path, &text, Budget::default()).ok()?.get("deployment")?.as_str()?.to_owned();
-    DeploymentName::new(name.as_str()).ok().map(|name| name.to_string())
+    let name = find(&Selection::default(), &|_| None).ok()?.setting("deployment")?;
+    DeploymentName::new(name).ok().map(|name| name.to_string())
 }
 
 /// Finds the `jaco.yaml` of a folder. It is also used when the user names only a compose file beside it:
@@ -201,14 +263,14 @@ fn find_jaco_yaml(directory: &str, compose_named: bool, notes: &mut Vec<String>)
 }
 
 /// Generates the smallest `jaco.yaml` for compose files alone. Unless a name is `given`, it names the deployment after
-/// their `name`, or else after their folder.
+/// `COMPOSE_PROJECT_NAME`, their `name`, or their folder.
 fn without_jaco(
     mut request: ProjectRequest,
     mut directory: String,
     given: Option<&DeploymentName>,
     mut notes: Vec<String>,
 ) -> Result<Project, UserError> {
-    if request.compose.is_empty() && !COMPOSE_NAMES.iter().any(|name| Path::new(&join(&directory, name)).exists()) {
+    if request.compose.is_empty() && !has_project(&directory, &request) {
         return Err(nothing_in(&directory));
     }
     if let (true, Some(first)) = (directory.is_empty(), request.compose.first()) {
@@ -217,23 +279,51 @@ fn without_jaco(
     let path = join(&directory, JACO_NAMES[0]);
     request.jaco_path = Some(path.clone());
     let files = |name: &str| Source { generated: Some((path.clone(), format!("deployment: \"{name}\"\n"))) };
-    if let Some(name) = given {
-        return Ok(Project { request, files: files(name.as_str()), notes });
-    }
-    // The files are read here only for the name, which may contain variables. Their errors are
-    // reported when they are read again.
-    let unnamed = files("unnamed");
-    let Ok(read) = read_project(&unnamed, &request) else { return Ok(Project { request, files: unnamed, notes }) };
-    let name = match read.compose.get("name").filter(|name| !name.is_null()) {
-        Some(name) => checked_name(name)?,
-        None => {
-            let name = folders_name(&directory)?;
-            let text = "after its folder; `name:` in the compose file sets another";
-            notes.push(format!("the deployment is called {name}, {text}"));
-            name
-        }
+    let name = match given {
+        Some(name) => Some(name.to_string()),
+        None => name_in_files(&files("unnamed"), &request, &mut notes)?,
     };
-    Ok(Project { request, files: files(&name), notes })
+    let files = files(name.as_deref().unwrap_or("unnamed"));
+    Ok(Project { request: ProjectRequest { project_name: name, ..request }, files, notes })
+}
+
+/// The name that docker compose would give the project. `None` if the files have errors, which are reported when they are read again.
+fn name_in_files(
+    files: &Source,
+    request: &ProjectRequest,
+    notes: &mut Vec<String>,
+) -> Result<Option<String>, UserError> {
+    // The value that the variable will have is not known yet.
+    let mut request = ProjectRequest { project_name: Some("unnamed".to_owned()), ..request.clone() };
+    let Ok(read) = read_project(files, &request) else { return Ok(None) };
+    if request.reading == Reading::Compose {
+        // With `-e` the variable only tells where compose has its data: the next apply would be without it.
+        let lasting = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
+        if let Some(name) =
+            lasting.as_ref().unwrap_or(&read).variables.get(PROJECT_VARIABLE).filter(|name| !name.is_empty())
+        {
+            let refusal = |error| wrong(&format!("{PROJECT_VARIABLE} cannot name the deployment: {error}"), ".env");
+            notes.push(format!("the deployment is called {name}, after {PROJECT_VARIABLE}"));
+            return DeploymentName::new(name.as_str()).map(|name| Some(name.to_string())).map_err(refusal);
+        }
+    }
+    if let Some(name) = read.compose.get("name").filter(|name| !name.is_null()) {
+        return checked_name(name).map(Some);
+    }
+    let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
+    let name = match request.reading {
+        Reading::Compose => typed_name(request.current_folder.as_deref(), &read.directory)
+            .map_or_else(|| folders_name(&read.directory), Ok)?,
+        Reading::Earlier => folders_name(&directory)?,
+    };
+    notes.push(format!("the deployment is called {name}, after its folder; `name:` in the compose file sets another"));
+    Ok(Some(name))
+}
+
+/// The name of a folder as it was typed, also if that is a link.
+fn typed_name(current: Option<&str>, directory: &str) -> Option<String> {
+    let typed = Path::new(current?).join(directory);
+    Some(normalized(&typed.file_name()?.to_string_lossy())).filter(|name| !name.is_empty())
 }
 
 fn nothing_in(directory: &str) -> UserError {

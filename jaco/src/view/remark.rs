@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use jaco_proto::{remark_from_wire, v1};
-use jaco_types::UserError;
+use jaco_types::{ErrorCode, UserError};
 use serde::Serialize;
 
 use super::newer_daemon;
@@ -32,11 +32,18 @@ impl TryFrom<v1::Remark> for Remark {
 }
 
 impl Remark {
+    /// A remark of this client that is about no place in the files.
+    pub fn plain(severity: &'static str, message: String) -> Self {
+        Remark { severity, code: ErrorCode::ValidationFailed.as_str().to_owned(), message, details: BTreeMap::new() }
+    }
+
     /// Whether another remark is about the same finding. Client and daemon check the same
     /// texts, but have other names for the files.
     pub fn says_the_same(&self, other: &Remark) -> bool {
         let subject = |remark: &Remark| (remark.details.get("service").cloned(), remark.details.get("field").cloned());
+        let is_unset = |remark: &Remark| remark.severity == "note" && remark.details.contains_key("variable");
         self.message == other.message
+            || (is_unset(self) && other.details.get("feature").is_some_and(|feature| feature == "environment.unset"))
             || (self.code == other.code && subject(self) == subject(other) && subject(self) != (None, None))
     }
 

@@ -38,6 +38,8 @@ pub struct Script {
     pub request_ids: Mutex<Vec<RequestId>>,
     /// The last `apply` that arrived.
     pub applied: Mutex<Option<ApplyRequest>>,
+    /// The active revisions, by deployment.
+    pub active: Mutex<std::collections::BTreeMap<String, GetDeploymentResponse>>,
     /// The answer to `apply`.
     pub apply: Mutex<ApplyResponse>,
     /// The state; `None` is `deployment_not_found`.
@@ -151,6 +153,7 @@ impl Fake {
     pub fn start() -> Fake {
         let directory = tempfile::tempdir().unwrap();
         let script = Arc::new(Script {
+            active: Mutex::default(),
             refusals: Mutex::default(),
             request_ids: Mutex::default(),
             applied: Mutex::default(),

@@ -14,6 +14,7 @@ mod local;
 mod logins;
 mod nodes;
 mod operators;
+mod readings;
 mod reads;
 mod run;
 mod stale;

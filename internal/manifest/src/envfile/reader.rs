@@ -33,11 +33,16 @@ pub(super) fn raw(text: &str) -> Result<EnvFile, Vec<Problem>> {
     if problems.is_empty() { Ok(file) } else { Err(problems) }
 }
 
-pub(super) fn dotenv(text: &str, outer: &dyn Fn(&str) -> Option<String>) -> Result<EnvFile, Vec<Problem>> {
+pub(super) fn dotenv(
+    text: &str,
+    outer: &dyn Fn(&str) -> Option<String>,
+    before: &dyn Fn(&str) -> Option<String>,
+) -> Result<EnvFile, Vec<Problem>> {
     let mut reader = Reader {
         rest: text,
         line: 1,
         outer,
+        before,
         earlier: HashMap::new(),
         bytes_left: LIMIT_BYTES,
         file: EnvFile::default(),
@@ -72,6 +77,7 @@ struct Reader<'a> {
     rest: &'a str,
     line: usize,
     outer: &'a dyn Fn(&str) -> Option<String>,
+    before: &'a dyn Fn(&str) -> Option<String>,
     /// The values of earlier lines, for references.
     earlier: HashMap<String, String>,
     bytes_left: usize,
@@ -191,7 +197,8 @@ impl<'a> Reader<'a> {
             }
         };
         let template = Template::parse(text).map_err(explain)?;
-        let lookup = |name: &str| (self.outer)(name).or_else(|| self.earlier.get(name).cloned());
+        let lookup =
+            |name: &str| (self.outer)(name).or_else(|| self.earlier.get(name).cloned()).or_else(|| (self.before)(name));
         let expanded = template.expand(&lookup, self.bytes_left).map_err(explain)?;
         self.bytes_left -= expanded.text.len().min(self.bytes_left);
         let line = self.line;

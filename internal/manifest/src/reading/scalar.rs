@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// A boolean: YAML 1.2's two words, and the older spellings that variables still carry.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+pub fn parse_bool(text: &str) -> Option<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" | "1" => Some(true),
         "false" | "no" | "n" | "off" | "0" => Some(false),

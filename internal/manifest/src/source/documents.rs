@@ -1,9 +1,14 @@
 //! Reads the documents of a project, and keeps their common diagnostics and limits.
 
+use std::collections::HashSet;
+
 use jaco_types::ErrorCode;
 
 use super::files::{Files, ReadError};
-use super::paths;
+use super::project::ProjectRequest;
+use super::reading::Reading;
+use super::variables::PROJECT_VARIABLE;
+use super::{folder, paths};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::{Interpolator, Variables};
 use crate::merge;
@@ -21,8 +26,13 @@ pub(super) struct ProjectReader<'a> {
     /// The directory of the first compose file, as the user would write it. The project's relative paths start there.
     pub(super) project_directory: String,
     pub(super) diagnostics: Diagnostics,
-    interpolator: Interpolator,
+    pub(super) reading: Reading,
+    /// The absolute path of that directory, if `${PWD}` stands for it.
+    pub(super) folder: Option<String>,
+    pub(super) interpolator: Interpolator,
     files_left: usize,
+    /// The diagnostics of [`Self::push_once`].
+    reported: HashSet<String>,
     values_left: usize,
     exhausted: bool,
 }
@@ -37,21 +47,46 @@ pub(super) struct Location {
 }
 
 impl<'a> ProjectReader<'a> {
-    pub(super) fn new(files: &'a dyn Files, project_directory: String) -> ProjectReader<'a> {
+    pub(super) fn new(files: &'a dyn Files, reading: Reading) -> ProjectReader<'a> {
+        let mut interpolator = Interpolator::default();
+        interpolator.guards_mounts = reading == Reading::Compose;
         ProjectReader {
             files,
-            project_directory,
+            project_directory: String::new(),
+            reading,
+            folder: None,
             diagnostics: Diagnostics::default(),
-            interpolator: Interpolator::default(),
+            interpolator,
             files_left: FILES,
+            reported: HashSet::new(),
             values_left: Budget::default().nodes,
             exhausted: false,
         }
     }
 
+    /// Makes this the project's directory, and defines the variables that docker compose always has.
+    pub(super) fn enter(&mut self, directory: &str, request: &ProjectRequest) {
+        directory.clone_into(&mut self.project_directory);
+        if self.reading == Reading::Earlier {
+            return;
+        }
+        self.folder = request.current_folder.as_ref().map(|current| paths::normal(&paths::join(current, directory)));
+        let implicit =
+            [("PWD", self.folder.as_deref().map(folder::marked)), (PROJECT_VARIABLE, request.project_name.clone())];
+        self.interpolator.implicit =
+            implicit.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect();
+    }
+
     pub(super) fn error(&mut self, at: &Position, field: &str, message: impl Into<String>) {
         let error = Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message);
         self.diagnostics.push(located(error.at(at), field));
+    }
+
+    /// Adds a diagnostic about a file that several services read.
+    pub(super) fn push_once(&mut self, diagnostic: Diagnostic) {
+        if self.reported.insert(diagnostic.to_string()) {
+            self.diagnostics.push(diagnostic);
+        }
     }
 
     /// Turns a path in a document into a path for [`Files`]. `base` is the document's [`Location::base`].
@@ -131,6 +166,11 @@ impl<'a> ProjectReader<'a> {
 
     /// Counts values that a reference copies into the project. Beyond the limit, returns `false` and reports it once.
     pub(super) fn charge(&mut self, values: usize, at: &Position) -> bool {
+        self.charge_with_advice(values, at, "")
+    }
+
+    /// The same, with an ending for the message.
+    pub(super) fn charge_with_advice(&mut self, values: usize, at: &Position, advice: &str) -> bool {
         if self.exhausted {
             return false;
         }
@@ -144,7 +184,7 @@ impl<'a> ProjectReader<'a> {
                 let limit = Budget::default().nodes;
                 self.too_large(
                     Some(at),
-                    &format!("the project has more than {limit} values once all is resolved"),
+                    &format!("the project has more than {limit} values once all is resolved{advice}"),
                     limit,
                 );
                 false

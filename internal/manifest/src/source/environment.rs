@@ -1,11 +1,13 @@
 //! Reads files of variables, and folds `env_file` and `label_file` into the services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use jaco_types::ErrorCode;
 
 use super::documents::{ProjectReader, located};
 use super::paths;
+use super::reading::Reading;
 use crate::diagnostic::{Diagnostic, Severity};
 use crate::envfile::{self, Format, Variable};
 use crate::interpolate::Variables;
@@ -19,39 +21,51 @@ pub(super) fn read_variables(
     at: Option<&Position>,
     outer: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Variables> {
-    let read = read(reader, path, Format::Dotenv, at.map(|at| (at, "environment")), outer)?;
+    let text = reader.read(path, "file of variables", at.map(|at| (at, "environment")))?;
+    let read = parse(reader, (path, &text, Format::Dotenv), outer, &|_| None)?;
     Some(read.into_iter().filter_map(|variable| Some((variable.name, variable.value?))).collect())
 }
 
-fn read(
+/// Parses a file, given by its path, text and format. `outer` and `before` are those of [`envfile::parse_after`].
+fn parse(
     reader: &mut ProjectReader<'_>,
-    path: &str,
-    format: Format,
-    at: Option<(&Position, &str)>,
+    (path, text, format): (&str, &[u8], Format),
     outer: &dyn Fn(&str) -> Option<String>,
+    before: &dyn Fn(&str) -> Option<String>,
 ) -> Option<Vec<Variable>> {
-    let text = reader.read(path, "file of variables", at)?;
-    match envfile::parse(path, &text, format, outer) {
-        Ok(file) => {
-            for (name, line) in file.unset {
-                let message = format!("the variable {} is not set and becomes the empty string", quote(&name));
-                let mut warning = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
-                warning.at = Some(Position { file: path.into(), line, column: 1 });
-                warning.details.insert("variable".to_owned(), name);
-                reader.diagnostics.push(warning);
-            }
-            for (name, line) in file.cut {
-                let message = format!("the text after the closing quote of {} is ignored", quote(&name));
-                let warning = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
-                reader.diagnostics.push(warning.at(&Position { file: path.into(), line, column: 1 }));
-            }
-            Some(file.variables)
-        }
-        Err(problems) => {
-            problems.into_iter().for_each(|problem| reader.diagnostics.push(problem));
-            None
-        }
+    let mut text = text.to_vec();
+    if reader.reading == Reading::Compose && !text.contains(&b'\n') {
+        text.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
     }
+    let (used, implicit) = (RefCell::new(&mut reader.interpolator.used), &reader.interpolator.implicit);
+    let outer = |name: &str| {
+        used.borrow_mut().insert(name.to_owned());
+        outer(name)
+    };
+    let before = |name: &str| before(name).or_else(|| implicit.get(name).cloned());
+    let file = match envfile::parse_after(path, &text, format, &outer, &before) {
+        Ok(file) => file,
+        Err(problems) => {
+            problems.into_iter().for_each(|problem| reader.push_once(problem));
+            return None;
+        }
+    };
+    let warning = |message: String, line| {
+        Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message).at(&Position {
+            file: path.into(),
+            line,
+            column: 1,
+        })
+    };
+    for (name, line) in file.unset {
+        let mut unset = warning(format!("the variable {} is not set and becomes the empty string", quote(&name)), line);
+        unset.details.insert("variable".to_owned(), name);
+        reader.push_once(unset);
+    }
+    for (name, line) in file.cut {
+        reader.push_once(warning(format!("the text after the closing quote of {} is ignored", quote(&name)), line));
+    }
+    Some(file.variables)
 }
 
 /// One entry of `env_file`.
@@ -62,22 +76,54 @@ struct Reference {
     at: Position,
 }
 
-type Cache = BTreeMap<(String, Format), Option<Vec<Variable>>>;
+/// The texts of the files by their paths; `None` for one that cannot be read.
+type Cache = BTreeMap<String, Option<Vec<u8>>>;
+
+/// The ending of a message about a project that its files of variables have made too large.
+pub(super) const COPIES_ADVICE: &str =
+    "; each service gets its own copy of its `env_file`, so give each a file with only the variables that it needs";
+
+/// Bytes of a file whose reading counts as much as one value.
+const BYTES_PER_VALUE: usize = 256;
+
+/// Names in one note.
+const NAMED: usize = 4;
 
 /// Folds `env_file` into `environment` and `label_file` into `labels`: an explicit value wins, then a later file. An environment key
-/// without a value gets the value of the project's variable with that name.
-pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variables: &Variables) {
-    let mut cache = Cache::new();
-    let mut unset = BTreeSet::new();
-    let Some(Value::Map(services)) = document.get_mut("services").map(|services| &mut services.value) else { return };
+/// without a value gets the value of the project's variable with that name. Returns the bytes that were copied from files.
+pub(super) fn apply(reader: &mut ProjectReader<'_>, document: &mut Node, variables: &Variables) -> usize {
+    let (mut cache, mut unset, mut copied) = (Cache::new(), BTreeSet::new(), 0);
+    let Some(Value::Map(services)) = document.get_mut("services").map(|services| &mut services.value) else { return 0 };
     for service in services {
         let (name, service) = (&service.key, &mut service.value);
-        fold(reader, service, (name, "label_file", "labels"), variables, &mut cache);
-        fold(reader, service, (name, "env_file", "environment"), variables, &mut cache);
+        copied += fold(reader, service, (name, "label_file", "labels"), variables, &mut cache);
+        copied += fold(reader, service, (name, "env_file", "environment"), variables, &mut cache);
         pass_through(reader, service, name, variables, &mut unset);
         let args = service.get_mut("build").and_then(|build| build.get_mut("args"));
         // An argument without a value is usual: it then has the default of the Dockerfile.
-        fill_in(args, variables, |_, _| {});
+        fill_in(reader, args, variables, |_, _| {});
+    }
+    copied
+}
+
+/// Entries in the order of their first mention. A map of nodes would search all of them for each new one.
+#[derive(Default)]
+struct Folded {
+    entries: Vec<Entry>,
+    places: HashMap<String, usize>,
+}
+
+impl Folded {
+    fn get(&self, key: &str) -> Option<&Node> {
+        Some(&self.entries.get(*self.places.get(key)?)?.value)
+    }
+
+    fn set(&mut self, entry: Entry) {
+        let place = *self.places.entry(entry.key.clone()).or_insert(self.entries.len());
+        match self.entries.get_mut(place) {
+            Some(known) => known.value = entry.value,
+            None => self.entries.push(entry),
+        }
     }
 }
 
@@ -87,74 +133,65 @@ fn fold(
     (name, from, into): (&str, &str, &str),
     variables: &Variables,
     cache: &mut Cache,
-) {
-    let Some(entry) = service.remove(from) else { return };
+) -> usize {
+    let Some(entry) = service.remove(from) else { return 0 };
     let field = format!("services.{name}.{from}");
-    let mut folded = Node::map(Vec::new(), &entry.at);
+    let bare = if into == "labels" { Bare::Empty } else { Bare::Null };
+    let written = service.get(into).filter(|explicit| !explicit.is_null());
+    let explicit =
+        written.map_or_else(|| Ok(Node::map(Vec::new(), &entry.at)), |explicit| key_value(explicit.clone(), bare));
+    // The model reports a value that is neither a list nor a map.
+    let Ok(explicit) = explicit else { return 0 };
+    let is_compose = reader.reading == Reading::Compose;
+    let text_of = |node: Option<&Node>| node.filter(|node| is_compose && !node.is_null())?.as_str().map(str::to_owned);
+    let (mut folded, mut copied) = (Folded::default(), 0);
     for reference in references(reader, &entry.value, &field) {
         if reader.is_exhausted() {
-            return;
+            return copied;
         }
-        let Some(values) = values(reader, &reference, &field, variables, cache) else { continue };
-        if !reader.charge(values.len(), &reference.at) {
-            return;
+        let path = reader.real_path("", &reference.path);
+        if !reference.required && !reader.files.exists(&path) {
+            continue;
+        }
+        let read = || reader.read(&path, "file of variables", Some((&reference.at, &field)));
+        let Some(text) = cache.entry(paths::normal(&path)).or_insert_with(read) else { continue };
+        let outer = |name: &str| variables.get(name).cloned().or_else(|| text_of(explicit.get(name)));
+        let values = parse(reader, (&path, text, reference.format), &outer, &|name| text_of(folded.get(name)))
+            .unwrap_or_default();
+        if !reader.charge_with_advice(values.len().max(text.len() / BYTES_PER_VALUE), &reference.at, COPIES_ADVICE) {
+            return copied;
         }
         for Variable { name, value, .. } in values {
+            copied += name.len() + value.as_ref().map_or(0, String::len);
             // A name without a value becomes an environment key without a value, or an empty label.
             let value = match value {
                 Some(text) => interpolated_value(text, &reference.at),
                 None if into == "labels" => Node::string("", &reference.at),
                 None => Node::null(&reference.at),
             };
-            folded.set(&name, &reference.at, value);
+            folded.set(Entry { key: name, at: reference.at.clone(), value });
         }
     }
-    if folded.entries().is_empty() {
-        return;
+    if folded.entries.is_empty() {
+        return copied;
     }
-    let bare = if into == "labels" { Bare::Empty } else { Bare::Null };
-    match service.remove(into).filter(|explicit| !explicit.value.is_null()) {
-        None => service.set(into, &entry.at, folded),
-        Some(explicit) => match key_value(explicit.value, bare) {
-            Ok(explicit_map) => {
-                let Value::Map(entries) = explicit_map.value else { return };
-                for explicit in entries {
-                    // A key without a value keeps the value of the file.
-                    if !explicit.value.is_null() || folded.get(&explicit.key).is_none() {
-                        folded.set(&explicit.key, &explicit.at.clone(), explicit.value);
-                    }
-                }
-                service.set(into, &explicit.at, folded);
-            }
-            Err(unknown) => service.set(into, &explicit.at, unknown),
-        },
+    for explicit in explicit.entries() {
+        // In the earlier reading a key without a value keeps the value of the file.
+        if is_compose || !explicit.value.is_null() || folded.get(&explicit.key).is_none() {
+            folded.set(explicit.clone());
+        }
     }
+    let at = service
+        .remove(into)
+        .filter(|written| !written.value.is_null())
+        .map_or_else(|| entry.at.clone(), |written| written.at);
+    service.set(into, &at, Node::map(folded.entries, &entry.at));
+    copied
 }
 
 fn interpolated_value(text: String, at: &Position) -> Node {
     let scalar = Scalar { text, plain: false, interpolated: true };
     Node { value: Value::Scalar(scalar), at: at.clone(), tag: MergeTag::None }
-}
-
-fn values(
-    reader: &mut ProjectReader<'_>,
-    reference: &Reference,
-    field: &str,
-    variables: &Variables,
-    cache: &mut Cache,
-) -> Option<Vec<Variable>> {
-    let path = reader.real_path("", &reference.path);
-    if !reference.required && !reader.files.exists(&path) {
-        return None;
-    }
-    let key = (paths::normal(&path), reference.format);
-    if let Some(known) = cache.get(&key) {
-        return known.clone();
-    }
-    let outer = |name: &str| variables.get(name).cloned();
-    let values = read(reader, &path, reference.format, Some((&reference.at, field)), &outer);
-    cache.insert(key, values.clone());
-    values
 }
 
 fn references(reader: &mut ProjectReader<'_>, node: &Node, field: &str) -> Vec<Reference> {
@@ -214,12 +251,37 @@ fn pass_through(
     variables: &Variables,
     unset: &mut BTreeSet<String>,
 ) {
-    fill_in(service.get_mut("environment"), variables, |key, at| not_set(reader, key, name, at, unset));
+    let mut missing = Vec::new();
+    fill_in(reader, service.get_mut("environment"), variables, |key, at| {
+        missing.extend(unset.insert(key.to_owned()).then(|| (key.to_owned(), at.clone())));
+    });
+    let Some((first, at)) = missing.first() else { return };
+    let names = Vec::from_iter(missing.iter().take(NAMED).map(|(key, _)| quote(key))).join(", ");
+    let message = match missing.len() {
+        1 => format!("{names} has no value here, and the project's variables have none, so it is not set"),
+        2..=NAMED => format!("{names} have no value here or among the project's variables, so they are not set"),
+        all => format!(
+            "{names} and {} more have no value here or among the project's variables, so they are not set",
+            all - NAMED
+        ),
+    };
+    let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message).at(at);
+    note.details.insert("variable".to_owned(), first.clone());
+    reader.diagnostics.push(located(note, &format!("services.{name}.environment.{first}")));
 }
 
 /// Gives the keys without a value those of the variables, and reports the keys that remain without one.
-fn fill_in(pairs: Option<&mut Node>, variables: &Variables, mut report: impl FnMut(&str, &Position)) {
+fn fill_in(
+    reader: &mut ProjectReader<'_>,
+    pairs: Option<&mut Node>,
+    variables: &Variables,
+    mut report: impl FnMut(&str, &Position),
+) {
     let Some(pairs) = pairs else { return };
+    let mut lookup = |name: &str| {
+        reader.interpolator.used.insert(name.to_owned());
+        variables.get(name).or_else(|| reader.interpolator.implicit.get(name)).cloned()
+    };
     match &mut pairs.value {
         Value::Scalar(_) => {}
         Value::List(items) => {
@@ -229,7 +291,7 @@ fn fill_in(pairs: Option<&mut Node>, variables: &Variables, mut report: impl FnM
                 if scalar.is_null() || scalar.text.contains('=') {
                     continue;
                 }
-                match variables.get(&scalar.text) {
+                match lookup(&scalar.text) {
                     Some(value) => {
                         scalar.text = format!("{}={value}", scalar.text);
                         scalar.plain = false;
@@ -244,21 +306,11 @@ fn fill_in(pairs: Option<&mut Node>, variables: &Variables, mut report: impl FnM
                 if !value.is_null() || value.tag == MergeTag::Reset {
                     continue;
                 }
-                match variables.get(key) {
-                    Some(text) => *value = interpolated_value(text.clone(), at),
+                match lookup(key) {
+                    Some(text) => *value = interpolated_value(text, at),
                     None => report(key, at),
                 }
             }
         }
-    }
-}
-
-fn not_set(reader: &mut ProjectReader<'_>, key: &str, service: &str, at: &Position, unset: &mut BTreeSet<String>) {
-    if unset.insert(key.to_owned()) {
-        let message =
-            format!("{} has no value here, and the project's variables have none, so it is not set", quote(key));
-        let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message).at(at);
-        note.details.insert("variable".to_owned(), key.to_owned());
-        reader.diagnostics.push(located(note, &format!("services.{service}.environment.{key}")));
     }
 }

@@ -17,8 +17,7 @@ pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Di
         let Some(node) = service.value.get("profiles") else { continue };
         match names(node) {
             Ok(profiles) => {
-                let is_active = |profile: &String| active.iter().any(|active| active == profile || active == "*");
-                if !profiles.is_empty() && !profiles.iter().any(is_active) {
+                if is_off(&profiles, active) {
                     dropped.insert(service.key.clone(), profiles);
                 }
             }
@@ -33,6 +32,34 @@ pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Di
             service.value.remove("profiles");
             if !dropped.is_empty() {
                 check(&service.key, &mut service.value, &dropped, diagnostics);
+            }
+        }
+    }
+}
+
+fn is_off(profiles: &[String], active: &[String]) -> bool {
+    !profiles.is_empty() && !active.iter().any(|active| active == "*" || profiles.contains(active))
+}
+
+/// Keeps the services that jobs in `jaco.yaml` need, though their profiles are not active. One that a job only copies gets no replicas
+/// and no ports.
+pub(super) fn keep_for_jobs(document: &mut Node, active: &[String], jaco: Option<&Node>) {
+    for job in jaco.and_then(|jaco| jaco.get("jobs")?.as_list()).unwrap_or_default() {
+        let copied = job.get("service");
+        let name = copied.or_else(|| job.get("name")).and_then(Node::as_str);
+        let Some(service) = name.and_then(|name| document.get_mut("services")?.get_mut(name)) else { continue };
+        if !service.get("profiles").and_then(|node| names(node).ok()).is_some_and(|profiles| is_off(&profiles, active))
+        {
+            continue;
+        }
+        service.remove("profiles");
+        if copied.is_some() {
+            let at = service.at.clone();
+            service.remove("ports");
+            service.set("scale", &at, Node::string("0", &at));
+            if let Some(deploy) = service.get_mut("deploy") {
+                deploy.remove("replicas");
+                deploy.remove("mode");
             }
         }
     }

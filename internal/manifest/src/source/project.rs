@@ -1,18 +1,21 @@
 //! Finds the files of a project, and resolves them into one tree and the text to send.
 
+use std::collections::BTreeSet;
+
 use jaco_types::ErrorCode;
 
-use super::documents::{Location, ProjectReader, located};
+use super::documents::{Location, ProjectReader};
 use super::files::Files;
 use super::include::{Merged, merged};
-use super::{environment, paths, profiles, render};
+use super::reading::Reading;
+use super::{environment, executables, folder, paths, profiles, render, variables};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::Variables;
 use crate::merge;
 use crate::yaml::{Budget, Node, load, quote};
 
 /// Default names of a compose file; the first existing file counts.
-pub const COMPOSE_NAMES: [&str; 4] = ["compose.yml", "compose.yaml", "docker-compose.yml", "docker-compose.yaml"];
+pub const COMPOSE_NAMES: [&str; 4] = ["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"];
 
 /// Default names of the file that is merged over a compose file with a default name; the first existing file counts.
 const OVERRIDE_NAMES: [&str; 4] =
@@ -34,6 +37,14 @@ pub struct ProjectRequest {
     pub env_files: Vec<String>,
     /// Variables given by name; they win over those of any file.
     pub variables: Variables,
+    /// Those of [`COMPOSE_VARIABLES`](super::COMPOSE_VARIABLES) that the shell has.
+    pub compose_variables: Variables,
+    /// The way to read the files.
+    pub reading: Reading,
+    /// The value of `COMPOSE_PROJECT_NAME`, unless a variable has that name.
+    pub project_name: Option<String>,
+    /// The absolute path at which relative ones begin, for `${PWD}`.
+    pub current_folder: Option<String>,
 }
 
 /// A project that was read.
@@ -45,12 +56,16 @@ pub struct Project {
     pub jaco_path: String,
     /// The compose text to send. Nothing in it refers to a file or a variable.
     pub compose_yaml: String,
+    /// Whether that is the user's own text, byte for byte.
+    pub is_verbatim: bool,
     /// The same as a tree for the model, with the positions of the user's files.
     pub compose: Node,
     /// The folder at which relative paths begin; empty for the current one.
     pub directory: String,
     /// The variables, for secrets that take their value from one.
     pub variables: Variables,
+    /// The names of the variables that the files have asked for.
+    pub used_variables: BTreeSet<String>,
     /// Notes and warnings.
     pub diagnostics: Diagnostics,
 }
@@ -74,29 +89,25 @@ pub fn read_project(files: &dyn Files, request: &ProjectRequest) -> Result<Proje
 
 pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Project, Box<Failure>> {
     let jaco_path = request.jaco_path.clone().unwrap_or_default();
-    let mut reader = ProjectReader::new(files, String::new());
+    let mut reader = ProjectReader::new(files, request.reading);
     let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
-    let found = discover(&mut reader, request);
-    let first = found.first().map(String::as_str).unwrap_or_default();
-    reader.project_directory = paths::directory(first).to_owned();
-    let variables = variables(&mut reader, &jaco_path, jaco.as_ref().map(|(_, node)| node), request);
+    let jaco_tree = jaco.as_ref().map(|(_, node)| node);
+    let (found, mut variables) = files_and_variables(&mut reader, jaco_tree, request);
     let locations: Vec<Location> = found.into_iter().map(|path| Location { path, base: String::new() }).collect();
     let mut chain = locations.iter().map(|location| paths::normal(&location.path)).collect();
     let merged = merged(&mut reader, &locations, &variables, &mut chain, None);
-    let (compose, compose_yaml) = match merged {
-        Some(merged) => {
-            let (tree, text) = finish(&mut reader, merged, &variables, &request.profiles);
-            (Some(tree), text)
-        }
-        None => (None, String::new()),
-    };
+    let finished = merged.and_then(|merged| finish(&mut reader, merged, &mut variables, jaco_tree, request));
+    let (compose, text) = finished.unzip();
+    let (compose_yaml, is_verbatim) = text.unwrap_or_default();
     let jaco_yaml = jaco.map(|(text, _)| text);
     match compose {
         Some(compose) if !reader.diagnostics.has_errors() => Ok(Project {
             jaco_yaml: jaco_yaml.unwrap_or_default(),
             jaco_path,
             compose_yaml,
+            is_verbatim,
             compose,
+            used_variables: reader.interpolator.used,
             directory: reader.project_directory,
             variables,
             diagnostics: reader.diagnostics,
@@ -126,17 +137,45 @@ fn read_jaco(reader: &mut ProjectReader<'_>, path: &str) -> Option<(String, Node
     }
 }
 
-/// The paths of the compose files: those of the request, or else files with default names.
-fn discover(reader: &mut ProjectReader<'_>, request: &ProjectRequest) -> Vec<String> {
+/// The paths of the compose files, and the variables. Each may name the other: `.env` lies beside the files, and has `COMPOSE_FILE`.
+fn files_and_variables(
+    reader: &mut ProjectReader<'_>,
+    jaco: Option<&Node>,
+    request: &ProjectRequest,
+) -> (Vec<String>, Variables) {
+    let first = request.compose.first().or(request.jaco_path.as_ref());
+    let directory = paths::directory(first.map_or("", String::as_str));
+    reader.enter(directory, request);
+    let mut variables = variables::collect(reader, jaco, request);
     if !request.compose.is_empty() {
-        return request.compose.clone();
+        return (request.compose.clone(), variables);
     }
+    let named = variables::compose_files(&variables).into_iter().filter(|_| request.reading == Reading::Compose);
+    let named: Vec<String> = named.map(|path| paths::join(directory, &path)).collect();
+    let Some(own_directory) = named.first().map(|first| paths::directory(first)) else {
+        return (discover(reader, request), variables);
+    };
+    if paths::normal(own_directory) != paths::normal(directory) {
+        reader.enter(own_directory, request);
+        let outer = std::mem::take(&mut variables);
+        variables = variables::collect(reader, jaco, request);
+        variables.extend(outer);
+    }
+    (named, variables)
+}
+
+/// The compose files with default names.
+fn discover(reader: &mut ProjectReader<'_>, request: &ProjectRequest) -> Vec<String> {
     let directory = request.jaco_path.as_deref().map(paths::directory).unwrap_or_default();
     let present = |names: [&str; 4]| -> Vec<String> {
         let paths = names.iter().map(|name| paths::join(directory, name));
         paths.filter(|path| reader.files.exists(path)).collect()
     };
-    let mut found = present(COMPOSE_NAMES).into_iter();
+    let mut names = COMPOSE_NAMES;
+    if request.reading == Reading::Earlier {
+        names.swap(0, 1);
+    }
+    let mut found = present(names).into_iter();
     let overrides = present(OVERRIDE_NAMES);
     let Some(compose) = found.next() else {
         let message = format!(
@@ -155,67 +194,43 @@ fn discover(reader: &mut ProjectReader<'_>, request: &ProjectRequest) -> Vec<Str
     std::iter::once(compose).chain(overrides.into_iter().take(1)).collect()
 }
 
-/// The project's variables. Those given by name win over those of files.
-fn variables(
+/// Does the last steps on the merged tree: profiles, `env_file`, and writing the text. Returns the tree, its text, and whether that is the
+/// user's own. `None` if the project has turned out to be too large to be checked.
+fn finish(
     reader: &mut ProjectReader<'_>,
-    jaco_path: &str,
+    Merged { mut tree, untouched }: Merged,
+    variables: &mut Variables,
     jaco: Option<&Node>,
     request: &ProjectRequest,
-) -> Variables {
-    let mut variables = Variables::new();
-    if request.env_files.is_empty() {
-        variables = own_variables(reader, jaco_path, jaco, request);
+) -> Option<(Node, (String, bool))> {
+    if let Some(own) = reader.folder.clone() {
+        folder::settle(&mut tree, &own);
+        let values = variables.values_mut().chain(reader.interpolator.implicit.values_mut());
+        values.for_each(|value| *value = folder::unmarked(value, &own));
     }
-    for path in &request.env_files {
-        let earlier = variables.clone();
-        let read = environment::read_variables(reader, path, None, &|name| earlier.get(name).cloned());
-        variables.extend(read.unwrap_or_default());
+    let mut active = request.profiles.clone();
+    if request.reading == Reading::Compose {
+        if active.is_empty() {
+            active = variables::list(variables, variables::PROFILES, ",");
+        }
+        executables::apply(reader, &mut tree);
     }
-    variables.extend(request.variables.clone());
-    variables
-}
-
-/// The variables of the `environment:` file, or of the `.env` beside the compose file.
-fn own_variables(
-    reader: &mut ProjectReader<'_>,
-    jaco_path: &str,
-    jaco: Option<&Node>,
-    request: &ProjectRequest,
-) -> Variables {
-    let none = |_: &str| None;
-    let named = jaco.and_then(|jaco| jaco.get("environment")).filter(|node| !node.is_null());
-    if let Some(node) = named {
-        let Some(path) = node.as_str().filter(|path| !path.is_empty()) else {
-            reader.diagnostics.push(located(node.mismatch("the path of a file"), "environment"));
-            return Variables::new();
-        };
-        let path = paths::join(paths::directory(jaco_path), path);
-        return environment::read_variables(reader, &path, Some(&node.at), &none).unwrap_or_default();
+    profiles::keep_for_jobs(&mut tree, &active, jaco);
+    profiles::apply(&mut tree, &active, &mut reader.diagnostics);
+    let copied_bytes = environment::apply(reader, &mut tree, variables);
+    if reader.is_exhausted() {
+        return None;
     }
-    let default = paths::join(&reader.project_directory.clone(), ".env");
-    // A Python environment often has this name.
-    if !reader.files.exists(&default) || reader.files.is_directory(&default) {
-        return Variables::new();
-    }
-    if request.jaco_path.is_some() {
-        let message = format!("variables come from {}; `environment:` in jaco.yaml chooses the file", quote(&default));
-        reader.diagnostics.push(Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message));
-    }
-    environment::read_variables(reader, &default, None, &none).unwrap_or_default()
-}
-
-/// Does the last steps on the merged tree: profiles, `env_file`, and writing the text.
-fn finish(reader: &mut ProjectReader<'_>, merged: Merged, variables: &Variables, active: &[String]) -> (Node, String) {
-    let Merged { mut tree, untouched } = merged;
-    profiles::apply(&mut tree, active, &mut reader.diagnostics);
-    environment::apply(reader, &mut tree, variables);
     let verbatim = untouched.filter(|(_, before)| *before == tree).and_then(|(text, _)| String::from_utf8(text).ok());
     merge::finish(&mut tree);
+    let is_verbatim = verbatim.is_some();
     let text = verbatim.unwrap_or_else(|| render::render(&tree));
     let limit = MAX_TEXT_BYTES;
     if text.len() > limit {
-        let message = format!("the resolved compose text has {} bytes; at most {limit} are accepted", text.len());
+        let cause = if copied_bytes > text.len() / 10 { environment::COPIES_ADVICE } else { "" };
+        let message =
+            format!("the resolved compose text has {} bytes; at most {limit} are accepted{cause}", text.len());
         reader.too_large(None, &message, limit);
     }
-    (tree, text)
+    Some((tree, (text, is_verbatim)))
 }

@@ -100,6 +100,7 @@ fn escaped(key: &str) -> String {
 /// list entries, and removes services that still have profiles, as the client decides which are active. `include` and `extends` are
 /// refused, because only the client can resolve them.
 pub(crate) fn finish_received(document: &mut Node, diagnostics: &mut Diagnostics) {
+    document.remove(super::reading::MARK);
     if let Some(Entry { value, .. }) = document.remove(MARKS) {
         let pointers = value.as_list().unwrap_or_default().iter().filter_map(Node::as_str).map(str::to_owned).collect();
         mark(document, &mut String::new(), &pointers);

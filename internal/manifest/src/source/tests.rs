@@ -7,6 +7,8 @@ mod received;
 use super::*;
 use crate::yaml::{Budget, emit, load};
 
+mod readings;
+
 /// A project of files in memory. A small `jaco.yaml` is added when the files have none.
 struct Case {
     files: Vec<(String, String)>,

@@ -73,9 +73,10 @@ impl Deploy for Service {
 
     async fn get_deployment(
         &self,
-        _: Request<GetDeploymentRequest>,
+        request: Request<GetDeploymentRequest>,
     ) -> Result<Response<GetDeploymentResponse>, Status> {
-        Err(not_found())
+        let active = self.0.active.lock().unwrap().get(&request.get_ref().name).cloned();
+        active.map(Response::new).ok_or_else(not_found)
     }
 
     async fn get_replicas(&self, _: Request<GetReplicasRequest>) -> Result<Response<GetReplicasResponse>, Status> {

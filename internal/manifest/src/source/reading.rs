@@ -1,0 +1,52 @@
+//! Defines the two ways to read a project, and the mark by which a sent text tells its way.
+//!
+//! Deployments from before the compose reading must not change by themselves: `jaco apply` keeps the earlier reading for a deployment
+//! whose text has no mark.
+
+use crate::yaml::{Budget, Node, emit, load};
+
+/// Top-level key of a text that was read as docker compose reads it. Only its presence counts, as readers may get its value hidden.
+pub(super) const MARK: &str = "x-jaco-reading";
+
+/// A way to read a project. `docs/manifests/environment.md` lists the differences.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Reading {
+    /// As docker compose does.
+    #[default]
+    Compose,
+    /// As earlier versions did.
+    Earlier,
+}
+
+impl Reading {
+    /// Both readings.
+    pub const ALL: [Reading; 2] = [Reading::Compose, Reading::Earlier];
+
+    /// Its word in `jaco.yaml`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Reading::Compose => "compose",
+            Reading::Earlier => "earlier",
+        }
+    }
+
+    /// The reading with this word.
+    pub fn parse(word: &str) -> Option<Reading> {
+        Reading::ALL.into_iter().find(|reading| reading.as_str() == word)
+    }
+
+    /// The reading that a sent text tells of.
+    pub fn of_text(compose_yaml: &str) -> Reading {
+        if compose_yaml.lines().any(|line| line.starts_with(MARK)) { Reading::Compose } else { Reading::Earlier }
+    }
+}
+
+/// A text to send, with the mark of [`Reading::Compose`].
+pub fn with_reading_mark(compose_yaml: &str) -> String {
+    let Ok(mut tree) = load("compose.yaml", compose_yaml.as_bytes(), Budget::default()) else {
+        return compose_yaml.to_owned();
+    };
+    let at = tree.at.clone();
+    tree.set(MARK, &at, Node::string(Reading::Compose.as_str(), &at));
+    emit(&tree)
+}

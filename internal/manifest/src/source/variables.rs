@@ -1,0 +1,85 @@
+//! Collects the variables of a project, among them those that steer docker compose itself.
+
+use jaco_types::ErrorCode;
+
+use super::documents::{ProjectReader, located};
+use super::project::ProjectRequest;
+use super::reading::Reading;
+use super::{environment, paths};
+use crate::diagnostic::{Diagnostic, INFORMS, Severity};
+use crate::interpolate::Variables;
+use crate::yaml::{Node, Position, quote};
+
+/// The variable that names a project.
+pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+pub(super) const PROFILES: &str = "COMPOSE_PROFILES";
+const FILE: &str = "COMPOSE_FILE";
+const SEPARATOR: &str = "COMPOSE_PATH_SEPARATOR";
+const ENV_FILES: &str = "COMPOSE_ENV_FILES";
+
+/// The variables that count in the shell too.
+pub const COMPOSE_VARIABLES: [&str; 5] = [PROJECT_VARIABLE, PROFILES, FILE, SEPARATOR, ENV_FILES];
+
+/// The parts of a variable that is a list.
+pub(super) fn list(variables: &Variables, name: &str, separator: &str) -> Vec<String> {
+    let parts = variables.get(name).into_iter().flat_map(|text| text.split(separator));
+    parts.map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+}
+
+/// The compose files that `COMPOSE_FILE` names.
+pub(super) fn compose_files(variables: &Variables) -> Vec<String> {
+    list(variables, FILE, variables.get(SEPARATOR).filter(|text| !text.is_empty()).map_or(":", String::as_str))
+}
+
+/// The project's variables. Those given by name win over those of the shell, and those over files.
+pub(super) fn collect(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &ProjectRequest) -> Variables {
+    let mut given = Variables::new();
+    if reader.reading == Reading::Compose {
+        given.extend(request.compose_variables.clone().into_iter().chain(request.variables.clone()));
+    }
+    let mut variables = Variables::new();
+    for (path, at) in files(reader, jaco, request, &given) {
+        let outer = |name: &str| given.get(name).or_else(|| variables.get(name)).cloned();
+        let read = environment::read_variables(reader, &path, at.as_ref(), &outer);
+        variables.extend(read.unwrap_or_default());
+    }
+    variables.extend(given.into_iter().chain(request.variables.clone()));
+    variables
+}
+
+/// The files of variables, each with the place that names it.
+fn files(
+    reader: &mut ProjectReader<'_>,
+    jaco: Option<&Node>,
+    request: &ProjectRequest,
+    given: &Variables,
+) -> Vec<(String, Option<Position>)> {
+    let unplaced = |paths: Vec<String>| paths.into_iter().map(|path| (path, None)).collect();
+    if !request.env_files.is_empty() {
+        return unplaced(request.env_files.clone());
+    }
+    if let Some(node) = jaco.and_then(|jaco| jaco.get("environment")).filter(|node| !node.is_null()) {
+        let Some(path) = node.as_str().filter(|path| !path.is_empty()) else {
+            reader.diagnostics.push(located(node.mismatch("the path of a file"), "environment"));
+            return Vec::new();
+        };
+        let directory = paths::directory(request.jaco_path.as_deref().unwrap_or_default());
+        return vec![(paths::join(directory, path), Some(node.at.clone()))];
+    }
+    let named = list(given, ENV_FILES, ",");
+    if !named.is_empty() {
+        return unplaced(named);
+    }
+    let default = paths::join(&reader.project_directory, ".env");
+    // A Python environment often has this name.
+    if !reader.files.exists(&default) || reader.files.is_directory(&default) {
+        return Vec::new();
+    }
+    if request.jaco_path.is_some() {
+        let message = format!("variables come from {}; `environment:` in jaco.yaml chooses the file", quote(&default));
+        let mut note = Diagnostic::new(Severity::Note, ErrorCode::ValidationFailed, message);
+        note.details.insert(INFORMS.to_owned(), "variables".to_owned());
+        reader.diagnostics.push(note);
+    }
+    unplaced(vec![default])
+}

@@ -1,0 +1,158 @@
+//! Tests how `apply` reads a project: which files, which variables, and what it keeps for a deployment that exists.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use jaco_proto::v1::GetDeploymentResponse;
+
+use crate::fake::Fake;
+use crate::run::{End, jaco_at, run};
+
+/// A project in a folder called `shop`, and a daemon that remembers what was applied.
+struct Shop {
+    fake: Fake,
+    folder: PathBuf,
+    _parent: tempfile::TempDir,
+}
+
+/// The name and the compose text that an apply has sent, and how it has ended.
+struct Sent {
+    name: String,
+    compose: String,
+    end: End,
+}
+
+impl Shop {
+    fn with(files: &[(&str, &str)]) -> Shop {
+        let parent = tempfile::tempdir().unwrap();
+        let shop = Shop { fake: Fake::start(), folder: parent.path().join("shop"), _parent: parent };
+        for (name, text) in files {
+            let path = shop.folder.join(name);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        }
+        shop
+    }
+
+    fn jaco(&self, arguments: &[&str], shell: &[(&str, &str)]) -> End {
+        run(jaco_at(&self.fake.socket(), arguments).current_dir(&self.folder).envs(shell.iter().copied()))
+    }
+
+    fn apply(&self, flags: &[&str], shell: &[(&str, &str)]) -> Sent {
+        let end = self.jaco(&[&["apply"], flags].concat(), shell);
+        assert_eq!(end.code, 0, "{end:?}");
+        let sent = self.fake.script.applied.lock().unwrap().take().unwrap();
+        let name = sent.jaco_yaml.lines().next().unwrap().trim_start_matches("deployment: ").replace('"', "");
+        let active = GetDeploymentResponse {
+            jaco_yaml: sent.jaco_yaml,
+            compose_yaml: sent.compose_yaml.clone(),
+            ..Default::default()
+        };
+        self.fake.script.active.lock().unwrap().insert(name.clone(), active);
+        Sent { name, compose: sent.compose_yaml, end }
+    }
+}
+
+const PROFILED: [(&str, &str); 2] = [
+    ("compose.yaml", "services: {web: {image: a}, worker: {image: a, profiles: [jobs]}}"),
+    (".env", "COMPOSE_PROFILES=jobs"),
+];
+
+#[test]
+fn a_new_deployment_is_read_as_compose_reads_it_and_stays_so() {
+    let shop = Shop::with(&PROFILED);
+    for _ in 0..2 {
+        let sent = shop.apply(&[], &[]);
+        assert!(sent.compose.contains("worker") && !sent.end.stderr.contains("Warning"), "{:?}", sent.end);
+    }
+}
+
+#[test]
+fn an_earlier_deployment_keeps_its_reading_until_a_flag_or_a_key_says_otherwise() {
+    for by_key in [false, true] {
+        let shop = Shop::with(&PROFILED);
+        let earlier = shop.apply(&["--reading", "earlier"], &[]);
+        let kept = shop.apply(&[], &[]);
+        assert!(kept.compose == earlier.compose && !kept.compose.contains("worker"));
+        assert!(kept.end.stderr.contains("--reading compose"), "{:?}", kept.end);
+        if by_key {
+            std::fs::write(shop.folder.join("jaco.yaml"), "deployment: shop\nreading: compose\n").unwrap();
+        } else {
+            shop.apply(&["--reading", "compose"], &[]);
+        }
+        assert!(shop.apply(&[], &[]).compose.contains("worker"));
+    }
+}
+
+#[test]
+fn the_variable_of_compose_names_a_new_deployment_and_renames_none() {
+    let files = [
+        ("compose.yaml", "services: {web: {image: a, user: $COMPOSE_PROJECT_NAME}}"),
+        (".env", "COMPOSE_PROJECT_NAME=store"),
+    ];
+    let new = Shop::with(&files).apply(&[], &[]);
+    assert!(new.name == "store" && new.compose.contains("user: store"), "{}", new.compose);
+    assert_eq!(Shop::with(&files).apply(&[], &[("COMPOSE_PROJECT_NAME", "other")]).name, "other");
+    assert!(Shop::with(&files).apply(&["-p", "second"], &[]).compose.contains("user: second"));
+    let unset = Shop::with(&files[..1]);
+    assert!(unset.apply(&[], &[]).compose.contains("user: shop"));
+    assert_eq!(unset.apply(&["-e", "COMPOSE_PROJECT_NAME=old"], &[]).name, "shop");
+
+    let shop = Shop::with(&files);
+    shop.apply(&["--reading", "earlier"], &[]);
+    let kept = shop.apply(&[], &[]);
+    assert!(kept.name == "shop" && kept.end.stderr.contains("would call this project store"), "{:?}", kept.end);
+}
+
+#[test]
+fn other_values_of_the_shell_are_named_and_win_when_asked() {
+    let shop =
+        Shop::with(&[("compose.yaml", "services: {web: {image: 'a:${TAG:-1}', user: $WHO}}"), (".env", "WHO=file")]);
+    let shell = [("TAG", "2"), ("WHO", "hunter2"), ("UNUSED", "x")];
+    let passed_over = shop.apply(&[], &shell);
+    let said = &passed_over.end.stderr;
+    assert!(passed_over.compose.contains("a:1") && said.contains("TAG, WHO,") && !said.contains("hunter2"), "{said}");
+    let won = shop.apply(&["--shell-variables", "-e", "WHO=flag"], &shell);
+    assert!(
+        won.compose.contains("a:2") && won.compose.contains("flag") && !won.end.stderr.contains("Warning"),
+        "{:?}",
+        won.end
+    );
+    assert_eq!(shop.jaco(&["validate", "--strict"], &shell).code, 0, "neither this nor reading .env is a finding");
+}
+
+#[test]
+fn a_note_is_not_repeated_at_the_next_apply() {
+    let shop =
+        Shop::with(&[("compose.yaml", "{version: '3', services: {web: {image: a, environment: [A]}}}"), (".env", "")]);
+    assert_eq!(shop.apply(&[], &[]).end.stderr.matches("Note:").count(), 4);
+    assert_eq!(shop.apply(&[], &[]).end.stderr, "");
+    std::fs::write(shop.folder.join("compose.yaml"), "{version: '3', services: {web: {image: a, ports: [80]}}}")
+        .unwrap();
+    assert_eq!(shop.apply(&[], &[]).end.stderr.matches("Note:").count(), 1);
+    assert_eq!(shop.jaco(&["validate"], &[]).stderr.matches("Note:").count(), 4);
+}
+
+#[test]
+fn folders_and_encodings_that_compose_accepts_are_accepted() {
+    let mut shop = Shop::with(&[(".env/bin/python", ""), ("run.sh", "")]);
+    let compose = "{services: {web: {image: a, configs: [run]}}, configs: {run: {file: run.sh}}}";
+    let utf16: Vec<u8> = [0xFEFF].into_iter().chain(compose.encode_utf16()).flat_map(u16::to_le_bytes).collect();
+    std::fs::write(shop.folder.join("compose.yaml"), utf16).unwrap();
+    std::fs::set_permissions(shop.folder.join("run.sh"), std::fs::Permissions::from_mode(0o755)).unwrap();
+    shop.folder.push(".env/bin");
+    let sent = shop.apply(&[], &[]);
+    assert!(sent.name == "shop" && sent.compose.contains("0555"), "{}", sent.compose);
+}
+
+#[test]
+fn validate_tells_of_a_missing_directory_and_of_too_many_paths() {
+    let mounts = Vec::from_iter((0..300).map(|number| format!("./d{number}:/d{number}:ro"))).join(", ");
+    let said = Shop::with(&[("compose.yaml", &format!("services: {{web: {{image: a, volumes: [{mounts}]}}}}"))])
+        .jaco(&["validate"], &[])
+        .stderr;
+    assert!(
+        said.contains("mounts 300 paths") && said.contains("./d7: it does not exist, so an empty directory"),
+        "{said}"
+    );
+}
