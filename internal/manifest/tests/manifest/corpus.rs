@@ -15,29 +15,29 @@ use jaco_manifest::{
 use jaco_types::ErrorCode;
 
 /// One row of `INDEX.tsv`.
-struct Row {
-    repository: String,
-    path: String,
-    status: String,
-    role: String,
+pub(crate) struct Row {
+    pub(crate) repository: String,
+    pub(crate) path: String,
+    pub(crate) status: String,
+    pub(crate) role: String,
 }
 
 impl Row {
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         format!("{}/{}", self.repository, self.path)
     }
 }
 
-struct Corpus {
-    root: PathBuf,
-    rows: Vec<Row>,
+pub(crate) struct Corpus {
+    pub(crate) root: PathBuf,
+    pub(crate) rows: Vec<Row>,
     /// The variables that each file needs, with values that parse.
-    variables: BTreeMap<String, Vec<(String, String)>>,
+    pub(crate) variables: BTreeMap<String, Vec<(String, String)>>,
 }
 
 impl Corpus {
     /// The corpus. Without its files, prints that the test is skipped, and returns `None`.
-    fn open(test: &str) -> Option<Corpus> {
+    pub(crate) fn open(test: &str) -> Option<Corpus> {
         let root = std::env::var_os("JACO_COMPOSE_CORPUS").map_or_else(
             || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared/corpus/compose-dev"),
             PathBuf::from,

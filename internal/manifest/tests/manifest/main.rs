@@ -3,6 +3,7 @@
 // Test code: it may panic, and it says what it skips.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::print_stdout)]
 
+mod beside_compose;
 mod corpus;
 mod docs;
 mod fuzz_replay;
