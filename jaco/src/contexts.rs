@@ -84,6 +84,17 @@ impl Context {
         }
     }
 
+    /// Adds the nodes that have joined since, if the context reaches nodes at their own addresses. Returns whether there were any.
+    pub fn add_nodes(&mut self, nodes: &[&str]) -> bool {
+        let is_direct =
+            self.server_name.is_none() && self.server_addrs.iter().any(|address| nodes.contains(&address.as_str()));
+        let is_new =
+            |node: &&&str| is_direct && !node.is_empty() && !self.server_addrs.iter().any(|known| known == **node);
+        let new: Vec<String> = nodes.iter().filter(is_new).map(|node| (*node).to_owned()).collect();
+        self.server_addrs.extend_from_slice(&new);
+        !new.is_empty()
+    }
+
     /// Replaces a removed node by all others, so that the context still works if it had only the removed one.
     pub fn replace_node(&mut self, removed: &str, others: Vec<String>) {
         self.server_addrs.retain(|address| address != removed);

@@ -169,6 +169,16 @@ impl<'a> Invocation<'a> {
         Ok(())
     }
 
+    /// Adds the nodes that have joined to the context in use, so that it works while its first server is down. A file that cannot be
+    /// written stays as it is: the command has only read.
+    pub fn add_nodes_to_context(&self, nodes: &[jaco_proto::v1::NodeInfo]) {
+        let Ok(Some(mut used)) = transport::context_in_use(self.global, self.environment) else { return };
+        let addresses = Vec::from_iter(nodes.iter().map(|node| node.grpc_address.as_str()));
+        if used.clusters.find_mut(&used.name).is_some_and(|context| context.add_nodes(&addresses)) {
+            let _read_only = used.clusters.write(&used.path);
+        }
+    }
+
     /// The printer of this command's results.
     pub fn printer(&self) -> StdoutPrinter {
         Printer::new(io::stdout(), self.global.output, self.global.quiet, terminal::stdout_screen())

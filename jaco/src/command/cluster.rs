@@ -134,5 +134,6 @@ fn signed(answer: &InitResponse) -> Signed {
 async fn status(invocation: &Invocation<'_>) -> Result<(), Failure> {
     let client = invocation.connect().await?;
     let answer = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(SHORT)).await?;
+    invocation.add_nodes_to_context(&answer.nodes);
     invocation.printer().show(&Cluster::try_from(answer)?)
 }

@@ -166,6 +166,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Join(arguments) => join(arguments, invocation).await,
         Command::List => {
             let answer = invocation.connect().await?.node_list(NodeListRequest {}, invocation.deadline(SHORT)).await?;
+            invocation.add_nodes_to_context(&answer.nodes);
             invocation.printer().show(&NodeList::try_from(answer)?)
         }
         Command::Cordon { hostname } => {

@@ -54,7 +54,12 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         only_nodes: arguments.nodes,
     };
     if !arguments.watch {
-        return invocation.printer().show(&reader.read(invocation.deadline(NORMAL)).await?);
+        let usage = reader.read(invocation.deadline(NORMAL)).await?;
+        if usage.replicas.is_empty() && !arguments.nodes {
+            invocation
+                .note("No replica has figures: none runs, or their nodes have no cgroup controllers for containers.");
+        }
+        return invocation.printer().show(&usage);
     }
     let first = reader.read(invocation.deadline(NORMAL)).await?;
     let is_live = terminal::stdout_screen().is_some_and(|screen| screen.replaces)

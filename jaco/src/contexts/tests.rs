@@ -141,3 +141,11 @@ fn a_context_outlives_the_removal_of_every_node_that_it_named() {
     context.replace_node("b:7000", vec!["c:7000".into()]);
     assert_eq!((context.server_addrs.as_slice(), context.server_name.as_deref()), (&["c:7000".to_owned()][..], None));
 }
+
+#[test]
+fn a_context_learns_of_new_nodes_unless_it_reaches_the_cluster_by_other_addresses() {
+    let mut direct = context("direct");
+    assert_eq!([direct.add_nodes(&["a:7000", "c:7000"]), direct.add_nodes(&["a:7000", "c:7000"])], [true, false]);
+    assert_eq!(direct.server_addrs, ["a:7000", "b:7000", "c:7000"]);
+    assert!(!context("through a gateway").add_nodes(&["10.0.0.1:7000"]));
+}

@@ -251,6 +251,9 @@ fn given_up(memory: &Memory) -> Status {
 fn exhausted(memory: &Memory) -> Status {
     let how = match &memory.ending {
         Some(ending) if ending.oom_killed => "it ran out of memory the last time",
+        Some(ending) if ending.exit_code == Some(0) => {
+            "it ended with 0; if it is to run only once, write `restart: \"no\"`"
+        }
         Some(ending) if ending.exit_code.is_some() => "its process ended the last time",
         Some(_) => "its health check failed the last time",
         None => "see the logs",
