@@ -117,6 +117,7 @@ pub(crate) const CASES: &[Case<Rig>] = cases![
     leaving::a_node_joins_after_the_founder_has_left,
     leaving::a_dead_node_is_removed_by_force,
     losses::a_lost_majority_comes_back,
+    losses::a_cluster_with_new_addresses_comes_back_by_one_command,
     losses::a_node_that_lost_its_disk_is_replaced,
     snapshots::a_server_is_copied_and_put_back,
     recovery::the_only_survivor_recovers_the_cluster,

@@ -9,6 +9,7 @@ const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs");
 pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::a_shop_keeps_its_orders,
     self::nginx_follows_the_replicas_behind_it_without_a_failed_request,
+    self::a_probe_and_the_share_of_errors_judge_a_release,
     self::a_project_moves_in_from_compose_and_keeps_all_its_data,
     // It removes a node, so it comes last.
     self::a_database_never_starts_empty_by_surprise,
@@ -46,6 +47,10 @@ fn a_shop_keeps_its_orders(fixture: &mut Fixture) -> anyhow::Result<()> {
 
 fn nginx_follows_the_replicas_behind_it_without_a_failed_request(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.check("front")
+}
+
+fn a_probe_and_the_share_of_errors_judge_a_release(fixture: &mut Fixture) -> anyhow::Result<()> {
+    fixture.check("probed")
 }
 
 fn a_database_never_starts_empty_by_surprise(fixture: &mut Fixture) -> anyhow::Result<()> {

@@ -7,6 +7,7 @@ use jaco_e2e::announce;
 
 use super::Rig;
 use crate::support::cluster::{cluster_status, join, options, refused};
+use crate::support::hosts::shell;
 use crate::support::workload::{answers, apply, containers, deploy, engines_agree, idle_project, spread};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -45,6 +46,35 @@ pub(crate) fn a_lost_majority_comes_back(rig: &mut Rig) -> anyhow::Result<()> {
     refused(left, &["get", "deployment", "refused"], 4, &["deployment_not_found"])?;
     spread(left, "web", 3, &[1, 2, 3], LONG)?;
     engines_agree(left, &cluster.hosts(&[1, 2, 3]), "web", LONG)
+}
+
+/// All nodes come back at other addresses, and one command on one of them brings them together.
+pub(crate) fn a_cluster_with_new_addresses_comes_back_by_one_command(rig: &mut Rig) -> anyhow::Result<()> {
+    let cluster = rig.cluster(3)?;
+    let moved = |number: usize| {
+        format!(
+            "{}.{}",
+            cluster.host(number).address().to_string().rsplit_once('.').unwrap_or_default().0,
+            100 + number
+        )
+    };
+    for host in cluster.hosts(&[1, 2, 3]) {
+        host.jacod().kill9()?;
+    }
+    for host in cluster.hosts(&[1, 2, 3]) {
+        let address = moved(host.number());
+        shell(host, &format!("ip address add {address}/24 dev eth0"))?;
+        host.spawn_jacod(&options().set("cluster_addr", &format!("{address}:7001")))?;
+    }
+    for host in cluster.hosts(&[1, 2, 3]) {
+        host.jacod().wait_until_up(LONG)?;
+    }
+    let nobody = cluster.host(2).address().to_string();
+    refused(cluster.host(3), &["cluster", "readdress", &nobody], 6, &["unreachable"])?;
+    let answer = cluster.host(3).jaco_json(&["cluster", "readdress", &moved(2), &moved(3), &moved(1)])?;
+    ensure!(answer["found"]["host1"] == format!("{}:7001", moved(1)), "{answer}");
+    cluster.settled(&[1, 2, 3])?;
+    apply(cluster.host(1), &idle_project("accepted")?).map(drop)
 }
 
 /// A host loses its disk, is removed by force, and joins again as a new node with the old name.
