@@ -1,6 +1,6 @@
 //! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
 //!
-//! Usage: `jaco-bench [a b c d e f g h i j k l m n o p q r s]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
+//! Usage: `jaco-bench [a b c d e f g h i j k l m n o p q r s t]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
 //! whether a part runs, but gives no useful figures. The programs under test come from `JACO_BIN_DIR`. The table goes to standard output,
 //! and the same as JSON to the file that `BENCH_JSON` names.
 //!
@@ -85,6 +85,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('q', "changes under load", rollouts::run),
     ('r', "beside another build", builds::run),
     ('s', "images and builds", images::run),
+    ('t', "calls between containers, and uploads from afar", network::calls::run),
 ];
 
 fn main() -> ExitCode {

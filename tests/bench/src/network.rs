@@ -2,7 +2,9 @@
 //!
 //! Three hosts form a cluster; the fourth has only the firewall. The tools of the machine run in the network namespaces of containers.
 
+pub(crate) mod calls;
 mod firewall;
+mod long_link;
 mod mesh;
 mod names;
 mod ports;
