@@ -36,7 +36,7 @@ fn held_file(shared: &Shared) -> PathBuf {
 
 impl Redirector {
     pub(crate) fn new(shared: Arc<Shared>, names: watch::Receiver<Arc<NameTable>>) -> Self {
-        let saved = file::read(&held_file(&shared));
+        let saved: Option<HeldAddresses> = file::read(&held_file(&shared));
         shared.answers.held.send_replace(saved.clone().unwrap_or_default());
         Redirector { shared, names, state: Mutex::new(State { saved, in_force: BTreeMap::new(), reconnections: 0 }) }
     }

@@ -57,7 +57,8 @@ impl Held {
         let stand_in = if self.is_of_one { None } else { by_address() };
         match successor.or(stand_in) {
             Some(target) => Some(Redirect::To(target.address)),
-            None => client.reverse(address).map(|_| Redirect::Nowhere),
+            // A replica whose node is only silent has lost its name, but may well answer.
+            None => client.reverse(address).filter(|owner| !self.is_of(owner)).map(|_| Redirect::Nowhere),
         }
     }
 }

@@ -15,7 +15,11 @@ use super::RESERVED_FOR;
 use super::history::History;
 use super::resolver_files::ResolverFiles;
 use crate::addresses::free_addresses;
+use crate::redirects::file;
 use crate::shared::Shared;
+
+/// Below the data directory.
+const HISTORY_FILE: &str = "network/address-history.json";
 
 /// By scope, and by the replica or container that gets the address.
 type Reservations = BTreeMap<(Scope, String), (Ipv4Addr, Instant)>;
@@ -50,7 +54,8 @@ pub(super) fn subnet_in<'a>(view: &'a View, key: &str) -> Result<&'a Subnet, Net
 
 impl Assignments {
     pub(super) fn new(shared: Arc<Shared>) -> Self {
-        let (reserved, history) = Default::default();
+        let (reserved, history) =
+            (Mutex::default(), Mutex::new(file::read(&shared.options.data_dir.join(HISTORY_FILE)).unwrap_or_default()));
         Assignments { files: ResolverFiles::new(Arc::clone(&shared)), shared, reserved, history }
     }
 
@@ -98,7 +103,14 @@ impl Assignments {
             .filter(|range| subnet.cidr.contains(range))
             .unwrap_or(subnet.cidr);
         let free = free_addresses(subnet, range, &used, rand::random());
-        let take = || self.history.lock().unwrap_or_else(PoisonError::into_inner).take(holder.place, &free);
+        let take = || {
+            let mut history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+            let taken = history.take(holder.place, &free);
+            if let Err(error) = file::write(&self.shared.options.data_dir.join(HISTORY_FILE), &*history) {
+                tracing::debug!(%error, "the history of addresses will not outlive the daemon");
+            }
+            taken
+        };
         let address = before.or_else(take).ok_or_else(|| {
             let text = format!(
                 "network {} has no free address on this node, in {range}; add a node, or run fewer replicas",

@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 const REMEMBERED: usize = 4096;
 
 /// Addresses with the replica that got them, the newest last.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(super) struct History(VecDeque<(Ipv4Addr, String)>);
 
 impl History {

@@ -1,20 +1,21 @@
-//! Keeps the held addresses over a restart of the daemon, which the containers outlive.
+//! Keeps what is known of addresses over a restart of the daemon, which the containers outlive.
 
 use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::HeldAddresses;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// `None` when the file is missing or damaged.
-pub(crate) fn read(path: &Path) -> Option<HeldAddresses> {
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
 
 /// The file is not synced: after a power cut the containers start anew, and ask again.
-pub(crate) fn write(path: &Path, held: &HeldAddresses) -> io::Result<()> {
+pub(crate) fn write(path: &Path, known: &impl Serialize) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
     let unfinished = path.with_extension("new");
-    fs::write(&unfinished, serde_json::to_vec(held)?)?;
+    fs::write(&unfinished, serde_json::to_vec(known)?)?;
     fs::rename(unfinished, path)
 }

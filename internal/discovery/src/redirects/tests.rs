@@ -90,6 +90,15 @@ fn another_replica_stands_in_after_a_crash_a_scale_down_and_the_death_of_a_node(
 }
 
 #[test]
+fn a_peer_on_a_silent_node_is_still_reached() {
+    let mut front = Front::new();
+    front.ask("front");
+    let (details, short_silences) = Default::default();
+    front.cluster.put(NodeStatus { id: NodeId(2), state: NodeState::Unreachable, details, short_silences });
+    assert_eq!(front.redirects(), Redirects::new());
+}
+
+#[test]
 fn no_other_replica_stands_in_for_a_peer_or_for_one_that_was_asked_for() {
     let mut front = Front::new();
     for name in ["front", "app", "1.app", "app"] {
@@ -120,10 +129,10 @@ fn an_address_never_leads_to_another_service_until_the_container_has_got_it_for_
 fn held_addresses_outlive_the_daemon_and_without_their_file_all_count_as_held() {
     let (mut front, folder) = (Front::new(), tempfile::tempdir().unwrap());
     let path = folder.path().join("network/held.json");
-    assert_eq!(file::read(&path), None);
+    assert_eq!(file::read::<HeldAddresses>(&path), None);
     front.with_client(|held, client| held.suppose_all(client));
     file::write(&path, &front.held).unwrap();
-    front.held = file::read(&path).unwrap();
+    front.held = file::read::<HeldAddresses>(&path).unwrap();
     let (before, after) = front.replace("shop-db-0");
     assert_eq!(front.redirects(), Redirects::from([(before, Redirect::To(after))]));
     assert!(front.held.retain(|_| false) && front.redirects().is_empty());
