@@ -74,6 +74,14 @@ pub(crate) fn unmet(
     names
 }
 
+/// The dependencies with `restart: true` whose rollout is open. A restart before their last replica is replaced would meet an old one again.
+pub(crate) fn unsettled(service: &ServiceSpec, planned: &BTreeMap<&ServiceName, ServicePlan<'_>>) -> Vec<ServiceName> {
+    let restarting = service.depends_on.iter().filter(|(_, dependency)| dependency.required && dependency.restart);
+    let is_open =
+        |name: &&ServiceName| planned.get(name).is_some_and(|plan| !plan.is_skipped && plan.has_open_rollout());
+    restarting.map(|(name, _)| name).filter(is_open).cloned().collect()
+}
+
 fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool {
     let condition = dependency.condition;
     let meets = |replica: &&PlannedReplica<'_>| {
@@ -85,9 +93,7 @@ fn is_met(dependency: Dependency, plan: &ServicePlan<'_>, serves: bool) -> bool 
     };
     let reached = plan.replicas.iter().filter(|replica| replica.is_current && !replica.node_lost).filter(meets).count();
     let all = plan.wanted.map_or(plan.replicas.len(), |wanted| wanted as usize);
-    // A restart before the last replica is replaced would meet an old one again.
-    let is_too_early = dependency.restart && serves && plan.has_open_rollout();
-    plan.is_skipped || (reached > 0 && !is_too_early && (condition != DependencyCondition::Completed || reached >= all))
+    plan.is_skipped || (reached > 0 && (condition != DependencyCondition::Completed || reached >= all))
 }
 
 /// The services that get new containers only because of `depends_on.restart`, when `spec` follows `before`.

@@ -197,6 +197,7 @@ impl<'a> DeploymentPlanner<'a> {
                 name,
                 spec: service,
                 unmet: job.cloned().into_iter().chain(unmet).collect(),
+                unsettled: if serves { dependencies::unsettled(service, &planned) } else { Vec::new() },
                 companions: dependencies::companions(service)
                     .iter()
                     .filter_map(|companion| planned.get(companion))

@@ -43,7 +43,9 @@ pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transactio
 
 fn rise(route: &Route, deployment: &Deployment, answers: RouteAnswers) -> Option<MoreErrors> {
     let (before_permille, permille) = (answers.before.permille(), answers.since.permille());
-    let has_risen = permille >= before_permille + before_permille.clamp(RISE.0, RISE.1);
+    let crosses_limit =
+        route.options.max_5xx_permille.is_some_and(|limit| before_permille <= limit && limit < permille);
+    let has_risen = crosses_limit || permille >= before_permille + before_permille.clamp(RISE.0, RISE.1);
     (has_risen && answers.since.errors >= LEAST_ERRORS).then(|| MoreErrors {
         route: route.key(),
         attempt: deployment.attempt,

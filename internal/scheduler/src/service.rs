@@ -36,6 +36,8 @@ pub(crate) struct ServiceInput<'a, 'p> {
     pub(crate) spec: &'a ServiceSpec,
     /// Required dependencies that are not met yet.
     pub(crate) unmet: Vec<ServiceName>,
+    /// Services that hold back only its rollout. New and moved replicas start all the same.
+    pub(crate) unsettled: Vec<ServiceName>,
     /// Plans of its companions: the services whose namespaces or volumes its containers share.
     pub(crate) companions: Vec<&'p ServicePlan<'a>>,
     pub(crate) ties: Ties<'a>,

@@ -129,10 +129,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 Turn::InBatch => in_turn.push(position),
             }
         }
-        if self.input.unmet.is_empty() {
+        if self.input.unmet.is_empty() && self.input.unsettled.is_empty() {
             chosen.extend(in_turn.into_iter().take(batch));
         } else if replicas.iter().any(|replica| replica.outdated()) {
-            self.plan.held_for = self.input.unmet.clone();
+            self.plan.held_for =
+                if self.input.unmet.is_empty() { &self.input.unsettled } else { &self.input.unmet }.clone();
         }
         chosen
     }
@@ -264,7 +265,9 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Decision::Abort | Decision::Wait => {}
             Decision::Complete => rollout.state = RolloutState::Completed,
         }
-        if let (Some(awaited), true) = (self.input.unmet.first(), rollout.is_open() && rollout.reason.is_empty()) {
+        if let (Some(awaited), true) =
+            (self.input.unmet.first().or(self.input.unsettled.first()), rollout.is_open() && rollout.reason.is_empty())
+        {
             rollout.reason = format!("it waits for {awaited}");
         }
         self.plan.rollout = Some(rollout);
