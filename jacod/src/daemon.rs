@@ -286,9 +286,7 @@ impl Built {
             _ = signals.interrupt.recv() => tracing::info!("stopping: SIGINT"),
             () = self.rebuild.cancelled() => return Ok(End::Rebuild),
             cluster_id = self.removed() => return Ok(End::Removed { cluster_id }),
-            () = own_address::until_replaced(&self.config) => {
-                anyhow::bail!("this machine no longer has the address {}; the next start takes its new one", self.config.cluster_addr.ip())
-            }
+            next = own_address::until_replaced(&self.config) => anyhow::bail!("the node's address is {next} now, so jacod must start anew"),
             fatal = self.supervisor.fatal() => anyhow::bail!("{fatal}"),
         }
         shutdown::stop_containers(&self.config, &self.runtime).await;

@@ -1,9 +1,9 @@
 //! Keeps the address that a node has chosen for itself, and notices when the machine loses it.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use crate::config::{Config, Earlier, Interface, candidates, interfaces};
+use crate::config::{Config, Earlier, Interface, candidates, choose_address, interfaces, is_stopgap};
 
 /// Time between two looks at the interfaces. An address must be gone at two of them: a renewal of a lease may drop it for a moment.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -11,9 +11,9 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// Notes the address for the next start.
 pub(crate) fn keep(config: &Config) {
     if let IpAddr::V4(address) = config.cluster_addr.ip()
-        && let Err(error) = Earlier::keep(&config.data_dir, address)
+        && let Err(error) = Earlier::keep(&config.data_dir, address, &interfaces().unwrap_or_default())
     {
-        tracing::warn!(%error, "the node's address cannot be noted; it may have another one after a restart");
+        tracing::debug!(%error, "the node's address cannot be noted; it may have another one after a restart");
     }
 }
 
@@ -28,30 +28,43 @@ fn note(config: &Config, interfaces: &[Interface]) -> Option<String> {
     let others: Vec<String> = others.map(|Interface { name, address }| format!("{address} ({name})")).collect();
     (config.is_address_chosen && config.advertise_ip.is_none() && !others.is_empty()).then(|| {
         format!(
-            "this node uses the address {own}, and also has {}. If other nodes do not reach it there, set listen_addr and \
-             cluster_addr in jacod.yaml, and restart jacod",
+            "this node uses the address {own}, and also has {}. If other nodes do not reach it there, \
+             set listen_addr and cluster_addr in jacod.yaml, and restart jacod",
             others.join(", ")
         )
     })
 }
 
-/// Completes when the machine has lost the chosen address and has another one. The daemon must then start anew.
-pub(crate) async fn until_replaced(config: &Config) {
+/// The address that the next start would take, if that is a reason to start anew: the node's own is back, or one has come in its place.
+fn replacement(config: &Config, present: &[Interface]) -> Option<Ipv4Addr> {
+    let (own, earlier) = (config.cluster_addr.ip(), Earlier::read(&config.data_dir));
+    let next = choose_address(present, earlier).filter(|next| config.is_address_chosen && *next != own)?;
+    let has_own = present.iter().any(|interface| interface.address == own);
+    let is_new = present.iter().any(|interface| interface.address == next && !is_stopgap(&config.data_dir, interface));
+    (earlier == Earlier::Address(next) || (!has_own && is_new)).then_some(next)
+}
+
+/// Completes with the address for which the daemon must start anew.
+pub(crate) async fn until_replaced(config: &Config) -> Ipv4Addr {
     let own = config.cluster_addr.ip();
     if !own.is_ipv4() || own.is_loopback() {
         return std::future::pending().await;
     }
-    let mut misses = 0_u32;
+    let (mut before, mut had_own) = (None, true);
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Ok(present) = interfaces() else { continue };
-        misses = if present.iter().any(|interface| interface.address == own) { 0 } else { misses.saturating_add(1) };
-        if misses >= 2 && config.is_address_chosen && !candidates(&present).is_empty() {
-            return;
+        let next = replacement(config, &present);
+        if let Some(next) = next.filter(|_| next == before) {
+            return next;
         }
-        if misses == 2 {
+        let has_own = present.iter().any(|interface| interface.address == own);
+        if has_own && Earlier::read(&config.data_dir) != Earlier::Nothing {
+            keep(config);
+        } else if !has_own && had_own {
             tracing::warn!(address = %own, "this machine no longer has the node's address; see cluster_addr in jacod.yaml");
         }
+        (before, had_own) = (next, has_own);
     }
 }
 
@@ -59,6 +72,30 @@ pub(crate) async fn until_replaced(config: &Config) {
 mod tests {
     use super::*;
     use crate::config::Surroundings;
+
+    #[test]
+    fn a_node_moves_to_a_new_address_and_never_for_good_to_one_that_it_had_beside_its_own() {
+        let [lan, vpn, new] = [("eth0", [10, 0, 0, 1]), ("tailscale0", [100, 64, 0, 1]), ("eth0", [10, 0, 0, 2])]
+            .map(|(name, address)| Interface { name: name.into(), address: address.into() });
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join("node")).unwrap();
+        let start = |interfaces: &[Interface]| {
+            let around =
+                Surroundings { system_hostname: "a".into(), interfaces: interfaces.to_vec(), log_override: None };
+            let config = Config::parse(&format!("data_dir: {}", directory.path().display()), &around).unwrap();
+            Earlier::keep(directory.path(), config.cluster_addr.ip().to_string().parse().unwrap(), interfaces).unwrap();
+            config
+        };
+        let (both, only_vpn) = ([lan.clone(), vpn.clone()], [vpn.clone()]);
+        let usual = start(&both);
+        assert_eq!([replacement(&usual, &both), replacement(&usual, &only_vpn)], [None, None]);
+        assert_eq!(replacement(&usual, &[new.clone(), vpn]), Some(new.address));
+        let before_the_lease = start(&only_vpn);
+        assert_eq!(
+            [replacement(&before_the_lease, &only_vpn), replacement(&before_the_lease, &both)],
+            [None, Some(lan.address)]
+        );
+    }
 
     #[test]
     fn the_other_candidates_are_named_unless_the_file_has_chosen() {

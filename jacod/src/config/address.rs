@@ -35,23 +35,45 @@ fn address_file(data_dir: &Path) -> PathBuf {
 
 impl Earlier {
     pub(crate) fn read(data_dir: &Path) -> Earlier {
-        match std::fs::read_to_string(address_file(data_dir)).ok().and_then(|text| text.trim().parse().ok()) {
+        match noted(data_dir).first().copied() {
             Some(address) => Earlier::Address(address),
             None if data_dir.join("node/join.json").exists() => Earlier::Lowest,
             None => Earlier::Nothing,
         }
     }
 
-    /// Notes the address for the next start.
-    pub(crate) fn keep(data_dir: &Path, address: Ipv4Addr) -> std::io::Result<()> {
-        if Earlier::read(data_dir) == Earlier::Address(address) {
+    /// Notes the address for the next start, with the others that the machine has beside it. A [stopgap](is_stopgap) is not noted.
+    pub(crate) fn keep(data_dir: &Path, address: Ipv4Addr, interfaces: &[Interface]) -> std::io::Result<()> {
+        let others = usable(interfaces).map(|other| other.address).filter(|other| *other != address);
+        let (before, all) = (noted(data_dir), Vec::from_iter([address].into_iter().chain(others)));
+        if all == before || interfaces.iter().any(|own| own.address == address && is_stopgap(data_dir, own)) {
             return Ok(());
         }
         let (path, new) = (address_file(data_dir), address_file(data_dir).with_extension("new"));
-        std::fs::write(&new, format!("{address}\n"))?;
+        std::fs::write(&new, String::from_iter(all.iter().map(|address| format!("{address}\n"))))?;
         std::fs::File::open(&new)?.sync_all()?;
         std::fs::rename(new, path)
     }
+}
+
+/// The node's address, and then the others that its machine had.
+fn noted(data_dir: &Path) -> Vec<Ipv4Addr> {
+    std::fs::read_to_string(address_file(data_dir))
+        .unwrap_or_default()
+        .lines()
+        .filter_map(|line| line.parse().ok())
+        .collect()
+}
+
+/// Whether an address is no successor of the node's own, but only what is left while that is away, as during a late lease.
+pub(crate) fn is_stopgap(data_dir: &Path, interface: &Interface) -> bool {
+    noted(data_dir).split_first().is_some_and(|(own, beside)| {
+        *own != interface.address && (beside.contains(&interface.address) || is_host_bridge(&interface.name))
+    })
+}
+
+fn is_host_bridge(name: &str) -> bool {
+    ["lxdbr", "lxcbr", "incusbr", "podman"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The addresses that the node could bind and advertise, the best one first; never loopback, link-local, public, nor an interface of
@@ -62,8 +84,6 @@ impl Earlier {
 /// later ones may float.
 pub(crate) fn candidates(interfaces: &[Interface]) -> Vec<&Interface> {
     let is_uplink = |name: &str| interfaces.iter().any(|other| other.name == name && is_public(other.address));
-    let is_host_bridge =
-        |name: &str| ["lxdbr", "lxcbr", "incusbr", "podman"].iter().any(|prefix| name.starts_with(prefix));
     let mut found: Vec<_> = usable(interfaces).collect();
     found.sort_by_key(|&interface| {
         (is_host_bridge(&interface.name), rank(interface), is_uplink(&interface.name), &interface.name)

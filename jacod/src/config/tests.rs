@@ -205,7 +205,7 @@ fn a_node_keeps_its_address_while_it_has_it() {
     std::fs::create_dir(directory.path().join("node")).unwrap();
     std::fs::write(directory.path().join("node/join.json"), "").unwrap();
     assert_eq!(chosen(&floating, earlier()), "10.0.0.2", "an upgrade changes no address");
-    Earlier::keep(directory.path(), "10.17.0.5".parse().unwrap()).unwrap();
+    Earlier::keep(directory.path(), "10.17.0.5".parse().unwrap(), &droplet).unwrap();
     assert_eq!([chosen(&droplet, earlier()), chosen(&floating, earlier())], ["10.17.0.5", "10.0.0.9"]);
 }
 
