@@ -166,6 +166,14 @@ impl Limits {
         head + body + 2 * self.piece_bytes
     }
 
+    /// The windows of a stream and of its connection.
+    ///
+    /// A call to an h2c service may stream small messages both ways. A wide window would let more of them wait than there is memory for.
+    /// The connection would then not be read, and the client's leave to send the answers would be stuck behind them.
+    pub(crate) fn http2_windows(&self, may_reach_h2c: bool) -> (u32, u32) {
+        if may_reach_h2c { (UPLOAD_BYTES as u32, 1024 * 1024) } else { (self.http2_stream_window, self.http2_window) }
+    }
+
     /// Whether an answer over HTTP/2 waits because the client's network is slow, not because the client neglects this answer.
     ///
     /// `taken` counts the bytes that the client took from the whole connection meanwhile. Very few mean that the client does not read.

@@ -76,6 +76,7 @@ async fn serve_http(
 ) -> io::Result<()> {
     let limits = &worker.shared.limits;
     let activity = Arc::new(Activity::new(Arc::clone(limits), worker.shared.clock, multiplexed));
+    let (stream_window, window) = limits.http2_windows(peer.may_reach_h2c);
     let connection = Arc::new(ClientConnection {
         worker: Arc::clone(worker),
         activity: Arc::clone(&activity),
@@ -96,8 +97,8 @@ async fn serve_http(
             .keep_alive_interval(Some(limits.stall_timeout))
             .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
             .max_concurrent_streams(limits.http2_streams)
-            .initial_stream_window_size(limits.http2_stream_window)
-            .initial_connection_window_size(limits.http2_window)
+            .initial_stream_window_size(stream_window)
+            .initial_connection_window_size(window)
             .max_send_buf_size(limits.piece_bytes)
             .serve_connection(io, service);
         drive(worker, Box::pin(served), &activity).await;

@@ -30,6 +30,8 @@ pub(crate) struct Peer {
     pub(crate) scheme: Scheme,
     /// Whether it is a trusted proxy, whose `X-Forwarded-*` fields are believed.
     pub(crate) is_trusted: bool,
+    /// Whether its requests may go to an h2c service.
+    pub(crate) may_reach_h2c: bool,
     /// Keeps the connection counted until it, or the tunnel made from it, has ended.
     pub(crate) guard: ClientGuard,
 }
@@ -56,12 +58,15 @@ pub(super) async fn open(worker: &Worker, stream: TcpStream, peer: &mut Peer) ->
         (peer.addresses, peer.is_trusted) = (addresses, worker.shared.trusts(client));
     }
     match peer.scheme {
-        Scheme::Http => detect_version(Transport::Plain(stream)).await,
+        Scheme::Http => {
+            peer.may_reach_h2c = worker.shared.table.load().may_reach_h2c(None);
+            detect_version(Transport::Plain(stream)).await
+        }
         Scheme::Https => Box::pin(open_tls(worker, stream, peer)).await,
     }
 }
 
-async fn open_tls(worker: &Worker, mut stream: Replay, peer: &Peer) -> io::Result<Opened> {
+async fn open_tls(worker: &Worker, mut stream: Replay, peer: &mut Peer) -> io::Result<Opened> {
     let shared = &worker.shared;
     let mut read = Vec::new();
     let hello = read_hello(&mut stream, &mut read).await?;
@@ -70,6 +75,7 @@ async fn open_tls(worker: &Worker, mut stream: Replay, peer: &Peer) -> io::Resul
         .as_ref()
         .ok()
         .map(|hello| hello.server_name().unwrap_or_else(|| peer.addresses.server.ip().to_canonical().to_string()));
+    peer.may_reach_h2c = shared.table.load().may_reach_h2c(name.as_deref());
     let target = shared.table.load().tls_target(name.as_deref());
     let acceptor = match target {
         TlsTarget::Passthrough(route) => {

@@ -45,7 +45,10 @@ impl Target {
             _ => with_query(&path, uri.query())?,
         };
         let sent = match path {
-            Cow::Owned(path) if path != uri.path() => Some(with_query(uri.path(), uri.query())?),
+            // The normal form may have lost a segment that hides `..` behind `%2F`.
+            Cow::Owned(path) if path != uri.path() && !hides_parent(uri.path()) => {
+                Some(with_query(uri.path(), uri.query())?)
+            }
             Cow::Owned(_) | Cow::Borrowed(_) => None,
         };
         Ok(Target { normal, sent, slashes_decoded })
@@ -55,6 +58,11 @@ impl Target {
     pub(crate) fn as_sent(&self) -> &PathAndQuery {
         self.sent.as_ref().unwrap_or(&self.normal)
     }
+}
+
+fn hides_parent(path: &str) -> bool {
+    let unescaped = unescape(path);
+    unescaped.contains("%2F") && unescaped.replace("%2F", "/").split('/').any(|segment| segment == "..")
 }
 
 /// Whether all programs agree on the folder in which this path begins. They differ on dot segments, on `\`, on a stray `%` and on

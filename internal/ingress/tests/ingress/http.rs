@@ -72,6 +72,7 @@ async fn the_only_route_of_a_domain_gets_every_path_as_it_was_sent() {
         let reply = client.get(path).await;
         assert!(reply.text().starts_with(&format!("GET {path} HTTP/1.1\n")), "{path}: {}", reply.text());
     }
+    assert!(client.get("/..%2F..%2Fx/../etc").await.text().starts_with("GET /etc HTTP"));
 }
 
 /// Programs take all these paths for `/admin/secret`, so the route for `/admin` must match them too.

@@ -1,7 +1,9 @@
 //! Tests replicas that speak other protocols than plain HTTP/1.1, or that answer before they have read.
 
 use std::convert::Infallible;
+use std::future::{Ready, ready};
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,13 +46,14 @@ fn speaking(protocol: UpstreamProtocol, address: SocketAddr) -> Table {
 }
 
 /// Speaks only HTTP/2, allows two streams on a connection, and never ends its answers.
-async fn two_streams(stream: TcpStream) {
-    let service = service_fn(async |_| {
+fn two_streams(stream: TcpStream) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    fn endless(_: Request<Incoming>) -> Ready<Result<Response<TestBody>, Infallible>> {
         let (feed, body) = fed_body();
-        Ok::<_, Infallible>(Response::new(body.map_frame(move |frame| (frame, &feed).0).boxed_unsync()))
-    });
+        ready(Ok(Response::new(body.map_frame(move |frame| (frame, &feed).0).boxed_unsync())))
+    }
     let mut builder = http2::Builder::new(TokioExecutor::new());
-    let _end = builder.max_concurrent_streams(2).serve_connection(TokioIo::new(stream), service).await;
+    let served = builder.max_concurrent_streams(2).serve_connection(TokioIo::new(stream), service_fn(endless));
+    Box::pin(async { drop(served.await) })
 }
 
 #[tokio::test]
@@ -84,7 +87,7 @@ async fn a_container_with_a_certificate_of_its_own_is_asked_by_the_name_of_each_
             }
         };
         let name = hello.server_name().unwrap();
-        let service = service_fn(|_| std::future::ready(Ok::<_, Infallible>(Response::new(text(name.clone())))));
+        let service = service_fn(|_| ready(Ok::<_, Infallible>(Response::new(text(name.clone())))));
         let stream = TokioIo::new(acceptor.accept(hello, stream).await.unwrap());
         let _end = http1::Builder::new().serve_connection(stream, service).await;
     })
@@ -150,4 +153,25 @@ async fn a_call_that_streams_to_an_h2c_replica_may_be_silent_before_any_answer()
     feed.send(Frame::data("late".into())).await.unwrap();
     drop(feed);
     assert_eq!(Reply::read(answer.await.unwrap()).await.text(), "late");
+}
+
+#[tokio::test]
+async fn small_messages_stream_both_ways_though_the_client_sends_far_ahead() {
+    const MESSAGES: usize = 40_000;
+    let mut tasks = JoinSet::new();
+    let echo = Replica::start(async |request: Request<Incoming>| {
+        Response::new(request.into_body().map_err(BoxError::from).boxed_unsync())
+    })
+    .await;
+    let (_ingress, address) = start(&speaking(UpstreamProtocol::H2c, echo.address));
+    let (feed, body) = fed_body();
+    let answer = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
+    tasks.spawn(async move {
+        for _ in 0..MESSAGES {
+            feed.send(Frame::data(Bytes::from_static(&[0; 300]))).await.unwrap();
+        }
+    });
+    let answer = answer.await.unwrap();
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert_eq!(tokio::time::timeout(PATIENCE, Reply::read(answer)).await.unwrap().body.len(), MESSAGES * 300);
 }
