@@ -44,11 +44,13 @@ pub(crate) fn compose(text: &str, reader: Reader) -> String {
     if reader == Reader::Socket {
         return text.to_owned();
     }
-    rewritten(text, |document| {
+    let mut shown = rewritten(text, |document| {
         let marks = document.get(MARKS).and_then(Node::as_list).unwrap_or_default();
         let marks = marks.iter().filter_map(Node::as_str).map(str::to_owned).collect();
         Redaction { marks, reader, pointer: String::new() }.hide(document, None, false);
-    })
+    });
+    shown.extend(jaco_manifest::client_comments(text).flat_map(|line| [line, "\n"]));
+    shown
 }
 
 /// `jaco.yaml` as this reader may see it. Only the socket gets the secrets of routes. A comment may hold one, so viewers get no comments.

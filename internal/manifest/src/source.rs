@@ -28,6 +28,6 @@ pub use files::{Disk, Files, MapFiles, ReadError};
 pub(crate) use paths::rebased;
 pub(crate) use project::read;
 pub use project::{COMPOSE_NAMES, MAX_TEXT_BYTES, Project, ProjectRequest, read_project};
-pub use reading::{Reading, with_reading_mark};
+pub use reading::{Reading, client_comments, empty_comment, with_reading_mark};
 pub(crate) use render::{finish_received, marked_service_keys};
 pub use variables::{COMPOSE_VARIABLES, PROJECT_VARIABLE};

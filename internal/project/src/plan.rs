@@ -100,8 +100,8 @@ pub struct Survey {
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// What each path becomes.
     pub plan: Vec<Planned>,
-    /// What is accepted, though it may be a mistake.
-    pub warnings: Vec<UserError>,
+    /// The read-only directories that do not exist, and are sent empty.
+    pub missing: Vec<String>,
     /// Every problem. Nothing may be sent if there is one.
     pub errors: Vec<UserError>,
 }

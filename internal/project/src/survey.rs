@@ -190,7 +190,7 @@ impl Surveyor<'_> {
             self.folders.locate(path).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
         if is_missing && !mounts.iter().map(|mount| mount.target.as_str()).chain([path]).any(is_named_like_a_file) {
             let tree = Tree::empty(&self.folders.base).map_err(|error| invalid(path, error))?;
-            self.survey.warnings.push(invalid(path, "it does not exist, so an empty directory is mounted"));
+            self.survey.missing.push(path.to_owned());
             self.ship(path, tree, Found::Directory, Becomes::Files);
             return Ok(());
         }

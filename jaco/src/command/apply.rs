@@ -1,8 +1,10 @@
 //! `apply`: makes the user's files the next revision of their deployment.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use jaco_client::Client;
-use jaco_manifest::PROJECT_VARIABLE;
+use jaco_manifest::{PROJECT_VARIABLE, empty_comment};
 use jaco_project::{Blob, local_mounts};
 use jaco_proto::v1::{ApplyRequest, ApplyResponse, ComposeData, GetDeploymentResponse, ProjectPath, SecretValues};
 use jaco_types::{ErrorCode, UserError};
@@ -13,7 +15,7 @@ use crate::failure::Failure;
 use crate::files::builds::{BuildPlace, Builds};
 use crate::files::deployed::Readings;
 use crate::files::manifest::{Texts, compose_folders, compose_project};
-use crate::files::paths::{PathChoices, described, survey, to_wire};
+use crate::files::paths::{MOUNTED_EMPTY, PathChoices, described, missing, survey, to_wire};
 use crate::files::project::Selection;
 use crate::files::upload::upload;
 use crate::invocation::Invocation;
@@ -83,7 +85,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let unseen = |remarks: &[Remark]| if arguments.dry_run { remarks.to_vec() } else { choice.unseen(remarks) };
     print_remarks(invocation, &unseen(&reading.remarks));
     let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
-    let (mut request, blobs, builds) = request(texts, arguments, invocation).await?;
+    let (mut request, blobs, builds) = request(texts, &choice.filled, arguments, invocation).await?;
     let client = client?;
     builds.run(&client, &mut request, invocation).await?;
     if (arguments.copy_compose_data || request.is_second || request.pull) && !arguments.dry_run {
@@ -185,18 +187,24 @@ fn refused(errors: Vec<UserError>) -> Failure {
 /// Reads the paths of the project, and shows what they become. Returns the request, and the blobs and builds that it refers to.
 async fn request(
     texts: Texts,
+    filled: &BTreeSet<String>,
     arguments: &Arguments,
     invocation: &Invocation<'_>,
 ) -> Result<(ApplyRequest, Vec<Blob>, Builds), Failure> {
     let choices = arguments.paths.clone();
-    let (found, texts) = in_thread(move || (survey(&texts, choices, local_mounts), texts)).await?;
+    let (found, mut texts) = in_thread(move || (survey(&texts, choices, local_mounts), texts)).await?;
     if !found.errors.is_empty() {
         return Err(Failure::Errors(found.errors));
     }
-    if arguments.files.strict && !found.warnings.is_empty() {
-        return Err(Failure::Errors(found.warnings));
+    for path in &found.missing {
+        // A build step that was skipped must not empty a site.
+        if arguments.files.strict || filled.contains(path) {
+            return Err(missing(path, "; create it, also if it is to be empty").into());
+        }
+        invocation.warn(&missing(path, MOUNTED_EMPTY).message);
+        let separator = if texts.compose_yaml.ends_with('\n') { "" } else { "\n" };
+        texts.compose_yaml.extend([separator, &empty_comment(path), "\n"]);
     }
-    found.warnings.iter().for_each(|warning| invocation.warn(&warning.message));
     if !found.plan.is_empty() && invocation.speaks_text() {
         invocation.note(&crate::view::volume::plan(&Vec::from_iter(found.plan.iter().map(described))));
     }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::print_remarks;
 use crate::failure::Failure;
 use crate::files::manifest::{read, read_compose};
-use crate::files::paths::{PathChoices, survey};
+use crate::files::paths::{MOUNTED_EMPTY, PathChoices, missing, survey};
 use crate::files::project::Selection;
 use crate::invocation::Invocation;
 use crate::printer::{Format, Printable};
@@ -71,15 +71,24 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
         files.add(path);
     }
     let only_compose = !files.has_paths() && !files.compose.is_empty();
-    let mut reading = if only_compose {
-        read_compose(&files, invocation.environment())
-    } else {
-        read(&files, invocation.environment())
-    };
+    let read = if only_compose { read_compose } else { read };
+    let mut reading = read(&files, invocation.environment());
+    if !reading.errors.is_empty() && !reading.is_chosen && files.reading.is_none() {
+        // Only the cluster knows whether a deployment has the earlier reading, in which these files may be right.
+        files.reading = Some(jaco_manifest::Reading::Earlier);
+        let mut earlier = read(&files, invocation.environment());
+        if earlier.errors.is_empty() {
+            let warning = |error: &UserError| {
+                Remark::plain("warning", format!("a new deployment would be refused: {}", error.message))
+            };
+            earlier.remarks.extend(reading.errors.iter().map(warning));
+            reading = earlier;
+        }
+    }
     // Files such as certificates are often made after the check, so their problems are only warnings here.
     let paths = reading.texts.as_ref().map(|texts| survey(texts, PathChoices::default(), Vec::new));
     let paths = paths.unwrap_or_default();
-    for problem in paths.errors.into_iter().chain(paths.warnings) {
+    for problem in paths.errors.into_iter().chain(paths.missing.iter().map(|path| missing(path, MOUNTED_EMPTY))) {
         if files.strict {
             reading.errors.push(problem);
         } else {

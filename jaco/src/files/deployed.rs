@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use jaco_client::Client;
 use jaco_manifest::model::Options;
-use jaco_manifest::{Reading as Way, SourceNames, resolve, with_reading_mark};
+use jaco_manifest::project_paths::normal;
+use jaco_manifest::yaml::{Budget, Node, load};
+use jaco_manifest::{Reading as Way, SourceNames, client_comments, empty_comment, resolve, with_reading_mark};
 use jaco_proto::v1::{GetDeploymentRequest, GetDeploymentResponse};
 use jaco_types::{ErrorCode, UserError};
 
@@ -14,7 +16,7 @@ use crate::command::SHORT;
 use crate::invocation::Invocation;
 use crate::view::remark::Remark;
 
-/// The files in the way of docker compose or in the chosen one, and in the earlier way if that gives another deployment.
+/// The files in the way of docker compose or in the chosen one, and in the earlier way if that gives another result.
 pub struct Readings {
     first: Reading,
     earlier: Option<Reading>,
@@ -25,6 +27,8 @@ pub struct Choice {
     pub reading: Reading,
     /// The findings of the active revision; `None` for a new deployment.
     seen: Option<BTreeSet<Finding>>,
+    /// The paths of the project that the active revision mounts, and that were not missing then.
+    pub filled: BTreeSet<String>,
 }
 
 /// A note by its feature and its field.
@@ -40,7 +44,7 @@ impl Readings {
         let mut selection = selection.clone();
         selection.reading = Some(Way::Earlier);
         let earlier = (!first.is_chosen).then(|| read(&selection, invocation.environment()));
-        Readings { earlier: earlier.filter(|earlier| sent(earlier).is_some() && sent(earlier) != sent(&first)), first }
+        Readings { earlier: earlier.filter(|earlier| sent(earlier) != sent(&first)), first }
     }
 
     /// Whether no reading accepts the files.
@@ -50,7 +54,7 @@ impl Readings {
 
     /// The choice without a look at the cluster.
     pub fn unasked(self) -> Choice {
-        Choice { reading: self.first, seen: None }
+        Choice { reading: self.first, seen: None, filled: BTreeSet::new() }
     }
 
     /// The active revisions under the names of the two readings.
@@ -61,8 +65,8 @@ impl Readings {
     ) -> Result<[Option<GetDeploymentResponse>; 2], UserError> {
         let mut found = [None, None];
         for (place, reading) in found.iter_mut().zip([Some(&self.first), self.earlier.as_ref()]) {
-            let Some(spec) = reading.and_then(|reading| reading.texts.as_ref()?.spec.as_ref()) else { continue };
-            let request = GetDeploymentRequest { name: spec.name.to_string(), revision: None };
+            let Some(name) = reading.and_then(|reading| reading.name.clone()) else { continue };
+            let request = GetDeploymentRequest { name, revision: None };
             match client.get_deployment(request, invocation.deadline(SHORT)).await {
                 Ok(active) => *place = Some(active),
                 // The apply itself says why a token may not make this deployment.
@@ -81,22 +85,25 @@ impl Readings {
         let (mut reading, differs) = (self.first, self.earlier.is_some());
         if let Some(mut earlier) = self.earlier.filter(|_| keeps_earlier) {
             earlier.remarks.push(Remark::plain("warning", kept_warning(&reading, &earlier)));
-            return Choice { reading: earlier, seen: of_earlier.as_ref().map(findings) };
+            return Choice {
+                reading: earlier,
+                seen: of_earlier.as_ref().map(findings),
+                filled: filled_paths(of_earlier.as_ref()),
+            };
         }
-        // A text that is sent as it was written, and the unchanged text of an earlier deployment, stay as they are.
+        // The text of an earlier deployment stays as it is while both readings agree.
         let is_chosen = reading.is_chosen;
         if let Some(texts) = reading.texts.as_mut().filter(|texts| texts.way == Way::Compose)
-            && (differs || is_chosen || way(&active).map_or(!texts.is_verbatim, |way| way == Way::Compose))
+            && (differs || is_chosen || way(&active) != Some(Way::Earlier))
         {
-            texts.compose_yaml = with_reading_mark(&texts.compose_yaml);
+            texts.compose_yaml = with_reading_mark(&texts.compose_yaml, differs);
         }
-        Choice { reading, seen: active.as_ref().map(findings) }
+        Choice { reading, seen: active.as_ref().map(findings), filled: filled_paths(active.as_ref()) }
     }
 }
 
 fn kept_warning(compose: &Reading, earlier: &Reading) -> String {
-    let name = |reading: &Reading| Some(reading.texts.as_ref()?.spec.as_ref()?.name.to_string());
-    match name(compose).filter(|new| Some(new) != name(earlier).as_ref()) {
+    match compose.name.as_ref().filter(|_| compose.name != earlier.name) {
         Some(new) => format!(
             "docker compose would call this project {new}. The deployment keeps its name and its data; `--reading compose` would \
              make a second one, and `--reading earlier` ends this warning"
@@ -110,6 +117,16 @@ fn kept_warning(compose: &Reading, earlier: &Reading) -> String {
 fn findings(active: &GetDeploymentResponse) -> BTreeSet<Finding> {
     let resolved = resolve(&active.jaco_yaml, &active.compose_yaml, &SourceNames::default(), &Options::default());
     resolved.diagnostics.iter().map(|found| (found.details.get("feature").cloned(), found.field.clone())).collect()
+}
+
+fn filled_paths(active: Option<&GetDeploymentResponse>) -> BTreeSet<String> {
+    let Some(text) = active.map(|active| &active.compose_yaml) else { return BTreeSet::new() };
+    // Hidden values may keep the text from being resolved, so its mounts are read directly.
+    let Ok(compose) = load("compose.yaml", text.as_bytes(), Budget::default()) else { return BTreeSet::new() };
+    let services = compose.get("services").map(Node::entries).unwrap_or_default().iter();
+    let mounts = services.filter_map(|service| service.value.get("volumes")?.as_list()).flatten();
+    let sources = mounts.filter_map(|mount| mount.get("source").unwrap_or(mount).as_str()?.split(':').next());
+    sources.map(normal).filter(|path| !client_comments(text).any(|line| line == empty_comment(path))).collect()
 }
 
 impl Choice {

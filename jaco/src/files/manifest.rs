@@ -17,6 +17,10 @@ use crate::view::remark::Remark;
 pub struct Reading {
     /// Whether a flag or a key has chosen the way to read.
     pub is_chosen: bool,
+    /// The deployment's name, as far as it is known; also when there are errors.
+    pub name: Option<String>,
+    /// The variables that the files use, and to which the shell gives another value.
+    passed_over: Vec<String>,
     /// The texts to send; `None` when there are errors.
     pub texts: Option<Texts>,
     /// The errors, in the order in which they were found.
@@ -29,8 +33,6 @@ pub struct Reading {
 pub struct Texts {
     pub jaco_yaml: String,
     pub compose_yaml: String,
-    /// Whether that is the user's own text, byte for byte.
-    pub is_verbatim: bool,
     /// The way in which the files were read.
     pub way: jaco_manifest::Reading,
     /// Their meaning; `None` for a compose file that is checked alone.
@@ -55,8 +57,13 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Reading {
     }
     let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
     let shell_wins = selection.shell_variables || project.setting("shell_variables").is_some_and(is_on);
-    let mut reading = check_project(&project.files, &project.request, (selection.strict, shell_wins), environment);
-    reading.is_chosen = selection.reading.is_some();
+    let mut reading = check_project(&project.files, &project.request, selection.strict, environment);
+    if shell_wins && !reading.passed_over.is_empty() {
+        // The values may change the deployment's name, and make the files ask for further variables.
+        return read(&selection.with_shell_values(&reading.passed_over), environment);
+    }
+    (reading.is_chosen, reading.name) = (selection.reading.is_some(), project.request.project_name);
+    reading.remarks.splice(0..0, project.warning.map(|message| Remark::plain("warning", message)));
     // These notes are about the choice of files and not about their content, so `--strict` does not make them errors.
     reading.remarks.splice(0..0, project.notes.into_iter().map(|message| Remark::plain("note", message)));
     reading
@@ -85,35 +92,26 @@ pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Read
     match selection.request(environment) {
         Ok(request) => {
             let request = ProjectRequest { compose: selection.compose.clone(), ..request };
-            check_project(&Disk::new("."), &request, (selection.strict, selection.shell_variables), environment)
+            let reading = check_project(&Disk::new("."), &request, selection.strict, environment);
+            if selection.shell_variables && !reading.passed_over.is_empty() {
+                return read_compose(&selection.with_shell_values(&reading.passed_over), environment);
+            }
+            reading
         }
         Err(error) => Reading { errors: vec![error], ..Reading::default() },
     }
 }
 
 /// Reads and checks a project. With `strict`, notes and warnings are errors.
-fn check_project(
-    files: &dyn Files,
-    request: &ProjectRequest,
-    (strict, shell_wins): (bool, bool),
-    environment: Environment<'_>,
-) -> Reading {
-    let mut request = request.clone();
-    let mut checked = check(files, &request, &Options::default());
-    // A value from the shell may make the files ask for further variables.
-    while shell_wins
-        && let found = shell::passed_over(&checked, &request, environment)
-        && !found.is_empty()
-    {
-        request.variables.extend(found);
-        checked = check(files, &request, &Options::default());
-    }
-    let passed_over = shell::warning(&checked, &shell::passed_over(&checked, &request, environment));
+fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, environment: Environment<'_>) -> Reading {
+    let checked = check(files, request, &Options::default());
+    let passed_over = Vec::from_iter(shell::passed_over(&checked, request, environment));
+    let shell_warning = shell::warning(&checked, &passed_over);
     let mut diagnostics = checked.resolution.diagnostics;
     if strict {
         diagnostics.make_strict();
     }
-    let mut reading = Reading::default();
+    let mut reading = Reading { passed_over, ..Reading::default() };
     for diagnostic in diagnostics.iter() {
         match diagnostic.severity {
             Severity::Error => reading.errors.push(diagnostic.to_user_error()),
@@ -128,11 +126,10 @@ fn check_project(
             message.push_str(&format!("; this shell has it, and -e {name} takes it from there"));
         }
     }
-    reading.remarks.extend(passed_over);
+    reading.remarks.extend(shell_warning);
     reading.texts = checked.project.filter(|_| reading.errors.is_empty()).map(|project| Texts {
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,
-        is_verbatim: project.is_verbatim,
         way: request.reading,
         spec: checked.resolution.spec,
         directory: project.directory,

@@ -5,7 +5,7 @@ use std::path::Path;
 use clap::{Args, ValueHint};
 use jaco_project::{Becomes, Choices, Found, LocalMounts, Planned, Project, Survey};
 use jaco_proto::v1::project_path;
-use jaco_types::size_text;
+use jaco_types::{ErrorCode, UserError, size_text};
 
 use super::manifest::Texts;
 
@@ -41,6 +41,14 @@ pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMoun
     let project = Project { spec, directory: Path::new(&texts.directory), variables: &texts.variables };
     jaco_project::survey(project, &choices, local_mounts)
 }
+
+/// The finding about a read-only directory that does not exist.
+pub fn missing(path: &str, consequence: &str) -> UserError {
+    UserError::new(ErrorCode::ProjectFileInvalid, format!("{path}: it does not exist{consequence}")).with("path", path)
+}
+
+/// The consequence for a new mount.
+pub const MOUNTED_EMPTY: &str = ", so an empty directory is mounted";
 
 pub fn to_wire(found: Found) -> project_path::Found {
     match found {

@@ -81,6 +81,11 @@ impl Selection {
         })
     }
 
+    /// The same, with `-e NAME` for each of these variables.
+    pub fn with_shell_values(&self, names: &[String]) -> Selection {
+        Selection { env: [&self.env[..], names].concat(), ..self.clone() }
+    }
+
     /// Whether `-e` gives this variable.
     pub fn gives(&self, variable: &str) -> bool {
         self.env.iter().any(|given| given.split('=').next() == Some(variable))
@@ -112,6 +117,8 @@ pub struct Project {
     pub files: Source,
     /// Notes for the user about the choice of files.
     pub notes: Vec<String>,
+    /// Says that the files are not those of the current folder.
+    pub warning: Option<String>,
 }
 
 /// The disk, and at most one generated file.
@@ -178,13 +185,13 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
     }
     let mut request = selection.request(environment)?;
     let mut directory = folder.or_else(|| compose.first().map(|path| directory_of(path))).unwrap_or_default();
-    let mut notes = Vec::new();
+    let (mut notes, mut warning) = (Vec::new(), None);
     if !selection.has_paths()
         && selection.compose.is_empty()
         && !has_project("", &request)
         && let Some(above) = project_above()
     {
-        notes.push(format!("this folder has no compose file, so the project in {} is used", quote(&above)));
+        warning = Some(format!("this folder has no compose file, so the project in {} is used", quote(&above)));
         directory = above;
     }
     let jaco = match jaco {
@@ -197,7 +204,7 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         request.compose_variables.insert(PROJECT_VARIABLE.to_owned(), name.to_string());
     }
     let Some(path) = request.jaco_path.clone() else {
-        return without_jaco(request, directory, selection.project_name.as_ref(), notes);
+        return Ok(Project { warning, ..without_jaco(request, directory, selection.project_name.as_ref(), notes)? });
     };
     let mut files = Source::default();
     if let Some(name) = &selection.project_name {
@@ -206,7 +213,7 @@ pub fn find(selection: &Selection, environment: Environment<'_>) -> Result<Proje
         let refusal = || wrong(&format!("-p needs a line such as `deployment: shop` in {}", quote(&path)), &path);
         files.generated = Some((path.clone(), renamed.ok_or_else(refusal)?));
     }
-    let mut project = Project { request, files, notes };
+    let mut project = Project { request, files, notes, warning };
     project.request.project_name = project.setting("deployment");
     Ok(project)
 }
@@ -284,10 +291,11 @@ fn without_jaco(
         None => name_in_files(&files("unnamed"), &request, &mut notes)?,
     };
     let files = files(name.as_deref().unwrap_or("unnamed"));
-    Ok(Project { request: ProjectRequest { project_name: name, ..request }, files, notes })
+    Ok(Project { request: ProjectRequest { project_name: name, ..request }, files, notes, warning: None })
 }
 
-/// The name that docker compose would give the project. `None` if the files have errors, which are reported when they are read again.
+/// The name that docker compose would give the project. Errors in the files are reported when they are read again. Then
+/// there is no name, or in the earlier reading the folder's, under which a deployment may exist.
 fn name_in_files(
     files: &Source,
     request: &ProjectRequest,
@@ -295,7 +303,10 @@ fn name_in_files(
 ) -> Result<Option<String>, UserError> {
     // The value that the variable will have is not known yet.
     let mut request = ProjectRequest { project_name: Some("unnamed".to_owned()), ..request.clone() };
-    let Ok(read) = read_project(files, &request) else { return Ok(None) };
+    let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
+    let Ok(read) = read_project(files, &request) else {
+        return Ok(folders_name(&directory).ok().filter(|_| request.reading == Reading::Earlier));
+    };
     if request.reading == Reading::Compose {
         // With `-e` the variable only tells where compose has its data: the next apply would be without it.
         let lasting = request.variables.remove(PROJECT_VARIABLE).and_then(|_| read_project(files, &request).ok());
@@ -310,7 +321,6 @@ fn name_in_files(
     if let Some(name) = read.compose.get("name").filter(|name| !name.is_null()) {
         return checked_name(name).map(Some);
     }
-    let directory = directory_of(request.jaco_path.as_deref().unwrap_or_default());
     let name = match request.reading {
         Reading::Compose => typed_name(request.current_folder.as_deref(), &read.directory)
             .map_or_else(|| folders_name(&read.directory), Ok)?,

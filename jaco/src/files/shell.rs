@@ -1,7 +1,8 @@
 //! Finds the variables that the files use, and to which the shell gives another value.
 
-use jaco_manifest::interpolate::Variables;
-use jaco_manifest::{COMPOSE_VARIABLES, Checked, ProjectRequest};
+use std::collections::BTreeSet;
+
+use jaco_manifest::{COMPOSE_VARIABLES, Checked, ProjectRequest, Severity};
 use jaco_types::SecretSource;
 
 use crate::global::Environment;
@@ -10,8 +11,12 @@ use crate::view::remark::Remark;
 /// Names in the warning.
 const NAMED: usize = 8;
 
-/// These variables, with the shell's values. One that `-e` gives is not among them.
-pub(super) fn passed_over(checked: &Checked, request: &ProjectRequest, environment: Environment<'_>) -> Variables {
+/// The names of these variables. One that `-e` gives is not among them.
+pub(super) fn passed_over(
+    checked: &Checked,
+    request: &ProjectRequest,
+    environment: Environment<'_>,
+) -> BTreeSet<String> {
     let in_files = checked.project.iter().flat_map(|project| &project.used_variables);
     let secrets = checked.resolution.spec.iter().flat_map(|spec| spec.secrets.values());
     let of_secrets = secrets
@@ -21,19 +26,25 @@ pub(super) fn passed_over(checked: &Checked, request: &ProjectRequest, environme
     let used = in_files.chain(of_secrets).chain(missed(checked)).filter(is_ordinary);
     let own = |name: &str| checked.project.as_ref()?.variables.get(name);
     used.filter(|name| !request.variables.contains_key(*name))
-        .filter_map(|name| Some((name.clone(), environment(name).filter(|value| own(name) != Some(value))?)))
+        .filter(|name| environment(name).is_some_and(|value| own(name) != Some(&value)))
+        .cloned()
         .collect()
 }
 
-/// The variables that a diagnostic calls missing.
+/// The variables that an error or a warning calls missing.
 fn missed(checked: &Checked) -> impl Iterator<Item = &String> {
-    checked.resolution.diagnostics.iter().filter_map(|diagnostic| diagnostic.details.get("variable"))
+    checked
+        .resolution
+        .diagnostics
+        .iter()
+        .filter(|diagnostic| diagnostic.severity != Severity::Note)
+        .filter_map(|diagnostic| diagnostic.details.get("variable"))
 }
 
 /// The warning about those that no diagnostic names already. It has no values, as they may be secrets.
-pub(super) fn warning(checked: &Checked, passed_over: &Variables) -> Option<Remark> {
+pub(super) fn warning(checked: &Checked, passed_over: &[String]) -> Option<Remark> {
     let names: Vec<&str> =
-        passed_over.keys().filter(|name| !missed(checked).any(|known| known == *name)).map(String::as_str).collect();
+        passed_over.iter().filter(|name| !missed(checked).any(|known| known == *name)).map(String::as_str).collect();
     let first = names.first()?;
     let more = if names.len() > NAMED { " and more" } else { "" };
     let message = format!(

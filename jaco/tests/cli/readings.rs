@@ -156,3 +156,42 @@ fn validate_tells_of_a_missing_directory_and_of_too_many_paths() {
         "{said}"
     );
 }
+
+#[test]
+fn a_plain_project_of_this_version_gets_the_reading_of_compose_when_it_first_matters() {
+    let shop = Shop::with(&[("compose.yaml", "services: {web: {image: a}}\n")]);
+    shop.apply(&[], &[]);
+    PROFILED.iter().for_each(|(name, text)| std::fs::write(shop.folder.join(name), text).unwrap());
+    assert!(shop.apply(&[], &[]).compose.contains("worker"));
+}
+
+#[test]
+fn an_earlier_deployment_does_not_switch_because_only_its_own_reading_fails() {
+    let shop = Shop::with(&[PROFILED[0], (".env", "COMPOSE_PROFILES=jobs\nCOMPOSE_PROJECT_NAME=store")]);
+    shop.apply(&["--reading", "earlier"], &[]);
+    std::fs::write(shop.folder.join("compose.yaml"), PROFILED[0].1.replace("web: {", "web: {depends_on: [worker], "))
+        .unwrap();
+    let end = shop.jaco(&["apply"], &[]);
+    assert!(end.code == 3 && end.stderr.contains("--reading compose"), "{end:?}");
+}
+
+#[test]
+fn the_shell_may_name_the_deployment_when_it_wins() {
+    let shop = Shop::with(&[("compose.yaml", "{name: '${STACK:-dev}', services: {web: {image: a}}}")]);
+    assert_eq!(shop.apply(&["--shell-variables"], &[("STACK", "prod")]).name, "prod");
+}
+
+#[test]
+fn a_missing_directory_is_mounted_empty_unless_the_deployment_has_it() {
+    let shop = Shop::with(&[("compose.yaml", "services: {web: {image: a, volumes: ['./dist:/www:ro']}}\n")]);
+    let refuses = || shop.jaco(&["apply", "--dry-run"], &[]).stderr.contains("create it");
+    let deployed_as = |text: String| {
+        let active = GetDeploymentResponse { compose_yaml: text, ..Default::default() };
+        shop.fake.script.active.lock().unwrap().insert("shop".to_owned(), active);
+    };
+    assert!(!refuses());
+    deployed_as(shop.fake.script.applied.lock().unwrap().take().unwrap().compose_yaml);
+    assert!(!refuses(), "it was missing then, too");
+    deployed_as(std::fs::read_to_string(shop.folder.join("compose.yaml")).unwrap());
+    assert!(refuses());
+}

@@ -24,7 +24,7 @@ fn apply_sends_the_texts_and_says_the_revision() {
     assert_eq!((end.code, end.stdout.as_str(), end.stderr.as_str()), (0, "Applied revision: 5\n", ""));
     let sent = fake.script.applied.lock().unwrap().clone().unwrap();
     assert_eq!(sent.jaco_yaml, "deployment: shop\n");
-    assert_eq!(sent.compose_yaml, "services:\n  web:\n    image: web:1\n");
+    assert_eq!(sent.compose_yaml, "services:\n  web:\n    image: web:1\n# x-jaco-reading: compose\n");
     assert_eq!(apply(&fake, &["-q"]).stdout, "5\n");
     let json = apply(&fake, &["-o", "json"]).json();
     assert_eq!(
@@ -42,7 +42,7 @@ fn apply_with_another_name_sends_the_same_files_as_a_second_deployment() {
     let sent = fake.script.applied.lock().unwrap().clone().unwrap();
     assert!(sent.is_second && !sent.dry_run && sent.compose_project.is_empty(), "{sent:?}");
     assert_eq!(sent.jaco_yaml.replace('"', ""), "deployment: staging\n");
-    assert_eq!(sent.compose_yaml, "services:\n  web:\n    image: web:1\n");
+    assert_eq!(sent.compose_yaml, "services:\n  web:\n    image: web:1\n# x-jaco-reading: compose\n");
 }
 
 #[test]

@@ -56,8 +56,6 @@ pub struct Project {
     pub jaco_path: String,
     /// The compose text to send. Nothing in it refers to a file or a variable.
     pub compose_yaml: String,
-    /// Whether that is the user's own text, byte for byte.
-    pub is_verbatim: bool,
     /// The same as a tree for the model, with the positions of the user's files.
     pub compose: Node,
     /// The folder at which relative paths begin; empty for the current one.
@@ -97,15 +95,13 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
     let mut chain = locations.iter().map(|location| paths::normal(&location.path)).collect();
     let merged = merged(&mut reader, &locations, &variables, &mut chain, None);
     let finished = merged.and_then(|merged| finish(&mut reader, merged, &mut variables, jaco_tree, request));
-    let (compose, text) = finished.unzip();
-    let (compose_yaml, is_verbatim) = text.unwrap_or_default();
+    let (compose, compose_yaml) = finished.unzip();
     let jaco_yaml = jaco.map(|(text, _)| text);
     match compose {
         Some(compose) if !reader.diagnostics.has_errors() => Ok(Project {
             jaco_yaml: jaco_yaml.unwrap_or_default(),
             jaco_path,
-            compose_yaml,
-            is_verbatim,
+            compose_yaml: compose_yaml.unwrap_or_default(),
             compose,
             used_variables: reader.interpolator.used,
             directory: reader.project_directory,
@@ -194,15 +190,15 @@ fn discover(reader: &mut ProjectReader<'_>, request: &ProjectRequest) -> Vec<Str
     std::iter::once(compose).chain(overrides.into_iter().take(1)).collect()
 }
 
-/// Does the last steps on the merged tree: profiles, `env_file`, and writing the text. Returns the tree, its text, and whether that is the
-/// user's own. `None` if the project has turned out to be too large to be checked.
+/// Does the last steps on the merged tree: profiles, `env_file`, and writing the text. Returns the tree and its text, or `None`
+/// if the project has turned out to be too large to be checked.
 fn finish(
     reader: &mut ProjectReader<'_>,
     Merged { mut tree, untouched }: Merged,
     variables: &mut Variables,
     jaco: Option<&Node>,
     request: &ProjectRequest,
-) -> Option<(Node, (String, bool))> {
+) -> Option<(Node, String)> {
     if let Some(own) = reader.folder.clone() {
         folder::settle(&mut tree, &own);
         let values = variables.values_mut().chain(reader.interpolator.implicit.values_mut());
@@ -223,7 +219,6 @@ fn finish(
     }
     let verbatim = untouched.filter(|(_, before)| *before == tree).and_then(|(text, _)| String::from_utf8(text).ok());
     merge::finish(&mut tree);
-    let is_verbatim = verbatim.is_some();
     let text = verbatim.unwrap_or_else(|| render::render(&tree));
     let limit = MAX_TEXT_BYTES;
     if text.len() > limit {
@@ -232,5 +227,5 @@ fn finish(
             format!("the resolved compose text has {} bytes; at most {limit} are accepted{cause}", text.len());
         reader.too_large(None, &message, limit);
     }
-    Some((tree, (text, is_verbatim)))
+    Some((tree, text))
 }

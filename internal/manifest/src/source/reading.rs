@@ -37,12 +37,33 @@ impl Reading {
 
     /// The reading that a sent text tells of.
     pub fn of_text(compose_yaml: &str) -> Reading {
-        if compose_yaml.lines().any(|line| line.starts_with(MARK)) { Reading::Compose } else { Reading::Earlier }
+        if compose_yaml.lines().any(|line| line.trim_start_matches("# ").starts_with(MARK)) {
+            Reading::Compose
+        } else {
+            Reading::Earlier
+        }
     }
 }
 
-/// A text to send, with the mark of [`Reading::Compose`].
-pub fn with_reading_mark(compose_yaml: &str) -> String {
+/// The comment lines in which `jaco` notes something for its next apply. They have no secrets.
+pub fn client_comments(compose_yaml: &str) -> impl Iterator<Item = &str> {
+    compose_yaml.lines().filter(|line| *line == format!("# {MARK}: compose") || line.starts_with(EMPTY))
+}
+
+/// Begins the comment about a directory that was missing, and so is mounted empty.
+const EMPTY: &str = "# x-jaco-empty: ";
+
+/// That comment for a path.
+pub fn empty_comment(path: &str) -> String {
+    format!("{EMPTY}{}", path.escape_default())
+}
+
+/// A text to send, with the mark of [`Reading::Compose`]. As a comment it leaves the text as it is, but daemons before this reading drop it
+/// from what they show. So it is a key where that `matters`.
+pub fn with_reading_mark(compose_yaml: &str, matters: bool) -> String {
+    if !matters && compose_yaml.ends_with('\n') {
+        return format!("{compose_yaml}# {MARK}: compose\n");
+    }
     let Ok(mut tree) = load("compose.yaml", compose_yaml.as_bytes(), Budget::default()) else {
         return compose_yaml.to_owned();
     };
