@@ -62,7 +62,7 @@ use crate::view::services::Verb;
 use crate::wait::{Target, outcome, until_running};
 
 /// Default deadline of the commands about cluster and nodes.
-pub const SHORT: Duration = Duration::from_secs(10);
+const SHORT: Duration = Duration::from_secs(10);
 
 /// Default deadline of reads, and of changes without the wait for their replicas.
 const NORMAL: Duration = Duration::from_secs(30);

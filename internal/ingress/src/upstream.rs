@@ -25,6 +25,7 @@ use http2_pool::{Http2Connection, Http2Pool, Window};
 mod answer_first;
 pub(crate) mod body;
 pub(crate) mod connect;
+pub(crate) mod executor;
 pub(crate) mod http2_pool;
 pub(crate) mod relay;
 #[cfg(test)]

@@ -1,10 +1,8 @@
 //! Holds the state that all connections of one thread share: tasks, counters and random numbers.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use hyper::rt::Executor;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -22,30 +20,6 @@ pub(crate) struct Worker {
     /// Cancelled when the stop begins.
     pub(crate) draining: CancellationToken,
     random: AtomicU64,
-}
-
-tokio::task_local! {
-    /// Ends the current task. The HTTP/2 library sends each upload in a task of its own, and offers no other way to end it.
-    pub(crate) static OWN_END: CancellationToken;
-}
-
-/// Runs the tasks that the HTTP/2 library starts as tasks of the worker.
-#[derive(Clone)]
-pub(crate) struct TrackedExecutor(pub(crate) TaskTracker);
-
-impl<F> Executor<F> for TrackedExecutor
-where
-    F: Future<Output: Send> + Send + 'static,
-{
-    fn execute(&self, task: F) {
-        let end = CancellationToken::new();
-        self.0.spawn(OWN_END.scope(end.clone(), async move {
-            tokio::select! {
-                () = end.cancelled() => {}
-                _done = task => {}
-            }
-        }));
-    }
 }
 
 impl Worker {

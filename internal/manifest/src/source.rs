@@ -19,6 +19,7 @@ mod profiles;
 mod project;
 mod reading;
 mod render;
+mod request;
 mod variables;
 
 #[cfg(test)]
@@ -27,7 +28,8 @@ mod tests;
 pub use files::{Disk, Files, MapFiles, ReadError};
 pub(crate) use paths::rebased;
 pub(crate) use project::read;
-pub use project::{COMPOSE_NAMES, MAX_TEXT_BYTES, Project, ProjectRequest, read_project};
+pub use project::{COMPOSE_NAMES, MAX_TEXT_BYTES, Project, read_project};
 pub use reading::{Reading, client_comments, empty_comment, with_reading_mark};
 pub(crate) use render::{finish_received, marked_service_keys};
-pub use variables::{COMPOSE_VARIABLES, PROJECT_VARIABLE};
+pub use request::{PROJECT_VARIABLE, ProjectRequest};
+pub use variables::COMPOSE_VARIABLES;

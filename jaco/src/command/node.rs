@@ -236,7 +236,8 @@ async fn join(arguments: &JoinArguments, invocation: &Invocation<'_>) -> Result<
     let mesh_problem = if has_mesh { crate::wait::mesh::problem(&others, invocation).await } else { None };
     if let Some(problem) = &mesh_problem {
         invocation.warn(&format!(
-            "this node has joined, but its containers do not reach those of other nodes: {problem}. `jaco doctor` checks it again"
+            "this node has joined, but its containers do not reach those of other nodes: {problem}. \
+             `jaco doctor` checks it again"
         ));
     }
     let view = Joined {

@@ -1,6 +1,7 @@
 //! Compares the files with what the cluster has of them: which reading the deployment has, and which notes its user has seen.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use jaco_client::Client;
 use jaco_manifest::model::Options;
@@ -12,9 +13,11 @@ use jaco_types::{ErrorCode, UserError};
 
 use super::manifest::{Reading, read};
 use super::project::Selection;
-use crate::command::SHORT;
 use crate::invocation::Invocation;
 use crate::view::remark::Remark;
+
+/// Deadline of a look at a deployment, as for the apply itself.
+const CALL: Duration = Duration::from_secs(30);
 
 /// The files in the way of docker compose or in the chosen one, and in the earlier way if that gives another result.
 pub struct Readings {
@@ -67,7 +70,7 @@ impl Readings {
         for (place, reading) in found.iter_mut().zip([Some(&self.first), self.earlier.as_ref()]) {
             let Some(name) = reading.and_then(|reading| reading.name.clone()) else { continue };
             let request = GetDeploymentRequest { name, revision: None };
-            match client.get_deployment(request, invocation.deadline(SHORT)).await {
+            match client.get_deployment(request, invocation.deadline(CALL)).await {
                 Ok(active) => *place = Some(active),
                 // The apply itself says why a token may not make this deployment.
                 Err(error) if matches!(error.code, ErrorCode::DeploymentNotFound | ErrorCode::PermissionDenied) => {}
@@ -105,11 +108,12 @@ impl Readings {
 fn kept_warning(compose: &Reading, earlier: &Reading) -> String {
     match compose.name.as_ref().filter(|_| compose.name != earlier.name) {
         Some(new) => format!(
-            "docker compose would call this project {new}. The deployment keeps its name and its data; `--reading compose` would \
-             make a second one, and `--reading earlier` ends this warning"
+            "docker compose would call this project {new}. The deployment keeps its name and its data; \
+             `--reading compose` would make a second one, and `--reading earlier` ends this warning"
         ),
-        None => "docker compose reads these files in another way, and this deployment keeps the earlier one. `--reading compose \
-                 --dry-run` shows what would change, and one apply with `--reading compose` switches for good"
+        None => "docker compose reads these files in another way, and this deployment keeps the earlier one. \
+                 `--reading compose --dry-run` shows what would change, and one apply with `--reading compose` \
+                 switches for good"
             .to_owned(),
     }
 }

@@ -6,19 +6,19 @@ use jaco_proto::v1::{CheckMeshRequest, CheckMeshResponse};
 use jaco_types::MESH_DETAIL;
 use tokio::time::Instant;
 
-use crate::command::SHORT;
 use crate::invocation::Invocation;
 
 /// The nodes exchange their keys through the store, and a first handshake that comes too early is repeated after 5 s.
 const PATIENCE: Duration = Duration::from_secs(12);
 const PAUSE: Duration = Duration::from_millis(100);
+const CALL: Duration = Duration::from_secs(10);
 
 /// Why the mesh does not reach all of the nodes `expected`. `None` if it does, or if the daemon cannot tell. Each path is tried with an
 /// echo, so both directions count.
 pub async fn problem(expected: &[&str], invocation: &Invocation<'_>) -> Option<String> {
     let (client, end) = (invocation.connect_locally().await.ok()?, Instant::now() + PATIENCE);
     loop {
-        let check = client.check_mesh(CheckMeshRequest { quick: true }, invocation.deadline(SHORT)).await.ok()?;
+        let check = client.check_mesh(CheckMeshRequest { quick: true }, invocation.deadline(CALL)).await.ok()?;
         let problem = problem_in(&check, expected)?;
         if check.problems.contains_key(MESH_DETAIL) || Instant::now() >= end {
             return Some(problem);

@@ -120,7 +120,11 @@ fn a_compose_file_alone_is_deployed_under_its_name_or_its_folders() {
         let end = apply(&fake, &folder, &[]);
         assert_eq!((end.code, end.stderr.lines().count()), (0, 1), "{end:?}");
         assert!(end.stderr.contains("called myshop, after its folder"), "{end:?}");
-        assert_eq!(sent(&fake), ("deployment: \"myshop\"\n".to_owned(), COMPOSE.to_owned()), "{name}");
+        assert_eq!(
+            sent(&fake),
+            ("deployment: \"myshop\"\n".to_owned(), format!("{COMPOSE}# x-jaco-reading: compose\n")),
+            "{name}"
+        );
     }
     let named = format!("name: ${{PROJECT:-blog}}\n{COMPOSE}");
     let (parent, folder) = folder(&[("stack.yml", &named), (".env", "PROJECT=news\n")]);

@@ -15,7 +15,9 @@ impl Front {
         let cluster = TestCluster::new(3, "10.244.0.0/16");
         let services = [("app", service(3, "{}")), ("db", service(1, "{}")), ("front", service(3, "{}"))];
         cluster.run(deployment_spec("shop", services));
-        Front { cluster, held: HeldAddresses::default() }
+        let front = Front { cluster, held: HeldAddresses::default() };
+        front.cluster.put(ReplicaObserved { container_id: Some("c0".to_owned()), ..front.observed("shop-front-0") });
+        front
     }
 
     fn with_client<T>(&mut self, work: impl FnOnce(&mut HeldAddresses, &Client) -> T) -> T {

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
-use http::Request;
+use http::{Request, Response};
+use hyper::body::Incoming;
 
-use super::outbound::Answer;
 use super::response_body::BorrowedConnection;
 use crate::proxy_protocol::Addresses;
 use crate::upstream::body::RequestBody;
 use crate::upstream::http2_pool::Window;
 use crate::upstream::{InFlightGuard, connect};
 use crate::worker::Worker;
+
+/// The head of a replica's answer, and the connection on which its body follows.
+pub(super) type Answer = (Response<Incoming>, BorrowedConnection);
 
 /// Why a try failed.
 pub(super) enum Failure {

@@ -9,7 +9,8 @@ use http::header::{CONNECTION, CONTENT_LENGTH, HeaderName, UPGRADE};
 use http_body::Body as _;
 use jaco_types::ForwardAuth;
 
-use super::outbound::{Answer, Outbound, Recipient};
+use super::attempt::Answer;
+use super::outbound::{Outbound, Recipient};
 use super::reply::Refusal;
 use super::routing::Routed;
 use crate::upstream::body::RequestBody;

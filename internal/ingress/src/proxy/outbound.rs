@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderMap, HeaderValue, TRANSFER_ENCODING, UPGRADE};
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{Method, Request, Response, Uri, Version};
-use hyper::body::Incoming;
+use http::{Method, Request, Uri, Version};
 use tokio::time::Instant;
 
-use super::attempt::{self, Failure};
+use super::attempt::{self, Answer, Failure};
 use super::reply::Refusal;
 use super::request_body::{EndsUpload, Upload};
 use super::response_body::BorrowedConnection;
@@ -25,9 +24,6 @@ use crate::worker::Worker;
 
 /// How often a held request tries again. No event tells when a program begins to listen.
 const HOLD_RETRY: Duration = Duration::from_millis(100);
-
-/// The head of a replica's answer, and the connection on which its body follows.
-pub(super) type Answer = (Response<Incoming>, BorrowedConnection);
 
 /// The service of a route that gets a request.
 #[derive(Clone, Copy)]

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use crate::proxy::exchange::Exchange;
 use crate::routes::live_route::RouteState;
 use crate::upstream::body::{RequestBody, UploadError};
-use crate::worker::OWN_END;
+use crate::upstream::executor::OWN_END;
 
 /// The progress of a request's body: whether reading it failed, and the task that sends it.
 #[derive(Default)]

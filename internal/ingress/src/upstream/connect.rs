@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::answer_first::AnswerFirst;
+use super::executor::TrackedExecutor;
 use super::http2_pool::{Http2Connection, Window};
 use super::lock;
 use crate::limits::Limits;
@@ -20,7 +21,7 @@ use crate::listen;
 use crate::proxy_protocol::Addresses;
 use crate::routes::table::UpstreamProtocol;
 use crate::upstream::{Http1Connection, Upstream};
-use crate::worker::{TrackedExecutor, Worker};
+use crate::worker::Worker;
 
 /// Bytes that an upstream may send over one HTTP/2 connection before clients take them. Many clients share the connection, and with a
 /// small window the slow ones would hold up the others. Each answer is limited by the window of its own stream.

@@ -9,8 +9,8 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 use super::body::RequestBody;
+use super::executor::TrackedExecutor;
 use super::lock;
-use crate::worker::TrackedExecutor;
 
 /// The part of a connection that its task runs. Only this part knows the upstream's limit of streams.
 pub(super) type Driver = Mutex<http2::Connection<TokioIo<TcpStream>, RequestBody, TrackedExecutor>>;

@@ -125,7 +125,7 @@ async fn headers_max_body_redirect_and_timeout() {
     }
     ingress
         .apply(&table_with(&[], json!({"redirect": {"to": "https://b.example/", "status": 301, "keep_path": true}})));
-    assert_eq!(ask(address, "//x?y", &[]).await.headers["location"], "https://b.example/x?y");
+    assert_eq!(ask(address, "//x?y", &[]).await.headers["location"], "https://b.example//x?y");
     ingress.apply(&table_with(&[silent.address], json!({"timeout_ms": 50})));
     assert_eq!(ask(address, "/", &[]).await.status, 504);
 }

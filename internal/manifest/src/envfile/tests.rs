@@ -105,7 +105,7 @@ fn raw_values_are_taken_literally() {
 #[test]
 fn mistakes_have_a_line_and_no_values() {
     assert_eq!(
-        refused(b"A=1\n=2\nB C=3\nD='x' y\nE=${\nF=1\n"),
+        refused(b"A=1\n=2\nB C=3\nD='x' y'\nE=${\nF=1\n"),
         [
             "x.env:2:1: a variable name is missing before the `=`",
             "x.env:3:1: `B C` is not a variable name; a line is `NAME=value`",

@@ -5,9 +5,8 @@ use std::collections::HashSet;
 use jaco_types::ErrorCode;
 
 use super::files::{Files, ReadError};
-use super::project::ProjectRequest;
 use super::reading::Reading;
-use super::variables::PROJECT_VARIABLE;
+use super::request::{PROJECT_VARIABLE, ProjectRequest};
 use super::{folder, paths};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::{Interpolator, Variables};

@@ -8,6 +8,7 @@ use super::documents::{Location, ProjectReader};
 use super::files::Files;
 use super::include::{Merged, merged};
 use super::reading::Reading;
+use super::request::ProjectRequest;
 use super::{environment, executables, folder, paths, profiles, render, variables};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::Variables;
@@ -23,29 +24,6 @@ const OVERRIDE_NAMES: [&str; 4] =
 
 /// Maximum number of bytes of each of the two texts that are sent; the daemon refuses longer texts.
 pub const MAX_TEXT_BYTES: usize = 256 * 1024;
-
-/// The files of a project, and the settings to read them with.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct ProjectRequest {
-    /// Path of `jaco.yaml`; `None` when a compose file is checked alone.
-    pub jaco_path: Option<String>,
-    /// Paths of the compose files, later ones over earlier ones; empty means the default names beside `jaco.yaml`.
-    pub compose: Vec<String>,
-    /// Active profiles; `*` is all of them.
-    pub profiles: Vec<String>,
-    /// Files of variables in place of the project's own, later ones over earlier ones.
-    pub env_files: Vec<String>,
-    /// Variables given by name; they win over those of any file.
-    pub variables: Variables,
-    /// Those of [`COMPOSE_VARIABLES`](super::COMPOSE_VARIABLES) that the shell has.
-    pub compose_variables: Variables,
-    /// The way to read the files.
-    pub reading: Reading,
-    /// The value of `COMPOSE_PROJECT_NAME`, unless a variable has that name.
-    pub project_name: Option<String>,
-    /// The absolute path at which relative ones begin, for `${PWD}`.
-    pub current_folder: Option<String>,
-}
 
 /// A project that was read.
 #[derive(Debug)]

@@ -3,15 +3,13 @@
 use jaco_types::ErrorCode;
 
 use super::documents::{ProjectReader, located};
-use super::project::ProjectRequest;
 use super::reading::Reading;
+use super::request::{PROJECT_VARIABLE, ProjectRequest};
 use super::{environment, paths};
 use crate::diagnostic::{Diagnostic, INFORMS, Severity};
 use crate::interpolate::Variables;
 use crate::yaml::{Node, Position, quote};
 
-/// The variable that names a project.
-pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 pub(super) const PROFILES: &str = "COMPOSE_PROFILES";
 const FILE: &str = "COMPOSE_FILE";
 const SEPARATOR: &str = "COMPOSE_PATH_SEPARATOR";

@@ -138,7 +138,10 @@ fn is_listed(key: &str, ours: &Values, theirs: &Values) -> bool {
             let is_same_number =
                 our.parse::<f64>().is_ok_and(|number| our.starts_with('0') || their.parse() == Ok(number));
             let is_same_boolean = matches!(their.as_str(), "true" | "false") && our.eq_ignore_ascii_case(their);
-            is_same_number || is_same_boolean || (our.is_empty() && their.starts_with('#'))
+            is_same_number
+                || is_same_boolean
+                || our.strip_suffix('\n') == Some(their)
+                || (our.is_empty() && their.starts_with('#'))
         }
         ("command" | "entrypoint", ..) => {
             let mut words = ours.iter().filter(|(name, _)| name.starts_with(kind)).map(|(_, word)| word);

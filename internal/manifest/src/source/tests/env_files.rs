@@ -23,7 +23,7 @@ fn files_are_folded_into_environment_and_labels() {
     becomes("{env_file: ['./b.env'], environment: {B: own, C: true}}", "{environment: {B: own, C: true}}");
     becomes("{env_file: b.env, environment: [B=own, C]}", "{environment: {B: own, C: }}");
     becomes("{env_file: b.env, environment: {B: ''}}", "{environment: {B: ''}}");
-    becomes("{env_file: b.env, environment: {B: }}", "{environment: {B: '2 # x'}}");
+    becomes("{env_file: b.env, environment: {B: }}", "{environment: {B: }}");
     becomes("{env_file: b.env, environment: }", "{environment: {B: '2 # x'}}");
     becomes("{env_file: [{path: raw.env, format: raw}]}", "{environment: {R: '\"$V\" # kept'}}");
     becomes("{env_file: [{path: no.env, required: false}, {path: b.env}]}", "{environment: {B: '2 # x'}}");
@@ -70,8 +70,8 @@ fn keys_without_a_value_get_the_projects_variable() {
     becomes("{environment: {FROM: , A: 1}}", "{environment: {FROM: file, A: 1}}");
     let project = service("{environment: {NOPE: , NOPE2: null}}").ok();
     let notes = warnings(&project);
-    assert_eq!(notes.len(), 2, "{notes:?}");
-    assert!(notes[0].contains("services.s.environment.NOPE: `NOPE` has no value here"), "{notes:?}");
+    assert_eq!(notes.len(), 1, "{notes:?}");
+    assert!(notes[0].contains("services.s.environment.NOPE: `NOPE`, `NOPE2` have no value here"), "{notes:?}");
     // Every process has a `PATH`, but the process environment is not used.
     becomes("{environment: [PATH]}", "{environment: [PATH]}");
     let twice = Case::new(&[("compose.yml", "services: {a: {environment: [X]}, b: {environment: [X]}}")]).ok();

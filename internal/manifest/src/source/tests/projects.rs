@@ -18,7 +18,7 @@ fn the_first_default_name_counts_with_its_override() {
     let case = Case::new(&[("compose.yaml", WEB), ("docker-compose.yml", "services: {other: {image: b}}")]);
     case.becomes(WEB);
     assert!(warnings(&case.ok())[0].contains("`compose.yaml` is used and not docker-compose.yml"));
-    Case::new(&[]).fails("no compose file beside `jaco.yaml`: looked for compose.yml, compose.yaml,");
+    Case::new(&[]).fails("no compose file beside `jaco.yaml`: looked for compose.yaml, compose.yml,");
     Case::new(&[("other/compose.yml", WEB)]).fails("pass its path with --compose");
 }
 

@@ -3,7 +3,7 @@
 use super::Case;
 use crate::{Node, Reading};
 
-/// The value at a dotted path in each reading, or the first error.
+/// The value at a dotted path in each reading, or the diagnostics.
 fn both(mut case: Case, path: &str) -> [String; 2] {
     case.request.current_folder = Some("/home/me/shop".to_owned());
     case.request.project_name = Some("shop".to_owned());
@@ -11,7 +11,7 @@ fn both(mut case: Case, path: &str) -> [String; 2] {
         case.request.reading = reading;
         let project = match case.read() {
             Ok(project) => project,
-            Err(problems) => return problems[0].clone(),
+            Err(problems) => return problems.join("\n"),
         };
         let found =
             path.split('.').try_fold(&project.compose, |node, key| node.get(key).or_else(|| node.as_list()?.first()));
