@@ -8,6 +8,8 @@ use jaco_proto::v1;
 /// The time before a change is made of up to five such spans.
 const SPAN: Duration = Duration::from_mins(1);
 const SPANS: usize = 5;
+/// If the share of errors was higher in this last part of it, that counts: the containers that fail go on for a while after a repair.
+const LATELY: Duration = Duration::from_secs(10);
 /// A route is reported until this long after the last rollout of its deployment has ended.
 const AFTERWARDS: Duration = Duration::from_mins(1);
 
@@ -28,6 +30,8 @@ struct Tracked {
     last: Reading,
     /// Counts at the beginning of each span, the oldest first.
     marks: VecDeque<(Instant, (u64, u64))>,
+    /// The counts of the readings within [`LATELY`].
+    late_marks: VecDeque<(Instant, (u64, u64))>,
     change: Option<Change>,
 }
 
@@ -53,7 +57,12 @@ impl AnswerCounter {
     ) -> BTreeMap<String, v1::RouteAnswers> {
         let (mut known, mut reports) = (std::mem::take(&mut self.0), BTreeMap::new());
         for (name, last) in readings {
-            let mut tracked = known.remove(&name).unwrap_or(Tracked { last, marks: VecDeque::new(), change: None });
+            let mut tracked = known.remove(&name).unwrap_or(Tracked {
+                last,
+                marks: VecDeque::new(),
+                late_marks: VecDeque::new(),
+                change: None,
+            });
             reports.extend(tracked.follow(last, now).map(|report| (name.clone(), report)));
             self.0.insert(name, tracked);
         }
@@ -65,13 +74,18 @@ impl Tracked {
     fn follow(&mut self, reading: Reading, now: Instant) -> Option<v1::RouteAnswers> {
         let last = std::mem::replace(&mut self.last, reading);
         if reading.attempt != last.attempt {
-            let before = difference(last.counts, self.marks.front().map_or(last.counts, |(_, counts)| *counts));
+            let [usual, late] = [&self.marks, &self.late_marks]
+                .map(|marks| difference(last.counts, marks.front().map_or(last.counts, |(_, counts)| *counts)));
+            let is_worse_lately = u128::from(late.1) * u128::from(usual.0) > u128::from(usual.1) * u128::from(late.0);
+            let before = if is_worse_lately { late } else { usual };
             self.change = Some(Change { before, start: last.counts, until: now + AFTERWARDS });
         }
         if self.marks.back().is_none_or(|(at, _)| now.duration_since(*at) >= SPAN) {
             self.marks.push_back((now, reading.counts));
             self.marks.drain(..self.marks.len().saturating_sub(SPANS));
         }
+        self.late_marks.retain(|(at, _)| now.duration_since(*at) < LATELY);
+        self.late_marks.push_back((now, reading.counts));
         let change = self.change.as_mut()?;
         if reading.is_rolling {
             change.until = now + AFTERWARDS;
@@ -103,5 +117,11 @@ mod tests {
         assert_eq!([read(962, 513, 2, true), read(963, 518, 2, false)], [Some([2400, 0, 0, 0]); 2]);
         assert_eq!(read(1099, 520, 2, false), Some([2400, 0, 1360, 2]));
         assert!(read(1158, 520, 2, false).is_some() && read(1159, 520, 2, false).is_none());
+        assert!((1160..1180).all(|second| read(second, 520 + (second - 1159) * 10, 2, false).is_none()));
+        assert_eq!(
+            read(1180, 730, 3, false),
+            Some([90, 90, 10, 10]),
+            "a repair inherits the errors of the last seconds"
+        );
     }
 }

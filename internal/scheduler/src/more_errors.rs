@@ -5,7 +5,9 @@
 use std::collections::BTreeMap;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{ClusterMeta, Deployment, MoreErrors, Rollout, RolloutState, Route, Stored};
+use jaco_types::{
+    ClusterMeta, Deployment, DeploymentRevision, MoreErrors, RevisionKind, Rollout, RolloutState, Route, Stored,
+};
 
 use crate::draft;
 use crate::usage::{RouteAnswers, Usage};
@@ -26,6 +28,15 @@ pub fn note_more_errors(view: &View, term: u64, usage: &Usage) -> Vec<Transactio
     for (name, answers) in &usage.answers {
         let Some(route) = view.get::<Route>(name) else { continue };
         let Some(deployment) = view.get::<Deployment>(route.deployment.as_str()) else { continue };
+        // On the way back the errors come from the release that is taken back, and nothing is left to go back to.
+        let active =
+            view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&deployment.name, deployment.active_revision));
+        let aborted = deployment.outcomes.last_abort.as_ref().map(|abort| abort.target_revision);
+        if aborted > Some(deployment.active_revision)
+            || active.is_some_and(|revision| revision.kind == RevisionKind::Rollback)
+        {
+            continue;
+        }
         let Some(found) = rise(route, deployment, *answers) else { continue };
         // The route's own service may be a proxy, so the cause can be in any service of the deployment.
         let is_of_release = |rollout: &&Rollout| {

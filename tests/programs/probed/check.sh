@@ -12,6 +12,6 @@ apply -e RELEASE=2
 lacks curl cat failures
 refuses max_5xx apply -e RELEASE=broken
 soon says 'release 2' ask
-says rollout_more_errors jaco events probed
+says ROLLOUT_MORE_ERRORS jaco events probed
 touch enough
 wait

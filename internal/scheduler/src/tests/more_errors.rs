@@ -63,4 +63,5 @@ fn with_a_limit_the_rollout_stays_open_for_a_while_and_a_rise_above_it_aborts() 
     let deployment = world.deployment("shop");
     assert_eq!(deployment.active_revision, 1);
     assert!(deployment.outcomes.last_abort.unwrap().reason.ends_with("to 5.1 %, above its `max_5xx`"));
+    assert_eq!(report(&world, 59, 1000), 0, "the way back is not judged");
 }
