@@ -112,7 +112,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// The detail of a note that only says what was read. It is no finding, so `--strict` lets it pass.
+/// The detail of a remark on what was chosen to be read. It is no finding in the files, so `--strict` lets it pass.
 pub(crate) const INFORMS: &str = "informs";
 
 /// All diagnostics of a manifest, in the order found. Reading goes on after an error, so that all problems are reported at once.

@@ -60,7 +60,7 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Reading {
     let mut reading = check_project(&project.files, &project.request, selection.strict, environment);
     if shell_wins && !reading.passed_over.is_empty() {
         // The values may change the deployment's name, and make the files ask for further variables.
-        return read(&selection.with_shell_values(&reading.passed_over), environment);
+        return read(&selection.with_shell_values(&reading.passed_over, environment), environment);
     }
     (reading.is_chosen, reading.name) = (selection.reading.is_some(), project.request.project_name);
     reading.remarks.splice(0..0, project.warning.map(|message| Remark::plain("warning", message)));
@@ -94,7 +94,7 @@ pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Read
             let request = ProjectRequest { compose: selection.compose.clone(), ..request };
             let reading = check_project(&Disk::new("."), &request, selection.strict, environment);
             if selection.shell_variables && !reading.passed_over.is_empty() {
-                return read_compose(&selection.with_shell_values(&reading.passed_over), environment);
+                return read_compose(&selection.with_shell_values(&reading.passed_over, environment), environment);
             }
             reading
         }

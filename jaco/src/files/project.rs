@@ -9,6 +9,7 @@ use jaco_manifest::{
 };
 use jaco_types::{DeploymentName, ErrorCode, UserError};
 
+use super::shell;
 use crate::global::Environment;
 
 /// The arguments about files that `apply` and `validate` share.
@@ -73,7 +74,7 @@ impl Selection {
             variables: self.env.iter().map(variable).collect::<Result<_, _>>()?,
             compose_variables: COMPOSE_VARIABLES
                 .iter()
-                .filter_map(|name| Some(((*name).to_owned(), environment(name)?)))
+                .filter_map(|name| Some(((*name).to_owned(), shell::value(name, environment)?)))
                 .collect(),
             reading: self.reading.unwrap_or_default(),
             current_folder: current_folder(environment),
@@ -81,9 +82,10 @@ impl Selection {
         })
     }
 
-    /// The same, with `-e NAME` for each of these variables.
-    pub fn with_shell_values(&self, names: &[String]) -> Selection {
-        Selection { env: [&self.env[..], names].concat(), ..self.clone() }
+    /// The same, with the shell's values of these variables as if `-e` gave them.
+    pub fn with_shell_values(&self, names: &[String], environment: Environment<'_>) -> Selection {
+        let given = names.iter().map(|name| format!("{name}={}", shell::value(name, environment).unwrap_or_default()));
+        Selection { env: self.env.iter().cloned().chain(given).collect(), ..self.clone() }
     }
 
     /// Whether `-e` gives this variable.

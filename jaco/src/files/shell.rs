@@ -11,6 +11,11 @@ use crate::view::remark::Remark;
 /// Names in the warning.
 const NAMED: usize = 8;
 
+/// The shell's value of a variable. Unlike for the program's own settings, an empty one counts.
+pub(super) fn value(name: &str, environment: Environment<'_>) -> Option<String> {
+    environment(name).or_else(|| std::env::var(name).ok().filter(String::is_empty))
+}
+
 /// The names of these variables. One that `-e` gives is not among them.
 pub(super) fn passed_over(
     checked: &Checked,
@@ -26,7 +31,7 @@ pub(super) fn passed_over(
     let used = in_files.chain(of_secrets).chain(missed(checked)).filter(is_ordinary);
     let own = |name: &str| checked.project.as_ref()?.variables.get(name);
     used.filter(|name| !request.variables.contains_key(*name))
-        .filter(|name| environment(name).is_some_and(|value| own(name) != Some(&value)))
+        .filter(|name| value(name, environment).is_some_and(|value| own(name) != Some(&value)))
         .cloned()
         .collect()
 }

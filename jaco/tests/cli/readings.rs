@@ -118,6 +118,8 @@ fn other_values_of_the_shell_are_named_and_win_when_asked() {
         "{:?}",
         won.end
     );
+    assert!(shop.apply(&[], &[("WHO", "")]).end.stderr.contains("other values for WHO"));
+    assert!(!shop.apply(&["--shell-variables"], &[("WHO", "")]).compose.contains("file"));
     assert_eq!(shop.jaco(&["validate", "--strict"], &shell).code, 0, "neither this nor reading .env is a finding");
 }
 

@@ -9,7 +9,7 @@ use super::route_options::is_word;
 use super::route_target::port;
 use crate::reading::keys::Table;
 use crate::reading::read;
-use crate::reading::report::{Field, Report};
+use crate::reading::report::{Field, Report, shorten};
 use crate::reading::scalar::parse_bool;
 
 /// Interval, timeout and retries. A restart costs more than a pause in the routing, so `alive` is the more patient one.
@@ -56,6 +56,10 @@ struct Given {
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> Option<Probe> {
     let (mut common, mut start_period, mut own) = (Given::default(), START_PERIOD, [None, None]);
     if field.scalar().is_some() {
+        if let Some(path) = field.scalar().map(|scalar| &scalar.text).filter(|text| text.starts_with('/')) {
+            report.invalid(field, format!("a path needs its key: write `probe: {{http: {}}}`", shorten(path)));
+            return None;
+        }
         read::word(report, field, &["tcp"])?;
         common.way = Some(None);
     } else {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_types::ErrorCode;
 
 use super::documents::located;
-use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
+use crate::diagnostic::{Diagnostic, Diagnostics, INFORMS, Severity};
 use crate::yaml::{Node, Value, quote};
 
 /// Removes each service that has profiles of which none is active, and the key `profiles` from the others. It is an error when a
@@ -34,6 +34,21 @@ pub(super) fn apply(document: &mut Node, active: &[String], diagnostics: &mut Di
                 check(&service.key, &mut service.value, &dropped, diagnostics);
             }
         }
+    }
+}
+
+/// Warns of active profiles that no service has: after a typo, the apply removes the services that were meant.
+pub(super) fn warn_of_unknown(document: &Node, active: &[String], diagnostics: &mut Diagnostics) {
+    let services = document.get("services").map(Node::entries).unwrap_or_default().iter();
+    let known: BTreeSet<String> =
+        services.filter_map(|service| names(service.value.get("profiles")?).ok()).flatten().collect();
+    let unknown =
+        Vec::from_iter(active.iter().filter(|name| *name != "*" && !known.contains(*name)).map(|name| quote(name)));
+    if !unknown.is_empty() && !known.is_empty() {
+        let message = format!("no service has the profile {}", unknown.join(" or "));
+        let mut warning = Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message);
+        warning.details.insert(INFORMS.to_owned(), "profiles".to_owned());
+        diagnostics.push(warning);
     }
 }
 

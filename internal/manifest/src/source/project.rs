@@ -126,6 +126,11 @@ fn files_and_variables(
     }
     let named = variables::compose_files(&variables).into_iter().filter(|_| request.reading == Reading::Compose);
     let named: Vec<String> = named.map(|path| paths::join(directory, &path)).collect();
+    if let Some(missing) = named.iter().find(|path| !reader.files.exists(path)) {
+        let message = format!("COMPOSE_FILE names {}, which does not exist; `:` separates its paths", quote(missing));
+        reader.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));
+        return (Vec::new(), variables);
+    }
     let Some(own_directory) = named.first().map(|first| paths::directory(first)) else {
         return (discover(reader, request), variables);
     };
@@ -189,6 +194,7 @@ fn finish(
         }
         executables::apply(reader, &mut tree);
     }
+    profiles::warn_of_unknown(&tree, &active, &mut reader.diagnostics);
     profiles::keep_for_jobs(&mut tree, &active, jaco);
     profiles::apply(&mut tree, &active, &mut reader.diagnostics);
     let copied_bytes = environment::apply(reader, &mut tree, variables);

@@ -14,9 +14,10 @@ pub(super) const PROFILES: &str = "COMPOSE_PROFILES";
 const FILE: &str = "COMPOSE_FILE";
 const SEPARATOR: &str = "COMPOSE_PATH_SEPARATOR";
 const ENV_FILES: &str = "COMPOSE_ENV_FILES";
+const NO_ENV_FILE: &str = "COMPOSE_DISABLE_ENV_FILE";
 
 /// The variables that count in the shell too.
-pub const COMPOSE_VARIABLES: [&str; 5] = [PROJECT_VARIABLE, PROFILES, FILE, SEPARATOR, ENV_FILES];
+pub const COMPOSE_VARIABLES: [&str; 6] = [PROJECT_VARIABLE, PROFILES, FILE, SEPARATOR, ENV_FILES, NO_ENV_FILE];
 
 /// The parts of a variable that is a list.
 pub(super) fn list(variables: &Variables, name: &str, separator: &str) -> Vec<String> {
@@ -65,7 +66,9 @@ fn files(
         return vec![(paths::join(directory, path), Some(node.at.clone()))];
     }
     let named = list(given, ENV_FILES, ",");
-    if !named.is_empty() {
+    if !named.is_empty()
+        || given.get(NO_ENV_FILE).is_some_and(|text| matches!(text.to_lowercase().as_str(), "1" | "true"))
+    {
         return unplaced(named);
     }
     let default = paths::join(&reader.project_directory, ".env");

@@ -33,7 +33,9 @@ fn the_variables_of_compose_choose_files_and_profiles() {
     let profiled = || web("profiles: [b]", &[(".env", "COMPOSE_PROFILES=a, b"), ("other.env", "")]);
     assert_eq!(both(profiled(), "services.web.image"), ["a", "-"]);
     assert_eq!(both(profiled().profiles(&["c"]), "services.web.image"), ["-", "-"]);
-    for (name, value) in [("COMPOSE_PROFILES", "c"), ("COMPOSE_ENV_FILES", "other.env")] {
+    for (name, value) in
+        [("COMPOSE_PROFILES", "c"), ("COMPOSE_ENV_FILES", "other.env"), ("COMPOSE_DISABLE_ENV_FILE", "1")]
+    {
         let mut in_shell = profiled();
         in_shell.request.compose_variables.insert(name.to_owned(), value.to_owned());
         assert_eq!(both(in_shell, "services.web.image"), ["-", "-"], "{name}");
@@ -92,4 +94,12 @@ fn copies_of_an_env_file_are_named_as_the_cause_of_a_size() {
         let errors = Case::new(&[("compose.yaml", &format!("services:{compose}")), ("app.env", &file)]).errors();
         assert!(matches!(&errors[..], [only] if only.contains("its own copy of its `env_file`")), "{errors:?}");
     }
+}
+
+#[test]
+fn a_mistyped_profile_or_list_of_files_is_named() {
+    let remarks = web("profiles: [debug]", &[]).profiles(&["debgu"]).ok().diagnostics.into_vec();
+    assert_eq!(remarks[0].message, "no service has the profile `debgu`");
+    let errors = web("", &[(".env", "COMPOSE_FILE=compose.yaml,b.yaml")]).errors();
+    assert!(errors[1].starts_with("COMPOSE_FILE names `compose.yaml,b.yaml`"), "{errors:?}");
 }
