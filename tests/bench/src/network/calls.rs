@@ -8,7 +8,7 @@ use anyhow::ensure;
 use jaco_e2e::{Project, WEB_IMAGE};
 use jaco_lab::Host;
 
-use super::{Container, comparison, in_turn, long_link, shell};
+use super::{Container, comparison, in_turn, long_link, shell, when_ready};
 use crate::report::{Bar, Figure, Report};
 use crate::{Settings, hosts};
 
@@ -16,7 +16,7 @@ const PORT: u16 = 9000;
 const UPLOAD_BYTES: u64 = 256 << 20;
 
 fn apply(host: &Host, routes: &str) -> anyhow::Result<()> {
-    let services = ["callee", "caller", "plain"];
+    let services = ["callee", "caller", "plain", "stale"];
     let placed = services.map(|name| format!("{{name: {name}, placement: hosts, hosts: [host1]}}")).join(", ");
     let compose = services.map(|name| format!("{name}: {{image: '{WEB_IMAGE}', stop_grace_period: 0s}}")).join(", ");
     let project = Project::new(
@@ -32,10 +32,12 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let host = lab.host(1);
     apply(host, "")?;
     let retired = Container::of_service(host, "callee")?.address;
-    host.jaco(&["exec", "bench/caller", "wget", "-qO-", "callee:8080/cgi-bin/show"])?;
+    host.jaco(&["exec", "bench/stale", "wget", "-qO-", "callee:8080/cgi-bin/show"])?;
     host.jaco_json(&["restart", "bench/callee", "--wait"])?;
-    let [callee, caller, plain] = ["callee", "caller", "plain"].map(|name| Container::of_service(host, name));
-    let (callee, caller, plain) = (callee?, caller?, plain?);
+    // The old container may still be stopping.
+    let [callee, caller, plain, stale] =
+        ["callee", "caller", "plain", "stale"].map(|name| when_ready(|| Container::of_service(host, name)));
+    let (callee, caller, plain, stale) = (callee?, caller?, plain?, stale?);
     ensure!(callee.address != retired, "the new container has the old address");
     shell(host, &plain.enter("nft delete table inet jaco"))?;
     let listener = callee.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)))?;
@@ -43,7 +45,8 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(answer(&stream))));
 
     let (rounds, length) = (settings.rounds(9, 1), settings.seconds(1.0, 0.3));
-    let ways = [(&caller, callee.address), (&plain, callee.address), (&caller, retired)];
+    // Each way has its own caller. The two ways of one caller would contend for its ports at this rate.
+    let ways = [(&caller, callee.address), (&plain, callee.address), (&stale, retired)];
     let rates = in_turn(rounds, &ways, |(from, to)| from.inside(|| calls_per_second(*to, length)))?;
     let bar = Some(Bar::RatioAtLeast(0.95));
     for (name, ours) in [("calls between containers", &rates[0]), ("calls to a retired address", &rates[2])] {

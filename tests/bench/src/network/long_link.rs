@@ -12,8 +12,8 @@ use jaco_lab::Host;
 use super::shell;
 
 const DEVICE: &str = "far0";
-/// Large, so that the two threads of each direction are not the limit.
-const MTU: usize = 32_000;
+/// As on the internet. With a larger one the kernel widens its own window at another pace.
+const MTU: usize = 1500;
 /// The address of the second host on the link.
 pub(super) const FAR_END: &str = "192.0.2.2";
 
@@ -21,7 +21,10 @@ pub(super) const FAR_END: &str = "192.0.2.2";
 pub(super) fn join(near: &Host, far: &Host, one_way: Duration) -> anyhow::Result<()> {
     let open = |host: &Host, address: &str| {
         let device = host.inside(open_device)??;
-        shell(host, &format!("ip address add {address}/30 dev {DEVICE}; ip link set {DEVICE} mtu {MTU} up"))?;
+        shell(
+            host,
+            &format!("ip address add {address}/30 dev {DEVICE}; ip link set {DEVICE} mtu {MTU} txqueuelen 10000 up"),
+        )?;
         anyhow::Ok(device)
     };
     let (near, far) = (open(near, "192.0.2.1")?, open(far, FAR_END)?);
