@@ -11,17 +11,19 @@ use crate::routes::live_route::RouteState;
 use crate::worker::Worker;
 use activity::Activity;
 use opening::Peer;
-use unread_frames::UnreadFrames;
 
 pub(crate) mod accept;
 pub(crate) mod activity;
 pub(crate) mod admission;
 mod connection;
+mod http2;
+pub(crate) mod http2_body;
 mod opening;
 pub(crate) mod rates;
+mod read_ahead;
+mod read_turn;
 mod small_writes;
 mod transport;
-pub(crate) mod unread_frames;
 
 /// A client's connection, shared by its requests and by the tunnel that one of them may open.
 pub(crate) struct ClientConnection {
@@ -32,8 +34,6 @@ pub(crate) struct ClientConnection {
     pub(crate) peer: Peer,
     /// The route for which the connection is counted.
     pub(crate) first_route: OnceLock<Arc<RouteState>>,
-    /// Only for HTTP/2.
-    pub(crate) unread: UnreadFrames,
 }
 
 impl ClientConnection {
@@ -50,7 +50,6 @@ impl ClientConnection {
 
 impl Drop for ClientConnection {
     fn drop(&mut self) {
-        self.unread.connection_ends(self);
         self.worker.closed();
         if let Some(counters) = self.first_route.get().and_then(|route| route.counters.get(self.worker.index)) {
             counters.connections.fetch_sub(1, Relaxed);

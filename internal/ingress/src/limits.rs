@@ -40,8 +40,6 @@ pub struct Limits {
     /// Bytes that all HTTP/2 connections may hold of such bodies, beyond what their requests have reserved. Above it, a connection is read
     /// only as fast as replicas take its bodies.
     pub read_ahead: usize,
-    /// The same for one connection: its whole window, with the buffers of its frames.
-    pub read_ahead_per_connection: usize,
     /// Bytes of an answer that an h2c replica on another node may send before the client takes them: 300 Mbit/s at 25 ms.
     pub distant_answer_bytes: usize,
     /// Answers that may use that much at once. Further ones get `piece_bytes`.
@@ -54,6 +52,8 @@ pub struct Limits {
     /// Time for which a body may stand still because the client neither sends nor takes its next part, or because the replica does not
     /// take it. Then the connection is closed; over HTTP/2 only the request ends.
     pub stall_timeout: Duration,
+    /// Time an HTTP/2 client that has been silent for `stall_timeout` has to answer a ping.
+    pub ping_timeout: Duration,
     /// Time to connect to an upstream. Short, as another replica may answer at once.
     pub connect_timeout: Duration,
     /// Time an upstream may take until its answer begins; `None`: no limit, as long polls need.
@@ -117,12 +117,12 @@ impl Default for Limits {
             http2_stream_window: 8 * 1024 * 1024,
             http2_window: 20 * 1024 * 1024,
             read_ahead: 256 * 1024 * 1024,
-            read_ahead_per_connection: 48 * 1024 * 1024,
             distant_answer_bytes: 2 * 1024 * 1024,
             distant_answers: 64,
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(620),
             stall_timeout: Duration::from_secs(60),
+            ping_timeout: Duration::from_secs(20),
             connect_timeout: Duration::from_secs(3),
             response_timeout: None,
             upstream_idle: 128,
@@ -164,14 +164,6 @@ impl Limits {
         let most = 2 * self.header_bytes.max(UPLOAD_BYTES) + self.piece_bytes;
         let body = body.and_then(|length| usize::try_from(length).ok()).map_or(most, |length| length.min(most));
         head + body + 2 * self.piece_bytes
-    }
-
-    /// The windows of a stream and of its connection.
-    ///
-    /// A call to an h2c service may stream small messages both ways. A wide window would let more of them wait than there is memory for.
-    /// The connection would then not be read, and the client's leave to send the answers would be stuck behind them.
-    pub(crate) fn http2_windows(&self, may_reach_h2c: bool) -> (u32, u32) {
-        if may_reach_h2c { (UPLOAD_BYTES as u32, 1024 * 1024) } else { (self.http2_stream_window, self.http2_window) }
     }
 
     /// Whether an answer over HTTP/2 waits because the client's network is slow, not because the client neglects this answer.

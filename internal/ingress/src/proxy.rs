@@ -3,7 +3,6 @@
 //! The order is: ACME challenge, route, redirect to HTTPS, `allow`, `rate_limit`, `redirect`, `max_body`, `basic_auth`, `forward_auth`,
 //! `headers`, replica.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,10 +10,8 @@ use http::header::{CONNECTION, HOST, HeaderValue, UPGRADE};
 use http::uri::PathAndQuery;
 use http::{Method, Request, Response, StatusCode, Version};
 use http_body::Body as _;
-use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 
-use crate::client::ClientConnection;
 use crate::client::rates::Subject;
 use crate::routes::path::Target;
 use crate::upstream::body::RequestBody;
@@ -24,7 +21,7 @@ use exchange::Exchange;
 use origin::Origin;
 use outbound::{Outbound, Recipient};
 use reply::Refusal;
-use request_body::{Upload, stream_body};
+use request_body::{ClientBody, Upload, stream_body};
 use response_body::ResponseBody;
 use routing::{Destination, Routed};
 use tally::Tally;
@@ -49,10 +46,8 @@ mod tunnel;
 type Outcome = Result<Response<ResponseBody>, Refusal>;
 
 /// Answers one request. Never fails: a request that cannot be forwarded gets an answer from the ingress itself.
-pub(crate) async fn serve(
-    client: Arc<ClientConnection>,
-    request: Request<Incoming>,
-) -> Result<Response<ResponseBody>, Infallible> {
+pub(crate) async fn serve(exchange: Arc<Exchange>, request: Request<Option<ClientBody>>) -> Response<ResponseBody> {
+    let client = Arc::clone(&exchange.client);
     let (shared, peer, version) = (&client.worker.shared, &client.peer, request.version());
     let mut origin = Origin { address: peer.addresses.client.ip().to_canonical(), scheme: peer.scheme };
     if peer.is_trusted {
@@ -60,25 +55,25 @@ pub(crate) async fn serve(
     }
     let line = shared.access_log.as_ref().map(|log| log.begin(&request, origin.address, origin.scheme.as_str()));
     let mut tally = Tally::begin(&client, line);
-    let mut response = route(&client, origin, request, &mut tally).await.unwrap_or_else(Refusal::response);
+    let mut response = route(exchange, origin, request, &mut tally).await.unwrap_or_else(Refusal::response);
     tally.status = response.status().as_u16();
     if client.worker.is_draining() && version < Version::HTTP_2 && response.status() != StatusCode::SWITCHING_PROTOCOLS
     {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    Ok(response.map(|body| body.with_tally(tally)))
+    response.map(|body| body.with_tally(tally))
 }
 
 async fn route(
-    client: &Arc<ClientConnection>,
+    exchange: Arc<Exchange>,
     origin: Origin,
-    request: Request<Incoming>,
+    request: Request<Option<ClientBody>>,
     tally: &mut Tally,
 ) -> Outcome {
     if request.method() == Method::CONNECT {
         return Err(Refusal::Connect);
     }
-    let exchange = streams::exchange_of(client);
+    let client = &Arc::clone(&exchange.client);
     let (parts, body) = request.into_parts();
     // From here on, a body that is dropped before its end is noticed.
     let (body, upload) = stream_body(body, &exchange);

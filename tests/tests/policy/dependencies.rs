@@ -99,6 +99,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("bollard", &["jaco-runtime"]),
     ("gotatun", &["jaco-discovery"]),
     ("instant-acme", &["jaco-certificates"]),
+    ("h2", &["jaco-ingress"]),
     ("hyper", &["jaco-builds", "jaco-certificates", "jaco-images", "jaco-ingress", "jaco-origin", "jacod", "jaco-lab"]),
     ("mimalloc", &["jacod", "jaco-bench"]),
     ("saphyr-parser", &["jaco-manifest"]),

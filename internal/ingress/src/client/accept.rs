@@ -90,13 +90,8 @@ fn admit(worker: &Arc<Worker>, scheme: Scheme, stream: TcpStream, client: Socket
     if let Some(stats) = stats {
         stats.opened.fetch_add(1, Relaxed);
     }
-    let peer = Peer {
-        addresses: Addresses { client, server },
-        scheme,
-        is_trusted: worker.shared.trusts(client.ip()),
-        may_reach_h2c: false,
-        guard,
-    };
+    let peer =
+        Peer { addresses: Addresses { client, server }, scheme, is_trusted: worker.shared.trusts(client.ip()), guard };
     let serving = Arc::clone(worker);
     worker.clients.spawn(async move {
         if let Err(error) = connection::serve(serving, stream, peer).await {

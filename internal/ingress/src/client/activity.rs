@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use crate::client::read_turn::ReadTurn;
 use crate::client::transport::Transport;
-use crate::client::unread_frames::FrameReader;
 use crate::clock::Clock;
 use crate::limits::Limits;
 
@@ -172,15 +172,15 @@ pub(crate) struct ClientStream {
     prefix: Bytes,
     activity: Arc<Activity>,
     /// Only for HTTP/2.
-    frames: Option<FrameReader>,
+    turn: Option<Arc<ReadTurn>>,
 }
 
 impl ClientStream {
-    pub(crate) fn new(stream: Transport, prefix: Bytes, activity: Arc<Activity>, frames: Option<FrameReader>) -> Self {
+    pub(crate) fn new(stream: Transport, prefix: Bytes, activity: Arc<Activity>, turn: Option<Arc<ReadTurn>>) -> Self {
         if !prefix.is_empty() {
             activity.bytes_arrived();
         }
-        ClientStream { stream, prefix, activity, frames }
+        ClientStream { stream, prefix, activity, turn }
     }
 }
 
@@ -191,15 +191,15 @@ impl AsyncRead for ClientStream {
             buf.put_slice(&self.prefix.split_to(length));
             return Poll::Ready(Ok(()));
         }
-        if let Some(frames) = &mut self.frames {
-            ready!(frames.poll_room(cx))?;
+        if self.turn.as_ref().is_some_and(|turn| turn.is_over()) {
+            return Poll::Pending;
         }
         let before = buf.filled().len();
         let polled = Pin::new(&mut self.stream).poll_read(cx, buf);
         if polled.is_ready() && buf.filled().len() > before {
             self.activity.bytes_arrived();
-            if let (Some(frames), Some(bytes)) = (&mut self.frames, buf.filled().get(before..)) {
-                frames.read(bytes);
+            if let Some(turn) = &self.turn {
+                turn.count(buf.filled().len() - before);
             }
         }
         polled

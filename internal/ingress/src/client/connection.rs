@@ -1,5 +1,6 @@
 //! Serves one client connection, and closes it when the client is too slow or at a stop.
 
+use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
@@ -9,22 +10,25 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::HeaderValue;
+use futures_util::FutureExt as _;
+use http::{HeaderValue, Request};
 use hyper::body::Incoming;
-use hyper::server::conn::{http1, http2};
+use hyper::server::conn::http1;
 use hyper::service::{HttpService, service_fn};
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 
 use crate::client::ClientConnection;
 use crate::client::activity::{Activity, ClientStream, TimerDecision};
+use crate::client::http2::Http2Connection;
 use crate::client::opening::{self, Opened, Peer};
+use crate::client::read_turn::ReadTurn;
 use crate::client::transport::{Replay, Transport};
-use crate::client::unread_frames::{FrameReader, UnreadFrames};
 use crate::listen;
 use crate::proxy;
+use crate::proxy::exchange::Exchange;
+use crate::proxy::request_body::ClientBody;
 use crate::proxy::response_body::ResponseBody;
-use crate::proxy::streams::StreamExecutor;
 use crate::routes::live_route::LiveRoute;
 use crate::upstream::relay::relay;
 use crate::worker::Worker;
@@ -39,10 +43,7 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 pub(super) async fn serve(worker: Arc<Worker>, stream: TcpStream, mut peer: Peer) -> io::Result<()> {
     let opening = Box::pin(async {
         listen::prepare(&stream)?;
-        tokio::select! {
-            opened = tokio::time::timeout(worker.shared.limits.header_timeout, opening::open(&worker, stream, &mut peer)) => opened?,
-            () = grace_is_over(&worker) => Err(io::Error::other("the ingress stops")),
-        }
+        while_opening(&worker, opening::open(&worker, stream, &mut peer)).await?
     });
     let result = match opening.await {
         Ok(Opened::Http { transport, prefix, multiplexed }) => {
@@ -76,7 +77,6 @@ async fn serve_http(
 ) -> io::Result<()> {
     let limits = &worker.shared.limits;
     let activity = Arc::new(Activity::new(Arc::clone(limits), worker.shared.clock, multiplexed));
-    let (stream_window, window) = limits.http2_windows(peer.may_reach_h2c);
     let connection = Arc::new(ClientConnection {
         worker: Arc::clone(worker),
         activity: Arc::clone(&activity),
@@ -84,25 +84,22 @@ async fn serve_http(
             .map_err(io::Error::other)?,
         peer,
         first_route: OnceLock::new(),
-        unread: UnreadFrames::default(),
     });
-    let frames = multiplexed.then(|| FrameReader::new(Arc::clone(&connection)));
-    let io = TokioIo::new(ClientStream::new(stream, prefix, Arc::clone(&activity), frames));
-    let streams = StreamExecutor(Arc::clone(&connection));
-    let service = service_fn(move |request| Box::pin(proxy::serve(Arc::clone(&connection), request)));
     if multiplexed {
-        // Fixed windows: adaptive ones grow with the client's bandwidth, beyond these limits. `FrameReader` guards the memory.
-        let served = http2::Builder::new(streams)
-            .timer(TokioTimer::new())
-            .keep_alive_interval(Some(limits.stall_timeout))
-            .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
-            .max_concurrent_streams(limits.http2_streams)
-            .initial_stream_window_size(stream_window)
-            .initial_connection_window_size(window)
-            .max_send_buf_size(limits.piece_bytes)
-            .serve_connection(io, service);
-        drive(worker, Box::pin(served), &activity).await;
+        let turn = Arc::new(ReadTurn::default());
+        let stream = ClientStream::new(stream, prefix, Arc::clone(&activity), Some(Arc::clone(&turn)));
+        let opening = Box::pin(async {
+            let opened = while_opening(worker, Http2Connection::open(connection, stream, turn)).await?;
+            opened.map(Box::pin).map_err(io::Error::other)
+        });
+        let served = opening.await?;
+        drive(worker, served, &activity).await;
     } else {
+        let io = TokioIo::new(ClientStream::new(stream, prefix, Arc::clone(&activity), None));
+        let service = service_fn(move |request: Request<Incoming>| {
+            let (exchange, request) = (Exchange::begin(&connection), request.map(ClientBody::of_http1));
+            Box::pin(proxy::serve(exchange, request).map(Ok::<_, Infallible>))
+        });
         let served = http1::Builder::new()
             .header_read_timeout(None)
             .max_header_size(limits.header_bytes)
@@ -112,6 +109,14 @@ async fn serve_http(
         drive(worker, Box::pin(served), &activity).await;
     }
     Ok(())
+}
+
+/// Gives a step of the opening as much time as the head of a request.
+async fn while_opening<T>(worker: &Worker, step: impl Future<Output = T>) -> io::Result<T> {
+    tokio::select! {
+        done = tokio::time::timeout(worker.shared.limits.header_timeout, step) => Ok(done?),
+        () = grace_is_over(worker) => Err(io::Error::other("the ingress stops")),
+    }
 }
 
 /// Resolves when [`STOP_GRACE`] has passed since the stop began.
@@ -150,7 +155,7 @@ async fn drive<C: ServedConnection>(worker: &Worker, mut connection: Pin<Box<C>>
     .await;
 }
 
-/// The common interface of hyper's HTTP/1 and HTTP/2 connections.
+/// The common interface of HTTP/1 and HTTP/2 connections.
 trait ServedConnection {
     fn poll_served(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()>;
     fn close_gracefully(self: Pin<&mut Self>);
@@ -172,22 +177,17 @@ where
     }
 }
 
-impl<S> ServedConnection for http2::Connection<ClientIo, S, StreamExecutor>
-where
-    S: HttpService<Incoming, ResBody = ResponseBody>,
-    S::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    S::Future: Send + 'static,
-{
+impl ServedConnection for Http2Connection {
     fn poll_served(self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
-        self.poll(cx).map(log_end)
+        self.get_mut().poll_end(cx).map(log_end)
     }
 
     fn close_gracefully(self: Pin<&mut Self>) {
-        self.graceful_shutdown();
+        self.get_mut().go_away();
     }
 }
 
-fn log_end(result: hyper::Result<()>) {
+fn log_end(result: Result<(), impl std::fmt::Display>) {
     if let Err(error) = result {
         tracing::debug!(%error, "client connection ended");
     }

@@ -30,8 +30,6 @@ pub(crate) struct Peer {
     pub(crate) scheme: Scheme,
     /// Whether it is a trusted proxy, whose `X-Forwarded-*` fields are believed.
     pub(crate) is_trusted: bool,
-    /// Whether its requests may go to an h2c service.
-    pub(crate) may_reach_h2c: bool,
     /// Keeps the connection counted until it, or the tunnel made from it, has ended.
     pub(crate) guard: ClientGuard,
 }
@@ -58,10 +56,7 @@ pub(super) async fn open(worker: &Worker, stream: TcpStream, peer: &mut Peer) ->
         (peer.addresses, peer.is_trusted) = (addresses, worker.shared.trusts(client));
     }
     match peer.scheme {
-        Scheme::Http => {
-            peer.may_reach_h2c = worker.shared.table.load().may_reach_h2c(None);
-            detect_version(Transport::Plain(stream)).await
-        }
+        Scheme::Http => detect_version(Transport::Plain(stream)).await,
         Scheme::Https => Box::pin(open_tls(worker, stream, peer)).await,
     }
 }
@@ -75,7 +70,6 @@ async fn open_tls(worker: &Worker, mut stream: Replay, peer: &mut Peer) -> io::R
         .as_ref()
         .ok()
         .map(|hello| hello.server_name().unwrap_or_else(|| peer.addresses.server.ip().to_canonical().to_string()));
-    peer.may_reach_h2c = shared.table.load().may_reach_h2c(name.as_deref());
     let target = shared.table.load().tls_target(name.as_deref());
     let acceptor = match target {
         TlsTarget::Passthrough(route) => {

@@ -30,7 +30,6 @@ pub(crate) struct Exchange {
     body_offered_since: AtomicU64,
     /// An answer has begun. From then on the request's body may pause, as calls that stream in both directions do.
     answered: AtomicBool,
-    given_up: AtomicBool,
     /// The task that waits until it may fetch the next piece.
     waiting_task: Mutex<Option<Waker>>,
 }
@@ -45,7 +44,6 @@ impl Exchange {
             body_awaited_since: AtomicU64::new(0),
             body_offered_since: AtomicU64::new(0),
             answered: AtomicBool::new(false),
-            given_up: AtomicBool::new(false),
             waiting_task: Mutex::new(None),
         })
     }
@@ -90,10 +88,7 @@ impl Exchange {
     }
 
     /// Ready when the next piece may be fetched.
-    pub(crate) fn poll_taken(&self, cx: &mut Context<'_>) -> Poll<Result<(), NotTaken>> {
-        if self.given_up.load(Relaxed) {
-            return Poll::Ready(Err(NotTaken));
-        }
+    pub(crate) fn poll_taken(&self, cx: &mut Context<'_>) -> Poll<()> {
         if self.piece_since.load(Relaxed) != 0 {
             // Checked again under the lock: if the piece is taken just now, the waker must be there to be woken.
             let mut waiting_task = self.waiting_task();
@@ -102,7 +97,7 @@ impl Exchange {
                 return Poll::Pending;
             }
         }
-        Poll::Ready(Ok(()))
+        Poll::Ready(())
     }
 
     /// Wraps a piece of the answer. The next piece is fetched only after this one was dropped.
@@ -152,15 +147,6 @@ impl Exchange {
         let longest = if answer < patience { upload.max(answer) } else { upload };
         TimerDecision::Until(now + patience - longest)
     }
-
-    /// Makes the answer's body end with an error when it is polled next.
-    pub(crate) fn give_up(&self) {
-        self.given_up.store(true, Relaxed);
-    }
-
-    pub(crate) fn is_given_up(&self) -> bool {
-        self.given_up.load(Relaxed)
-    }
 }
 
 impl Drop for Exchange {
@@ -168,11 +154,6 @@ impl Drop for Exchange {
         self.client.give_back(self.reserved.load(Relaxed));
     }
 }
-
-/// The client does not take its answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the client does not take its answer")]
-pub(crate) struct NotTaken;
 
 /// A piece of an answer on its way into the client's socket.
 pub(crate) struct Piece {

@@ -3,24 +3,59 @@
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 
+use crate::client::http2_body::Http2Body;
 use crate::proxy::exchange::Exchange;
 use crate::routes::live_route::RouteState;
 use crate::upstream::body::{RequestBody, UploadError};
 use crate::upstream::executor::OWN_END;
 
+/// A request's body as its client sends it.
+pub(crate) enum ClientBody {
+    Http1(Incoming),
+    Http2(Http2Body),
+}
+
+impl ClientBody {
+    /// `None` for a request without a body.
+    pub(crate) fn of_http1(incoming: Incoming) -> Option<Self> {
+        (!incoming.is_end_stream()).then_some(ClientBody::Http1(incoming))
+    }
+
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
+        match self {
+            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(|error| UploadError::Client(error.into())),
+            ClientBody::Http2(body) => Pin::new(body).poll_frame(cx).map_err(|error| UploadError::Client(error.into())),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            ClientBody::Http1(body) => body.is_end_stream(),
+            ClientBody::Http2(body) => body.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            ClientBody::Http1(body) => body.size_hint(),
+            ClientBody::Http2(body) => body.size_hint(),
+        }
+    }
+}
+
 /// The progress of a request's body: whether reading it failed, and the task that sends it.
 #[derive(Default)]
 pub(crate) struct Upload {
     failure: AtomicU8,
-    /// The client may be silent for any length of time.
-    may_pause: AtomicBool,
+    /// It belongs to a call that streams in both directions, so the client may be silent for any length of time.
+    is_two_way: AtomicBool,
     /// Ends the task that sends the body, when it is sent over HTTP/2.
     task: OnceLock<CancellationToken>,
     /// The route that counts its bytes, and their limit.
@@ -36,8 +71,8 @@ impl Upload {
         self.route.get_or_init(|| (Arc::clone(route), limit));
     }
 
-    pub(crate) fn allow_pauses(&self) {
-        self.may_pause.store(true, Relaxed);
+    pub(crate) fn mark_two_way(&self) {
+        self.is_two_way.store(true, Relaxed);
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -62,28 +97,18 @@ impl Drop for EndsUpload {
 }
 
 struct Streamed {
-    incoming: Incoming,
+    incoming: ClientBody,
     received_bytes: u64,
-    /// Over HTTP/2: it waits for the client.
-    is_starved: bool,
     exchange: Arc<Exchange>,
     upload: Arc<Upload>,
 }
 
 /// Prepares a client's body for an upstream. A request without a body has no upload.
-pub(crate) fn stream_body(incoming: Incoming, exchange: &Arc<Exchange>) -> (RequestBody, Option<Arc<Upload>>) {
-    if incoming.is_end_stream() {
-        return (RequestBody::Empty, None);
-    }
-    exchange.client.unread.upload_begins();
+pub(crate) fn stream_body(body: Option<ClientBody>, exchange: &Arc<Exchange>) -> (RequestBody, Option<Arc<Upload>>) {
+    let Some(incoming) = body else { return (RequestBody::Empty, None) };
     let upload = Arc::new(Upload::default());
-    let streamed = Streamed {
-        incoming,
-        received_bytes: 0,
-        is_starved: false,
-        exchange: Arc::clone(exchange),
-        upload: Arc::clone(&upload),
-    };
+    let streamed =
+        Streamed { incoming, received_bytes: 0, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
     (RequestBody::Streamed(Box::pin(streamed)), Some(upload))
 }
 
@@ -105,32 +130,6 @@ impl Body for Streamed {
 }
 
 impl Streamed {
-    fn next_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<hyper::Result<Frame<Bytes>>>> {
-        let polled = Pin::new(&mut self.incoming).poll_frame(cx);
-        if self.exchange.client.activity.is_multiplexed() {
-            self.set_starved(polled.is_pending());
-            if let Poll::Ready(Some(Ok(frame))) = &polled
-                && let Some(data) = frame.data_ref().filter(|data| !data.is_empty())
-            {
-                self.exchange.client.unread.frame_taken(&self.exchange.client, data.len());
-            }
-        }
-        polled
-    }
-
-    fn set_starved(&mut self, starved: bool) {
-        if self.is_starved != starved {
-            self.is_starved = starved;
-            self.exchange.client.unread.set_starved(starved);
-        }
-    }
-
-    /// Throws away the frames that have arrived, as no replica will take them: they must not go on counting as waiting.
-    fn discard(&mut self) {
-        let mut cx = Context::from_waker(Waker::noop());
-        while let Poll::Ready(Some(Ok(_frame))) = self.next_frame(&mut cx) {}
-    }
-
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
         if self.upload.task.get().is_none() {
             // Over HTTP/1 there is no such task: there the upload ends with its connection.
@@ -138,14 +137,18 @@ impl Streamed {
         }
         // This is called only after the connection to the replica has taken the piece before.
         self.exchange.body_offered(false);
-        let polled = self.next_frame(cx);
-        self.exchange.body_awaited(polled.is_pending() && !self.upload.may_pause.load(Relaxed));
+        let is_two_way = self.upload.is_two_way.load(Relaxed);
+        if let (true, ClientBody::Http2(body)) = (is_two_way, &self.incoming) {
+            body.mark_two_way();
+        }
+        let polled = self.incoming.poll_frame(cx);
+        self.exchange.body_awaited(polled.is_pending() && !is_two_way);
         let Some(frame) = ready!(polled) else { return Poll::Ready(None) };
         let frame = match frame {
             Ok(frame) => frame,
             Err(error) => {
                 self.upload.failure.store(Upload::BROKEN, Relaxed);
-                return Poll::Ready(Some(Err(error.into())));
+                return Poll::Ready(Some(Err(error)));
             }
         };
         if let (Some((route, limit)), Some(data)) = (self.upload.route.get(), frame.data_ref()) {
@@ -165,17 +168,11 @@ impl Streamed {
 
 impl Drop for Streamed {
     fn drop(&mut self) {
-        let client = Arc::clone(&self.exchange.client);
         if !self.incoming.is_end_stream() {
-            client.activity.left_unread();
-            if client.activity.is_multiplexed() {
-                self.discard();
-            }
+            self.exchange.client.activity.left_unread();
         }
         // A dropped body is neither awaited from the client nor offered to the replica.
         self.exchange.body_awaited(false);
         self.exchange.body_offered(false);
-        self.set_starved(false);
-        client.unread.upload_ends(&client);
     }
 }

@@ -11,7 +11,7 @@ use hyper::body::Incoming;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::proxy::compress::Encoder;
-use crate::proxy::exchange::{Exchange, NotTaken, Piece};
+use crate::proxy::exchange::{Exchange, Piece};
 use crate::proxy::request_body::EndsUpload;
 use crate::proxy::tally::Tally;
 use crate::upstream::http2_pool::Http2Connection;
@@ -59,9 +59,6 @@ pub(crate) enum AnswerError {
     /// The upstream's side broke off.
     #[error("the upstream's answer broke off")]
     Upstream(#[from] hyper::Error),
-    /// The client's side has stalled.
-    #[error(transparent)]
-    Client(#[from] NotTaken),
     /// The encoder failed.
     #[error("the answer cannot be compressed")]
     Encoder(#[from] std::io::Error),
@@ -97,7 +94,7 @@ impl ResponseBody {
             Source::Text(text) => return Poll::Ready(Ok(text.take().map(|text| Frame::data(text.into())))),
             Source::Upstream { incoming, borrowed, exchange } => (incoming, borrowed, exchange),
         };
-        ready!(exchange.poll_taken(cx))?;
+        ready!(exchange.poll_taken(cx));
         let mut frame = ready!(Pin::new(&mut *incoming).poll_frame(cx)).transpose()?;
         if (frame.is_none() || incoming.is_end_stream())
             && let Some(borrowed) = borrowed.take()

@@ -2,61 +2,147 @@
 //!
 //! A stream that its client neglects must not end the others.
 
+use std::error::Error;
 use std::future::{Future, poll_fn};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Poll, ready};
-use std::time::Instant;
+use std::task::{Context, Poll, ready};
+use std::time::{Instant, SystemTime};
 
-use hyper::rt::Executor;
+use bytes::Buf as _;
+use h2::server::SendResponse;
+use h2::{Reason, SendStream};
+use http::header::{CONNECTION, CONTENT_LENGTH, DATE, HeaderValue, TE, TRANSFER_ENCODING, UPGRADE};
+use http::response::Parts;
+use http::{Request, Response};
+use http_body::Body as _;
 
 use crate::client::ClientConnection;
 use crate::client::activity::TimerDecision;
-use crate::proxy::exchange::Exchange;
+use crate::client::http2_body::Http2Body;
+use crate::proxy::exchange::{Exchange, Piece};
+use crate::proxy::request_body::ClientBody;
+use crate::proxy::response_body::{AnswerError, ResponseBody};
 
-tokio::task_local! {
-    /// The exchange of the stream that the current task serves.
-    static EXCHANGE: Arc<Exchange>;
+/// Serves a stream in a task of the connection's worker.
+pub(crate) fn spawn(
+    client: &Arc<ClientConnection>,
+    request: Request<Option<Http2Body>>,
+    mut reply: SendResponse<Piece>,
+) {
+    let exchange = Exchange::begin(client);
+    let answered = Box::pin(super::serve(Arc::clone(&exchange), request.map(|body| body.map(ClientBody::Http2))));
+    client.worker.clients.spawn(async move {
+        let served = async {
+            let response = unless_reset(&mut reply, answered).await?;
+            send(&exchange, &mut reply, response).await
+        };
+        if let Err(reason) = unless_stalled(&exchange, served).await {
+            reply.send_reset(reason);
+        }
+    });
 }
 
-/// The exchange of the current HTTP/2 stream, or a new one for an HTTP/1 request.
-pub(crate) fn exchange_of(client: &Arc<ClientConnection>) -> Arc<Exchange> {
-    EXCHANGE.try_with(Arc::clone).unwrap_or_else(|_outside| Exchange::begin(client))
-}
-
-/// Runs each stream as a task of the connection's worker.
-#[derive(Clone)]
-pub(crate) struct StreamExecutor(pub(crate) Arc<ClientConnection>);
-
-impl<F> Executor<F> for StreamExecutor
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    fn execute(&self, stream: F) {
-        let exchange = Exchange::begin(&self.0);
-        let watched = watch(Arc::clone(&exchange), stream);
-        self.0.worker.clients.spawn(EXCHANGE.scope(exchange, watched));
-    }
-}
-
-/// Serves a stream until it is done or its client has stalled.
-async fn watch(exchange: Arc<Exchange>, stream: impl Future<Output = ()>) {
+async fn unless_stalled(exchange: &Exchange, stream: impl Future<Output = Result<(), Reason>>) -> Result<(), Reason> {
     let patience = exchange.client.worker.shared.limits.stall_timeout;
     let mut stream = pin!(stream);
     let mut timer = pin!(tokio::time::sleep(patience));
     poll_fn(|cx| {
+        if let Poll::Ready(result) = stream.as_mut().poll(cx) {
+            return Poll::Ready(result);
+        }
         loop {
-            // A stream that is given up is polled once more. If hyper already has a part of its answer, only an error of the body resets
-            // the stream; otherwise dropping the stream does.
-            if stream.as_mut().poll(cx).is_ready() || exchange.is_given_up() {
-                return Poll::Ready(());
-            }
             ready!(timer.as_mut().poll(cx));
             match exchange.decision(Instant::now()) {
                 TimerDecision::Until(next) => timer.as_mut().reset(next.into()),
-                TimerDecision::Close => exchange.give_up(),
+                TimerDecision::Close => return Poll::Ready(Err(Reason::CANCEL)),
             }
         }
     })
-    .await;
+    .await
+}
+
+/// Gives the request up when the client does.
+async fn unless_reset<F: Future + Unpin>(
+    reply: &mut SendResponse<Piece>,
+    mut answered: F,
+) -> Result<F::Output, Reason> {
+    poll_fn(|cx| match Pin::new(&mut answered).poll(cx) {
+        Poll::Ready(response) => Poll::Ready(Ok(response)),
+        Poll::Pending => reply.poll_reset(cx).map(|_| Err(Reason::CANCEL)),
+    })
+    .await
+}
+
+async fn send(
+    exchange: &Exchange,
+    reply: &mut SendResponse<Piece>,
+    response: Response<ResponseBody>,
+) -> Result<(), Reason> {
+    let (mut head, mut body) = response.into_parts();
+    complete_head(&mut head, &body);
+    let mut stream = reply.send_response(Response::from_parts(head, ()), body.is_end_stream()).map_err(reason_of)?;
+    if body.is_end_stream() {
+        return Ok(());
+    }
+    poll_fn(|cx| poll_pass_on(&mut body, &mut stream, cx)).await?;
+    drop(body);
+    // The last piece stays under the stream's timer. The library drops it when the stream or the connection ends.
+    poll_fn(|cx| exchange.poll_taken(cx)).await;
+    Ok(())
+}
+
+/// The library needs no limit for what it buffers: the body yields a piece only when the one before is sent.
+fn poll_pass_on(
+    body: &mut ResponseBody,
+    stream: &mut SendStream<Piece>,
+    cx: &mut Context<'_>,
+) -> Poll<Result<(), Reason>> {
+    while stream.poll_reset(cx).is_pending() {
+        let frame = ready!(Pin::new(&mut *body).poll_frame(cx)).transpose().map_err(|error| reason_behind(&error))?;
+        let (piece, is_last) = match frame.map(|frame| frame.into_data()) {
+            None => (bytes::Bytes::new().into(), true),
+            Some(Ok(piece)) => (piece, body.is_end_stream()),
+            Some(Err(frame)) => {
+                let trailers = frame.into_trailers().unwrap_or_default();
+                return Poll::Ready(stream.send_trailers(trailers).map_err(reason_of));
+            }
+        };
+        // Clients take many empty frames for an attack.
+        if piece.has_remaining() || is_last {
+            stream.send_data(piece, is_last).map_err(reason_of)?;
+        }
+        if is_last {
+            return Poll::Ready(Ok(()));
+        }
+    }
+    Poll::Ready(Err(Reason::CANCEL))
+}
+
+/// Adds the fields that a server owes, and removes those that HTTP/2 forbids (RFC 9113, 8.2.2).
+fn complete_head(head: &mut Parts, body: &ResponseBody) {
+    for name in [CONNECTION, TE, TRANSFER_ENCODING, UPGRADE] {
+        head.headers.remove(name);
+    }
+    for name in ["keep-alive", "proxy-connection"] {
+        head.headers.remove(name);
+    }
+    if !head.headers.contains_key(DATE)
+        && let Ok(date) = HeaderValue::try_from(httpdate::fmt_http_date(SystemTime::now()))
+    {
+        head.headers.insert(DATE, date);
+    }
+    if let Some(length) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
+        head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+    }
+}
+
+fn reason_of(error: h2::Error) -> Reason {
+    error.reason().unwrap_or(Reason::INTERNAL_ERROR)
+}
+
+/// The client learns why an h2c replica has reset its stream, as gRPC makes its status from that.
+fn reason_behind(error: &AnswerError) -> Reason {
+    let mut causes = std::iter::successors(error.source(), |&cause| cause.source());
+    causes.find_map(|cause| cause.downcast_ref::<h2::Error>()?.reason()).unwrap_or(Reason::INTERNAL_ERROR)
 }

@@ -9,7 +9,7 @@ use jaco_types::{DeploymentName, HTTP_PORT, HTTPS_PORT, Protocol, RouteTls, Serv
 
 use crate::routes::live_route::{LiveRoute, RouteState};
 use crate::routes::router::Router;
-use crate::routes::table::{Backend, RouteRule, Table, UpstreamProtocol};
+use crate::routes::table::{Backend, RouteRule, Table};
 use crate::upstream::{Upstream, UpstreamKey, UpstreamSet};
 
 /// What compiling needs besides the table.
@@ -26,9 +26,6 @@ pub(crate) struct LiveTable {
     pub(crate) router: Router<Arc<LiveRoute>>,
     /// How a TLS connection is served, for every domain with a route.
     pub(crate) server_names: Router<TlsTarget>,
-    /// The domains with a route to an h2c service.
-    h2c_names: Router<()>,
-    has_h2c: bool,
     /// The service that publishes port 80. It gets the plain requests that no route matches.
     pub(crate) http_fallback: Option<Arc<LiveRoute>>,
     /// The service that publishes port 443. It gets the connections for names without a route.
@@ -50,11 +47,6 @@ pub(crate) enum TlsTarget {
 }
 
 impl LiveTable {
-    /// Whether a connection for this name may carry requests to an h2c service. One without TLS has no name.
-    pub(crate) fn may_reach_h2c(&self, server_name: Option<&str>) -> bool {
-        server_name.map_or(self.has_h2c, |name| self.h2c_names.find(name, "/").is_some())
-    }
-
     pub(crate) fn tls_target(&self, server_name: Option<&str>) -> TlsTarget {
         let routed = server_name.and_then(|name| self.server_names.find(name, "/")).map(|found| found.value.clone());
         routed.or_else(|| self.https_fallback.clone().map(TlsTarget::Passthrough)).unwrap_or(TlsTarget::NoCertificate)
@@ -109,10 +101,6 @@ impl Registry {
                     table.secrets.certificates.get(&rule.domain).and_then(|found| self.acceptors.get(&found.chain));
                 acceptor.cloned().map_or(TlsTarget::NoCertificate, TlsTarget::Certificate)
             };
-            if table.backends.get(rule.backend).is_some_and(|backend| backend.protocol == UpstreamProtocol::H2c) {
-                live.h2c_names.insert(&rule.domain, "", false, ());
-                live.has_h2c = true;
-            }
             live.server_names.insert(&rule.domain, "", false, target);
             live.router.insert(&rule.domain, &rule.path, rule.strip_path, route);
         }

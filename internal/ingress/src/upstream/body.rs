@@ -17,7 +17,7 @@ pub(crate) enum RequestBody {
 pub(crate) enum UploadError {
     /// The client's side broke off.
     #[error("the client's body broke off")]
-    Client(#[from] hyper::Error),
+    Client(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// More than the limit.
     #[error("the client's body is over the limit")]
     TooLarge,

@@ -9,7 +9,7 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use jaco_ingress::Limits;
+use jaco_ingress::{Limits, UpstreamProtocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::task::JoinSet;
@@ -34,6 +34,7 @@ struct SlowReader(TcpStream);
 impl SlowReader {
     const DATA: u8 = 0;
     const HEADERS: u8 = 1;
+    const RESET: u8 = 3;
     const SETTINGS: u8 = 4;
     const WINDOW_UPDATE: u8 = 8;
     const MOST: u32 = (1 << 31) - 1;
@@ -238,6 +239,44 @@ async fn an_upload_that_stalls_ends_alone_and_one_that_is_being_answered_may_pau
     assert_eq!(echo.frame().await.unwrap().unwrap().into_data().unwrap(), "late");
 }
 
+#[tokio::test]
+async fn a_client_that_answers_no_ping_is_dropped_and_a_silent_one_that_does_is_kept() {
+    let replica = replica().await;
+    let limits = Limits { stall_timeout: SHORT, ping_timeout: SHORT, ..Limits::default() };
+    let (_ingress, address) = start_with(&table(&[replica.address]), limits);
+    let mut tasks = JoinSet::new();
+    let mut silent = http2(address, &mut tasks).await;
+    // Twice, so that the silent client has had more than one ping.
+    for _ in 0..2 {
+        let mut deaf = SlowReader::connect(address).await;
+        let ended = tokio::time::timeout(PATIENCE, deaf.window_update(1)).await;
+        assert_eq!(ended.expect("its connection ends"), None);
+    }
+    let answer = silent.send_request(get("http://gone.example/")).await.unwrap();
+    assert_eq!(answer.status(), 404);
+    assert!(answer.headers().contains_key("date") && answer.headers().contains_key("content-length"), "{answer:?}");
+}
+
+#[tokio::test]
+async fn an_upload_that_is_reset_without_an_error_does_not_reach_its_replica_as_whole() {
+    let (report, mut outcomes) = tokio::sync::mpsc::unbounded_channel();
+    let replica = Replica::start(move |request: Request<Incoming>| {
+        let report = report.clone();
+        async move {
+            report.send(request.into_body().collect().await.is_ok()).unwrap();
+            Response::new(text(""))
+        }
+    })
+    .await;
+    let (_ingress, address) = start_with(&table(&[replica.address]), Limits::default());
+    let mut client = SlowReader::connect(address).await;
+    client.post("/", 0).await;
+    client.send(SlowReader::DATA, 0, 1, b"half").await;
+    jaco_testkit::eventually("the replica has the request", async || replica.count() == 1).await;
+    client.send(SlowReader::RESET, 0, 1, &[0; 4]).await;
+    assert_eq!(tokio::time::timeout(PATIENCE, outcomes.recv()).await.unwrap(), Some(false));
+}
+
 /// Some clients end each upload with an empty frame, and some keep sending to a domain that no longer exists.
 #[tokio::test]
 async fn a_connection_survives_many_odd_uploads() {
@@ -282,14 +321,13 @@ async fn full_listener() -> (std::net::SocketAddr, TcpListener, Vec<TcpStream>) 
     (address, listener, waiting)
 }
 
+const LARGE: usize = 8 * 1024;
+
 /// Sends small frames on stream 1, each followed by a large one on stream 3, whose replica reads it. Returns how many small frames the
 /// ingress took.
 ///
-/// A small frame that waits keeps the buffer that it was read into. The large frame after it fills that buffer, so that the next small
-/// frame is read into another one. Large frames are also needed because the HTTP/2 library limits the number of small ones, and allows
-/// more of them for each large one.
+/// The large frames put each small one into another buffer of the HTTP/2 library.
 async fn send_small_frames(client: &mut SlowReader, most: usize) -> usize {
-    const LARGE: usize = 8 * 1024;
     let frames =
         [SlowReader::frame(SlowReader::DATA, 0, 1, b"x"), SlowReader::frame(SlowReader::DATA, 0, 3, &[b'y'; LARGE])]
             .concat();
@@ -311,9 +349,10 @@ async fn send_small_frames(client: &mut SlowReader, most: usize) -> usize {
 }
 
 #[tokio::test]
-async fn small_frames_that_no_replica_reads_are_paid_from_the_clients_memory() {
+async fn small_frames_that_no_replica_reads_cost_no_more_than_their_bytes() {
     const FRAMES: usize = 5000;
-    let limits = Limits { memory_per_client: 8 * 1024 * 1024, connect_timeout: PATIENCE, ..Limits::default() };
+    let limits =
+        Limits { memory_per_client: 1024 * 1024, read_ahead: 0, connect_timeout: PATIENCE, ..Limits::default() };
     let (full, _listener, _waiting) = full_listener().await;
     let reading = Replica::start(|request: Request<Incoming>| async move {
         let mut body = request.into_body();
@@ -327,25 +366,15 @@ async fn small_frames_that_no_replica_reads_are_paid_from_the_clients_memory() {
     let mut table = table(&[reading.address]);
     table.routes.push(route("/wait", false, 1));
     table.backends.push(backend(&[full]));
-    let (ingress, address) = start_with(&table, limits);
+    let (_ingress, address) = start_with(&table, limits);
 
     let mut client = SlowReader::connect(address).await;
     client.post("/wait", 0).await;
     client.post("/", 1).await;
-    // 8 MiB are 1,024 buffers.
-    let sent = send_small_frames(&mut client, FRAMES).await;
-    assert!(sent < 1100, "{sent} small frames were accepted");
-    drop(client);
-    // Until then, its memory counts against the next connection, which comes from the same address.
-    jaco_testkit::eventually("the first connection has ended", async || ingress.stats().active_connections == 0).await;
-
-    let mut client = SlowReader::connect(address).await;
-    client.post("/", 0).await;
-    client.post("/", 1).await;
     assert_eq!(send_small_frames(&mut client, FRAMES).await, FRAMES);
-    client.send(SlowReader::DATA, 1, 1, b"x").await;
+    client.send(SlowReader::DATA, 1, 3, b"x").await;
     let mut answer = Vec::new();
-    while !answer.ends_with(format!("{} bytes", FRAMES + 1).as_bytes()) {
+    while !answer.ends_with(format!("{} bytes", FRAMES * LARGE + 1).as_bytes()) {
         assert_ne!(client.0.read_buf(&mut answer).await.unwrap(), 0, "the connection was closed");
     }
 }
@@ -366,16 +395,19 @@ async fn upload(client: &mut http2::SendRequest<TestBody>, path: &str, most: usi
 
 #[tokio::test]
 async fn an_upload_runs_megabytes_ahead_of_its_replica_and_holds_up_no_other_request() {
-    let (mut tasks, (full, _listener, _waiting)) = (JoinSet::new(), full_listener().await);
-    let (other, mut table) = (replica().await, table(&[full]));
-    table.routes.push(route("/other", false, 1));
-    table.backends.push(backend(&[other.address]));
-    let (_ingress, address) = start_with(&table, Limits { connect_timeout: PATIENCE, ..Limits::default() });
-    let mut client = http2(address, &mut tasks).await;
-    let sent = upload(&mut client, "/", 64 << 20, &mut tasks).await;
-    assert!((8 << 20..10 << 20).contains(&sent), "{sent}");
-    let answer = tokio::time::timeout(PATIENCE / 2, client.send_request(get("http://a.example/other"))).await;
-    assert_eq!(answer.unwrap().unwrap().status(), 200);
+    for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::H2c] {
+        let (mut tasks, (full, _listener, _waiting)) = (JoinSet::new(), full_listener().await);
+        let (other, mut table) = (replica().await, table(&[full]));
+        table.backends[0].protocol = protocol;
+        table.routes.push(route("/other", false, 1));
+        table.backends.push(backend(&[other.address]));
+        let (_ingress, address) = start_with(&table, Limits { connect_timeout: PATIENCE, ..Limits::default() });
+        let mut client = http2(address, &mut tasks).await;
+        let sent = upload(&mut client, "/", 64 << 20, &mut tasks).await;
+        assert!((8 << 20..10 << 20).contains(&sent), "{protocol:?}: {sent}");
+        let answer = tokio::time::timeout(PATIENCE / 2, client.send_request(get("http://a.example/other"))).await;
+        assert_eq!(answer.unwrap().unwrap().status(), 200);
+    }
 }
 
 #[tokio::test]

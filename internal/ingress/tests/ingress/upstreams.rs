@@ -157,21 +157,28 @@ async fn a_call_that_streams_to_an_h2c_replica_may_be_silent_before_any_answer()
 
 #[tokio::test]
 async fn small_messages_stream_both_ways_though_the_client_sends_far_ahead() {
-    const MESSAGES: usize = 40_000;
+    let without_pool = Limits { read_ahead: 0, ..Limits::default() };
+    for (size, limits) in [(300, Limits::default()), (5, Limits::default()), (300, without_pool)] {
+        echo_small_messages(size, limits).await;
+    }
+}
+
+async fn echo_small_messages(size: usize, limits: Limits) {
+    const MESSAGES: usize = 60_000;
     let mut tasks = JoinSet::new();
     let echo = Replica::start(async |request: Request<Incoming>| {
         Response::new(request.into_body().map_err(BoxError::from).boxed_unsync())
     })
     .await;
-    let (_ingress, address) = start(&speaking(UpstreamProtocol::H2c, echo.address));
+    let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, echo.address), limits);
     let (feed, body) = fed_body();
     let answer = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
     tasks.spawn(async move {
         for _ in 0..MESSAGES {
-            feed.send(Frame::data(Bytes::from_static(&[0; 300]))).await.unwrap();
+            feed.send(Frame::data(Bytes::from(vec![0; size]))).await.unwrap();
         }
     });
     let answer = answer.await.unwrap();
     tokio::time::sleep(Duration::from_millis(500)).await;
-    assert_eq!(tokio::time::timeout(PATIENCE, Reply::read(answer)).await.unwrap().body.len(), MESSAGES * 300);
+    assert_eq!(tokio::time::timeout(PATIENCE, Reply::read(answer)).await.unwrap().body.len(), MESSAGES * size);
 }

@@ -1,0 +1,148 @@
+//! Runs a client's HTTP/2 connection: accepts its requests, collects their bodies, and notices when the client has vanished.
+//!
+//! It uses the library below hyper, which gives the client its window back as soon as a frame is taken out (ADR 4).
+
+use std::future::Future as _;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use h2::server::{self, SendResponse};
+use h2::{Ping, PingPong, RecvStream};
+use http::Request;
+use http::header::CONTENT_LENGTH;
+use tokio::time::{Instant, Sleep};
+
+use crate::client::ClientConnection;
+use crate::client::activity::ClientStream;
+use crate::client::http2_body::Http2Body;
+use crate::client::read_ahead::ReadAhead;
+use crate::client::read_turn::ReadTurn;
+use crate::limits::Limits;
+use crate::proxy::exchange::Piece;
+use crate::proxy::streams;
+
+pub(super) struct Http2Connection {
+    library: server::Connection<ClientStream, Piece>,
+    client: Arc<ClientConnection>,
+    turn: Arc<ReadTurn>,
+    read_ahead: ReadAhead,
+    /// It is not read, as there is no memory for more of its bodies.
+    is_paused: bool,
+    pings: Pings,
+}
+
+impl Http2Connection {
+    /// Waits for the client's preface. `stream` must count its reads in `turn`.
+    pub(super) async fn open(
+        client: Arc<ClientConnection>,
+        stream: ClientStream,
+        turn: Arc<ReadTurn>,
+    ) -> Result<Self, h2::Error> {
+        let limits = &client.worker.shared.limits;
+        let mut library = server::Builder::new()
+            .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
+            .max_concurrent_streams(limits.http2_streams)
+            .initial_window_size(limits.http2_stream_window)
+            .initial_connection_window_size(limits.http2_window)
+            .handshake(stream)
+            .await?;
+        let pings = Pings::new(library.ping_pong(), limits);
+        Ok(Http2Connection {
+            library,
+            read_ahead: ReadAhead::new(Arc::clone(&client)),
+            is_paused: false,
+            client,
+            turn,
+            pings,
+        })
+    }
+
+    /// Tells the client to begin no more requests here.
+    pub(super) fn go_away(&mut self) {
+        self.library.graceful_shutdown();
+    }
+
+    /// Ready when the connection has ended.
+    pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
+        loop {
+            while let Poll::Ready(accepted) = self.library.poll_accept(cx) {
+                let Some((request, reply)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
+                self.begin(request, reply);
+            }
+            if !self.is_paused && self.turn.has_read() {
+                self.pings.heard();
+            }
+            self.is_paused = self.read_ahead.poll_paid(cx).is_pending();
+            if self.is_paused {
+                self.turn.end();
+                break;
+            }
+            let may_have_more = self.turn.is_over();
+            self.turn.begin();
+            if !may_have_more {
+                break;
+            }
+        }
+        self.pings.poll_vanished(cx).map(Ok)
+    }
+
+    fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Piece>) {
+        // The library ends a stream whose data does not agree with this field.
+        let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let request = request.map(|stream| {
+            if stream.is_end_stream() {
+                return None;
+            }
+            let (body, inlet) = Http2Body::new(stream, length);
+            self.read_ahead.add(inlet);
+            Some(body)
+        });
+        streams::spawn(&self.client, request, reply);
+    }
+}
+
+/// Asks a silent client whether it is still there. A call that streams in both directions has no other limit of time.
+struct Pings {
+    library: Option<PingPong>,
+    interval: Duration,
+    timeout: Duration,
+    heard_at: Instant,
+    is_asked: bool,
+    timer: Pin<Box<Sleep>>,
+}
+
+impl Pings {
+    fn new(library: Option<PingPong>, limits: &Limits) -> Self {
+        let (interval, timeout) = (limits.stall_timeout, limits.ping_timeout);
+        let timer = Box::pin(tokio::time::sleep(interval));
+        Pings { library, interval, timeout, heard_at: Instant::now(), is_asked: false, timer }
+    }
+
+    fn heard(&mut self) {
+        (self.heard_at, self.is_asked) = (Instant::now(), false);
+    }
+
+    /// Ready when the client has sent nothing since a ping, and its time is over.
+    fn poll_vanished(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            ready!(self.timer.as_mut().poll(cx));
+            let (now, due) = (Instant::now(), self.heard_at + self.interval);
+            if self.is_asked {
+                return Poll::Ready(());
+            }
+            if now < due {
+                self.timer.as_mut().reset(due);
+                continue;
+            }
+            if let Some(library) = &mut self.library {
+                // A new ping needs the answer to the last one taken out. If that never came, the last ping stands for this one.
+                let _answer = library.poll_pong(cx);
+                let _sent = library.send_ping(Ping::opaque());
+            }
+            self.is_asked = true;
+            self.timer.as_mut().reset(now + self.timeout);
+        }
+    }
+}

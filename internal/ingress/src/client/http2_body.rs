@@ -1,0 +1,198 @@
+//! Holds the body of an HTTP/2 request until a replica takes it, packed tightly whatever the size of its frames.
+//!
+//! The client gets its window back only for bytes that a replica has taken. So the window is a limit for the memory as well.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Waker, ready};
+
+use bytes::Bytes;
+use h2::RecvStream;
+use http_body::{Body, Frame, SizeHint};
+
+/// Size of the pieces that waiting bytes are packed into: that of a full frame.
+const PIECE_BYTES: usize = 16 * 1024;
+
+/// The body, as the request has it. Dropping it discards what has arrived, and what still arrives.
+pub(crate) struct Http2Body {
+    inbox: Arc<Mutex<Inbox>>,
+    /// Bytes that are still to be taken, if the client has announced a length.
+    remaining: Option<u64>,
+}
+
+/// The same body, as its connection has it.
+pub(super) struct Inlet(Weak<Mutex<Inbox>>);
+
+struct Inbox {
+    stream: RecvStream,
+    waiting: Pieces,
+    /// Set when no more data will arrive, with the error if the client broke off.
+    end: Option<Result<(), h2::Error>>,
+    is_two_way: bool,
+    /// The task that takes the body.
+    reader: Waker,
+    /// The task of the connection, if it wants to know when less waits.
+    connection: Option<Waker>,
+}
+
+/// What waits in one body.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Waiting {
+    pub(super) bytes: usize,
+    /// Its replica may take more only after the client has taken more of the answer.
+    pub(super) is_two_way: bool,
+}
+
+fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
+    inbox.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Http2Body {
+    pub(super) fn new(stream: RecvStream, length: Option<u64>) -> (Self, Inlet) {
+        let (waiting, reader) = (Pieces::default(), Waker::noop().clone());
+        let inbox = Inbox { stream, waiting, end: None, is_two_way: false, reader, connection: None };
+        let inbox = Arc::new(Mutex::new(inbox));
+        let inlet = Inlet(Arc::downgrade(&inbox));
+        (Http2Body { inbox, remaining: length }, inlet)
+    }
+
+    /// Notes that the body belongs to a call that streams in both directions.
+    pub(crate) fn mark_two_way(&self) {
+        lock(&self.inbox).is_two_way = true;
+    }
+}
+
+impl Inlet {
+    /// Packs the frames that have arrived. `None`: the body was dropped.
+    pub(super) fn collect(&self) -> Option<Waiting> {
+        let inbox = self.0.upgrade()?;
+        let mut inbox = lock(&inbox);
+        inbox.collect();
+        Some(Waiting { bytes: inbox.waiting.bytes, is_two_way: inbox.is_two_way })
+    }
+
+    /// Has `task` woken when a piece is taken, or the body is dropped.
+    pub(super) fn wake_when_taken(&self, task: &Waker) {
+        if let Some(inbox) = self.0.upgrade() {
+            lock(&inbox).connection = Some(task.clone());
+        }
+    }
+}
+
+impl Inbox {
+    fn collect(&mut self) {
+        // The library keeps one waker for a stream. It must stay the reader's, also when the connection collects.
+        let mut cx = Context::from_waker(&self.reader);
+        while self.end.is_none()
+            && let Poll::Ready(next) = self.stream.poll_data(&mut cx)
+        {
+            match next {
+                Some(Ok(data)) => self.waiting.push(&data),
+                Some(Err(error)) => self.end = Some(Err(error)),
+                None => self.end = Some(Ok(())),
+            }
+        }
+    }
+
+    /// Lets the client send as many more bytes.
+    fn release(&mut self, bytes: usize) {
+        // It fails only for more bytes than have arrived.
+        let _released = self.stream.flow_control().release_capacity(bytes);
+        if let Some(connection) = self.connection.take() {
+            connection.wake();
+        }
+    }
+}
+
+impl Drop for Inbox {
+    fn drop(&mut self) {
+        self.release(self.waiting.bytes);
+    }
+}
+
+impl Body for Http2Body {
+    type Data = Bytes;
+    type Error = h2::Error;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
+        let body = self.get_mut();
+        let mut inbox = lock(&body.inbox);
+        inbox.reader.clone_from(cx.waker());
+        inbox.collect();
+        if let Some(Err(error)) = inbox.end.take_if(|end| end.is_err()) {
+            return Poll::Ready(Some(Err(error)));
+        }
+        if let Some(piece) = inbox.waiting.pop() {
+            inbox.release(piece.len());
+            body.remaining = body.remaining.map(|bytes| bytes.saturating_sub(piece.len() as u64));
+            return Poll::Ready(Some(Ok(Frame::data(piece))));
+        }
+        if inbox.end.is_none() {
+            return Poll::Pending;
+        }
+        let trailers = ready!(inbox.stream.poll_trailers(cx))?;
+        Poll::Ready(trailers.map(|fields| Ok(Frame::trailers(fields))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let inbox = lock(&self.inbox);
+        inbox.waiting.bytes == 0 && !matches!(inbox.end, Some(Err(_))) && inbox.stream.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.remaining.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
+}
+
+/// A queue of bytes. Only its last piece has unused room.
+#[derive(Default)]
+struct Pieces {
+    queue: VecDeque<Vec<u8>>,
+    bytes: usize,
+}
+
+impl Pieces {
+    fn push(&mut self, mut data: &[u8]) {
+        self.bytes += data.len();
+        if let Some(last) = self.queue.back_mut() {
+            let (fits, rest) = data.split_at(data.len().min(last.capacity() - last.len()));
+            last.extend_from_slice(fits);
+            data = rest;
+        }
+        if !data.is_empty() {
+            // A replica that keeps up takes each frame alone, which then needs no room for others.
+            let room = if self.queue.is_empty() { data.len() } else { data.len().max(PIECE_BYTES) };
+            let mut piece = Vec::with_capacity(room);
+            piece.extend_from_slice(data);
+            self.queue.push_back(piece);
+        }
+    }
+
+    fn pop(&mut self) -> Option<Bytes> {
+        let piece = self.queue.pop_front()?;
+        self.bytes -= piece.len();
+        Some(piece.into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::{PIECE_BYTES, Pieces};
+
+    proptest! {
+        #[test]
+        fn pieces_keep_the_order_and_waste_less_than_one(sizes in prop::collection::vec(prop_oneof![0..9_usize, 0..=PIECE_BYTES], 0..60)) {
+            let (mut pieces, mut sent) = (Pieces::default(), Vec::new());
+            for (number, size) in (0_u8..).zip(sizes) {
+                pieces.push(&vec![number; size]);
+                sent.resize(sent.len() + size, number);
+            }
+            prop_assert_eq!(pieces.bytes, sent.len());
+            prop_assert!(pieces.queue.iter().map(Vec::capacity).sum::<usize>() < sent.len() + PIECE_BYTES);
+            prop_assert_eq!(std::iter::from_fn(|| pieces.pop()).collect::<Vec<_>>().concat(), sent);
+        }
+    }
+}
