@@ -7,7 +7,7 @@ use std::time::Duration;
 use jaco_client::{Client, Deadline};
 use jaco_proto::v1::outcome::State;
 use jaco_proto::v1::{Replica, StatusRequest, StatusResponse};
-use jaco_types::{ErrorCode, ReplicaState, UserError};
+use jaco_types::{ErrorCode, OLD_CONTAINER_DETAIL, ReplicaState, UserError};
 use tokio::time::Instant;
 
 use crate::progress::{Progress, Standing, Step};
@@ -141,9 +141,13 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
     let reason = reason_of(wire);
     let with_reason = |word: &str| if reason.is_empty() { word.to_owned() } else { format!("{word}: {reason}") };
     let failed = wire.has_permanent_problem && wire.attempt >= target.attempt;
+    let has_old_container = wire.details.contains_key(OLD_CONTAINER_DETAIL);
     let doing = match state {
         _ if failed => with_reason("failed"),
         ReplicaState::Running if wire.spec_current && wire.on_trial => with_reason("running, and being monitored"),
+        ReplicaState::Running | ReplicaState::Completed if wire.spec_current && has_old_container => {
+            format!("{state}, its old container is stopping")
+        }
         ReplicaState::Running | ReplicaState::Completed if wire.spec_current => state.to_string(),
         ReplicaState::Running | ReplicaState::Completed => "waiting to be replaced".to_owned(),
         ReplicaState::Pulling => format!("pulling {}", wire.image),
@@ -157,7 +161,11 @@ fn step(wire: &Replica, target: &Target) -> Result<Step, UserError> {
         ReplicaState::Stopped => return Ok(leaving::step(wire)),
     };
     let standing = match state {
-        ReplicaState::Running | ReplicaState::Completed if is_new(wire, target) && !wire.on_trial => Standing::Done,
+        ReplicaState::Running | ReplicaState::Completed
+            if is_new(wire, target) && !wire.on_trial && !has_old_container =>
+        {
+            Standing::Done
+        }
         ReplicaState::Failed => Standing::Failed,
         _ if failed => Standing::Failed,
         ReplicaState::Running

@@ -62,6 +62,9 @@ pub const CUT_OFF_DETAIL: &str = "cut_off";
 /// The detail of a replica whose container has started, and whose health check has not passed yet.
 pub const AWAITS_HEALTH_DETAIL: &str = "awaits_health";
 
+/// The detail of a replica whose new container runs, while its node still has the one before.
+pub const OLD_CONTAINER_DETAIL: &str = "old_container";
+
 /// The detail of a replica whose node shuts down.
 pub const SHUTDOWN_DETAIL: &str = "shutdown";
 

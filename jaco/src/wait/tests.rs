@@ -213,6 +213,11 @@ fn the_deadline_tells_what_each_replica_waits_for() {
     );
     assert_eq!(error.details["shop-web-0"], "waiting for db");
     assert!(!error.details.contains_key("shop-web-1"));
+
+    let replacing = v1::Replica { details: map(&[(OLD_CONTAINER_DETAIL, "cafe")]), ..replica("shop-web-0") };
+    let steps = super::steps(&status(vec![replacing]), &target()).unwrap();
+    let error = timed_out(&target(), Deadline::after(Duration::from_secs(90)), &steps);
+    assert_eq!(error.details["shop-web-0"], "running, its old container is stopping");
 }
 
 #[test]

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use jaco_proto::v1::{self, outcome::State};
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentStatus, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaRole,
-    ReplicaState, Rollout, RolloutState, ServiceName, ServiceSpec, TrialState, UserError,
+    Deployment, DeploymentRevision, DeploymentStatus, ErrorCode, Node, OLD_CONTAINER_DETAIL, ReplicaDesired,
+    ReplicaObserved, ReplicaRole, ReplicaState, Rollout, RolloutState, ServiceName, ServiceSpec, TrialState, UserError,
 };
 
 use super::replica::is_current;
@@ -149,7 +149,11 @@ impl<'a> Change<'a> {
         }
         if matches!(seen.state, ReplicaState::Running | ReplicaState::Completed) {
             let hash = active.spec.services.get(&replica.service).map(ServiceSpec::hash);
-            return if is_fresh && hash.as_ref() == Some(&replica.spec_hash) { Standing::Done } else { Standing::Held };
+            if !is_fresh || hash.as_ref() != Some(&replica.spec_hash) {
+                return Standing::Held;
+            }
+            let has_old_container = seen.details.contains_key(OLD_CONTAINER_DETAIL) && !is_lost;
+            return if has_old_container { Standing::Working } else { Standing::Done };
         }
         if seen.code == Some(ErrorCode::DependsOnUnmet) {
             Standing::Held

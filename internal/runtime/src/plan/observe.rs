@@ -36,6 +36,10 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     if let Some(current) = split.current.filter(|current| !current.files.kept.is_empty()) {
         status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.kept.join(", "));
     }
+    let is_well = matches!(status.state, ReplicaState::Running | ReplicaState::Completed) && status.message.is_none();
+    if let Some(old) = split.outgoing.first().filter(|_| is_well && split.current.is_some()) {
+        status.details.insert(jaco_types::OLD_CONTAINER_DETAIL.to_owned(), old.id.clone());
+    }
     if world.facts.shutdown_since_ms.is_some()
         && !matches!(status.state, ReplicaState::Failed | ReplicaState::Completed)
     {

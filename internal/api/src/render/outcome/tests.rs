@@ -151,6 +151,15 @@ fn a_spare_or_completed_work_on_a_dead_node_is_not_waited_for() {
 }
 
 #[test]
+fn the_container_that_a_replica_has_replaced_is_waited_for() {
+    let shop = Shop::plain();
+    shop.replica(0, |seen| seen.details = [(OLD_CONTAINER_DETAIL.to_owned(), "cafe".to_owned())].into());
+    assert_eq!(shop.state(), State::Waiting);
+    shop.replica(0, |_| ());
+    assert_eq!(shop.state(), State::Reached);
+}
+
+#[test]
 fn an_old_container_is_waited_for_until_its_node_is_down() {
     let shop = Shop::plain();
     shop.put(replica_observed(&shop.desired(2), ReplicaState::Stopped));

@@ -24,6 +24,22 @@ fn start_first_keeps_the_old_container_until_the_new_one_runs() {
 }
 
 #[test]
+fn a_running_replica_reports_its_old_container_until_that_is_removed() {
+    let mut sim = Sim::new();
+    sim.settle();
+    sim.change_spec("image:2", ReplaceOrder::StartFirst);
+    let reports_it = |sim: &Sim| sim.committed.as_ref().unwrap().details.contains_key(jaco_types::OLD_CONTAINER_DETAIL);
+    sim.log.clear();
+    while sim.steps().last() != Some(&"Retire") {
+        let at = sim.round().unwrap();
+        sim.advance(at.saturating_sub(sim.now.mono_ms));
+    }
+    assert!(reports_it(&sim) && sim.committed.as_ref().unwrap().outgoing.is_none(), "it is stopped out of routing");
+    sim.settle();
+    assert!(!reports_it(&sim));
+}
+
+#[test]
 fn stop_first_pulls_the_image_before_it_stops_the_old_container_and_starts_the_new_one_after_it() {
     let mut sim = Sim::new();
     sim.settle();
