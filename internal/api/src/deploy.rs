@@ -199,6 +199,7 @@ impl Api {
         spare_used_paths(&view, &mut resolved.spec);
         let mut remarks = resolved.remarks;
         remarks.extend(of_paths);
+        remarks.extend(drop_unsupported_restarts(&view, &mut resolved.spec));
         if request.is_second {
             crate::other_deployments::refuse_shared_data(&view, &resolved.spec)
                 .map_err(|error| to_status(&caller.without_owner(error)))?;
@@ -246,6 +247,26 @@ impl Api {
             ..self::applied(&view, &applied, remarks)
         })
     }
+}
+
+/// Earlier versions accept `depends_on.restart` and ignore it, so a cluster that still has such a node does not refuse it.
+fn drop_unsupported_restarts(view: &View, spec: &mut jaco_types::DeploymentSpec) -> Option<v1::Remark> {
+    if view.cluster()?.feature_level >= jaco_types::ClusterMeta::DEPENDENT_RESTARTS_LEVEL {
+        return None;
+    }
+    let mut names = Vec::new();
+    for (name, service) in &mut spec.services {
+        if service.depends_on.values().any(|dependency| dependency.restart) {
+            service.depends_on.values_mut().for_each(|dependency| dependency.restart = false);
+            names.push(name.as_str());
+        }
+    }
+    let text = format!(
+        "`restart` in `depends_on` of {} has no effect yet: upgrade every node, and apply again",
+        names.join(", ")
+    );
+    let warning = UserError::new(ErrorCode::VersionIncompatible, text);
+    (!names.is_empty()).then(|| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning))
 }
 
 /// Lets no node make a path that replicas have written to before its use could be recorded, such as under an earlier version.

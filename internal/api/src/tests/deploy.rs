@@ -16,6 +16,32 @@ async fn an_apply_answers_with_revision_diff_and_remarks() {
 }
 
 #[tokio::test]
+async fn restart_of_a_dependency_is_stored_only_when_every_node_knows_it() {
+    let server = Server::cluster().await;
+    let meta = server.store.view().cluster().unwrap().clone();
+    for (feature_level, is_known) in [(1, false), (6, false), (ClusterMeta::DEPENDENT_RESTARTS_LEVEL, true)] {
+        server.write(|transaction| {
+            transaction.put(ClusterMeta { feature_level, ..meta.clone() });
+        });
+        let compose = format!(
+            "services: {{db: {{image: 'db:{feature_level}'}}, \
+             web: {{image: a, depends_on: {{db: {{condition: service_started, restart: true}}}}}}}}"
+        );
+        let answer = server.apply(JACO, &compose).await.unwrap();
+        let warns = answer.remarks.iter().any(|remark| remark.message.contains("`restart` in `depends_on` of web"));
+        let view = server.store.view();
+        let web = view.active_spec(&DeploymentName::new("shop").unwrap()).unwrap().services.values().last().unwrap();
+        let is_stored = web.depends_on.values().any(|dependency| dependency.restart);
+        assert_eq!(
+            (warns, is_stored, web.restarts),
+            (!is_known, is_known, u32::from(is_known).into()),
+            "{feature_level}"
+        );
+    }
+    server.end().await;
+}
+
+#[tokio::test]
 async fn a_dry_run_leaves_no_trace() {
     let server = Server::cluster().await;
     let before = server.store.view().index();

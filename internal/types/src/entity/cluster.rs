@@ -69,6 +69,8 @@ impl ClusterMeta {
     /// The values that `node_down_after` may have.
     pub const NODE_DOWN_AFTER: std::ops::RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_secs(600);
 
+    /// First feature level with `depends_on.restart`. A leader of a lower level would drop it, and not restart in order.
+    pub const DEPENDENT_RESTARTS_LEVEL: u32 = 7;
     /// First feature level with probes, `max_5xx`, the mishaps of replicas, and IPv6 as the default.
     pub const PROBES_LEVEL: u32 = 7;
 
