@@ -189,3 +189,27 @@ fn restart_replaces_a_service_after_all_replicas_of_its_dependency_and_only_then
     world.settle();
     assert_eq!(generations(), [3, 3, 3]);
 }
+
+#[test]
+fn a_paused_rollout_of_a_dependency_holds_back_no_failover() {
+    let shop = |image: &str| {
+        let depends_on = [(service_name("db"), Dependency { restart: true, ..Dependency::on(Started) })].into();
+        let db = with_placement(with_image(service(2), image), hosts(&["a"]));
+        spec("shop", [("db", db), ("web", ServiceSpec { depends_on, ..service(3) })])
+    };
+    let world = World::current(&["a", "b", "c"]);
+    world.apply(shop("db:1"));
+    world.settle();
+    world.apply(shop("db:2"));
+    world.plan_all();
+    world.start_all();
+    super::rollouts::command(&world, intent::RolloutCommand::Pause).unwrap();
+    let on_b = world.replicas("shop").into_iter().find(|replica| replica.hostname == host("b")).unwrap();
+    world.set_node("b", NodeState::Down);
+    world.settle();
+    assert_ne!(world.replica(on_b.id.as_str()).hostname, host("b"));
+    assert!(waiting_on(&world, on_b.id.as_str()).is_empty());
+    let view = world.view();
+    let mut rollouts = view.list::<jaco_types::Rollout>().filter(|rollout| rollout.service == service_name("db"));
+    assert_eq!(rollouts.next().unwrap().state, jaco_types::RolloutState::Paused);
+}

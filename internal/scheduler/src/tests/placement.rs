@@ -14,6 +14,18 @@ fn spread_is_balanced_and_ties_go_by_load_then_host_name() {
 }
 
 #[test]
+fn a_node_without_the_mesh_gets_only_what_can_go_nowhere_else() {
+    let world = World::new(&["a", "b", "c"]);
+    let status = world.view().get::<NodeStatus>(&node_id("a").to_string()).unwrap().clone();
+    world.put(NodeStatus { details: [(jaco_types::MESH_DETAIL.to_owned(), "no device".to_owned())].into(), ..status });
+    world.apply(spec("shop", [("web", service(6))]));
+    world.apply(spec("pinned", [("web", with_placement(service(1), hosts(&["a"])))]));
+    world.settle();
+    assert_eq!(world.spread("shop"), [("b".to_owned(), 3), ("c".to_owned(), 3)].into(), "nor does levelling fill it");
+    assert_eq!(world.replica("pinned-web-0").hostname, host("a"));
+}
+
+#[test]
 fn a_new_node_gets_replicas_by_levelling_and_by_scaling_up() {
     let world = World::new(&["a", "b"]);
     world.apply(spec("shop", [("web", service(4))]));

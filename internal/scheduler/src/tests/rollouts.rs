@@ -27,7 +27,7 @@ fn rollout(world: &World) -> Rollout {
     world.view().get::<Rollout>("shop/web").unwrap().clone()
 }
 
-fn command(world: &World, command: RolloutCommand) -> Result<(), ErrorCode> {
+pub(super) fn command(world: &World, command: RolloutCommand) -> Result<(), ErrorCode> {
     let transaction = intent::command_rollouts(&world.view(), &deployment("shop"), None, command, &Requester::local());
     transaction.map(|transaction| drop(world.commit(transaction).unwrap())).map_err(|error| error.code)
 }
