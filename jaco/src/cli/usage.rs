@@ -121,7 +121,7 @@ fn missing_words(command: &str, missing: &[String], deployment_here: &dyn Fn() -
     let names = missing.join(" and ");
     let way_out = match missing {
         [name] if name.starts_with("<DEPLOYMENT") => match deployment_here() {
-            Some(here) => format!("the files in this folder are those of {here}: `{command} {here}`"),
+            Some(here) => format!("the project here is {here}: `{command} {here}`"),
             None => "`jaco get deployments` lists the deployments".to_owned(),
         },
         [name] if name == "<REPLICA>" => "`jaco get replicas` lists the replicas".to_owned(),

@@ -66,18 +66,37 @@ impl Readings {
         client: &Client,
         invocation: &Invocation<'_>,
     ) -> Result<[Option<GetDeploymentResponse>; 2], UserError> {
-        let mut found = [None, None];
-        for (place, reading) in found.iter_mut().zip([Some(&self.first), self.earlier.as_ref()]) {
-            let Some(name) = reading.and_then(|reading| reading.name.clone()) else { continue };
+        let active = async |reading: Option<&Reading>| {
+            let Some(name) = reading.and_then(|reading| reading.name.clone()) else { return Ok(None) };
             let request = GetDeploymentRequest { name, revision: None };
             match client.get_deployment(request, invocation.deadline(CALL)).await {
-                Ok(active) => *place = Some(active),
-                // The apply itself says why a token may not make this deployment.
-                Err(error) if matches!(error.code, ErrorCode::DeploymentNotFound | ErrorCode::PermissionDenied) => {}
-                Err(error) => return Err(error),
+                Err(error) if error.code == ErrorCode::DeploymentNotFound => Ok(None),
+                answer => answer.map(Some),
+            }
+        };
+        let is_denied = |error: &UserError| error.code == ErrorCode::PermissionDenied;
+        match (active(Some(&self.first)).await, active(self.earlier.as_ref()).await) {
+            (Ok(None), Err(error)) if is_denied(&error) => Err(self.hidden_earlier()),
+            // The apply itself says why a token may not make a deployment.
+            (first, earlier) => {
+                let visible = |found: Result<_, UserError>| match found {
+                    Err(error) if is_denied(&error) => Ok(None),
+                    found => found,
+                };
+                Ok([visible(first)?, visible(earlier)?])
             }
         }
-        Ok(found)
+    }
+
+    /// A new deployment would start without the data of one that has the earlier name.
+    fn hidden_earlier(&self) -> UserError {
+        let name = |reading: Option<&Reading>| reading.and_then(|reading| reading.name.clone()).unwrap_or_default();
+        let (new, earlier) = (name(Some(&self.first)), name(self.earlier.as_ref()));
+        let text = format!(
+            "this project may exist as {earlier}, which this token may not see. \
+             If it does not, `--reading compose` makes the new deployment {new}"
+        );
+        UserError::new(ErrorCode::PermissionDenied, text).with("deployment", earlier)
     }
 
     /// Keeps the earlier reading for a deployment that has it. The text of any other gets the mark of its reading.

@@ -38,6 +38,8 @@ pub struct Script {
     pub request_ids: Mutex<Vec<RequestId>>,
     /// The last `apply` that arrived.
     pub applied: Mutex<Option<ApplyRequest>>,
+    /// The deployment that the caller may not see.
+    pub hidden: Mutex<Option<String>>,
     /// The active revisions, by deployment.
     pub active: Mutex<std::collections::BTreeMap<String, GetDeploymentResponse>>,
     /// The answer to `apply`.
@@ -153,6 +155,7 @@ impl Fake {
     pub fn start() -> Fake {
         let directory = tempfile::tempdir().unwrap();
         let script = Arc::new(Script {
+            hidden: Mutex::default(),
             active: Mutex::default(),
             refusals: Mutex::default(),
             request_ids: Mutex::default(),

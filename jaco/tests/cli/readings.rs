@@ -68,6 +68,20 @@ fn a_new_deployment_is_read_as_compose_reads_it_and_stays_so() {
 }
 
 #[test]
+fn a_token_that_cannot_see_the_earlier_name_makes_no_second_deployment_by_surprise() {
+    let shop = Shop::with(&[("compose.yaml", "services: {web: {image: a}}"), (".env", "COMPOSE_PROJECT_NAME=store")]);
+    *shop.fake.script.hidden.lock().unwrap() = Some("shop".to_owned());
+    let refused = shop.jaco(&["apply"], &[]);
+    assert!(
+        refused.stderr.contains("may exist as shop") && refused.stderr.contains("--reading compose"),
+        "{refused:?}"
+    );
+    assert!(refused.code != 0 && shop.fake.script.applied.lock().unwrap().is_none());
+    assert_eq!(shop.apply(&["--reading", "compose"], &[]).name, "store");
+    assert_eq!(shop.apply(&[], &[]).name, "store", "once it exists, the other name does not matter");
+}
+
+#[test]
 fn an_earlier_deployment_keeps_its_reading_until_a_flag_or_a_key_says_otherwise() {
     for by_key in [false, true] {
         let shop = Shop::with(&PROFILED);

@@ -75,6 +75,10 @@ impl Deploy for Service {
         &self,
         request: Request<GetDeploymentRequest>,
     ) -> Result<Response<GetDeploymentResponse>, Status> {
+        if self.0.hidden.lock().unwrap().as_ref() == Some(&request.get_ref().name) {
+            let denied = jaco_types::UserError::new(jaco_types::ErrorCode::PermissionDenied, "not this one");
+            return Err(jaco_proto::to_status(&denied));
+        }
         let active = self.0.active.lock().unwrap().get(&request.get_ref().name).cloned();
         active.map(Response::new).ok_or_else(not_found)
     }
