@@ -13,7 +13,7 @@ use super::{NORMAL, WAIT, print_remarks, wait_and_show};
 use crate::blocking::in_thread;
 use crate::failure::Failure;
 use crate::files::builds::{BuildPlace, Builds};
-use crate::files::deployed::Readings;
+use crate::files::deployed::Candidates;
 use crate::files::manifest::{Texts, compose_folders, compose_project};
 use crate::files::paths::{MOUNTED_EMPTY, PathChoices, described, missing, survey, to_wire};
 use crate::files::project::Selection;
@@ -74,17 +74,18 @@ pub struct Arguments {
 pub const DIFFERENCES: u8 = 10;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let readings = Readings::of(&arguments.files, invocation);
-    let asked = if readings.are_refused() { Err(refused(Vec::new())) } else { look_up(&readings, invocation).await };
+    let candidates = Candidates::of(&arguments.files, invocation);
+    let asked =
+        if candidates.are_refused() { Err(refused(Vec::new())) } else { look_up(&candidates, invocation).await };
     // Mistakes in the files are told first, also when there is no cluster to ask.
     let (mut choice, client) = match asked {
-        Ok((client, active)) => (readings.choose(active), Ok(client)),
-        Err(failure) => (readings.unasked(), Err(failure)),
+        Ok((client, active)) => (candidates.choose(active), Ok(client)),
+        Err(failure) => (candidates.unasked(), Err(failure)),
     };
-    let reading = std::mem::take(&mut choice.reading);
+    let manifest = std::mem::take(&mut choice.manifest);
     let unseen = |remarks: &[Remark]| if arguments.dry_run { remarks.to_vec() } else { choice.unseen(remarks) };
-    print_remarks(invocation, &unseen(&reading.remarks));
-    let Some(texts) = reading.texts else { return Err(refused(reading.errors)) };
+    print_remarks(invocation, &unseen(&manifest.remarks));
+    let Some(texts) = manifest.texts else { return Err(refused(manifest.errors)) };
     let (mut request, blobs, builds) = request(texts, &choice.filled, arguments, invocation).await?;
     let client = client?;
     builds.run(&client, &mut request, invocation).await?;
@@ -99,7 +100,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
     let wait_deadline = invocation.deadline(WAIT);
     let answer = client.apply(request, invocation.deadline(NORMAL)).await?;
-    let of_daemon = new_remarks(&reading.remarks, &answer)?;
+    let of_daemon = new_remarks(&manifest.remarks, &answer)?;
     // Only the daemon's notes about the files can have been seen. Others tell what this apply does.
     let (of_files, others): (Vec<_>, Vec<_>) =
         of_daemon.into_iter().partition(|remark| remark.details.contains_key("feature"));
@@ -110,12 +111,12 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
                 invocation.note(&format!("Would copy {}.", one_line(&volume.to_string())));
             }
         }
-        let view = DryRun::of_apply(answer, reading.remarks)?;
+        let view = DryRun::of_apply(answer, manifest.remarks)?;
         invocation.printer().show(&view)?;
         return if view.changed && arguments.exit_code { Err(Failure::Code(DIFFERENCES)) } else { Ok(()) };
     }
     if !arguments.wait {
-        return invocation.printer().show(&Applied::new(answer, None, reading.remarks)?);
+        return invocation.printer().show(&Applied::new(answer, None, manifest.remarks)?);
     }
     let target = Target {
         deployment: answer.deployment.clone(),
@@ -125,17 +126,17 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     };
     // A failed wait does not undo the change.
     wait_and_show(&client, &target, wait_deadline, invocation, |outcome| {
-        Applied::new(answer, Some(outcome), reading.remarks)
+        Applied::new(answer, Some(outcome), manifest.remarks)
     })
     .await
 }
 
 async fn look_up(
-    readings: &Readings,
+    candidates: &Candidates,
     invocation: &Invocation<'_>,
 ) -> Result<(Client, [Option<GetDeploymentResponse>; 2]), Failure> {
     let client = invocation.connect().await?;
-    let active = readings.look_up(&client, invocation).await?;
+    let active = candidates.look_up(&client, invocation).await?;
     Ok((client, active))
 }
 

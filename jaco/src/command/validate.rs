@@ -72,8 +72,8 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
     }
     let only_compose = !files.has_paths() && !files.compose.is_empty();
     let read = if only_compose { read_compose } else { read };
-    let mut reading = read(&files, invocation.environment());
-    if !reading.errors.is_empty() && !reading.is_chosen && files.reading.is_none() {
+    let mut manifest = read(&files, invocation.environment());
+    if !manifest.errors.is_empty() && !manifest.is_chosen && files.reading.is_none() {
         // Only the cluster knows whether a deployment has the earlier reading, in which these files may be right.
         files.reading = Some(jaco_manifest::Reading::Earlier);
         let mut earlier = read(&files, invocation.environment());
@@ -81,18 +81,18 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
             let warning = |error: &UserError| {
                 Remark::plain("warning", format!("a new deployment would be refused: {}", error.message))
             };
-            earlier.remarks.extend(reading.errors.iter().map(warning));
-            reading = earlier;
+            earlier.remarks.extend(manifest.errors.iter().map(warning));
+            manifest = earlier;
         }
     }
     // Files such as certificates are often made after the check, so their problems are only warnings here.
-    let paths = reading.texts.as_ref().map(|texts| survey(texts, PathChoices::default(), Vec::new));
+    let paths = manifest.texts.as_ref().map(|texts| survey(texts, PathChoices::default(), Vec::new));
     let paths = paths.unwrap_or_default();
     for problem in paths.errors.into_iter().chain(paths.missing.iter().map(|path| missing(path, MOUNTED_EMPTY))) {
         if files.strict {
-            reading.errors.push(problem);
+            manifest.errors.push(problem);
         } else {
-            reading.remarks.push(Remark {
+            manifest.remarks.push(Remark {
                 severity: "warning",
                 code: problem.code.to_string(),
                 message: problem.message,
@@ -100,16 +100,16 @@ pub fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Fai
             });
         }
     }
-    let of = |severity: &str| reading.remarks.iter().filter(|r| r.severity == severity).map(Finding::from).collect();
+    let of = |severity: &str| manifest.remarks.iter().filter(|r| r.severity == severity).map(Finding::from).collect();
     let validation = Validation {
-        valid: reading.errors.is_empty(),
-        errors: reading.errors.iter().map(Finding::from).collect(),
+        valid: manifest.errors.is_empty(),
+        errors: manifest.errors.iter().map(Finding::from).collect(),
         warnings: of("warning"),
         notes: of("note"),
     };
     invocation.printer().show(&validation)?;
     if invocation.format() == Format::Table {
-        print_remarks(invocation, &reading.remarks);
+        print_remarks(invocation, &manifest.remarks);
     }
-    if reading.errors.is_empty() { Ok(()) } else { Err(Failure::Errors(reading.errors)) }
+    if manifest.errors.is_empty() { Ok(()) } else { Err(Failure::Errors(manifest.errors)) }
 }

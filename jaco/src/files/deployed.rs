@@ -7,11 +7,11 @@ use jaco_client::Client;
 use jaco_manifest::model::Options;
 use jaco_manifest::project_paths::normal;
 use jaco_manifest::yaml::{Budget, Node, load};
-use jaco_manifest::{Reading as Way, SourceNames, client_comments, empty_comment, resolve, with_reading_mark};
+use jaco_manifest::{Reading, SourceNames, client_comments, empty_comment, resolve, with_reading_mark};
 use jaco_proto::v1::{GetDeploymentRequest, GetDeploymentResponse};
 use jaco_types::{ErrorCode, UserError};
 
-use super::manifest::{Reading, read};
+use super::manifest::{Manifest, read};
 use super::project::Selection;
 use crate::invocation::Invocation;
 use crate::view::remark::Remark;
@@ -20,14 +20,14 @@ use crate::view::remark::Remark;
 const CALL: Duration = Duration::from_secs(30);
 
 /// The files in the way of docker compose or in the chosen one, and in the earlier way if that gives another result.
-pub struct Readings {
-    first: Reading,
-    earlier: Option<Reading>,
+pub struct Candidates {
+    first: Manifest,
+    earlier: Option<Manifest>,
 }
 
-/// The reading to apply.
+/// The candidate to apply.
 pub struct Choice {
-    pub reading: Reading,
+    pub manifest: Manifest,
     /// The findings of the active revision; `None` for a new deployment.
     seen: Option<BTreeSet<Finding>>,
     /// The paths of the project that the active revision mounts, and that were not missing then.
@@ -37,17 +37,17 @@ pub struct Choice {
 /// A note by its feature and its field.
 type Finding = (Option<String>, Option<String>);
 
-fn sent(reading: &Reading) -> Option<(&str, &str)> {
-    reading.texts.as_ref().map(|texts| (texts.jaco_yaml.as_str(), texts.compose_yaml.as_str()))
+fn sent(manifest: &Manifest) -> Option<(&str, &str)> {
+    manifest.texts.as_ref().map(|texts| (texts.jaco_yaml.as_str(), texts.compose_yaml.as_str()))
 }
 
-impl Readings {
-    pub fn of(selection: &Selection, invocation: &Invocation<'_>) -> Readings {
+impl Candidates {
+    pub fn of(selection: &Selection, invocation: &Invocation<'_>) -> Candidates {
         let first = read(selection, invocation.environment());
         let mut selection = selection.clone();
-        selection.reading = Some(Way::Earlier);
+        selection.reading = Some(Reading::Earlier);
         let earlier = (!first.is_chosen).then(|| read(&selection, invocation.environment()));
-        Readings { earlier: earlier.filter(|earlier| sent(earlier) != sent(&first)), first }
+        Candidates { earlier: earlier.filter(|earlier| sent(earlier) != sent(&first)), first }
     }
 
     /// Whether no reading accepts the files.
@@ -57,7 +57,7 @@ impl Readings {
 
     /// The choice without a look at the cluster.
     pub fn unasked(self) -> Choice {
-        Choice { reading: self.first, seen: None, filled: BTreeSet::new() }
+        Choice { manifest: self.first, seen: None, filled: BTreeSet::new() }
     }
 
     /// The active revisions under the names of the two readings.
@@ -66,8 +66,8 @@ impl Readings {
         client: &Client,
         invocation: &Invocation<'_>,
     ) -> Result<[Option<GetDeploymentResponse>; 2], UserError> {
-        let active = async |reading: Option<&Reading>| {
-            let Some(name) = reading.and_then(|reading| reading.name.clone()) else { return Ok(None) };
+        let active = async |manifest: Option<&Manifest>| {
+            let Some(name) = manifest.and_then(|manifest| manifest.name.clone()) else { return Ok(None) };
             let request = GetDeploymentRequest { name, revision: None };
             match client.get_deployment(request, invocation.deadline(CALL)).await {
                 Err(error) if error.code == ErrorCode::DeploymentNotFound => Ok(None),
@@ -90,7 +90,8 @@ impl Readings {
 
     /// A new deployment would start without the data of one that has the earlier name.
     fn hidden_earlier(&self) -> UserError {
-        let name = |reading: Option<&Reading>| reading.and_then(|reading| reading.name.clone()).unwrap_or_default();
+        let name =
+            |manifest: Option<&Manifest>| manifest.and_then(|manifest| manifest.name.clone()).unwrap_or_default();
         let (new, earlier) = (name(Some(&self.first)), name(self.earlier.as_ref()));
         let text = format!(
             "this project may exist as {earlier}, which this token may not see. \
@@ -101,30 +102,31 @@ impl Readings {
 
     /// Keeps the earlier reading for a deployment that has it. The text of any other gets the mark of its reading.
     pub fn choose(self, [active, of_earlier]: [Option<GetDeploymentResponse>; 2]) -> Choice {
-        let way =
-            |active: &Option<GetDeploymentResponse>| active.as_ref().map(|active| Way::of_text(&active.compose_yaml));
-        let keeps_earlier = way(&active).or(way(&of_earlier)) == Some(Way::Earlier);
-        let (mut reading, differs) = (self.first, self.earlier.is_some());
+        let reading_of = |active: &Option<GetDeploymentResponse>| {
+            active.as_ref().map(|active| Reading::of_text(&active.compose_yaml))
+        };
+        let keeps_earlier = reading_of(&active).or(reading_of(&of_earlier)) == Some(Reading::Earlier);
+        let (mut manifest, differs) = (self.first, self.earlier.is_some());
         if let Some(mut earlier) = self.earlier.filter(|_| keeps_earlier) {
-            earlier.remarks.push(Remark::plain("warning", kept_warning(&reading, &earlier)));
+            earlier.remarks.push(Remark::plain("warning", kept_warning(&manifest, &earlier)));
             return Choice {
-                reading: earlier,
+                manifest: earlier,
                 seen: of_earlier.as_ref().map(findings),
                 filled: filled_paths(of_earlier.as_ref()),
             };
         }
         // The text of an earlier deployment stays as it is while both readings agree.
-        let is_chosen = reading.is_chosen;
-        if let Some(texts) = reading.texts.as_mut().filter(|texts| texts.way == Way::Compose)
-            && (differs || is_chosen || way(&active) != Some(Way::Earlier))
+        let is_chosen = manifest.is_chosen;
+        if let Some(texts) = manifest.texts.as_mut().filter(|texts| texts.reading == Reading::Compose)
+            && (differs || is_chosen || reading_of(&active) != Some(Reading::Earlier))
         {
             texts.compose_yaml = with_reading_mark(&texts.compose_yaml, differs);
         }
-        Choice { reading, seen: active.as_ref().map(findings), filled: filled_paths(active.as_ref()) }
+        Choice { manifest, seen: active.as_ref().map(findings), filled: filled_paths(active.as_ref()) }
     }
 }
 
-fn kept_warning(compose: &Reading, earlier: &Reading) -> String {
+fn kept_warning(compose: &Manifest, earlier: &Manifest) -> String {
     match compose.name.as_ref().filter(|_| compose.name != earlier.name) {
         Some(new) => format!(
             "docker compose would call this project {new}. The deployment keeps its name and its data; \

@@ -14,7 +14,7 @@ use crate::view::remark::Remark;
 
 /// The result of reading the files.
 #[derive(Default)]
-pub struct Reading {
+pub struct Manifest {
     /// Whether a flag or a key has chosen the way to read.
     pub is_chosen: bool,
     /// The deployment's name, as far as it is known; also when there are errors.
@@ -34,7 +34,7 @@ pub struct Texts {
     pub jaco_yaml: String,
     pub compose_yaml: String,
     /// The way in which the files were read.
-    pub way: jaco_manifest::Reading,
+    pub reading: jaco_manifest::Reading,
     /// Their meaning; `None` for a compose file that is checked alone.
     pub spec: Option<jaco_types::DeploymentSpec>,
     /// The folder at which the project's paths begin.
@@ -44,10 +44,10 @@ pub struct Texts {
 }
 
 /// Finds, reads and checks the files.
-pub fn read(selection: &Selection, environment: Environment<'_>) -> Reading {
+pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
     let project = match find(selection, environment) {
         Ok(project) => project,
-        Err(error) => return Reading { errors: vec![error], ..Reading::default() },
+        Err(error) => return Manifest { errors: vec![error], ..Manifest::default() },
     };
     let key = project.setting("reading").and_then(|word| jaco_manifest::Reading::parse(&word));
     if selection.reading.is_none() && key.is_some() {
@@ -57,16 +57,16 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Reading {
     }
     let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
     let shell_wins = selection.shell_variables || project.setting("shell_variables").is_some_and(is_on);
-    let mut reading = check_project(&project.files, &project.request, selection.strict, environment);
-    if shell_wins && !reading.passed_over.is_empty() {
+    let mut manifest = check_project(&project.files, &project.request, selection.strict, environment);
+    if shell_wins && !manifest.passed_over.is_empty() {
         // The values may change the deployment's name, and make the files ask for further variables.
-        return read(&selection.with_shell_values(&reading.passed_over, environment), environment);
+        return read(&selection.with_shell_values(&manifest.passed_over, environment), environment);
     }
-    (reading.is_chosen, reading.name) = (selection.reading.is_some(), project.request.project_name);
-    reading.remarks.splice(0..0, project.warning.map(|message| Remark::plain("warning", message)));
+    (manifest.is_chosen, manifest.name) = (selection.reading.is_some(), project.request.project_name);
+    manifest.remarks.splice(0..0, project.warning.map(|message| Remark::plain("warning", message)));
     // These notes are about the choice of files and not about their content, so `--strict` does not make them errors.
-    reading.remarks.splice(0..0, project.notes.into_iter().map(|message| Remark::plain("note", message)));
-    reading
+    manifest.remarks.splice(0..0, project.notes.into_iter().map(|message| Remark::plain("note", message)));
+    manifest
 }
 
 /// The name that docker compose would give the project; empty if it would find none.
@@ -88,22 +88,22 @@ pub fn compose_folders(texts: &Texts, environment: Environment<'_>) -> Vec<Strin
 }
 
 /// Checks compose files alone, without a `jaco.yaml` and without a name for the deployment.
-pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Reading {
+pub fn read_compose(selection: &Selection, environment: Environment<'_>) -> Manifest {
     match selection.request(environment) {
         Ok(request) => {
             let request = ProjectRequest { compose: selection.compose.clone(), ..request };
-            let reading = check_project(&Disk::new("."), &request, selection.strict, environment);
-            if selection.shell_variables && !reading.passed_over.is_empty() {
-                return read_compose(&selection.with_shell_values(&reading.passed_over, environment), environment);
+            let manifest = check_project(&Disk::new("."), &request, selection.strict, environment);
+            if selection.shell_variables && !manifest.passed_over.is_empty() {
+                return read_compose(&selection.with_shell_values(&manifest.passed_over, environment), environment);
             }
-            reading
+            manifest
         }
-        Err(error) => Reading { errors: vec![error], ..Reading::default() },
+        Err(error) => Manifest { errors: vec![error], ..Manifest::default() },
     }
 }
 
 /// Reads and checks a project. With `strict`, notes and warnings are errors.
-fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, environment: Environment<'_>) -> Reading {
+fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, environment: Environment<'_>) -> Manifest {
     let checked = check(files, request, &Options::default());
     let passed_over = Vec::from_iter(shell::passed_over(&checked, request, environment));
     let shell_warning = shell::warning(&checked, &passed_over);
@@ -111,31 +111,31 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
     if strict {
         diagnostics.make_strict();
     }
-    let mut reading = Reading { passed_over, ..Reading::default() };
+    let mut manifest = Manifest { passed_over, ..Manifest::default() };
     for diagnostic in diagnostics.iter() {
         match diagnostic.severity {
-            Severity::Error => reading.errors.push(diagnostic.to_user_error()),
-            Severity::Warning => reading.remarks.push(remark("warning", diagnostic)),
-            Severity::Note => reading.remarks.push(remark("note", diagnostic)),
+            Severity::Error => manifest.errors.push(diagnostic.to_user_error()),
+            Severity::Warning => manifest.remarks.push(remark("warning", diagnostic)),
+            Severity::Note => manifest.remarks.push(remark("note", diagnostic)),
         }
     }
-    let errors = reading.errors.iter_mut().map(|error| (&mut error.message, &error.details));
-    let remarks = reading.remarks.iter_mut().map(|remark| (&mut remark.message, &remark.details));
+    let errors = manifest.errors.iter_mut().map(|error| (&mut error.message, &error.details));
+    let remarks = manifest.remarks.iter_mut().map(|remark| (&mut remark.message, &remark.details));
     for (message, details) in errors.chain(remarks) {
         if let Some(name) = details.get("variable").filter(|name| environment(name).is_some()) {
             message.push_str(&format!("; this shell has it, and -e {name} takes it from there"));
         }
     }
-    reading.remarks.extend(shell_warning);
-    reading.texts = checked.project.filter(|_| reading.errors.is_empty()).map(|project| Texts {
+    manifest.remarks.extend(shell_warning);
+    manifest.texts = checked.project.filter(|_| manifest.errors.is_empty()).map(|project| Texts {
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,
-        way: request.reading,
+        reading: request.reading,
         spec: checked.resolution.spec,
         directory: project.directory,
         variables: project.variables,
     });
-    reading
+    manifest
 }
 
 fn remark(severity: &'static str, diagnostic: &Diagnostic) -> Remark {
