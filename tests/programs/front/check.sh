@@ -23,10 +23,13 @@ rounds=2
 [ -z "${JACO_SOAK:-}" ] || rounds=10
 for release in $(seq $rounds); do
     deploy "$release"
+    lacks .old docker ps --all --format '{{.Names}}'
     says 3 containers_behind / "$release"
 done
 jaco scale front/app=1 --wait
 says 1 containers_behind / $rounds
+# Its three addresses now lead to one replica, which must see one clock in their connections.
+says 2 jaco exec front/proxy cat /proc/sys/net/ipv4/tcp_timestamps
 touch enough
 wait
 lacks curl cat failures

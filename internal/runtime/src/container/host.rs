@@ -7,13 +7,17 @@ use bollard::models::{
     MountBindOptions, MountBindOptionsPropagationEnum, MountTmpfsOptions, MountType, MountVolumeOptions,
     ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
 };
-use jaco_types::{ContainerSpec, Logging, Mount, ServiceName, TmpfsMount, VolumeName, volume_name};
+use jaco_types::{ContainerSpec, Logging, Mount, NetworkMode, ServiceName, TmpfsMount, VolumeName, volume_name};
 
 use super::{ANNOTATIONS, CreateError, CreateInput, SUBPATH, peer};
 use crate::network::RESOLV_CONF;
 
 /// Log rotation where the spec sets no logging: 3 files of 10 MB, so that a container cannot fill the disk with its output.
 const DEFAULT_LOG: [(&str, &str); 2] = [("max-size", "10m"), ("max-file", "3")];
+
+/// TCP timestamps from one clock, instead of an offset for each destination. Two addresses may be redirected to one replica, which would
+/// then take a new connection for a late packet of an earlier one, and refuse it (ADR 27).
+const TIMESTAMPS: (&str, &str) = ("net.ipv4.tcp_timestamps", "2");
 
 pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -> Result<HostConfig, CreateError> {
     let spec = &input.service.container;
@@ -44,7 +48,7 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
         readonly_rootfs: Some(spec.read_only),
         runtime: spec.runtime.clone(),
         shm_size: spec.shm_size.map(signed),
-        sysctls: map(&spec.sysctls),
+        sysctls: map(&sysctls(spec)),
         log_config: Some(log(spec.logging.as_ref())),
         // Only the runtime restarts containers: the engine would also start a replica that has moved to another node.
         restart_policy: Some(RestartPolicy { name: Some(RestartPolicyNameEnum::NO), maximum_retry_count: Some(0) }),
@@ -54,6 +58,15 @@ pub(super) fn config(input: CreateInput<'_>, left_out: &mut Vec<&'static str>) -
     devices(spec, &mut host);
     resources(spec, &mut host);
     Ok(host)
+}
+
+fn sysctls(spec: &ContainerSpec) -> BTreeMap<String, String> {
+    let (mut sysctls, (name, value)) = (spec.sysctls.clone(), TIMESTAMPS);
+    let is_set = sysctls.keys().any(|own| own.replace('/', ".") == name);
+    if spec.network_mode == NetworkMode::Networks && !is_set {
+        sysctls.insert(name.to_owned(), value.to_owned());
+    }
+    sysctls
 }
 
 /// The mount of the file that names the node's resolver, unless the compose file mounts a file of its own there.

@@ -110,6 +110,22 @@ fn a_shared_namespace_needs_the_container_that_it_belongs_to() {
 }
 
 #[test]
+fn a_container_in_networks_has_one_clock_for_its_timestamps_unless_it_says_otherwise() {
+    let timestamps = |change: &dyn Fn(&mut ContainerSpec)| {
+        let sysctls = request(&service(change), OLD).unwrap().body.host_config.unwrap().sysctls;
+        Vec::from_iter(sysctls.unwrap_or_default().into_values()).join(" ")
+    };
+    assert_eq!(timestamps(&|_| ()), "2");
+    for name in ["net.ipv4.tcp_timestamps", "net/ipv4/tcp_timestamps"] {
+        assert_eq!(timestamps(&|spec| spec.sysctls = [(name.to_owned(), "0".to_owned())].into()), "0");
+    }
+    // The engine refuses a setting of the network for a namespace that the container does not own.
+    for mode in [NetworkMode::Host, NetworkMode::Service(ServiceName::new("db").unwrap())] {
+        assert_eq!(timestamps(&|spec| spec.network_mode = mode.clone()), "");
+    }
+}
+
+#[test]
 fn unknown_values_are_errors() {
     let odd = service(|spec| spec.cgroup = Some("weird".to_owned()));
     assert!(matches!(request(&odd, OLD), Err(CreateError::UnknownWord { field: "cgroup", .. })));

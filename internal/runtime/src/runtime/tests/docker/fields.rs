@@ -223,7 +223,7 @@ fn table(lab: &Lab) -> Vec<Row> {
         ("shm_size", "/HostConfig/ShmSize", json!(1 << 20)),
         ("stop_signal", "/Config/StopSignal", json!("SIGUSR1")),
         ("stop_grace_period", "/Config/StopTimeout", json!(3)),
-        ("sysctls", "/HostConfig/Sysctls", json!({"net.ipv4.ip_default_ttl": "32"})),
+        ("sysctls", "/HostConfig/Sysctls", json!({"net.ipv4.ip_default_ttl": "32", "net.ipv4.tcp_timestamps": "2"})),
         ("ulimits", "/HostConfig/Ulimits", json!([{"Name": "nofile", "Soft": 100, "Hard": 200}])),
         ("tty", "/Config/Tty", json!(true)),
         ("stdin_open", "/Config/OpenStdin", json!(true)),
