@@ -22,6 +22,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     wire::forged_sources_are_dropped,
     wire::the_mtu_follows_a_path_that_drops_large_packets,
     serving::every_node_serves_routes_and_ports,
+    serving::a_new_cluster_serves_routes_and_ports_over_ipv6,
     serving::a_rollout_fails_no_request_on_any_node,
     serving::the_kernel_path_keeps_the_address_of_the_client,
     compose::an_external_network_joins_two_deployments,

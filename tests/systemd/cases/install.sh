@@ -127,6 +127,16 @@ the_same_programs_give_the_same_packages() {
     cmp "$shared"/{next,again}/SHA256SUMS
 }
 
+the_client_alone_runs_where_it_is_unpacked() {
+    local name=jaco-client-$VERSION
+    says "$name-$arch-linux.tgz" cat "$shared/this/SHA256SUMS"
+    tar -C "$work" -xzf "$shared/this/$name-$arch-linux.tgz"
+    prints 'bin/jaco' find "$work/$name" -type f -perm /111 -printf '%P\n'
+    lacks jacod find "$work/$name" -printf '%P\n'
+    test -s "$work/$name/LICENSE" -a -s "$work/$name/share/man/man1/jaco-apply.1.gz"
+    env -i "$work/$name/bin/jaco" validate --compose "$shared/shop/compose.yml"
+}
+
 the_daemon_is_sandboxed() {
     local host
     for host in 1 2; do on $host systemd-analyze security --threshold 30 jaco.service | tail -n 1; done

@@ -22,10 +22,14 @@ pub(crate) fn all_answer(fixture: &Fixture, deployment: &str) -> anyhow::Result<
 
 /// Sends a datagram to port 9001 of a host, and answers it from port 7 of a container. Returns the source that the container saw.
 fn udp_exchange(client: &UdpSocket, host: &Host, container: &Container<'_>) -> anyhow::Result<IpAddr> {
+    udp_exchange_at(client, host.address().into(), container)
+}
+
+fn udp_exchange_at(client: &UdpSocket, address: IpAddr, container: &Container<'_>) -> anyhow::Result<IpAddr> {
     let server = container.inside(|| UdpSocket::bind("0.0.0.0:7"))?;
     [client, &server].iter().try_for_each(|socket| socket.set_read_timeout(Some(Duration::from_secs(1))))?;
-    within(5, &format!("UDP through {}", host.name()), || {
-        client.send_to(b"?", (host.address(), 9001))?;
+    within(5, &format!("UDP through {address}"), || {
+        client.send_to(b"?", (address, 9001))?;
         let (_, source) = server.recv_from(&mut [0])?;
         server.send_to(b"!", source)?;
         client.recv(&mut [0])?;
@@ -61,6 +65,35 @@ volumes: {data: {}}";
     let status = fixture.host(1).jaco_json(&["status", "app"])?.to_string();
     ensure!(status.contains("tcp/9000 is not open on host3"), "{status}");
     Ok(())
+}
+
+/// Host 2 is the client. Host 1 has two addresses, so that an answer over UDP can come from the wrong one.
+pub(crate) fn a_new_cluster_serves_routes_and_ports_over_ipv6(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let compose = "services: {web: {$, ports: ['9000:8080', '9001:7/udp']}}";
+    fixture.deploy("six", &route("six", "web"), compose)?;
+    all_answer(fixture, "six")?;
+    let [web] = fixture.named(["six-web-0"])?;
+    let (server, client) = (fixture.host(1), fixture.host(2));
+    let addresses = [(server, "fd00::1"), (server, "fd00::11"), (client, "fd00::2")];
+    let set = |verb: &str| {
+        addresses.iter().try_for_each(|(host, address)| {
+            let script =
+                format!("sysctl -w net.ipv6.conf.eth0.disable_ipv6=0; ip address {verb} {address}/64 dev eth0 nodad");
+            host.run(&["sh", "-ec", &script])?.ok().map(drop)
+        })
+    };
+    set("add")?;
+    for (_, address) in &addresses[..2] {
+        let address: IpAddr = address.parse()?;
+        for port in [80, 9000] {
+            ensure!(client.inside(|| get((address, port).into(), "six.test", "/"))??.status == 200, "port {port}");
+        }
+        let socket = client.inside(|| UdpSocket::bind("[::]:0"))??;
+        // A connected socket takes no datagram from another address.
+        socket.connect((address, 9001))?;
+        udp_exchange_at(&socket, address, &web)?;
+    }
+    set("delete")
 }
 
 /// Requests of two seconds are in flight through every node when the old container is stopped.
