@@ -8,17 +8,19 @@ use anyhow::ensure;
 use jaco_e2e::{Project, WEB_IMAGE};
 use jaco_lab::Host;
 
-use super::{Container, comparison, in_turn, long_link, shell, when_ready};
+use super::{Container, comparison, in_turn, long_link, shell};
 use crate::report::{Bar, Figure, Report};
 use crate::{Settings, hosts};
 
 const PORT: u16 = 9000;
 const UPLOAD_BYTES: u64 = 256 << 20;
+const SERVICES: [&str; 5] = ["callee", "caller", "plain", "stale", "both"];
+/// The ways take turns this often within a round: the speed of a shared machine changes by more than the bar from second to second.
+const SLICES: usize = 40;
 
 fn apply(host: &Host, routes: &str) -> anyhow::Result<()> {
-    let services = ["callee", "caller", "plain", "stale"];
-    let placed = services.map(|name| format!("{{name: {name}, placement: hosts, hosts: [host1]}}")).join(", ");
-    let compose = services.map(|name| format!("{name}: {{image: '{WEB_IMAGE}', stop_grace_period: 0s}}")).join(", ");
+    let placed = SERVICES.map(|name| format!("{{name: {name}, placement: hosts, hosts: [host1]}}")).join(", ");
+    let compose = SERVICES.map(|name| format!("{name}: {{image: '{WEB_IMAGE}', stop_grace_period: 0s}}")).join(", ");
     let project = Project::new(
         &format!("{{deployment: bench, services: [{placed}], routes: [{routes}]}}"),
         &format!("services: {{{compose}}}"),
@@ -32,25 +34,36 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     let host = lab.host(1);
     apply(host, "")?;
     let retired = Container::of_service(host, "callee")?.address;
-    host.jaco(&["exec", "bench/stale", "wget", "-qO-", "callee:8080/cgi-bin/show"])?;
+    for caller in ["bench/stale", "bench/both"] {
+        host.jaco(&["exec", caller, "wget", "-qO-", "callee:8080/cgi-bin/show"])?;
+    }
     host.jaco_json(&["restart", "bench/callee", "--wait"])?;
-    // The old container may still be stopping.
-    let [callee, caller, plain, stale] =
-        ["callee", "caller", "plain", "stale"].map(|name| when_ready(|| Container::of_service(host, name)));
-    let (callee, caller, plain, stale) = (callee?, caller?, plain?, stale?);
+    let [callee, caller, plain, stale, both] = SERVICES.map(|name| Container::of_service(host, name));
+    let (callee, caller, plain, stale, both) = (callee?, caller?, plain?, stale?, both?);
     ensure!(callee.address != retired, "the new container has the old address");
     shell(host, &plain.enter("nft delete table inet jaco"))?;
     let listener = callee.inside(|| TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)))?;
     // It ends with the process.
     std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(answer(&stream))));
 
-    let (rounds, length) = (settings.rounds(9, 1), settings.seconds(1.0, 0.3));
-    // Each way has its own caller. The two ways of one caller would contend for its ports at this rate.
-    let ways = [(&caller, callee.address), (&plain, callee.address), (&stale, retired)];
-    let rates = in_turn(rounds, &ways, |(from, to)| from.inside(|| calls_per_second(*to, length)))?;
+    let slice = settings.seconds(1.0, 0.3) / SLICES as u32;
+    let ways = [
+        ("without rules", &plain, vec![callee.address]),
+        ("calls between containers", &caller, vec![callee.address]),
+        ("calls to a retired address", &stale, vec![retired]),
+        ("calls to a retired address and its successor", &both, vec![retired, callee.address]),
+    ];
+    let mut rates = vec![Vec::new(); ways.len()];
+    for _ in 0..settings.rounds(9, 1) {
+        let slices = in_turn(SLICES, &ways, |(_, from, to)| from.inside(|| count_calls(to, slice)))?;
+        for (rates, slices) in rates.iter_mut().zip(slices) {
+            let (calls, times): (Vec<u32>, Vec<Duration>) = slices.into_iter().unzip();
+            rates.push(f64::from(calls.iter().sum::<u32>()) / times.iter().sum::<Duration>().as_secs_f64());
+        }
+    }
     let bar = Some(Bar::RatioAtLeast(0.95));
-    for (name, ours) in [("calls between containers", &rates[0]), ("calls to a retired address", &rates[2])] {
-        report.add(Figure { part: 't', ..comparison(name, "calls/s", ours, ("without rules", &rates[1]), bar) });
+    for ((name, ..), ours) in ways.iter().zip(&rates).skip(1) {
+        report.add(Figure { part: 't', ..comparison(name, "calls/s", ours, (ways[0].0, &rates[0]), bar) });
     }
 
     apply(host, &format!("{{domain: upload.test, service: callee, port: {PORT}, tls: off}}"))?;
@@ -84,13 +97,13 @@ fn answer(mut stream: &TcpStream) -> io::Result<()> {
 }
 
 /// Each call has a connection of its own, as only the first packet of a connection passes the rules.
-fn calls_per_second(callee: Ipv4Addr, length: Duration) -> io::Result<f64> {
-    let (begun, mut calls) = (Instant::now(), 0_u32);
-    while begun.elapsed() < length {
-        let mut stream = TcpStream::connect_timeout(&(callee, PORT).into(), Duration::from_secs(5))?;
+fn count_calls(addresses: &[Ipv4Addr], length: Duration) -> io::Result<(u32, Duration)> {
+    let (begun, mut calls) = (Instant::now(), 0);
+    for address in addresses.iter().cycle().take_while(|_| begun.elapsed() < length) {
+        let mut stream = TcpStream::connect_timeout(&(*address, PORT).into(), Duration::from_secs(5))?;
         stream.write_all(b"GET / HTTP/1.1\r\n\r\n")?;
         stream.read_to_end(&mut Vec::new())?;
         calls += 1;
     }
-    Ok(f64::from(calls) / begun.elapsed().as_secs_f64())
+    Ok((calls, begun.elapsed()))
 }
