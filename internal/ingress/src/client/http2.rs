@@ -20,8 +20,13 @@ use crate::client::http2_body::Http2Body;
 use crate::client::read_ahead::ReadAhead;
 use crate::client::read_turn::ReadTurn;
 use crate::limits::Limits;
-use crate::proxy::exchange::Piece;
+use crate::proxy::exchange::{Exchange, Piece};
 use crate::proxy::streams;
+
+/// Calls of one connection that may be held back with a full window, and still take nothing from the window of the others.
+const HELD_CALLS: u32 = 16;
+/// The largest window of the protocol.
+const MAX_WINDOW: u32 = (1 << 31) - 1;
 
 pub(super) struct Http2Connection {
     library: server::Connection<ClientStream, Piece>,
@@ -30,6 +35,8 @@ pub(super) struct Http2Connection {
     read_ahead: ReadAhead,
     /// It is not read, as there is no memory for more of its bodies.
     is_paused: bool,
+    /// The window of the whole connection.
+    window: u32,
     pings: Pings,
 }
 
@@ -49,10 +56,12 @@ impl Http2Connection {
             .handshake(stream)
             .await?;
         let pings = Pings::new(library.ping_pong(), limits);
+        let window = limits.http2_window;
         Ok(Http2Connection {
             library,
             read_ahead: ReadAhead::new(Arc::clone(&client)),
             is_paused: false,
+            window,
             client,
             turn,
             pings,
@@ -75,6 +84,7 @@ impl Http2Connection {
                 self.pings.heard();
             }
             self.is_paused = self.read_ahead.poll_paid(cx).is_pending();
+            self.adjust_window();
             if self.is_paused {
                 self.turn.end();
                 break;
@@ -88,18 +98,31 @@ impl Http2Connection {
         self.pings.poll_vanished(cx).map(Ok)
     }
 
+    /// Calls that their replicas hold back may do so for long. They must not use up the window that the other requests need.
+    fn adjust_window(&mut self) {
+        let limits = &self.client.worker.shared.limits;
+        let most = limits.http2_stream_window.saturating_mul(HELD_CALLS);
+        let held = u32::try_from(self.read_ahead.two_way_bytes()).map_or(most, |bytes| bytes.min(most));
+        let window = limits.http2_window.saturating_add(held).min(MAX_WINDOW);
+        if window != self.window {
+            self.window = window;
+            self.library.set_target_window_size(window);
+        }
+    }
+
     fn begin(&mut self, request: Request<RecvStream>, reply: SendResponse<Piece>) {
         // The library ends a stream whose data does not agree with this field.
         let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let exchange = Exchange::begin(&self.client);
         let request = request.map(|stream| {
             if stream.is_end_stream() {
                 return None;
             }
             let (body, inlet) = Http2Body::new(stream, length);
-            self.read_ahead.add(inlet);
+            self.read_ahead.add(inlet, &exchange);
             Some(body)
         });
-        streams::spawn(&self.client, request, reply);
+        streams::spawn(exchange, request, reply);
     }
 }
 

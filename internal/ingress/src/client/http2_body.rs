@@ -29,19 +29,10 @@ struct Inbox {
     waiting: Pieces,
     /// Set when no more data will arrive, with the error if the client broke off.
     end: Option<Result<(), h2::Error>>,
-    is_two_way: bool,
     /// The task that takes the body.
     reader: Waker,
     /// The task of the connection, if it wants to know when less waits.
     connection: Option<Waker>,
-}
-
-/// What waits in one body.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Waiting {
-    pub(super) bytes: usize,
-    /// Its replica may take more only after the client has taken more of the answer.
-    pub(super) is_two_way: bool,
 }
 
 fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
@@ -51,25 +42,20 @@ fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
 impl Http2Body {
     pub(super) fn new(stream: RecvStream, length: Option<u64>) -> (Self, Inlet) {
         let (waiting, reader) = (Pieces::default(), Waker::noop().clone());
-        let inbox = Inbox { stream, waiting, end: None, is_two_way: false, reader, connection: None };
+        let inbox = Inbox { stream, waiting, end: None, reader, connection: None };
         let inbox = Arc::new(Mutex::new(inbox));
         let inlet = Inlet(Arc::downgrade(&inbox));
         (Http2Body { inbox, remaining: length }, inlet)
     }
-
-    /// Notes that the body belongs to a call that streams in both directions.
-    pub(crate) fn mark_two_way(&self) {
-        lock(&self.inbox).is_two_way = true;
-    }
 }
 
 impl Inlet {
-    /// Packs the frames that have arrived. `None`: the body was dropped.
-    pub(super) fn collect(&self) -> Option<Waiting> {
+    /// Packs the frames that have arrived, and returns the bytes that wait. `None`: the body was dropped.
+    pub(super) fn collect(&self) -> Option<usize> {
         let inbox = self.0.upgrade()?;
         let mut inbox = lock(&inbox);
         inbox.collect();
-        Some(Waiting { bytes: inbox.waiting.bytes, is_two_way: inbox.is_two_way })
+        Some(inbox.waiting.bytes)
     }
 
     /// Has `task` woken when a piece is taken, or the body is dropped.
@@ -170,7 +156,9 @@ impl Pieces {
     }
 
     fn pop(&mut self) -> Option<Bytes> {
-        let piece = self.queue.pop_front()?;
+        let mut piece = self.queue.pop_front()?;
+        // The connection to the replica limits the bytes that it queues, not the room around them.
+        piece.shrink_to_fit();
         self.bytes -= piece.len();
         Some(piece.into())
     }
@@ -192,7 +180,9 @@ mod tests {
             }
             prop_assert_eq!(pieces.bytes, sent.len());
             prop_assert!(pieces.queue.iter().map(Vec::capacity).sum::<usize>() < sent.len() + PIECE_BYTES);
-            prop_assert_eq!(std::iter::from_fn(|| pieces.pop()).collect::<Vec<_>>().concat(), sent);
+            let taken: Vec<Vec<u8>> = std::iter::from_fn(|| pieces.pop()).map(Vec::from).collect();
+            prop_assert!(taken.iter().all(|piece| piece.capacity() == piece.len()));
+            prop_assert_eq!(taken.concat(), sent);
         }
     }
 }

@@ -30,6 +30,8 @@ pub(crate) struct Exchange {
     body_offered_since: AtomicU64,
     /// An answer has begun. From then on the request's body may pause, as calls that stream in both directions do.
     answered: AtomicBool,
+    /// It is a call to an h2c replica with a body of unknown length.
+    is_streaming_call: AtomicBool,
     /// The task that waits until it may fetch the next piece.
     waiting_task: Mutex<Option<Waker>>,
 }
@@ -44,6 +46,7 @@ impl Exchange {
             body_awaited_since: AtomicU64::new(0),
             body_offered_since: AtomicU64::new(0),
             answered: AtomicBool::new(false),
+            is_streaming_call: AtomicBool::new(false),
             waiting_task: Mutex::new(None),
         })
     }
@@ -81,6 +84,15 @@ impl Exchange {
 
     pub(crate) fn answer_begins(&self) {
         self.answered.store(true, Relaxed);
+    }
+
+    pub(crate) fn mark_streaming_call(&self) {
+        self.is_streaming_call.store(true, Relaxed);
+    }
+
+    /// Whether the replica may leave the request's body untaken for long, for example until the client has taken more of the answer.
+    pub(crate) fn is_two_way(&self) -> bool {
+        self.answered.load(Relaxed) || self.is_streaming_call.load(Relaxed)
     }
 
     fn waiting_task(&self) -> MutexGuard<'_, Option<Waker>> {

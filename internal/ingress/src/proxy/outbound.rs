@@ -205,7 +205,7 @@ impl<'a> Outbound<'a> {
                     && self.routed.client.activity.is_multiplexed()
                     && !request.headers().contains_key(CONTENT_LENGTH)
                 {
-                    upload.mark_two_way();
+                    upload.mark_streaming_call();
                 }
                 for name in [HOST, TRANSFER_ENCODING, CONNECTION, UPGRADE] {
                     request.headers_mut().remove(name);

@@ -30,8 +30,8 @@ impl ClientBody {
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
         match self {
-            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(|error| UploadError::Client(error.into())),
-            ClientBody::Http2(body) => Pin::new(body).poll_frame(cx).map_err(|error| UploadError::Client(error.into())),
+            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::Client),
+            ClientBody::Http2(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::Client),
         }
     }
 
@@ -55,7 +55,7 @@ impl ClientBody {
 pub(crate) struct Upload {
     failure: AtomicU8,
     /// It belongs to a call that streams in both directions, so the client may be silent for any length of time.
-    is_two_way: AtomicBool,
+    is_streaming_call: AtomicBool,
     /// Ends the task that sends the body, when it is sent over HTTP/2.
     task: OnceLock<CancellationToken>,
     /// The route that counts its bytes, and their limit.
@@ -71,8 +71,8 @@ impl Upload {
         self.route.get_or_init(|| (Arc::clone(route), limit));
     }
 
-    pub(crate) fn mark_two_way(&self) {
-        self.is_two_way.store(true, Relaxed);
+    pub(crate) fn mark_streaming_call(&self) {
+        self.is_streaming_call.store(true, Relaxed);
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -137,12 +137,12 @@ impl Streamed {
         }
         // This is called only after the connection to the replica has taken the piece before.
         self.exchange.body_offered(false);
-        let is_two_way = self.upload.is_two_way.load(Relaxed);
-        if let (true, ClientBody::Http2(body)) = (is_two_way, &self.incoming) {
-            body.mark_two_way();
+        let is_streaming_call = self.upload.is_streaming_call.load(Relaxed);
+        if is_streaming_call {
+            self.exchange.mark_streaming_call();
         }
         let polled = self.incoming.poll_frame(cx);
-        self.exchange.body_awaited(polled.is_pending() && !is_two_way);
+        self.exchange.body_awaited(polled.is_pending() && !is_streaming_call);
         let Some(frame) = ready!(polled) else { return Poll::Ready(None) };
         let frame = match frame {
             Ok(frame) => frame,

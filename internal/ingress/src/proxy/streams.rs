@@ -17,7 +17,6 @@ use http::response::Parts;
 use http::{Request, Response};
 use http_body::Body as _;
 
-use crate::client::ClientConnection;
 use crate::client::activity::TimerDecision;
 use crate::client::http2_body::Http2Body;
 use crate::proxy::exchange::{Exchange, Piece};
@@ -25,14 +24,10 @@ use crate::proxy::request_body::ClientBody;
 use crate::proxy::response_body::{AnswerError, ResponseBody};
 
 /// Serves a stream in a task of the connection's worker.
-pub(crate) fn spawn(
-    client: &Arc<ClientConnection>,
-    request: Request<Option<Http2Body>>,
-    mut reply: SendResponse<Piece>,
-) {
-    let exchange = Exchange::begin(client);
+pub(crate) fn spawn(exchange: Arc<Exchange>, request: Request<Option<Http2Body>>, mut reply: SendResponse<Piece>) {
+    let worker = Arc::clone(&exchange.client.worker);
     let answered = Box::pin(super::serve(Arc::clone(&exchange), request.map(|body| body.map(ClientBody::Http2))));
-    client.worker.clients.spawn(async move {
+    worker.clients.spawn(async move {
         let served = async {
             let response = unless_reset(&mut reply, answered).await?;
             send(&exchange, &mut reply, response).await

@@ -15,9 +15,10 @@ pub(crate) enum RequestBody {
 /// Why a request's body ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
-    /// The client's side broke off.
+    /// The client's side broke off. It has no source: hyper would pass the client's reason on to an h2c replica, and the reason
+    /// `NO_ERROR` would make the part look like the whole body.
     #[error("the client's body broke off")]
-    Client(#[source] Box<dyn std::error::Error + Send + Sync>),
+    Client,
     /// More than the limit.
     #[error("the client's body is over the limit")]
     TooLarge,

@@ -28,6 +28,15 @@ async fn replica() -> Replica {
     .await
 }
 
+/// Answers with the length of the request's body.
+async fn reading_replica() -> Replica {
+    Replica::start(async |request: Request<Incoming>| {
+        let length = request.into_body().collect().await.map_or(0, |body| body.to_bytes().len());
+        Response::new(text(length.to_string()))
+    })
+    .await
+}
+
 /// A client that allows the ingress to send without limit, but reads only when the test asks for it.
 struct SlowReader(TcpStream);
 
@@ -259,22 +268,29 @@ async fn a_client_that_answers_no_ping_is_dropped_and_a_silent_one_that_does_is_
 
 #[tokio::test]
 async fn an_upload_that_is_reset_without_an_error_does_not_reach_its_replica_as_whole() {
+    for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::H2c] {
+        assert!(!replica_takes_a_reset_upload_as_whole(protocol).await, "{protocol:?}");
+    }
+}
+
+async fn replica_takes_a_reset_upload_as_whole(protocol: UpstreamProtocol) -> bool {
     let (report, mut outcomes) = tokio::sync::mpsc::unbounded_channel();
     let replica = Replica::start(move |request: Request<Incoming>| {
         let report = report.clone();
-        async move {
-            report.send(request.into_body().collect().await.is_ok()).unwrap();
-            Response::new(text(""))
-        }
+        // A task of its own, as a server may drop the handler at the reset.
+        tokio::spawn(async move { report.send(request.into_body().collect().await.is_ok()) });
+        std::future::pending::<Response<TestBody>>()
     })
     .await;
-    let (_ingress, address) = start_with(&table(&[replica.address]), Limits::default());
+    let mut table = table(&[replica.address]);
+    table.backends[0].protocol = protocol;
+    let (_ingress, address) = start(&table);
     let mut client = SlowReader::connect(address).await;
     client.post("/", 0).await;
     client.send(SlowReader::DATA, 0, 1, b"half").await;
     jaco_testkit::eventually("the replica has the request", async || replica.count() == 1).await;
     client.send(SlowReader::RESET, 0, 1, &[0; 4]).await;
-    assert_eq!(tokio::time::timeout(PATIENCE, outcomes.recv()).await.unwrap(), Some(false));
+    tokio::time::timeout(PATIENCE, outcomes.recv()).await.unwrap().unwrap()
 }
 
 /// Some clients end each upload with an empty frame, and some keep sending to a domain that no longer exists.
@@ -349,7 +365,7 @@ async fn send_small_frames(client: &mut SlowReader, most: usize) -> usize {
 }
 
 #[tokio::test]
-async fn small_frames_that_no_replica_reads_cost_no_more_than_their_bytes() {
+async fn small_frames_that_no_replica_reads_hold_up_no_other_upload() {
     const FRAMES: usize = 5000;
     let limits =
         Limits { memory_per_client: 1024 * 1024, read_ahead: 0, connect_timeout: PATIENCE, ..Limits::default() };
@@ -411,12 +427,45 @@ async fn an_upload_runs_megabytes_ahead_of_its_replica_and_holds_up_no_other_req
 }
 
 #[tokio::test]
-async fn without_room_in_the_pool_an_upload_is_read_only_as_fast_as_its_replica_takes_it() {
-    let (mut tasks, (full, _listener, _waiting)) = (JoinSet::new(), full_listener().await);
-    let reading = Replica::start(async |request: Request<Incoming>| {
-        Response::new(text(request.into_body().collect().await.unwrap().to_bytes().len().to_string()))
+async fn calls_that_their_replica_holds_back_leave_the_window_to_other_calls() {
+    let (mut tasks, other) = (JoinSet::new(), reading_replica().await);
+    let holding =
+        Replica::start(async |_unread: Request<Incoming>| std::future::pending::<Response<TestBody>>().await).await;
+    let mut table = table(&[holding.address]);
+    table.backends[0].protocol = UpstreamProtocol::H2c;
+    table.routes.push(route("/other", false, 1));
+    table.backends.push(backend(&[other.address]));
+    let (_ingress, address) = start(&table);
+    let mut client = http2(address, &mut tasks).await;
+    for _ in 0..5 {
+        let sent = upload(&mut client, "/", 64 << 20, &mut tasks).await;
+        assert!(sent >= 8 << 20, "{sent}");
+    }
+    assert_eq!(upload(&mut client, "/other", 1 << 20, &mut tasks).await, 1 << 20);
+}
+
+#[tokio::test]
+async fn without_room_in_the_pool_a_replica_may_answer_while_it_reads() {
+    let mut tasks = JoinSet::new();
+    let echo = Replica::start(async |request: Request<Incoming>| {
+        Response::new(request.into_body().map_err(BoxError::from).boxed_unsync())
     })
     .await;
+    for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::H2c] {
+        let mut table = table(&[echo.address]);
+        table.backends[0].protocol = protocol;
+        let (_ingress, address) = start_with(&table, Limits { read_ahead: 0, ..Limits::default() });
+        let upload = request("POST", "http://a.example/", text(vec![0; 32 << 20]));
+        let answer = client(address, 65_535, &mut tasks).await.send_request(upload).await.unwrap();
+        let echoed = tokio::time::timeout(PATIENCE, Reply::read(answer)).await.expect("it does not stand still");
+        assert_eq!(echoed.body.len(), 32 << 20, "{protocol:?}");
+    }
+}
+
+#[tokio::test]
+async fn without_room_in_the_pool_an_upload_is_read_only_as_fast_as_its_replica_takes_it() {
+    let (mut tasks, (full, _listener, _waiting)) = (JoinSet::new(), full_listener().await);
+    let reading = reading_replica().await;
     let mut table = table(&[full]);
     table.routes.push(route("/read", false, 1));
     table.backends.push(backend(&[reading.address]));
