@@ -33,6 +33,7 @@ pub(crate) fn of_replica(observed: &ReplicaObserved) -> Failure {
     let mut details = observed.details.clone();
     details.remove("next_attempt");
     details.remove(jaco_types::AWAITS_HEALTH_DETAIL);
+    details.remove(jaco_types::OLD_CONTAINER_DETAIL);
     details.insert("replica".to_owned(), observed.id.to_string());
     details.extend(observed.code.map(|code| ("cause".to_owned(), code.to_string())));
     Failure { reason: format!("{} failed: {}", observed.id, cause(observed)), details }

@@ -36,8 +36,11 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
     if let Some(current) = split.current.filter(|current| !current.files.kept.is_empty()) {
         status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.kept.join(", "));
     }
-    let is_well = matches!(status.state, ReplicaState::Running | ReplicaState::Completed) && status.message.is_none();
-    if let Some(old) = split.outgoing.first().filter(|_| is_well && split.current.is_some()) {
+    // One that has ended does no harm, so a change must not wait for ever because the engine cannot remove it.
+    let is_awaited = |old: &&&Container| old.is_up() || memory.failed_steps == 0;
+    let is_replaced =
+        matches!(status.state, ReplicaState::Running | ReplicaState::Completed) && split.current.is_some();
+    if let Some(old) = split.outgoing.iter().find(is_awaited).filter(|_| is_replaced) {
         status.details.insert(jaco_types::OLD_CONTAINER_DETAIL.to_owned(), old.id.clone());
     }
     if world.facts.shutdown_since_ms.is_some()

@@ -40,6 +40,26 @@ fn a_running_replica_reports_its_old_container_until_that_is_removed() {
 }
 
 #[test]
+fn an_old_container_that_cannot_be_removed_is_reported_only_while_it_runs() {
+    let mut sim = Sim::new();
+    sim.settle();
+    let old = sim.running()[0].id.clone();
+    sim.change_spec("image:2", ReplaceOrder::StartFirst);
+    sim.log.clear();
+    while sim.steps().last() != Some(&"Withdraw") {
+        let at = sim.round().unwrap();
+        sim.advance(at.saturating_sub(sim.now.mono_ms));
+    }
+    let (code, message, now) = (ErrorCode::Internal, "busy".to_owned(), sim.now);
+    sim.memory().step_failed(Problem { state: ReplicaState::Pending, code, message, details: BTreeMap::new() }, now);
+    for (state, is_reported) in [(ProcessState::Running, true), (ProcessState::Dead, false)] {
+        sim.containers.get_mut(&old).unwrap().state = state;
+        let seen = sim.with_world(|world| observe(world, &id())).unwrap();
+        assert_eq!(seen.details.contains_key(jaco_types::OLD_CONTAINER_DETAIL), is_reported, "{state:?}");
+    }
+}
+
+#[test]
 fn stop_first_pulls_the_image_before_it_stops_the_old_container_and_starts_the_new_one_after_it() {
     let mut sim = Sim::new();
     sim.settle();
