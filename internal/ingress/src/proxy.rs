@@ -37,6 +37,7 @@ mod outbound;
 pub(crate) mod reply;
 pub(crate) mod request_body;
 pub(crate) mod response_body;
+mod rewind;
 mod routing;
 mod sticky;
 pub(crate) mod streams;

@@ -51,6 +51,8 @@ impl Http2Connection {
         let mut library = server::Builder::new()
             .max_header_list_size(u32::try_from(limits.header_bytes).unwrap_or(u32::MAX))
             .max_concurrent_streams(limits.http2_streams)
+            // When a deadline passes, a gRPC client cancels all its calls at once. Many more in one turn are an attack.
+            .max_pending_accept_reset_streams(2 * limits.http2_streams as usize)
             .initial_window_size(limits.http2_stream_window)
             .initial_connection_window_size(limits.http2_window)
             .handshake(stream)
@@ -77,8 +79,11 @@ impl Http2Connection {
     pub(super) fn poll_end(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
         loop {
             while let Poll::Ready(accepted) = self.library.poll_accept(cx) {
-                let Some((request, reply)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
-                self.begin(request, reply);
+                let Some((request, mut reply)) = accepted.transpose()? else { return Poll::Ready(Ok(())) };
+                // A request that is cancelled already must cost no replica any work.
+                if reply.poll_reset(cx).is_pending() {
+                    self.begin(request, reply);
+                }
             }
             if !self.is_paused && self.turn.has_read() {
                 self.pings.heard();

@@ -21,6 +21,8 @@ pub(super) enum Failure {
     Unconnected(Box<Request<RequestBody>>),
     /// The connection ended before an answer began; `request` is there if it was never written.
     Unanswered { request: Option<Box<Request<RequestBody>>>, reused: bool },
+    /// An h2c replica has said that it did not process the request.
+    Unprocessed { reused: bool },
     /// The answer is not valid HTTP.
     Unreadable,
 }
@@ -76,11 +78,12 @@ pub(super) async fn http2(
     target: InFlightGuard,
     request: Request<RequestBody>,
     addresses: &Addresses,
+    fresh_only: bool,
 ) -> Sent {
     let permit =
         target.upstream().key.remote.and_then(|_| Arc::clone(&worker.shared.distant_answers).try_acquire_owned().ok());
     let window = if permit.is_some() { Window::Wide } else { Window::Narrow };
-    let shared = target.upstream().shared_http2(worker.index, window);
+    let shared = if fresh_only { None } else { target.upstream().shared_http2(worker.index, window) };
     let reused = shared.is_some();
     let mut connection = match shared {
         Some(connection) => connection,
@@ -106,5 +109,19 @@ pub(super) async fn http2(
 }
 
 fn failure_of(error: &hyper::Error, request: Option<Box<Request<RequestBody>>>, reused: bool) -> Failure {
-    if error.is_parse() { Failure::Unreadable } else { Failure::Unanswered { request, reused } }
+    if error.is_parse() {
+        Failure::Unreadable
+    } else if request.is_none() && is_unprocessed(error) {
+        Failure::Unprocessed { reused }
+    } else {
+        Failure::Unanswered { request, reused }
+    }
+}
+
+/// The library gives the error of a GOAWAY only to the streams after the last one that the replica has processed.
+fn is_unprocessed(error: &hyper::Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
+    cause.is_some_and(|cause| {
+        cause.is_remote() && (cause.is_go_away() || cause.reason() == Some(h2::Reason::REFUSED_STREAM))
+    })
 }

@@ -14,6 +14,7 @@ use super::attempt::{self, Answer, Failure};
 use super::reply::Refusal;
 use super::request_body::{EndsUpload, Upload};
 use super::response_body::BorrowedConnection;
+use super::rewind::Rewind;
 use super::routing::Routed;
 use crate::client::admission::ClientGuard;
 use crate::routes::live_route::LiveRoute;
@@ -45,6 +46,8 @@ pub(super) struct Outbound<'a> {
     upload: Option<Arc<Upload>>,
     /// Copy of the request's head, to send it again after it was written; `None` for a request that must not be sent twice.
     repeatable: Option<(Method, HeaderMap)>,
+    /// There from the first try at an h2c replica on.
+    rewind: Option<Rewind>,
     /// Replicas that failed.
     tried: Vec<SocketAddr>,
     tries: u32,
@@ -68,6 +71,7 @@ impl<'a> Outbound<'a> {
             path,
             upload,
             repeatable: None,
+            rewind: None,
             tried: Vec::new(),
             tries: 0,
             fresh_only: false,
@@ -92,6 +96,9 @@ impl<'a> Outbound<'a> {
             let tries_upgrade =
                 target.upstream().key.protocol == UpstreamProtocol::H2c && request.headers().contains_key(UPGRADE);
             let protocol = if tries_upgrade { UpstreamProtocol::Http1 } else { target.upstream().key.protocol };
+            if protocol == UpstreamProtocol::H2c && self.repeatable.is_none() && self.rewind.is_none() {
+                self.rewind = Some(Rewind::record(&mut request, self.upload.as_ref()));
+            }
             self.adapt(&mut request, protocol)?;
             let sent = match protocol {
                 UpstreamProtocol::Http1 | UpstreamProtocol::ProxyV2 => {
@@ -101,7 +108,9 @@ impl<'a> Outbound<'a> {
                     let name = self.routed.destination.server_name(target.upstream().key.address.ip());
                     Box::pin(attempt::http1(worker, target, request, &addresses, Some(&name), self.fresh_only)).await
                 }
-                UpstreamProtocol::H2c => Box::pin(attempt::http2(worker, target, request, &addresses)).await,
+                UpstreamProtocol::H2c => {
+                    Box::pin(attempt::http2(worker, target, request, &addresses, self.fresh_only)).await
+                }
             };
             match sent {
                 Ok((answer, borrowed)) => {
@@ -235,6 +244,9 @@ impl<'a> Outbound<'a> {
         let (request, refusal, stale) = match failure {
             Failure::Unconnected(request) => (Some(request), Refusal::Upstream, false),
             Failure::Unanswered { request, reused } => (request, Refusal::Upstream, reused),
+            Failure::Unprocessed { reused } => {
+                (self.rewind.as_ref().and_then(Rewind::request).map(Box::new), Refusal::Upstream, reused)
+            }
             Failure::Unreadable => return Err(Refusal::Upstream),
         };
         if stale {

@@ -81,7 +81,7 @@ impl Refusal {
             Refusal::Misdirected => "misdirected_request: this host needs a connection of its own\n",
             Refusal::NoRoute => "route_not_found: no route for this host and path\n",
             Refusal::NoReplica => {
-                "no_replica: no replica of the service behind this route is running; `jaco status` says why\n"
+                "no_replica: no replica of the service behind this route is ready; `jaco status` says why\n"
             }
             Refusal::Upstream => {
                 "upstream_failed: nothing answered on the port that this route names, or the answer broke off\n"

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -57,7 +57,7 @@ pub(crate) struct Upload {
     /// It belongs to a call that streams in both directions, so the client may be silent for any length of time.
     is_streaming_call: AtomicBool,
     /// Ends the task that sends the body, when it is sent over HTTP/2.
-    task: OnceLock<CancellationToken>,
+    task: Mutex<Option<CancellationToken>>,
     /// The route that counts its bytes, and their limit.
     route: OnceLock<(Arc<RouteState>, Option<u64>)>,
 }
@@ -75,6 +75,15 @@ impl Upload {
         self.is_streaming_call.store(true, Relaxed);
     }
 
+    fn task(&self) -> MutexGuard<'_, Option<CancellationToken>> {
+        self.task.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes that the current task sends the body. Over HTTP/1 there is no such task: there the upload ends with its connection.
+    pub(super) fn note_task(&self) {
+        let _is_http1 = OWN_END.try_with(|end| *self.task() = Some(end.clone()));
+    }
+
     pub(crate) fn is_broken(&self) -> bool {
         self.failure.load(Relaxed) == Self::BROKEN
     }
@@ -90,7 +99,7 @@ pub(crate) struct EndsUpload(pub(crate) Arc<Upload>);
 
 impl Drop for EndsUpload {
     fn drop(&mut self) {
-        if let Some(task) = self.0.task.get() {
+        if let Some(task) = self.0.task().take() {
             task.cancel();
         }
     }
@@ -131,10 +140,6 @@ impl Body for Streamed {
 
 impl Streamed {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
-        if self.upload.task.get().is_none() {
-            // Over HTTP/1 there is no such task: there the upload ends with its connection.
-            let _is_http1 = OWN_END.try_with(|end| self.upload.task.set(end.clone()));
-        }
         // This is called only after the connection to the replica has taken the piece before.
         self.exchange.body_offered(false);
         let is_streaming_call = self.upload.is_streaming_call.load(Relaxed);

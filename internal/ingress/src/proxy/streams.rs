@@ -76,7 +76,9 @@ async fn send(
 ) -> Result<(), Reason> {
     let (mut head, mut body) = response.into_parts();
     complete_head(&mut head, &body);
-    let mut stream = reply.send_response(Response::from_parts(head, ()), body.is_end_stream()).map_err(reason_of)?;
+    let mut stream = reply
+        .send_response(Response::from_parts(head, ()), body.is_end_stream())
+        .map_err(|_ended| Reason::INTERNAL_ERROR)?;
     if body.is_end_stream() {
         return Ok(());
     }
@@ -100,12 +102,12 @@ fn poll_pass_on(
             Some(Ok(piece)) => (piece, body.is_end_stream()),
             Some(Err(frame)) => {
                 let trailers = frame.into_trailers().unwrap_or_default();
-                return Poll::Ready(stream.send_trailers(trailers).map_err(reason_of));
+                return Poll::Ready(stream.send_trailers(trailers).map_err(|_ended| Reason::INTERNAL_ERROR));
             }
         };
         // Clients take many empty frames for an attack.
         if piece.has_remaining() || is_last {
-            stream.send_data(piece, is_last).map_err(reason_of)?;
+            stream.send_data(piece, is_last).map_err(|_ended| Reason::INTERNAL_ERROR)?;
         }
         if is_last {
             return Poll::Ready(Ok(()));
@@ -130,10 +132,6 @@ fn complete_head(head: &mut Parts, body: &ResponseBody) {
     if let Some(length) = body.size_hint().exact().filter(|_| !body.is_end_stream()) {
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
     }
-}
-
-fn reason_of(error: h2::Error) -> Reason {
-    error.reason().unwrap_or(Reason::INTERNAL_ERROR)
 }
 
 /// The client learns why an h2c replica has reset its stream, as gRPC makes its status from that.

@@ -19,6 +19,9 @@ pub(crate) enum UploadError {
     /// `NO_ERROR` would make the part look like the whole body.
     #[error("the client's body broke off")]
     Client,
+    /// Its request is being sent again.
+    #[error("a later try has taken over the client's body")]
+    Superseded,
     /// More than the limit.
     #[error("the client's body is over the limit")]
     TooLarge,

@@ -78,6 +78,10 @@ impl SlowReader {
     }
 
     async fn request(&mut self, method: &str, path: &str, number: u32, flags: u8) {
+        self.0.write_all(&Self::head(method, path, number, flags)).await.unwrap();
+    }
+
+    fn head(method: &str, path: &str, number: u32, flags: u8) -> Vec<u8> {
         let fields = [(":method", method), (":scheme", "http"), (":path", path), (":authority", "a.example")];
         let mut block = Vec::new();
         for text in fields.iter().flat_map(|(name, value)| [name, value]) {
@@ -88,7 +92,7 @@ impl SlowReader {
             block.push(u8::try_from(text.len()).unwrap());
             block.extend_from_slice(text.as_bytes());
         }
-        self.send(Self::HEADERS, flags, 2 * number + 1, &block).await;
+        Self::frame(Self::HEADERS, flags, 2 * number + 1, &block)
     }
 
     /// Begins an upload on the stream of this number.
@@ -274,11 +278,10 @@ async fn an_upload_that_is_reset_without_an_error_does_not_reach_its_replica_as_
 }
 
 async fn replica_takes_a_reset_upload_as_whole(protocol: UpstreamProtocol) -> bool {
-    let (report, mut outcomes) = tokio::sync::mpsc::unbounded_channel();
+    let (report, mut bodies) = tokio::sync::mpsc::unbounded_channel();
     let replica = Replica::start(move |request: Request<Incoming>| {
-        let report = report.clone();
-        // A task of its own, as a server may drop the handler at the reset.
-        tokio::spawn(async move { report.send(request.into_body().collect().await.is_ok()) });
+        // The test reads the body, as a server may drop its handler at the reset.
+        report.send(request.into_body()).unwrap();
         std::future::pending::<Response<TestBody>>()
     })
     .await;
@@ -288,9 +291,28 @@ async fn replica_takes_a_reset_upload_as_whole(protocol: UpstreamProtocol) -> bo
     let mut client = SlowReader::connect(address).await;
     client.post("/", 0).await;
     client.send(SlowReader::DATA, 0, 1, b"half").await;
-    jaco_testkit::eventually("the replica has the request", async || replica.count() == 1).await;
+    let body = tokio::time::timeout(PATIENCE, bodies.recv()).await.unwrap().unwrap();
     client.send(SlowReader::RESET, 0, 1, &[0; 4]).await;
-    tokio::time::timeout(PATIENCE, outcomes.recv()).await.unwrap().unwrap()
+    tokio::time::timeout(PATIENCE, body.collect()).await.unwrap().is_ok()
+}
+
+#[tokio::test]
+async fn a_client_may_cancel_all_its_requests_at_once_and_none_of_them_reaches_a_replica() {
+    let (replica, limits) = (replica().await, Limits::default());
+    let (_ingress, address) = start(&table(&[replica.address]));
+    let mut client = SlowReader::connect(address).await;
+    let mut burst = Vec::new();
+    for number in 0..limits.http2_streams {
+        burst.extend(SlowReader::head("GET", "/", number, 0x5));
+        burst.extend(SlowReader::frame(SlowReader::RESET, 0, 2 * number + 1, &8_u32.to_be_bytes()));
+    }
+    client.0.write_all(&burst).await.unwrap();
+    client.get("/after", limits.http2_streams).await;
+    let mut answer = Vec::new();
+    while !answer.ends_with(b"/after") {
+        assert_ne!(client.0.read_buf(&mut answer).await.unwrap(), 0, "the connection was closed");
+    }
+    assert_eq!(replica.count(), 1);
 }
 
 /// Some clients end each upload with an empty frame, and some keep sending to a domain that no longer exists.

@@ -182,3 +182,61 @@ async fn echo_small_messages(size: usize, limits: Limits) {
     tokio::time::sleep(Duration::from_millis(500)).await;
     assert_eq!(tokio::time::timeout(PATIENCE, Reply::read(answer)).await.unwrap().body.len(), MESSAGES * size);
 }
+
+/// Answers one request on each connection with its body. Once the body of the next has begun, it says that it will not process that one.
+async fn renewing_replica(tasks: &mut JoinSet<()>, by_goaway: bool) -> std::net::SocketAddr {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let serve = move |mut socket: tokio::net::TcpStream| async move {
+        use tokio::io::{AsyncReadExt, AsyncWriteExt};
+        const DATA: u8 = 0;
+        let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
+            let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+            [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+        };
+        socket.read_exact(&mut [0; 24]).await?;
+        socket.write_all(&frame(4, 0, 0, &[])).await?;
+        let mut body = Vec::new();
+        loop {
+            let mut head = [0; 9];
+            socket.read_exact(&mut head).await?;
+            let [high, middle, low, kind, flags, stream @ ..] = head;
+            let mut payload = vec![0; u32::from_be_bytes([0, high, middle, low]) as usize];
+            socket.read_exact(&mut payload).await?;
+            let reply = match (kind, u32::from_be_bytes(stream)) {
+                (DATA, 1) if flags == 0 => {
+                    body.extend(payload);
+                    continue;
+                }
+                // The head is `:status 200`.
+                (DATA, 1) => [frame(1, 4, 1, &[0x88]), frame(DATA, 1, 1, &[&body[..], &payload].concat())].concat(),
+                (DATA, _) if by_goaway => frame(7, 0, 0, &[0, 0, 0, 1, 0, 0, 0, 0]),
+                (DATA, stream) => frame(3, 0, stream, &7_u32.to_be_bytes()),
+                _ => continue,
+            };
+            socket.write_all(&reply).await?;
+        }
+    };
+    tasks.spawn(async move {
+        let mut connections = JoinSet::<std::io::Result<()>>::new();
+        while let Ok((socket, _)) = listener.accept().await {
+            connections.spawn(serve(socket));
+        }
+    });
+    address
+}
+
+#[tokio::test]
+async fn a_request_that_an_h2c_replica_has_not_processed_is_sent_again_with_its_body() {
+    for by_goaway in [true, false] {
+        let mut tasks = JoinSet::new();
+        let (_ingress, address) =
+            start(&speaking(UpstreamProtocol::H2c, renewing_replica(&mut tasks, by_goaway).await));
+        let mut client = http2(address, &mut tasks).await;
+        for number in 0..6 {
+            let body = format!("order {number};").repeat(1 + 300 * number);
+            let answer = client.send_request(request("POST", "http://a.example/", text(body.clone()))).await.unwrap();
+            assert_eq!(Reply::read(answer).await.text(), body, "by GOAWAY: {by_goaway}");
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Keeps the beginning of a body that goes to an h2c replica, so that the request can be sent again.
+//!
+//! Servers renew their connections, nginx after 1,000 requests. They then name the requests that they have not processed, and those may
+//! be repeated whatever their method (RFC 9113, 8.7).
+
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use http::{HeaderMap, Method, Request};
+use http_body::{Body, Frame, SizeHint};
+
+use crate::proxy::request_body::Upload;
+use crate::upstream::body::{RequestBody, UploadError};
+
+/// Bytes that are kept: what the first window of a stream lets through, and what waits behind it.
+const KEPT_BYTES: usize = 128 * 1024;
+
+/// The means to make a request again. Dropping it frees the kept bytes.
+pub(super) struct Rewind {
+    method: Method,
+    headers: HeaderMap,
+    /// `None` for a request without a body.
+    body: Option<(Arc<Mutex<Tape>>, Arc<Upload>)>,
+}
+
+/// A body, shared by the tries of its request.
+struct Tape {
+    rest: RequestBody,
+    /// What the present try has taken; `None` when that is no longer kept.
+    taken: Option<Vec<u8>>,
+    /// What an earlier try has taken, and the present one has not.
+    again: Bytes,
+    present_try: u32,
+}
+
+/// The body of one try.
+struct Try {
+    tape: Arc<Mutex<Tape>>,
+    upload: Arc<Upload>,
+    number: u32,
+}
+
+fn lock(tape: &Mutex<Tape>) -> MutexGuard<'_, Tape> {
+    tape.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Rewind {
+    /// Gives the request a body that is recorded while it is sent.
+    pub(super) fn record(request: &mut Request<RequestBody>, upload: Option<&Arc<Upload>>) -> Self {
+        let body = upload.map(|upload| {
+            let rest = std::mem::replace(request.body_mut(), RequestBody::Empty);
+            let tape = Tape { rest, taken: Some(Vec::new()), again: Bytes::new(), present_try: 0 };
+            let tape = Arc::new(Mutex::new(tape));
+            *request.body_mut() = Try::body(&tape, upload, 0);
+            (tape, Arc::clone(upload))
+        });
+        Rewind { method: request.method().clone(), headers: request.headers().clone(), body }
+    }
+
+    /// The request from its beginning; `None` if more of its body was sent than is kept.
+    pub(super) fn request(&self) -> Option<Request<RequestBody>> {
+        let mut request = Request::new(RequestBody::Empty);
+        *request.method_mut() = self.method.clone();
+        *request.headers_mut() = self.headers.clone();
+        if let Some((shared, upload)) = &self.body {
+            let mut tape = lock(shared);
+            let mut again = std::mem::take(tape.taken.as_mut()?);
+            again.extend_from_slice(&tape.again);
+            tape.again = again.into();
+            tape.present_try += 1;
+            *request.body_mut() = Try::body(shared, upload, tape.present_try);
+        }
+        Some(request)
+    }
+}
+
+impl Drop for Rewind {
+    fn drop(&mut self) {
+        if let Some((tape, _)) = &self.body {
+            lock(tape).taken = None;
+        }
+    }
+}
+
+impl Try {
+    fn body(tape: &Arc<Mutex<Tape>>, upload: &Arc<Upload>, number: u32) -> RequestBody {
+        RequestBody::Streamed(Box::pin(Try { tape: Arc::clone(tape), upload: Arc::clone(upload), number }))
+    }
+}
+
+impl Body for Try {
+    type Data = Bytes;
+    type Error = UploadError;
+
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
+        let mut tape = lock(&self.tape);
+        if tape.present_try != self.number {
+            return Poll::Ready(Some(Err(UploadError::Superseded)));
+        }
+        self.upload.note_task();
+        let frame = if tape.again.is_empty() {
+            ready!(Pin::new(&mut tape.rest).poll_frame(cx))
+        } else {
+            Some(Ok(Frame::data(std::mem::take(&mut tape.again))))
+        };
+        // Neither trailers nor an error can be had from the client a second time.
+        let data = frame.as_ref().map(|frame| frame.as_ref().ok().and_then(Frame::data_ref));
+        match (&mut tape.taken, data) {
+            (Some(taken), Some(Some(data))) if taken.len() + data.len() <= KEPT_BYTES => taken.extend_from_slice(data),
+            (taken, Some(_)) => *taken = None,
+            (_, None) => {}
+        }
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        let tape = lock(&self.tape);
+        tape.present_try == self.number && tape.again.is_empty() && tape.rest.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        let tape = lock(&self.tape);
+        let rest = tape.rest.size_hint().exact();
+        rest.map_or_else(SizeHint::default, |rest| SizeHint::with_exact(rest + tape.again.len() as u64))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http_body_util::{BodyExt, Full};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_is_made_again_only_while_all_that_it_has_sent_is_kept() {
+        for (length, is_kept) in [(KEPT_BYTES, true), (KEPT_BYTES + 1, false)] {
+            let body = Full::new(Bytes::from(vec![7; length])).map_err(|never| match never {});
+            let mut first = Request::new(RequestBody::Streamed(Box::pin(body)));
+            let rewind = Rewind::record(&mut first, Some(&Arc::default()));
+            first.body_mut().frame().await.unwrap().unwrap();
+            assert_eq!(rewind.request().is_some(), is_kept);
+            if let Some(third) = rewind.request() {
+                assert!(first.body_mut().frame().await.unwrap().is_err(), "an earlier try takes nothing more");
+                assert_eq!(third.body().size_hint().exact(), Some(length as u64));
+                assert_eq!(third.into_body().collect().await.unwrap().to_bytes(), vec![7; length]);
+            }
+        }
+    }
+}
