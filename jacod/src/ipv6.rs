@@ -38,13 +38,24 @@ pub(crate) fn listener_address(configured: SocketAddr, is_wanted: bool) -> Socke
     }
 }
 
-/// The addresses of kept listeners that still fit the configured address and the key `ipv6`.
-pub(crate) fn fitting(configured: SocketAddr, key: Option<bool>) -> Vec<SocketAddr> {
-    match key {
-        Some(true) if host_has_it() => vec![widened(configured)],
-        Some(_) => vec![configured],
-        None => vec![configured, widened(configured)],
+/// The addresses of kept listeners that still fit the configured one. `is_wanted` is `None` until the cluster's default is known.
+pub(crate) fn fitting(configured: SocketAddr, is_wanted: Option<bool>) -> Vec<SocketAddr> {
+    let wide = widened(configured);
+    match is_wanted {
+        Some(false) => vec![configured],
+        Some(true) if is_free_for_ipv6(wide) => vec![wide],
+        // A listener for IPv4 alone stays while the port cannot be had for IPv6: closing it would refuse clients for nothing.
+        Some(true) | None => vec![configured, wide],
     }
+}
+
+fn is_free_for_ipv6(address: SocketAddr) -> bool {
+    let probe = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|socket| {
+        socket.set_only_v6(true)?;
+        socket.set_reuse_address(true)?;
+        socket.bind(&address.into())
+    });
+    probe.is_ok()
 }
 
 #[cfg(test)]
@@ -57,5 +68,18 @@ mod tests {
         assert_eq!([listener_address(all, false), listener_address(one, true)], [all, one]);
         assert_eq!(listener_address(all, true).is_ipv6(), host_has_it());
         assert_eq!((fitting(all, Some(false)), fitting(all, None)), (vec![all], vec![all, widened(all)]));
+    }
+
+    #[test]
+    fn a_kept_listener_for_ipv4_gives_way_only_if_the_port_can_be_had_for_ipv6() {
+        let kept = TcpListener::bind("0.0.0.0:0").unwrap();
+        let narrow = kept.local_addr().unwrap();
+        assert_eq!(fitting(narrow, Some(true)).contains(&narrow), !host_has_it());
+        let _other = Socket::new(Domain::IPV6, Type::STREAM, None).and_then(|other| {
+            other.set_only_v6(true)?;
+            other.bind(&widened(narrow).into())?;
+            other.listen(1).map(|()| other)
+        });
+        assert!(fitting(narrow, Some(true)).contains(&narrow));
     }
 }

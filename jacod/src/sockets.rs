@@ -92,28 +92,8 @@ impl Inherited {
 
     /// Ingress listeners kept by the service manager that are bound to one of these addresses.
     pub(crate) fn http(&mut self, scheme: Scheme, addresses: &[SocketAddr]) -> Vec<TcpListener> {
-        let (matching, stale): (Vec<TcpListener>, Vec<TcpListener>) = self
-            .take_named(&[&listener_name(scheme)])
-            .into_iter()
-            .map(TcpListener::from)
-            .partition(|listener| listener.local_addr().is_ok_and(|bound| addresses.contains(&bound)));
-        if !stale.is_empty() {
-            tracing::info!(
-                listeners = stale.len(),
-                "kept listeners of another address are closed: {}_addr or ipv6 was changed",
-                scheme.as_str()
-            );
-            for listener in stale {
-                // Shut down, not just closed: the manager still has a duplicate, and until that is closed, too, the new
-                // listener could not bind.
-                if let Err(error) = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both) {
-                    tracing::debug!(%error, "a kept listener was closed already");
-                }
-            }
-            // This closes every descriptor with the name. Those in use are handed over again.
-            give_up(&listener_name(scheme));
-        }
-        matching
+        let kept = self.take_named(&[&listener_name(scheme)]).into_iter().map(TcpListener::from).collect();
+        close_others(scheme, kept, addresses)
     }
 
     pub(crate) fn helper(&mut self) -> Option<std::os::unix::net::UnixListener> {
@@ -163,6 +143,29 @@ fn protocol_of(name: &str) -> Option<Protocol> {
     let (_, port) = name.rsplit_once('-')?;
     let port = port.parse().ok()?;
     [Protocol::Tcp, Protocol::Udp].into_iter().find(|protocol| port_name(*protocol, port) == name)
+}
+
+/// Closes the kept listeners that are bound to none of these addresses, and returns the rest.
+pub(crate) fn close_others(scheme: Scheme, kept: Vec<TcpListener>, addresses: &[SocketAddr]) -> Vec<TcpListener> {
+    let (matching, stale): (Vec<TcpListener>, Vec<TcpListener>) =
+        kept.into_iter().partition(|listener| listener.local_addr().is_ok_and(|bound| addresses.contains(&bound)));
+    if !stale.is_empty() {
+        tracing::info!(
+            listeners = stale.len(),
+            "kept listeners of another address are closed: {}_addr or ipv6 was changed",
+            scheme.as_str()
+        );
+        for listener in stale {
+            // Shut down, not just closed: the manager still has a duplicate, and until that is closed, too, the new
+            // listener could not bind.
+            if let Err(error) = TcpStream::from(OwnedFd::from(listener)).shutdown(Shutdown::Both) {
+                tracing::debug!(%error, "a kept listener was closed already");
+            }
+        }
+        // This closes every descriptor with the name. Those in use are handed over again.
+        give_up(&listener_name(scheme));
+    }
+    matching
 }
 
 pub(crate) fn bind_control(path: &Path) -> Result<std::os::unix::net::UnixListener, SocketError> {

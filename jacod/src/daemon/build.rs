@@ -225,6 +225,15 @@ fn build_ingress(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> 
         crate::listeners::check_ingress_ports(config)?;
     }
     let serves_ipv6 = config.ipv6.unwrap_or_else(|| trust.is_some_and(|trust| trust.record.serves_ipv6));
+    if trust.is_some() {
+        for (scheme, kept, address) in [
+            (Scheme::Http, &mut process.http, config.http_addr),
+            (Scheme::Https, &mut process.https, config.https_addr),
+        ] {
+            let fitting = crate::ipv6::fitting(address, Some(serves_ipv6));
+            *kept = crate::sockets::close_others(scheme, std::mem::take(kept), &fitting);
+        }
+    }
     let listeners = |kept: &mut Vec<_>, address| match kept.is_empty() {
         // Any command of `jaco` starts the daemon. Ports 80 and 443 must stay free until the node belongs to a cluster.
         true if trust.is_none() => Vec::new(),

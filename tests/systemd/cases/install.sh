@@ -154,6 +154,14 @@ restart_each() {
 
 a_restart_refuses_no_connection() { under_load restart_each; }
 
+kept_listeners_follow_the_key_for_ipv6() {
+    on 3 sh -c 'echo "ipv6: false" >>/etc/jaco/jacod.yaml; systemctl restart jaco'
+    says 0.0.0.0:80 on 3 ss -Hltn sport 80
+    on 3 sh -c 'sed -i /^ipv6/d /etc/jaco/jacod.yaml; systemctl restart jaco'
+    on 3 curl -sS --noproxy '*' --output /dev/null 'http://[::1]/'
+    soon all_ready 3
+}
+
 # The unit's own 30 s are cut to 6 here.
 the_watchdog_restarts_a_hung_daemon() {
     unit_is 2 jaco.service WatchdogUSec 30s
