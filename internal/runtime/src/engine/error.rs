@@ -11,13 +11,15 @@ const NO_LOGIN: [&str; 5] =
     ["no basic auth credentials", "access denied", "access forbidden", "unauthorized", "authorization failed"];
 
 /// Parts of the engine's messages about a container that it will refuse again.
-const NO_CONTAINER: [&str; 6] = [
+const NO_CONTAINER: [&str; 8] = [
     "port is already allocated",
     "address already in use",
     "executable file not found",
     "no such file or directory",
     "permission denied",
     "no command specified",
+    "sysctl ",
+    "/proc/sys/",
 ];
 
 /// Why a call to the engine failed.
@@ -147,6 +149,13 @@ mod tests {
             ("toomanyrequests: You have reached your pull rate limit", false),
         ] {
             assert_eq!(refused(message).is_image_unavailable(), is_permanent, "{message}");
+        }
+        for of_sysctl in [
+            "sysctl \"net.core.somaxconn\" not allowed in host network namespace",
+            "sysctl \"vm.max_map_count\" is not in a separate kernel namespace",
+            "write /proc/sys/net/core/somaxconn: invalid argument",
+        ] {
+            assert!(refused(of_sysctl).is_container_invalid(), "{of_sysctl}");
         }
         assert!(refused("Bind for 0.0.0.0:80 failed: port is already allocated").is_container_invalid());
         assert!(refused("exec: \"strat\": executable file not found in $PATH").is_container_invalid());
