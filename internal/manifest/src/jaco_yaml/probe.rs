@@ -118,7 +118,7 @@ impl Given {
             "http" => {
                 let path = read::text(report, field).unwrap_or_default();
                 if !path.starts_with('/') || !is_word(&path) {
-                    report.wrong_type(field, "a path such as /health; the port has the key `port`");
+                    report.wrong_type(field, "a path such as /health (without host and port)");
                 }
                 self.way = Some(Some(path));
             }
