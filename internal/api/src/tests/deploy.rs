@@ -32,11 +32,7 @@ async fn restart_of_a_dependency_is_stored_only_when_every_node_knows_it() {
         let view = server.store.view();
         let web = view.active_spec(&DeploymentName::new("shop").unwrap()).unwrap().services.values().last().unwrap();
         let is_stored = web.depends_on.values().any(|dependency| dependency.restart);
-        assert_eq!(
-            (warns, is_stored, web.restarts),
-            (!is_known, is_known, u32::from(is_known).into()),
-            "{feature_level}"
-        );
+        assert_eq!((warns, is_stored, web.restarts), (!is_known, is_known, u32::from(is_known)), "{feature_level}");
     }
     server.end().await;
 }
