@@ -35,7 +35,7 @@ pub struct Limits {
     /// Bytes of a request's body that a client may send over HTTP/2 before a replica takes them. The window is renewed when half of it
     /// is used, and that half is what Linux has in flight for HTTP/1.1.
     pub http2_stream_window: u32,
-    /// The same for all requests of a connection.
+    /// The same for all requests of a connection. What its two-way requests hold comes on top.
     pub http2_window: u32,
     /// Bytes that all HTTP/2 connections may hold of such bodies, beyond what their requests have reserved. Above it, a connection is read
     /// only as fast as replicas take its bodies.

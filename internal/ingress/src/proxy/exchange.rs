@@ -54,7 +54,10 @@ impl Exchange {
     /// Reserves the memory for a request from the sizes of its head and body. Returns false if its client, or all clients together, hold
     /// too much already.
     pub(crate) fn reserve(&self, head: usize, body: Option<u64>) -> bool {
-        let bytes = self.client.worker.shared.limits.memory_of(head, body);
+        self.reserve_more(self.client.worker.shared.limits.memory_of(head, body))
+    }
+
+    pub(crate) fn reserve_more(&self, bytes: usize) -> bool {
         let granted = self.client.reserve(bytes);
         if granted {
             self.reserved.fetch_add(bytes, Relaxed);

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -30,8 +30,8 @@ impl ClientBody {
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, UploadError>>> {
         match self {
-            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::Client),
-            ClientBody::Http2(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::Client),
+            ClientBody::Http1(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::of_client()),
+            ClientBody::Http2(body) => Pin::new(body).poll_frame(cx).map_err(|_broken| UploadError::of_client()),
         }
     }
 
@@ -58,6 +58,7 @@ pub(crate) struct Upload {
     is_streaming_call: AtomicBool,
     /// Ends the task that sends the body, when it is sent over HTTP/2.
     task: Mutex<Option<CancellationToken>>,
+    exchange: Weak<Exchange>,
     /// The route that counts its bytes, and their limit.
     route: OnceLock<(Arc<RouteState>, Option<u64>)>,
 }
@@ -82,6 +83,11 @@ impl Upload {
     /// Notes that the current task sends the body. Over HTTP/1 there is no such task: there the upload ends with its connection.
     pub(super) fn note_task(&self) {
         let _is_http1 = OWN_END.try_with(|end| *self.task() = Some(end.clone()));
+    }
+
+    /// Reserves more memory until the request ends. Returns false if its client has no room.
+    pub(super) fn reserve(&self, bytes: usize) -> bool {
+        self.exchange.upgrade().is_none_or(|exchange| exchange.reserve_more(bytes))
     }
 
     pub(crate) fn is_broken(&self) -> bool {
@@ -115,7 +121,7 @@ struct Streamed {
 /// Prepares a client's body for an upstream. A request without a body has no upload.
 pub(crate) fn stream_body(body: Option<ClientBody>, exchange: &Arc<Exchange>) -> (RequestBody, Option<Arc<Upload>>) {
     let Some(incoming) = body else { return (RequestBody::Empty, None) };
-    let upload = Arc::new(Upload::default());
+    let upload = Arc::new(Upload { exchange: Arc::downgrade(exchange), ..Upload::default() });
     let streamed =
         Streamed { incoming, received_bytes: 0, exchange: Arc::clone(exchange), upload: Arc::clone(&upload) };
     (RequestBody::Streamed(Box::pin(streamed)), Some(upload))

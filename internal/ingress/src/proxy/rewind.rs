@@ -15,7 +15,7 @@ use crate::proxy::request_body::Upload;
 use crate::upstream::body::{RequestBody, UploadError};
 
 /// Bytes that are kept: what the first window of a stream lets through, and what waits behind it.
-const KEPT_BYTES: usize = 128 * 1024;
+const KEPT_BYTES: usize = 256 * 1024;
 
 /// The means to make a request again. Dropping it frees the kept bytes.
 pub(super) struct Rewind {
@@ -88,6 +88,30 @@ impl Try {
     fn body(tape: &Arc<Mutex<Tape>>, upload: &Arc<Upload>, number: u32) -> RequestBody {
         RequestBody::Streamed(Box::pin(Try { tape: Arc::clone(tape), upload: Arc::clone(upload), number }))
     }
+
+    /// Returns false if there is no room for the data.
+    fn keep(&self, taken: &mut Vec<u8>, data: &[u8]) -> bool {
+        let length = taken.len() + data.len();
+        if length > taken.capacity() {
+            let room = length.next_power_of_two();
+            if room > KEPT_BYTES || !self.upload.reserve(room - taken.capacity()) {
+                return false;
+            }
+            taken.reserve_exact(room - taken.len());
+        }
+        taken.extend_from_slice(data);
+        true
+    }
+}
+
+/// A body that no try needs any more must go, as it counts as waiting for the replica for as long as it exists.
+impl Drop for Try {
+    fn drop(&mut self) {
+        let mut tape = lock(&self.tape);
+        if tape.present_try == self.number && (tape.taken.is_none() || tape.rest.is_end_stream()) {
+            tape.rest = RequestBody::Empty;
+        }
+    }
 }
 
 impl Body for Try {
@@ -107,10 +131,10 @@ impl Body for Try {
         };
         // Neither trailers nor an error can be had from the client a second time.
         let data = frame.as_ref().map(|frame| frame.as_ref().ok().and_then(Frame::data_ref));
-        match (&mut tape.taken, data) {
-            (Some(taken), Some(Some(data))) if taken.len() + data.len() <= KEPT_BYTES => taken.extend_from_slice(data),
-            (taken, Some(_)) => *taken = None,
-            (_, None) => {}
+        if let (Some(taken), Some(data)) = (&mut tape.taken, data)
+            && !data.is_some_and(|data| self.keep(taken, data))
+        {
+            tape.taken = None;
         }
         Poll::Ready(frame)
     }

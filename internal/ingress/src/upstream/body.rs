@@ -15,16 +15,22 @@ pub(crate) enum RequestBody {
 /// Why a request's body ended early.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
-    /// The client's side broke off. It has no source: hyper would pass the client's reason on to an h2c replica, and the reason
-    /// `NO_ERROR` would make the part look like the whole body.
+    /// The client's side broke off.
     #[error("the client's body broke off")]
-    Client,
+    Client(#[source] h2::Error),
     /// Its request is being sent again.
     #[error("a later try has taken over the client's body")]
     Superseded,
     /// More than the limit.
     #[error("the client's body is over the limit")]
     TooLarge,
+}
+
+impl UploadError {
+    /// hyper passes the reason on to an h2c replica. It is not the client's own, as `NO_ERROR` would make the part look like the whole body.
+    pub(crate) fn of_client() -> Self {
+        UploadError::Client(h2::Reason::CANCEL.into())
+    }
 }
 
 impl Body for RequestBody {

@@ -114,6 +114,14 @@ impl SlowReader {
         }
     }
 
+    async fn read_until(&mut self, end: &[u8]) {
+        let mut read = Vec::new();
+        while !read.ends_with(end) {
+            let length = tokio::time::timeout(PATIENCE, self.0.read_buf(&mut read)).await.unwrap().unwrap();
+            assert_ne!(length, 0, "the connection was closed");
+        }
+    }
+
     async fn read_a_little(&mut self) {
         let mut buffer = [0; 1024];
         self.0.read_exact(&mut buffer).await.unwrap();
@@ -308,10 +316,7 @@ async fn a_client_may_cancel_all_its_requests_at_once_and_none_of_them_reaches_a
     }
     client.0.write_all(&burst).await.unwrap();
     client.get("/after", limits.http2_streams).await;
-    let mut answer = Vec::new();
-    while !answer.ends_with(b"/after") {
-        assert_ne!(client.0.read_buf(&mut answer).await.unwrap(), 0, "the connection was closed");
-    }
+    client.read_until(b"/after").await;
     assert_eq!(replica.count(), 1);
 }
 
@@ -411,10 +416,7 @@ async fn small_frames_that_no_replica_reads_hold_up_no_other_upload() {
     client.post("/", 1).await;
     assert_eq!(send_small_frames(&mut client, FRAMES).await, FRAMES);
     client.send(SlowReader::DATA, 1, 3, b"x").await;
-    let mut answer = Vec::new();
-    while !answer.ends_with(format!("{} bytes", FRAMES * LARGE + 1).as_bytes()) {
-        assert_ne!(client.0.read_buf(&mut answer).await.unwrap(), 0, "the connection was closed");
-    }
+    client.read_until(format!("{} bytes", FRAMES * LARGE + 1).as_bytes()).await;
 }
 
 /// Sends `most` bytes to `path`, until the client's side has stood still for a while. Returns how many were taken.

@@ -240,3 +240,38 @@ async fn a_request_that_an_h2c_replica_has_not_processed_is_sent_again_with_its_
         }
     }
 }
+
+#[tokio::test]
+async fn a_body_that_was_refused_in_its_middle_is_sent_again_whole() {
+    let mut tasks = JoinSet::new();
+    let (ingress, address) = start(&speaking(UpstreamProtocol::H2c, renewing_replica(&mut tasks, true).await));
+    let mut client = Client::connect(address).await;
+    let opening = client.send(request("POST", "http://a.example/", text("opens"))).await.unwrap();
+    assert_eq!(Reply::read(opening).await.text(), "opens");
+    let (feed, body) = fed_body();
+    let fed = async move {
+        feed.send(Frame::data("first, ".into())).await.unwrap();
+        jaco_testkit::eventually("it is tried again", async || ingress.stats().retries == 1).await;
+        feed.send(Frame::data("second".into())).await.unwrap();
+        ingress
+    };
+    let (reply, _ingress) = tokio::join!(client.send(request("POST", "http://a.example/", body)), fed);
+    assert_eq!(Reply::read(reply.unwrap()).await.text(), "first, second");
+}
+
+#[tokio::test]
+async fn an_h2c_replica_that_has_the_whole_body_may_take_its_time() {
+    const PATIENT_FOR: Duration = Duration::from_millis(200);
+    let slow = Replica::start(async |request: Request<Incoming>| {
+        let body = request.into_body().collect().await.unwrap().to_bytes();
+        tokio::time::sleep(4 * PATIENT_FOR).await;
+        Response::new(text(body))
+    })
+    .await;
+    let limits = Limits { stall_timeout: PATIENT_FOR, ..Limits::default() };
+    let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, slow.address), limits);
+    let (mut tasks, post) = (JoinSet::new(), || request("POST", "http://a.example/", text("order")));
+    assert_eq!(fetch(address, post()).await.text(), "order");
+    let answer = http2(address, &mut tasks).await.send_request(post()).await.unwrap();
+    assert_eq!(Reply::read(answer).await.text(), "order");
+}
