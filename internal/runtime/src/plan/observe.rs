@@ -37,7 +37,7 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         status.details.insert(jaco_types::KEPT_FILES_DETAIL.to_owned(), current.files.kept.join(", "));
     }
     // One that has ended does no harm, so a change must not wait for ever because the engine cannot remove it.
-    let is_awaited = |old: &&&Container| old.is_up() || memory.failed_steps == 0;
+    let is_awaited = |old: &&&Container| old.is_up() || memory.problem.is_none();
     let is_replaced =
         matches!(status.state, ReplicaState::Running | ReplicaState::Completed) && split.current.is_some();
     if let Some(old) = split.outgoing.iter().find(is_awaited).filter(|_| is_replaced) {
