@@ -50,7 +50,7 @@ const MISTAKES: &[(&str, i32, &[&str])] = &[
     ("apply --timeout 5", 2, &["\"5\" is not a duration", "30s"]),
     ("status -o xml", 2, &["xml", "json"]),
     ("logs", 2, &["needs <DEPLOYMENT", "`jaco logs myshop`"]),
-    ("down", 2, &["those of myshop", "`jaco delete myshop`"]),
+    ("down", 2, &["project here is myshop", "`jaco delete myshop`"]),
     ("logs shop web", 2, &["`jaco logs shop/web`"]),
     ("status shop web", 2, &["`jaco status shop/web`"]),
     ("logs shop/", 2, &["deployment/service"]),
