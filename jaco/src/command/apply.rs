@@ -39,7 +39,7 @@ pub struct Arguments {
     /// Only check, and say what would change.
     #[arg(long, conflicts_with = "wait")]
     dry_run: bool,
-    /// Wait until every replica runs.
+    /// Wait until every replica runs, and the old containers are gone.
     #[arg(long)]
     wait: bool,
     /// With --dry-run: exit with 10 on a difference.

@@ -1,4 +1,4 @@
-//! Tests HTTP/2 clients that open many requests, but read their answers or send their uploads slowly.
+//! Tests the limits for HTTP/2 clients: unread answers, uploads that wait, cancellations and silence.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
