@@ -31,6 +31,7 @@ mod scale;
 mod scaling;
 mod spares;
 mod status;
+mod struck_hosts;
 mod unnamed;
 mod unnamed_histories;
 

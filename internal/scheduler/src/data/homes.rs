@@ -188,8 +188,9 @@ pub(crate) fn is_listed(view: &View, service: &ServiceSpec, node: NodeId) -> boo
 
 /// The pairs of replicas that exchange their copies, each with its number and its node so far.
 ///
-/// When a host is struck from `hosts`, the replica with the highest number ends, wherever it is. So the replica of that host takes its place.
-/// If the host is allowed again before its replica has left, the two exchange their copies once more.
+/// When a host is struck from `hosts`, the replica with the highest number ends, wherever it is. So the replica of that host takes its place,
+/// unless another replica has its data there too. If the host is allowed again before its replica has left, the two exchange their copies
+/// once more, also if the number that has ended is wanted again.
 pub(crate) fn exchanges(
     view: &View,
     spec: &DeploymentSpec,
@@ -199,26 +200,38 @@ pub(crate) fn exchanges(
     let can_exchange = !mount.recorded.is_some_and(|data| data.is_numbered(spec));
     let Some(service) = spec.services.get(name).filter(|_| can_exchange) else { return Vec::new() };
     let own = stored_homes(view, spec, name, mount).into_iter().filter(|(_, home)| home.whose == Whose::Own);
-    let (wanted, mut surplus): (Vec<_>, Vec<_>) =
-        own.map(|(number, home)| (number, home.node)).partition(|(number, _)| *number < service.replicas);
-    surplus.retain(|(_, node)| is_listed(view, service, *node));
-    if surplus.is_empty() {
-        return Vec::new();
-    }
+    let own = Vec::from_iter(own.map(|(number, home)| (number, home.node)));
+    let wanted = Vec::from_iter(own.iter().copied().filter(|(number, _)| *number < service.replicas));
     let replica = |number| view.get::<ReplicaDesired>(ReplicaId::indexed(&spec.name, name, number).ok()?.as_str());
     let mounts_it = |replica: &&ReplicaDesired| {
         mount.recorded.is_some_and(|data| mounts(view, replica, &data.name(view, spec, (name, 0), replica.node)))
     };
-    let mut pairs = Vec::new();
+    let is_surplus = |number: u32| number >= service.replicas;
+    let mut partners = own;
+    partners.retain(|(_, node)| is_listed(view, service, *node));
+    let mut taken = BTreeSet::from_iter(wanted.iter().map(|(_, node)| *node));
+    let mut pairs: Vec<[(u32, NodeId); 2]> = Vec::new();
     for (number, home) in wanted {
-        let writer = replica(number).filter(mounts_it);
-        let is_in_use = |(_, node): &(u32, NodeId)| *node != home && writer.is_some_and(|writer| writer.node == *node);
-        let is_ending = |(number, node): &(u32, NodeId)| replica(*number).is_some_and(|replica| replica.node == *node);
-        let mut other = surplus.iter().position(is_in_use);
-        if other.is_none() && !is_listed(view, service, home) {
-            other = surplus.iter().position(is_ending);
+        if pairs.iter().any(|[_, (partner, _)]| *partner == number) {
+            continue;
         }
-        pairs.extend(other.map(|position| [(number, home), surplus.remove(position)]));
+        let runs_on =
+            replica(number).filter(|replica| replica.node != home).filter(mounts_it).map(|writer| writer.node);
+        let is_in_use = |(other, node): &(u32, NodeId)| {
+            runs_on == Some(*node) && (is_surplus(*other) || replica(*other).is_none_or(|other| other.node == home))
+        };
+        let frees_its_host = |(other, node): &(u32, NodeId)| {
+            is_surplus(*other) && !taken.contains(node) && replica(*other).is_some_and(|other| other.node == *node)
+        };
+        let mut position = runs_on.and_then(|_| partners.iter().position(is_in_use));
+        if position.is_none() && !is_listed(view, service, home) {
+            position = partners.iter().position(frees_its_host);
+        }
+        if let Some(partner) = position.map(|position| partners.remove(position)) {
+            partners.retain(|(other, _)| *other != number);
+            taken.insert(partner.1);
+            pairs.push([(number, home), partner]);
+        }
     }
     pairs
 }

@@ -278,27 +278,6 @@ fn the_only_copy_stays_that_of_the_first_replica_while_its_node_is_down() {
 }
 
 #[test]
-fn a_host_that_is_struck_from_the_list_takes_its_own_replica_along() {
-    for is_dead in [false, true] {
-        let world = World::current(&["a", "b"]);
-        let pinned =
-            |names: &[&str]| shop([("db", with_placement(with_volume(service(names.len() as u32)), hosts(names)))]);
-        deploy(&world, pinned(&["a", "b"]));
-        if is_dead {
-            world.set_node("a", NodeState::Down);
-        }
-        world.apply(pinned(&["b"]));
-        world.plan_once();
-        assert_ne!(world.reason("shop").as_deref(), Some("data_missing"));
-        world.settle();
-        assert_eq!(placed(&world), ["db b"]);
-        world.set_node("a", NodeState::Ready);
-        deploy(&world, pinned(&["a", "b"]));
-        assert_eq!(placed(&world), ["db b", "db a"], "each host has its copy again");
-    }
-}
-
-#[test]
 fn a_move_ends_the_wait_of_a_release_that_also_changes_the_pin() {
     let world = running();
     deploy(&world, shop([("db", with_placement(with_image(db(), "db:2"), hosts(&["b"])))]));
