@@ -109,9 +109,10 @@ pub(crate) fn nodes_of(
     let mut data = binding.finish();
     if let Placement::Hosts(_) = service.placement {
         // A pinned service has one replica on each host. When a host has the data of several replicas, only the first
-        // returns to it.
-        let taken: BTreeMap<NodeId, &ReplicaIndex> =
-            existing.iter().map(|record| (record.node, &record.index)).collect();
+        // returns to it. A replica that is to end keeps no other one from its data.
+        let wanted =
+            existing.iter().filter(|record| record.index.number().is_some_and(|number| number < service.replicas));
+        let taken: BTreeMap<NodeId, &ReplicaIndex> = wanted.map(|record| (record.node, &record.index)).collect();
         let mut chosen = BTreeSet::new();
         data.retain(|number, data| {
             let is_free = |node: &NodeId| taken.get(node).is_none_or(|index| **index == ReplicaIndex::Index(*number));

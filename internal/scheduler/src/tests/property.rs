@@ -64,6 +64,21 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
+/// Events of one deployment with volumes, whose placement changes before its replicas have followed the last change.
+fn event_with_volumes() -> impl Strategy<Value = Event> {
+    let stateful = (service_choice(), prop_oneof![Just(4), 0..6_u8]).prop_map(|(choice, placement)| ServiceChoice {
+        placement,
+        stateful: true,
+        ..choice
+    });
+    prop_oneof![
+        4 => prop::collection::vec(stateful, 1..=2).prop_map(|services| Event::Apply { deployment: 0, services }),
+        5 => Just(Event::Plan),
+        2 => Just(Event::StartAll),
+        2 => (0..4_usize, 0..4_usize).prop_map(|(pick, state)| Event::Node { pick, state }),
+    ]
+}
+
 fn joining(mut service: ServiceSpec, networks: u8) -> ServiceSpec {
     for (_, name) in ["x", "y", "z"].into_iter().enumerate().filter(|(bit, _)| networks & (1 << bit) != 0) {
         service.container.networks.insert(NetworkName::new(name).unwrap(), NetworkAttachment::default());
@@ -245,28 +260,44 @@ fn check_converged(world: &World) {
     assert!(replicas.all(|replica| view.get::<Deployment>(replica.deployment.as_str()).is_some()));
 }
 
+/// Lets the events happen and the cluster come to rest, and checks each pass and the end.
+fn check_events(world: &World, events: Vec<Event>) {
+    for event in events {
+        happen(world, event);
+    }
+    for node in NODES {
+        world.set_node(node, NodeState::Ready);
+    }
+    for _ in 0..100 {
+        let before = world.view().index();
+        checked_plan(world);
+        world.start_all();
+        leave_data_behind(world);
+        if world.view().index() == before {
+            break;
+        }
+    }
+    check_converged(world);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn any_sequence_of_events_keeps_the_rules_and_converges(events in prop::collection::vec(event(), 1..60), is_current: bool) {
         let world = if is_current { World::current(&NODES) } else { World::new(&NODES) };
-        for event in events {
-            happen(&world, event);
+        check_events(&world, events);
+    }
+
+    #[test]
+    fn each_replica_ends_as_a_writer_of_the_copy_on_its_node(events in prop::collection::vec(event_with_volumes(), 1..20)) {
+        let world = World::current(&NODES);
+        check_events(&world, events);
+        let view = world.view();
+        for replica in view.list::<ReplicaDesired>().filter(|replica| replica.index.number().is_some()) {
+            let copy = view.copy_on("jaco_one_data", replica.node);
+            prop_assert!(copy.is_some_and(|copy| copy.is_written_by(replica)), "{} on {}", replica.id, replica.hostname);
         }
-        for node in NODES {
-            world.set_node(node, NodeState::Ready);
-        }
-        for _ in 0..100 {
-            let before = world.view().index();
-            checked_plan(&world);
-            world.start_all();
-            leave_data_behind(&world);
-            if world.view().index() == before {
-                break;
-            }
-        }
-        check_converged(&world);
     }
 
     #[test]

@@ -53,3 +53,12 @@ fn a_replica_waits_for_its_data_if_the_replica_that_ends_frees_no_host() {
     assert!(!placed(&world).contains(&"db c".to_owned()), "it must not start with an empty volume");
     assert_waits(&world, "shop/data is on a, which the service's `hosts` leave out");
 }
+
+#[test]
+fn a_global_replica_that_ends_keeps_no_pinned_one_from_its_data() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, shop([("db", with_placement(with_volume(service(1)), hosts(&["b"])))]));
+    deploy(&world, shop([("db", with_placement(with_volume(service(1)), Placement::Global))]));
+    deploy(&world, shop([("db", with_placement(with_volume(service(1)), hosts(&["a", "b", "c"])))]));
+    assert_eq!(placed(&world), ["db b"]);
+}
