@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 70] = [
+pub const AUDIT_TYPES: [&str; 71] = [
     "apply",
     "delete",
     "rollback",
@@ -72,6 +72,7 @@ pub const AUDIT_TYPES: [&str; 70] = [
     "autoscale",
     "node_cordon",
     "spare_started",
+    "oom_killed",
 ];
 
 /// The type of that name, letter case ignored.

@@ -54,7 +54,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         deployment: target.map(|target| target.deployment.clone()).unwrap_or_default(),
         service: target.map(|target| target.service.clone()).unwrap_or_default(),
     };
-    let mut log = Log::new(&client, &status.deployment, arguments.since);
+    let mut log = Log::new(&client, status.clone(), arguments.since);
     if !arguments.follow {
         let deadline = invocation.deadline(NORMAL);
         let replicas = client.status(status, deadline).await?.replicas;
@@ -79,24 +79,23 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 /// Reads events, and remembers which ones were printed already.
 struct Log<'a> {
     client: &'a Client,
-    /// Empty for all deployments.
-    deployment: String,
+    /// An empty name stands for all deployments, or all services.
+    target: StatusRequest,
     since: Duration,
     /// Older states of replicas are left out; milliseconds since the Unix epoch.
     not_before_ms: u64,
     /// The last audit event that was read.
     reached: Option<AuditPosition>,
-    /// Time of the last printed event of each kind, by replica id and kind; milliseconds since the Unix epoch. A kill may be
-    /// reported after a later state.
-    printed: BTreeMap<(String, String), u64>,
+    /// Time of the last printed state of each replica; milliseconds since the Unix epoch.
+    printed: BTreeMap<String, u64>,
 }
 
 impl<'a> Log<'a> {
-    fn new(client: &'a Client, deployment: &str, since: Duration) -> Self {
+    fn new(client: &'a Client, target: StatusRequest, since: Duration) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Log {
             client,
-            deployment: deployment.to_owned(),
+            target,
             since,
             not_before_ms: u64::try_from(now.saturating_sub(since).as_millis()).unwrap_or(u64::MAX),
             reached: None,
@@ -108,13 +107,10 @@ impl<'a> Log<'a> {
     async fn new_events(&mut self, replicas: &[Replica], deadline: Deadline) -> Result<Vec<Event>, UserError> {
         let mut events: Vec<Event> = self.audit(deadline).await?.into_iter().map(Event::from).collect();
         for replica in replicas {
-            let key = |event: &Event| (replica.id.clone(), event.event.clone());
+            let printed_ms = self.printed.get(&replica.id).copied();
             let mut new = Event::of_replica(replica)?;
-            new.retain(|event| event.ts_ms >= self.not_before_ms && self.printed.get(&key(event)) < Some(&event.ts_ms));
-            for event in &new {
-                let last_ms = self.printed.entry(key(event)).or_default();
-                *last_ms = event.ts_ms.max(*last_ms);
-            }
+            new.retain(|event| event.ts_ms >= self.not_before_ms && printed_ms < Some(event.ts_ms));
+            self.printed.extend(new.iter().map(|event| event.ts_ms).max().map(|last_ms| (replica.id.clone(), last_ms)));
             events.extend(new);
         }
         events.sort_by(Event::order);
@@ -136,10 +132,14 @@ impl<'a> Log<'a> {
             events.extend(message.events);
         }
         self.reached = reached;
-        let is_wanted = |event: &AuditEvent| {
-            self.deployment.is_empty() || event.payload.get("deployment").is_some_and(|name| *name == self.deployment)
-        };
-        events.retain(is_wanted);
+        events.retain(|event| self.is_wanted(event));
         Ok(events)
+    }
+
+    /// An event of a whole deployment concerns each of its services.
+    fn is_wanted(&self, event: &AuditEvent) -> bool {
+        let StatusRequest { deployment, service } = &self.target;
+        let is_of_deployment = deployment.is_empty() || event.payload.get("deployment") == Some(deployment);
+        is_of_deployment && (service.is_empty() || event.payload.get("service").is_none_or(|name| name == service))
     }
 }

@@ -38,22 +38,14 @@ impl Event {
         (self.ts_ms, &self.object).cmp(&(other.ts_ms, &other.object))
     }
 
-    /// The last states of a replica, and its last kills for memory.
+    /// The last states of a replica.
     pub fn of_replica(replica: &v1::Replica) -> Result<Vec<Event>, UserError> {
         let changed = |change: &v1::StateChange| {
             let cause = change.code.as_ref().map(|code| format!("{code} "));
             let details = format!("{}on {}", cause.unwrap_or_default(), replica.host);
             Ok(Event::new(change.at_ms, &replica.id, replica_state(change.state)?.as_str(), details))
         };
-        let killed = |at_ms: &u64| {
-            Ok(Event::new(
-                *at_ms,
-                &replica.id,
-                "oom_killed",
-                format!("a process ran out of memory on {}", replica.host),
-            ))
-        };
-        replica.state_history.iter().map(changed).chain(replica.memory_kills_ms.iter().map(killed)).collect()
+        replica.state_history.iter().map(changed).collect()
     }
 }
 

@@ -57,12 +57,11 @@ fn reason(ending: v1::LastEnding) -> &'static str {
 mod tests {
     use super::*;
     use crate::printer::Printable;
-    use crate::view::event::Event;
     use crate::view::fixtures::replica;
     use crate::view::status::Status;
 
     #[test]
-    fn status_and_events_tell_of_memory_kills_when_the_replica_runs_again() {
+    fn status_tells_of_memory_kills_when_the_replica_runs_again() {
         let last_ending = Some(v1::LastEnding { at_ms: 5_000, exit_code: Some(137), out_of_memory: true });
         let running =
             v1::Replica { last_ending, started_at_ms: Some(6_000), state_history: Vec::new(), ..replica("shop-web-0") };
@@ -71,11 +70,6 @@ mod tests {
             (vec![5_000, 9_000], "a process was killed at 1970-01-01T00:00:09Z: out of memory"),
         ] {
             let replica = v1::Replica { memory_kills_ms, ..running.clone() };
-            let events = Event::of_replica(&replica).unwrap();
-            assert_eq!(
-                events.iter().filter(|event| event.event == "oom_killed").count(),
-                replica.memory_kills_ms.len()
-            );
             let status =
                 Status::try_from(v1::StatusResponse { replicas: vec![replica], ..Default::default() }).unwrap();
             assert!(status.table().contains(expected), "{}", status.table());

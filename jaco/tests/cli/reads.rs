@@ -137,17 +137,20 @@ fn events_come_from_the_audit_log_and_from_replicas() {
     fake.script.change(status);
     let applied =
         AuditEvent { ts_ms: now - 2000, ..audit_event(7, "apply", &[("deployment", "shop"), ("revision", "3")]) };
-    let node_down = AuditEvent { ts_ms: now - 500, ..audit_event(8, "node_down", &[("hostname", "n2")]) };
-    *fake.script.audit.lock().unwrap() = vec![applied, node_down];
+    let node_down = AuditEvent { ts_ms: now - 500, ..audit_event(9, "node_down", &[("hostname", "n2")]) };
+    let of_db = [("deployment", "shop"), ("service", "db"), ("replica_id", "shop-db-0")];
+    let killed = AuditEvent { ts_ms: now - 700, ..audit_event(8, "oom_killed", &of_db) };
+    *fake.script.audit.lock().unwrap() = vec![applied, killed, node_down];
     let events = |arguments: &[&str]| -> Vec<String> {
         let json = run(&mut jaco_at(&fake.socket(), arguments)).json();
         let text =
             |event: &Value| format!("{} {}", event["object"].as_str().unwrap(), event["event"].as_str().unwrap());
         json.as_array().unwrap().iter().map(text).collect()
     };
-    let all = ["shop-web-0 failed", "shop apply", "shop-web-0 running", "n2 node_down"];
+    let all = ["shop-web-0 failed", "shop apply", "shop-web-0 running", "shop-db-0 oom_killed", "n2 node_down"];
     assert_eq!(events(&["events", "-o", "json"]), all);
-    assert_eq!(events(&["events", "shop", "-o", "json"]), all[..3]);
+    assert_eq!(events(&["events", "shop", "-o", "json"]), all[..4]);
+    assert_eq!(events(&["events", "shop/web", "-o", "json"]), all[..3]);
     let end = run(&mut jaco_at(&fake.socket(), &["events", "shop"]));
     assert!(end.stdout.contains("FAILED") && end.stdout.contains("container_exited on "), "{end:?}");
     let end = run(&mut jaco_at(&fake.socket(), &["events", "-f", "--timeout", "1s"]));

@@ -49,7 +49,6 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
         status.details.insert(jaco_types::SHUTDOWN_DETAIL.to_owned(), "true".to_owned());
     }
     let serves = status.state == ReplicaState::Running;
-    let keeps_mishaps = world.records.view.cluster().is_some_and(ClusterMeta::has_probes);
     Some(ReplicaObserved {
         id: id.clone(),
         deployment: wanted.desired.deployment.clone(),
@@ -78,9 +77,14 @@ pub fn observe(world: &World<'_>, id: &ReplicaId) -> Option<ReplicaObserved> {
             .current
             .or(split.outgoing.first().copied())
             .is_some_and(|found| !found.kept_volumes().is_empty() || found.files.has_changed_copy),
-        mishaps: if keeps_mishaps { memory.mishaps.clone() } else { Mishaps::default() },
+        mishaps: mishaps(world, memory),
         history: Vec::new(),
     })
+}
+
+fn mishaps(world: &World<'_>, memory: &Memory) -> Mishaps {
+    let is_stored = world.records.view.cluster().is_some_and(ClusterMeta::has_probes);
+    if is_stored { memory.mishaps.clone() } else { Mishaps::default() }
 }
 
 /// The observation of a replica that is no longer desired: `stopped` and without endpoints until its containers are gone, then none.
@@ -99,6 +103,7 @@ fn unwanted(world: &World<'_>, id: &ReplicaId, committed: Option<&ReplicaObserve
         outgoing: None,
         trial: None,
         starting_endpoints: Vec::new(),
+        mishaps: world.memory.get(id).map_or_else(|| committed.mishaps.clone(), |memory| mishaps(world, memory)),
         ..committed.clone()
     })
 }

@@ -3,6 +3,7 @@
 //! Each transaction holds only the difference to the committed records.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, UNIX_EPOCH};
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
@@ -15,7 +16,7 @@ use crate::plan::{World, observe};
 
 /// States that are kept in a replica's history.
 const HISTORY: usize = 10;
-/// Maximum number of observations in one transaction, which stays below its size limit even if each holds the last output of a failed container.
+/// Maximum number of observations and events in one transaction, which stays below its size limit even if each holds the last output of a failed container.
 const AT_ONCE: usize = 150;
 
 /// The observations of all replicas that are or were here; `None` where the store should have none.
@@ -48,13 +49,14 @@ fn keep_history(history: &mut Vec<StateChange>, observed: &mut ReplicaObserved, 
 pub(super) fn difference(view: &View, observed: &BTreeMap<ReplicaId, Option<ReplicaObserved>>) -> Transaction {
     let mut transaction = Transaction::new(Actor::Runtime);
     for (id, now) in observed {
-        if transaction.writes.len() >= AT_ONCE {
+        if transaction.writes.len() + transaction.audit.len() >= AT_ONCE {
             break;
         }
         match (now, view.get::<ReplicaObserved>(id.as_str())) {
             (Some(now), before) if before != Some(now) => {
                 check(&mut transaction, view, id);
                 transaction.put(now.clone());
+                audit_memory_kills(&mut transaction, view, before, now);
             }
             (None, Some(_)) => {
                 check(&mut transaction, view, id);
@@ -64,6 +66,29 @@ pub(super) fn difference(view: &View, observed: &BTreeMap<ReplicaId, Option<Repl
         }
     }
     transaction
+}
+
+/// Adds an event for each kill for memory that the store does not have yet. The observation ends when the replica leaves this node.
+fn audit_memory_kills(
+    transaction: &mut Transaction,
+    view: &View,
+    before: Option<&ReplicaObserved>,
+    now: &ReplicaObserved,
+) {
+    let is_new = |at_ms: &&u64| before.is_none_or(|before| !before.mishaps.memory_kills_ms.contains(at_ms));
+    for at_ms in now.mishaps.memory_kills_ms.iter().filter(is_new) {
+        let node = view.get::<Node>(&now.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
+        // The event gets the time of its commit, which is later if the daemon or the leader was away.
+        let killed_at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*at_ms));
+        let payload = [
+            ("deployment", now.deployment.to_string()),
+            ("service", now.service.to_string()),
+            ("replica_id", now.id.to_string()),
+            ("node", node),
+            ("killed_at", killed_at.to_string()),
+        ];
+        transaction.audit("oom_killed", payload);
+    }
 }
 
 /// Makes the transaction fail if the observation has changed. When a replica moves, two nodes write it one after the other, and the old

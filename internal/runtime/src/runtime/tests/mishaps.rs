@@ -1,9 +1,20 @@
 //! Tests what stays known of a replica's failures when it runs again.
 
-use jaco_types::{ClusterMeta, Mishaps};
+use jaco_types::{ClusterMeta, Mishaps, ReplicaDesired};
 use tokio::time::sleep;
 
 use super::*;
+
+async fn running() -> Fixture {
+    let fixture = Fixture::new();
+    let mut transaction = jaco_state::Transaction::new("test");
+    let cluster = fixture.bench.store.view().cluster().unwrap().clone();
+    transaction.put(ClusterMeta { feature_level: ClusterMeta::PROBES_LEVEL, ..cluster });
+    fixture.bench.store.commit(transaction).unwrap();
+    fixture.want("image", 1);
+    fixture.running().await;
+    fixture
+}
 
 async fn mishaps(fixture: &Fixture) -> Mishaps {
     sleep(Duration::from_mins(1)).await;
@@ -14,13 +25,7 @@ async fn mishaps(fixture: &Fixture) -> Mishaps {
 
 #[tokio::test(start_paused = true)]
 async fn each_kill_for_memory_is_kept_once_and_the_last_ending_until_the_next_container() {
-    let fixture = Fixture::new();
-    let mut transaction = jaco_state::Transaction::new("test");
-    let cluster = fixture.bench.store.view().cluster().unwrap().clone();
-    transaction.put(ClusterMeta { feature_level: ClusterMeta::PROBES_LEVEL, ..cluster });
-    fixture.bench.store.commit(transaction).unwrap();
-    fixture.want("image", 1);
-    fixture.running().await;
+    let fixture = running().await;
     let kill = |event| fixture.engine.change("shop-web-0", event, |container, _| container.oom_killed = true);
     for (event, kills) in [("an event that tells nothing", 1), ("oom", 2), ("oom", 3)] {
         kill(event);
@@ -38,4 +43,27 @@ async fn each_kill_for_memory_is_kept_once_and_the_last_ending_until_the_next_co
     fixture.engine.state().images.push("larger".to_owned());
     fixture.want("larger", 2);
     assert_eq!(mishaps(&fixture).await, Mishaps { last_ending: None, ..found });
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_event_of_each_kill_for_memory_outlives_the_replica_on_its_node() {
+    let fixture = running().await;
+    for _ in 0..2 {
+        fixture.engine.change("shop-web-0", "oom", |container, _| container.oom_killed = true);
+        mishaps(&fixture).await;
+    }
+    let mut gone = jaco_state::Transaction::new("test");
+    gone.delete::<ReplicaDesired>("shop-web-0");
+    fixture.bench.store.commit(gone).unwrap();
+    sleep(Duration::from_mins(1)).await;
+    assert_eq!(fixture.bench.observed("shop-web-0"), None);
+
+    let view = fixture.bench.store.view();
+    let events = Vec::from_iter(view.audit().filter(|record| record.event == "oom_killed"));
+    assert_eq!(events.len(), 2, "{events:?}");
+    for event in &events {
+        let named = ["deployment", "service", "replica_id"].map(|key| event.payload[key].as_str());
+        assert_eq!(named, ["shop", "web", "shop-web-0"]);
+    }
+    assert!(events[0].payload["killed_at"] < events[1].payload["killed_at"]);
 }
