@@ -6,6 +6,10 @@ use super::*;
 
 /// Lets the container fail this many times, each time 1.5 s after its start. It is down afterwards.
 fn fail(sim: &mut Sim, times: u32) {
+    end_with(sim, 3, times);
+}
+
+fn end_with(sim: &mut Sim, exit_code: i64, times: u32) {
     for _ in 0..times {
         while sim.running().is_empty() {
             let at = sim.round().unwrap();
@@ -13,7 +17,7 @@ fn fail(sim: &mut Sim, times: u32) {
         }
         sim.advance(1_500);
         sim.round();
-        sim.exit(3);
+        sim.exit(exit_code);
         sim.round();
     }
 }
@@ -172,5 +176,17 @@ fn a_run_fails_each_time_that_it_becomes_unhealthy() {
             sim.round();
             assert_eq!(sim.memory[&id()].failures, failures);
         }
+    }
+}
+
+#[test]
+fn a_program_that_keeps_ending_with_0_is_told_how_to_run_once() {
+    for (exit_code, names_the_key) in [(0, true), (3, false)] {
+        let mut sim = Sim::new();
+        sim.settle();
+        end_with(&mut sim, exit_code, MAX_FAILURES);
+        assert_eq!(sim.state(), (ReplicaState::Failed, Some(ErrorCode::RestartExhausted)));
+        let message = sim.committed.unwrap().message.unwrap();
+        assert_eq!(message.contains("write `restart: \"no\"`"), names_the_key, "{message}");
     }
 }
