@@ -58,7 +58,8 @@ impl Redirector {
         let rules = names.running.iter().filter_map(|(run, client)| {
             let (own, gateway) = client.way_to_resolver?;
             let (redirects, inside) = (held.redirects(client), names.inside.clone());
-            Some((run.clone(), ContainerRules { own, gateway, redirects, inside }))
+            let has_one_address = client.addresses == [own];
+            Some((run.clone(), ContainerRules { own, gateway, has_one_address, redirects, inside }))
         });
         let wanted = rules.collect();
         self.save(&mut state, held);

@@ -23,6 +23,8 @@ pub(crate) struct ContainerRules {
     /// Its address in the network of its default route, and the gateway there.
     pub(crate) own: Ipv4Addr,
     pub(crate) gateway: Ipv4Addr,
+    /// Whether `own` is its only address, and so the right source for any target.
+    pub(crate) has_one_address: bool,
     pub(crate) redirects: Redirects,
     /// All addresses of the cluster.
     pub(crate) inside: Vec<Ipv4Net>,
@@ -55,16 +57,20 @@ impl ContainerRules {
                 Redirect::To(target) => {
                     output.push(rule(&to_held, DnatToAddress(target), "its name leads elsewhere now"));
                     // The source was chosen for the held address, whose subnet may have left the network of the target.
-                    let redirected = [InRange(Destination, target.into()), Translated];
-                    postrouting.push(rule(&redirected, Masquerade, "the source in the network of the target"));
+                    if !self.has_one_address {
+                        let redirected = [InRange(Destination, target.into()), Translated];
+                        postrouting.push(rule(&redirected, Masquerade, "the source in the network of the target"));
+                    }
                 }
                 Redirect::Nowhere => output.push(rule(&to_held, Drop, "another replica has this address now")),
             }
         }
-        let chains = vec![
-            Chain::before_engine("output", "nat", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_NAT_DST, output),
-            Chain::before_engine("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, postrouting),
-        ];
+        let mut chains =
+            vec![Chain::before_engine("output", "nat", libc::NF_INET_LOCAL_OUT, libc::NF_IP_PRI_NAT_DST, output)];
+        if !postrouting.is_empty() {
+            let (hook, priority) = (libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC);
+            chains.push(Chain::before_engine("srcnat", "nat", hook, priority, postrouting));
+        }
         Table { sets: Vec::new(), chains }
     }
 

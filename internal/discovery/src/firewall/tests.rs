@@ -85,10 +85,12 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     others.shell("ip address add 10.0.1.3/26 dev eth1; ip address add 10.0.1.4/26 dev eth1");
     client.shell("ip route add default via 10.0.0.1");
     let address = |text: &str| text.parse::<Ipv4Addr>().unwrap();
+    let has_one_address = std::cell::Cell::new(false);
     let apply = |redirects: &[(&str, &str)]| {
         let rules = container::ContainerRules {
             own: address("10.0.0.2"),
             gateway: address("10.0.0.1"),
+            has_one_address: has_one_address.get(),
             redirects: redirects.iter().map(|(held, to)| (address(held), Redirect::To(address(to)))).collect(),
             inside: vec!["10.0.0.0/16".parse().unwrap()],
         };
@@ -132,4 +134,9 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     stream.write_all(b"?").unwrap();
     accepted.set_read_timeout(Some(Duration::from_secs(5))).unwrap();
     assert_eq!(accepted.read(&mut [0]).unwrap(), 1, "an open connection stays with its container");
+
+    client.shell("ip link delete eth1");
+    has_one_address.set(true);
+    apply(&[("10.0.9.9", "10.0.0.1")]);
+    assert_eq!(connect("10.0.9.9").0, "10.0.0.2 10.0.0.1");
 }
