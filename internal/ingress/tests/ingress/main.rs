@@ -6,10 +6,12 @@
 mod balance;
 mod http;
 mod http2;
+mod http2_support;
 mod lifecycle;
 mod limits;
 mod ports;
 mod route_options;
 mod support;
 mod tls;
+mod uploads;
 mod upstreams;
