@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use futures_util::Stream;
 use jaco_controlplane::{
-    Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand, judge_image_names, judge_reach,
-    judge_unpinned_images,
+    Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand, drop_unsupported_restarts, judge_image_names,
+    judge_reach, judge_unpinned_images, spare_used_paths,
 };
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
@@ -199,7 +199,8 @@ impl Api {
         spare_used_paths(&view, &mut resolved.spec);
         let mut remarks = resolved.remarks;
         remarks.extend(of_paths);
-        remarks.extend(drop_unsupported_restarts(&view, &mut resolved.spec));
+        let dropped = drop_unsupported_restarts(&view, &mut resolved.spec);
+        remarks.extend(dropped.map(|warning| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning)));
         if request.is_second {
             crate::other_deployments::refuse_shared_data(&view, &resolved.spec)
                 .map_err(|error| to_status(&caller.without_owner(error)))?;
@@ -247,39 +248,6 @@ impl Api {
             ..self::applied(&view, &applied, remarks)
         })
     }
-}
-
-/// Earlier versions accept `depends_on.restart` and ignore it, so a cluster that still has such a node does not refuse it.
-fn drop_unsupported_restarts(view: &View, spec: &mut jaco_types::DeploymentSpec) -> Option<v1::Remark> {
-    if view.cluster()?.feature_level >= jaco_types::ClusterMeta::DEPENDENT_RESTARTS_LEVEL {
-        return None;
-    }
-    let mut names = Vec::new();
-    for (name, service) in &mut spec.services {
-        if service.depends_on.values().any(|dependency| dependency.restart) {
-            service.depends_on.values_mut().for_each(|dependency| dependency.restart = false);
-            names.push(name.as_str());
-        }
-    }
-    let text = format!(
-        "`restart` in `depends_on` of {} has no effect yet: upgrade every node, and apply again",
-        names.join(", ")
-    );
-    let warning = UserError::new(ErrorCode::VersionIncompatible, text);
-    (!names.is_empty()).then(|| jaco_proto::remark_to_wire(v1::remark::Severity::Warning, warning))
-}
-
-/// Lets no node make a path that replicas have written to before its use could be recorded, such as under an earlier version.
-fn spare_used_paths(view: &View, spec: &mut jaco_types::DeploymentSpec) {
-    let Some(counter) = view.get::<jaco_types::RevisionCounter>(spec.name.as_str()) else { return };
-    let was_to_make =
-        |path: &String| view.active_spec(&counter.deployment).is_some_and(|active| active.paths_to_make.contains(path));
-    let has_had_writer = |path: &String| {
-        let mut copies = view.copies_of(&jaco_types::VolumeCopy::name_of_host_path(path));
-        counter.data_nodes.contains_key(&jaco_types::store_key(path))
-            || copies.any(|copy| !copy.is_written && !copy.writers.is_empty())
-    };
-    spec.paths_to_make.retain(|path| was_to_make(path) || !has_had_writer(path));
 }
 
 fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::ApplyResponse {

@@ -14,6 +14,7 @@ mod change_services;
 mod claims;
 mod delete;
 mod exec;
+mod fit_spec;
 mod growth;
 mod host_access;
 mod init;
@@ -36,6 +37,7 @@ pub use apply::{Applied, ApplyRequest, apply};
 pub use change_services::ServiceChange;
 pub use delete::{Deleted, delete};
 pub use exec::judge_exec;
+pub use fit_spec::{drop_unsupported_restarts, spare_used_paths};
 pub use host_access::{Admitted, AllowedBinds, judge_host_access};
 pub use init::init;
 pub use membership::{

@@ -1,0 +1,37 @@
+//! Takes out of a spec what this cluster must not do, before the spec is stored.
+
+use jaco_state::View;
+use jaco_types::{ClusterMeta, DeploymentSpec, ErrorCode, RevisionCounter, UserError, VolumeCopy, store_key};
+
+/// Takes `depends_on.restart` out while a node does not support it, and returns the warning about that. Earlier versions accept the key
+/// and ignore it, so it is not refused.
+pub fn drop_unsupported_restarts(view: &View, spec: &mut DeploymentSpec) -> Option<UserError> {
+    if view.cluster()?.feature_level >= ClusterMeta::DEPENDENT_RESTARTS_LEVEL {
+        return None;
+    }
+    let mut names = Vec::new();
+    for (name, service) in &mut spec.services {
+        if service.depends_on.values().any(|dependency| dependency.restart) {
+            service.depends_on.values_mut().for_each(|dependency| dependency.restart = false);
+            names.push(name.as_str());
+        }
+    }
+    let text = format!(
+        "`restart` in `depends_on` of {} has no effect yet: upgrade every node, and apply again",
+        names.join(", ")
+    );
+    (!names.is_empty()).then(|| UserError::new(ErrorCode::VersionIncompatible, text))
+}
+
+/// Lets no node make a path that replicas have written to before its use could be recorded, such as under an earlier version.
+pub fn spare_used_paths(view: &View, spec: &mut DeploymentSpec) {
+    let Some(counter) = view.get::<RevisionCounter>(spec.name.as_str()) else { return };
+    let was_to_make =
+        |path: &String| view.active_spec(&counter.deployment).is_some_and(|active| active.paths_to_make.contains(path));
+    let has_had_writer = |path: &String| {
+        let mut copies = view.copies_of(&VolumeCopy::name_of_host_path(path));
+        counter.data_nodes.contains_key(&store_key(path))
+            || copies.any(|copy| !copy.is_written && !copy.writers.is_empty())
+    };
+    spec.paths_to_make.retain(|path| was_to_make(path) || !has_had_writer(path));
+}
