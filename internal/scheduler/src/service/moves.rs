@@ -165,28 +165,31 @@ impl<'a> ServicePlanner<'a, '_, '_> {
         let slot = view.get::<ExclusiveSlot>(id.as_str()).filter(|_| self.input.spec.exclusive);
         still_there
             || may_still_work
-            || self.may_write_beside_another(node)
+            || self.may_write_beside_another(id, node)
             || self.awaits_forerunners_file(cluster)
             || self.must_wait_for_slot(exclusive::may_start(slot, node, self.input.facts))
     }
 
-    /// Whether this node still runs a container of another service that is to end. That may be this service under its
-    /// earlier name, which writes to the same volume or file.
-    fn may_write_beside_another(&self, node: NodeId) -> bool {
-        let ServiceInput { view, deployment, spec, services, .. } = self.input;
-        let prefix = format!("{}-", deployment.name);
+    /// Whether this node still runs a container that is to end, and may write to the same volume or file as the replica `id`. That is a
+    /// replica of this service under its earlier name, with another number, or of an earlier placement mode.
+    fn may_write_beside_another(&self, id: &ReplicaId, node: NodeId) -> bool {
+        let ServiceInput { view, deployment, spec, services, name, .. } = self.input;
+        let is_deleted_now = |id: &ReplicaId| {
+            self.plan.changes.iter().any(|change| matches!(change, Change::Delete { id: own } if own == id))
+        };
         let is_to_end = |observed: &ReplicaObserved| {
             let desired = view.get::<ReplicaDesired>(observed.id.as_str());
+            if observed.service == **name {
+                let is_sibling = observed.id != *id && self.order == ReplaceOrder::StopFirst;
+                return is_sibling && (desired.is_none() || is_deleted_now(&observed.id));
+            }
             let had_data = self.input.release.before(&observed.service).is_none_or(ServiceSpec::has_named_data);
             desired.is_none_or(|desired| !services.contains_key(&observed.service) && had_data && !desired.is_run())
         };
         (spec.is_stateful() || self.input.ties.data.values().any(|data| data.written_node() == Some(node)))
-            && view.list_prefix::<ReplicaObserved>(&prefix).any(|observed| {
-                observed.node == node
-                    && observed.deployment == deployment.name
-                    && observed.service != *self.input.name
-                    && is_to_end(observed)
-            })
+            && view
+                .list_prefix::<ReplicaObserved>(&format!("{}-", deployment.name))
+                .any(|observed| observed.node == node && observed.deployment == deployment.name && is_to_end(observed))
     }
 
     /// Whether this service is new, and one that it may have been still has a file of theirs on any node. Only after that one's end do the
@@ -228,7 +231,11 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// begins that, and a later one creates the replica again.
     pub(super) fn move_to(&mut self, cluster: &mut Cluster<'_>, replica: &ExistingReplica<'a>, node: NodeId) {
         let mut old_copy = None;
-        match self.move_kind(cluster, replica) {
+        let kind = match self.move_kind(cluster, replica) {
+            MoveKind::AtOnce if self.may_write_beside_another(&replica.record.id, node) => MoveKind::StopFirst,
+            kind @ (MoveKind::AtOnce | MoveKind::StopFirst | MoveKind::Overlapping) => kind,
+        };
+        match kind {
             MoveKind::StopFirst => {
                 self.delete(cluster, replica.record);
                 if let ReplicaIndex::Index(number) = replica.record.index {

@@ -19,6 +19,8 @@ fn a_host_that_is_struck_from_the_list_takes_its_own_replica_along() {
         world.apply(pinned(&["b"]));
         world.plan_once();
         assert_ne!(world.reason("shop").as_deref(), Some("data_missing"));
+        world.plan_all();
+        assert!(placed(&world).is_empty(), "the replica that ends on b may still write");
         world.settle();
         assert_eq!(placed(&world), ["db b"]);
         world.set_node("a", NodeState::Ready);
@@ -59,6 +61,9 @@ fn a_global_replica_that_ends_keeps_no_pinned_one_from_its_data() {
     let world = World::current(&["a", "b", "c"]);
     deploy(&world, shop([("db", with_placement(with_volume(service(1)), hosts(&["b"])))]));
     deploy(&world, shop([("db", with_placement(with_volume(service(1)), Placement::Global))]));
-    deploy(&world, shop([("db", with_placement(with_volume(service(1)), hosts(&["a", "b", "c"])))]));
+    world.apply(shop([("db", with_placement(with_volume(service(1)), hosts(&["a", "b", "c"])))]));
+    world.plan_all();
+    assert!(placed(&world).is_empty(), "the global replica on b may still write");
+    world.settle();
     assert_eq!(placed(&world), ["db b"]);
 }
