@@ -50,7 +50,7 @@ pub use serving::is_serving;
 pub use signals::Signals;
 use world::must_restart;
 pub(crate) use world::split;
-pub use world::{World, by_replica};
+pub use world::{World, by_replica, owner_of};
 
 /// A process without a health check counts as running this long after its start, by the engine's clock.
 pub const UP_AFTER_MS: u64 = 1_000;

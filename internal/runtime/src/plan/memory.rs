@@ -200,8 +200,7 @@ pub struct Memory {
 
 impl Memory {
     /// The memory after a start of the daemon.
-    pub fn seed(committed: Option<&ReplicaObserved>) -> Self {
-        let Some(observed) = committed else { return Memory::default() };
+    pub fn seed(observed: &ReplicaObserved) -> Self {
         let run =
             observed.container_id.clone().map(|container| Run { container, started_at_ms: observed.started_at_ms });
         let failed = observed.failures > 0 || observed.code.is_some();

@@ -55,13 +55,15 @@ impl<'a> World<'a> {
             self.memory.remove(&id);
         }
         let (Facts { now, permits, .. }, records) = (self.facts, self.records);
+        for (id, committed) in &records.committed {
+            self.memory.entry(id.clone()).or_insert_with(|| Memory::seed(committed));
+        }
         for (id, wanted) in &records.wanted {
             let current = split(self, id).current;
             let needs_stop = wanted.desired.role == jaco_types::ReplicaRole::EndedRun
                 || self.facts.shutdown_since_ms.is_some()
                 || current.is_some_and(|current| must_restart(self, current));
-            let seed = || Memory::seed(records.committed.get(id).copied());
-            let memory = self.memory.entry(id.clone()).or_insert_with(seed);
+            let memory = self.memory.entry(id.clone()).or_default();
             memory.policy = RestartPolicy::of(wanted.service);
             memory.follow(wanted.desired);
             if let Some(current) = current {
@@ -82,20 +84,24 @@ impl<'a> World<'a> {
     }
 }
 
-/// Groups containers by replica. A container belongs to the replica that its label names, or to the old copy of that replica when
-/// only that copy is wanted here.
+/// The replica that a container belongs to: the one that its label names, or the old copy of that one when only that copy is wanted here.
+pub fn owner_of(wanted: &BTreeMap<ReplicaId, Wanted<'_>>, container: &Container) -> Option<ReplicaId> {
+    let id = replica_of(container)?;
+    if wanted.contains_key(&id) {
+        return Some(id);
+    }
+    let is_wanted = |copy: &ReplicaId| wanted.get(copy).is_some_and(|wanted| wanted.desired.is_old_copy());
+    Some(id.old_copy().ok().filter(is_wanted).unwrap_or(id))
+}
+
+/// Groups containers by their [`owner_of`].
 pub fn by_replica<'a>(
     wanted: &BTreeMap<ReplicaId, Wanted<'_>>,
     containers: &'a BTreeMap<String, Container>,
 ) -> BTreeMap<ReplicaId, Vec<&'a Container>> {
     let mut found: BTreeMap<ReplicaId, Vec<&Container>> = BTreeMap::new();
     for container in containers.values() {
-        let Some(id) = replica_of(container) else { continue };
-        let old_copy = || {
-            let copy = id.old_copy().ok()?;
-            wanted.get(&copy).filter(|wanted| wanted.desired.is_old_copy()).map(|_| copy)
-        };
-        let owner = if wanted.contains_key(&id) { id } else { old_copy().unwrap_or(id) };
+        let Some(owner) = owner_of(wanted, container) else { continue };
         found.entry(owner).or_default().push(container);
     }
     found

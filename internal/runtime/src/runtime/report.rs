@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
-use jaco_state::{Transaction, View};
+use jaco_state::{AuditRecord, Transaction, View};
 use jaco_types::{
     Actor, ExclusiveSlot, Node, NodeId, NodeOperation, NodeSchedulability, NodeState, NodeStatus, ReplicaId,
     ReplicaObserved, StateChange, Tombstone,
 };
 
 use crate::network::{NetworkProblem, NetworkStatus};
-use crate::plan::{World, observe};
+use crate::plan::{OLD_SUFFIX, World, observe};
 
 /// States that are kept in a replica's history.
 const HISTORY: usize = 10;
@@ -80,14 +80,20 @@ fn audit_memory_kills(
         let node = view.get::<Node>(&now.node.to_string()).map(|node| node.hostname.to_string()).unwrap_or_default();
         // The event gets the time of its commit, which is later if the daemon or the leader was away.
         let killed_at = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(*at_ms));
-        let payload = [
+        let subject = [
             ("deployment", now.deployment.to_string()),
             ("service", now.service.to_string()),
-            ("replica_id", now.id.to_string()),
+            ("replica_id", now.id.as_str().trim_end_matches(OLD_SUFFIX).to_owned()),
             ("node", node),
             ("killed_at", killed_at.to_string()),
         ];
-        transaction.audit("oom_killed", payload);
+        // A replica that comes back to this node remembers kills that its last observation does not have.
+        let is_this_kill = |record: &AuditRecord| {
+            record.event == "oom_killed" && subject.iter().all(|(key, value)| record.payload.get(*key) == Some(value))
+        };
+        if !view.audit().any(is_this_kill) {
+            transaction.audit("oom_killed", subject);
+        }
     }
 }
 

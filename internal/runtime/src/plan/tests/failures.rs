@@ -190,3 +190,14 @@ fn a_program_that_keeps_ending_with_0_is_told_how_to_run_once() {
         assert_eq!(message.contains("write `restart: \"no\"`"), names_the_key, "{message}");
     }
 }
+
+#[test]
+fn a_replica_that_is_being_removed_keeps_its_mishaps_when_the_daemon_restarts() {
+    let mut sim = Sim::new();
+    sim.settle();
+    sim.committed.as_mut().unwrap().mishaps.note_memory_kill(5_000);
+    sim.wanted = None;
+    sim.memory.clear();
+    sim.with_world(|_| ());
+    assert_eq!(sim.memory.entry(id()).or_default().mishaps.memory_kills_ms, [5_000]);
+}

@@ -12,7 +12,7 @@ use crate::act::Inspection;
 use crate::engine::{ApiVersion, EngineError};
 use crate::labels::replica_of;
 use crate::now::Now;
-use crate::plan::is_serving;
+use crate::plan::{Records, is_serving, owner_of};
 use crate::progress::count;
 use crate::runtime::Shared;
 
@@ -91,9 +91,8 @@ impl Reconciler {
             EngineUpdate::Event(event) => {
                 self.signals.note(&event);
                 let replica = self.containers.get(&event.container).and_then(replica_of);
-                let memory = replica.as_ref().and_then(|id| self.memory.get_mut(id));
-                if let Some((memory, at_ms)) = memory.zip(event.memory_kill_ms) {
-                    memory.mishaps.note_memory_kill(at_ms);
+                if let Some(at_ms) = event.memory_kill_ms {
+                    self.note_memory_kill(&event.container, at_ms);
                 }
                 let busy = replica.is_some_and(|id| self.busy.contains(&id));
                 // The step under way has probably caused the event itself, and inspects the container at its end.
@@ -234,6 +233,16 @@ impl Reconciler {
                 .update(&id, |progress| progress.last_health_at_ms = health_at.or(progress.last_health_at_ms));
             self.inspected.insert(container.id.clone(), inspection.sequence);
             self.containers.insert(container.id.clone(), container);
+        }
+    }
+
+    fn note_memory_kill(&mut self, container: &str, at_ms: u64) {
+        let view = self.shared.store.view();
+        let records = Records::read(&view, self.shared.node);
+        let Some(container) = self.containers.get(container) else { return };
+        // A replica may come back to the container of its old copy, and must then know of the kill.
+        for id in owner_of(&records.wanted, container).into_iter().chain(replica_of(container)) {
+            self.memory.entry(id).and_modify(|memory| memory.mishaps.note_memory_kill(at_ms));
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tests what stays known of a replica's failures when it runs again.
 
-use jaco_types::{ClusterMeta, Mishaps, ReplicaDesired};
+use jaco_types::{ClusterMeta, Mishaps, ReplicaDesired, ReplicaObserved};
 use tokio::time::sleep;
 
 use super::*;
@@ -52,9 +52,7 @@ async fn the_event_of_each_kill_for_memory_outlives_the_replica_on_its_node() {
         fixture.engine.change("shop-web-0", "oom", |container, _| container.oom_killed = true);
         mishaps(&fixture).await;
     }
-    let mut gone = jaco_state::Transaction::new("test");
-    gone.delete::<ReplicaDesired>("shop-web-0");
-    fixture.bench.store.commit(gone).unwrap();
+    fixture.bench.drop_replica("shop-web-0");
     sleep(Duration::from_mins(1)).await;
     assert_eq!(fixture.bench.observed("shop-web-0"), None);
 
@@ -66,4 +64,30 @@ async fn the_event_of_each_kill_for_memory_outlives_the_replica_on_its_node() {
         assert_eq!(named, ["shop", "web", "shop-web-0"]);
     }
     assert!(events[0].payload["killed_at"] < events[1].payload["killed_at"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn kills_count_once_while_a_moving_replica_serves_as_its_old_copy() {
+    let fixture = running().await;
+    let kill = async |name: &str| {
+        fixture.engine.change(name, "oom", |container, _| container.oom_killed = true);
+        sleep(Duration::from_mins(1)).await;
+        fixture.bench.store.view().audit().filter(|record| record.event == "oom_killed").count()
+    };
+    assert_eq!(kill("shop-web-0").await, 1);
+    let view = fixture.bench.store.view();
+    let desired = view.get::<ReplicaDesired>("shop-web-0").unwrap();
+    let old_copy = desired.to_old_copy().unwrap();
+    let observed = ReplicaObserved { id: old_copy.id.clone(), ..fixture.bench.observed("shop-web-0").unwrap() };
+    let mut moving = jaco_state::Transaction::new("test");
+    moving.delete::<ReplicaDesired>("shop-web-0").delete::<ReplicaObserved>("shop-web-0").put(old_copy).put(observed);
+    fixture.bench.store.commit(moving).unwrap();
+    sleep(Duration::from_mins(1)).await;
+    assert_eq!(kill("shop-web-0.old").await, 2);
+
+    let mut back = jaco_state::Transaction::new("test");
+    back.delete::<ReplicaDesired>("shop-web-0.old").put(desired.clone());
+    fixture.bench.store.commit(back).unwrap();
+    mishaps(&fixture).await;
+    assert_eq!(kill("shop-web-0").await, 3);
 }
