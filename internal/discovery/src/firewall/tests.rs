@@ -139,4 +139,5 @@ fn the_rules_of_a_container_redirect_new_connections_and_running_flows() {
     has_one_address.set(true);
     apply(&[("10.0.9.9", "10.0.0.1")]);
     assert_eq!(connect("10.0.9.9").0, "10.0.0.2 10.0.0.1");
+    assert!(!client.shell("nft list ruleset").contains("masquerade"));
 }

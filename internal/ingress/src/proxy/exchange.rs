@@ -65,6 +65,12 @@ impl Exchange {
         granted
     }
 
+    /// Gives back what [`Exchange::reserve_more`] has granted, before the request ends.
+    pub(crate) fn give_back(&self, bytes: usize) {
+        self.reserved.fetch_sub(bytes, Relaxed);
+        self.client.give_back(bytes);
+    }
+
     /// Notes whether the ingress waits for the client to send more of the request's body.
     pub(crate) fn body_awaited(&self, awaited: bool) {
         let activity = &self.client.activity;

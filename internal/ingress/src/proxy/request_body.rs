@@ -85,9 +85,15 @@ impl Upload {
         let _is_http1 = OWN_END.try_with(|end| *self.task() = Some(end.clone()));
     }
 
-    /// Reserves more memory until the request ends. Returns false if its client has no room.
+    /// Reserves more memory, until the request ends at the latest. Returns false if its client has no room.
     pub(super) fn reserve(&self, bytes: usize) -> bool {
         self.exchange.upgrade().is_none_or(|exchange| exchange.reserve_more(bytes))
+    }
+
+    pub(super) fn give_back(&self, bytes: usize) {
+        if let Some(exchange) = self.exchange.upgrade() {
+            exchange.give_back(bytes);
+        }
     }
 
     pub(crate) fn is_broken(&self) -> bool {

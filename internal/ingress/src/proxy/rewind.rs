@@ -29,10 +29,39 @@ pub(super) struct Rewind {
 struct Tape {
     rest: RequestBody,
     /// What the present try has taken; `None` when that is no longer kept.
-    taken: Option<Vec<u8>>,
+    taken: Option<Taken>,
     /// What an earlier try has taken, and the present one has not.
     again: Bytes,
     present_try: u32,
+}
+
+/// The copy of a body's beginning, which its client pays for while it exists.
+struct Taken {
+    bytes: Vec<u8>,
+    reserved_bytes: usize,
+    upload: Arc<Upload>,
+}
+
+impl Taken {
+    /// Returns false if there is no room for the data.
+    fn keep(&mut self, data: &[u8]) -> bool {
+        let room = (self.bytes.len() + data.len()).next_power_of_two();
+        if room > self.reserved_bytes {
+            if room > KEPT_BYTES || !self.upload.reserve(room - self.reserved_bytes) {
+                return false;
+            }
+            self.reserved_bytes = room;
+        }
+        self.bytes.reserve_exact(room - self.bytes.len());
+        self.bytes.extend_from_slice(data);
+        true
+    }
+}
+
+impl Drop for Taken {
+    fn drop(&mut self) {
+        self.upload.give_back(self.reserved_bytes);
+    }
 }
 
 /// The body of one try.
@@ -51,7 +80,8 @@ impl Rewind {
     pub(super) fn record(request: &mut Request<RequestBody>, upload: Option<&Arc<Upload>>) -> Self {
         let body = upload.map(|upload| {
             let rest = std::mem::replace(request.body_mut(), RequestBody::Empty);
-            let tape = Tape { rest, taken: Some(Vec::new()), again: Bytes::new(), present_try: 0 };
+            let taken = Some(Taken { bytes: Vec::new(), reserved_bytes: 0, upload: Arc::clone(upload) });
+            let tape = Tape { rest, taken, again: Bytes::new(), present_try: 0 };
             let tape = Arc::new(Mutex::new(tape));
             *request.body_mut() = Try::body(&tape, upload, 0);
             (tape, Arc::clone(upload))
@@ -66,7 +96,7 @@ impl Rewind {
         *request.headers_mut() = self.headers.clone();
         if let Some((shared, upload)) = &self.body {
             let mut tape = lock(shared);
-            let mut again = std::mem::take(tape.taken.as_mut()?);
+            let mut again = std::mem::take(&mut tape.taken.as_mut()?.bytes);
             again.extend_from_slice(&tape.again);
             tape.again = again.into();
             tape.present_try += 1;
@@ -87,20 +117,6 @@ impl Drop for Rewind {
 impl Try {
     fn body(tape: &Arc<Mutex<Tape>>, upload: &Arc<Upload>, number: u32) -> RequestBody {
         RequestBody::Streamed(Box::pin(Try { tape: Arc::clone(tape), upload: Arc::clone(upload), number }))
-    }
-
-    /// Returns false if there is no room for the data.
-    fn keep(&self, taken: &mut Vec<u8>, data: &[u8]) -> bool {
-        let length = taken.len() + data.len();
-        if length > taken.capacity() {
-            let room = length.next_power_of_two();
-            if room > KEPT_BYTES || !self.upload.reserve(room - taken.capacity()) {
-                return false;
-            }
-            taken.reserve_exact(room - taken.len());
-        }
-        taken.extend_from_slice(data);
-        true
     }
 }
 
@@ -132,7 +148,7 @@ impl Body for Try {
         // Neither trailers nor an error can be had from the client a second time.
         let data = frame.as_ref().map(|frame| frame.as_ref().ok().and_then(Frame::data_ref));
         if let (Some(taken), Some(data)) = (&mut tape.taken, data)
-            && !data.is_some_and(|data| self.keep(taken, data))
+            && !data.is_some_and(|data| taken.keep(data))
         {
             tape.taken = None;
         }

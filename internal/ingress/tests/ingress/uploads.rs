@@ -56,12 +56,12 @@ async fn an_upload_that_stalls_ends_alone_and_one_that_is_being_answered_may_pau
 
 #[tokio::test]
 async fn an_upload_that_is_reset_without_an_error_does_not_reach_its_replica_as_whole() {
-    for protocol in [UpstreamProtocol::Http1, UpstreamProtocol::H2c] {
-        assert!(!replica_takes_a_reset_upload_as_whole(protocol).await, "{protocol:?}");
-    }
+    error_of_a_reset_upload(UpstreamProtocol::Http1).await;
+    let error = error_of_a_reset_upload(UpstreamProtocol::H2c).await;
+    assert!(format!("{error:?}").contains("CANCEL"), "{error:?}");
 }
 
-async fn replica_takes_a_reset_upload_as_whole(protocol: UpstreamProtocol) -> bool {
+async fn error_of_a_reset_upload(protocol: UpstreamProtocol) -> hyper::Error {
     let (report, mut bodies) = tokio::sync::mpsc::unbounded_channel();
     let replica = Replica::start(move |request: Request<Incoming>| {
         // The test reads the body, as a server may drop its handler at the reset.
@@ -77,7 +77,7 @@ async fn replica_takes_a_reset_upload_as_whole(protocol: UpstreamProtocol) -> bo
     client.send(SlowReader::DATA, 0, 1, b"half").await;
     let body = tokio::time::timeout(PATIENCE, bodies.recv()).await.unwrap().unwrap();
     client.send(SlowReader::RESET, 0, 1, &[0; 4]).await;
-    tokio::time::timeout(PATIENCE, body.collect()).await.unwrap().is_ok()
+    tokio::time::timeout(PATIENCE, body.collect()).await.unwrap().unwrap_err()
 }
 
 /// Some clients end each upload with an empty frame, and some keep sending to a domain that no longer exists.

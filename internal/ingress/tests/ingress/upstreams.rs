@@ -275,3 +275,36 @@ async fn an_h2c_replica_that_has_the_whole_body_may_take_its_time() {
     let answer = http2(address, &mut tasks).await.send_request(post()).await.unwrap();
     assert_eq!(Reply::read(answer).await.text(), "order");
 }
+
+#[tokio::test]
+async fn the_copy_for_a_further_try_costs_its_client_memory_until_the_answer_begins() {
+    const SENT: usize = 200 * 1024;
+    let (report, mut received) = tokio::sync::mpsc::unbounded_channel();
+    let replica = Replica::start(move |request: Request<Incoming>| {
+        let report = report.clone();
+        async move {
+            if request.method() == http::Method::GET {
+                return Response::new(text("small"));
+            }
+            let (mut body, mut length) = (request.into_body(), 0);
+            while length < SENT {
+                length += body.frame().await.unwrap().unwrap().into_data().unwrap().len();
+            }
+            let (release, released) = tokio::sync::oneshot::channel();
+            report.send((release, body)).unwrap();
+            Response::new(released.await.unwrap())
+        }
+    })
+    .await;
+    // Room for the upload with its copy, or without it for a small request too.
+    let limits = Limits { memory_per_client: 500 * 1024, ..Limits::default() };
+    let (_ingress, address) = start_with(&speaking(UpstreamProtocol::H2c, replica.address), limits);
+    let (mut tasks, (feed, body), (_answer_feed, answer)) = (JoinSet::new(), fed_body(), fed_body());
+    let upload = http2(address, &mut tasks).await.send_request(request("POST", "http://a.example/", body));
+    feed.send(Frame::data(vec![0; SENT].into())).await.unwrap();
+    let (release, _body) = received.recv().await.unwrap();
+    assert_eq!(fetch(address, get("/")).await.status, 429);
+    release.send(answer).unwrap();
+    let _answer = upload.await.unwrap();
+    assert_eq!(fetch(address, get("/")).await.status, 200);
+}
