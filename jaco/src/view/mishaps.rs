@@ -37,7 +37,12 @@ impl Mishaps {
             (Some(at_ms), _) => format!("a process was killed at {}: out of memory", timestamp_seconds(*at_ms)),
             (None, Some(ending)) => {
                 let exit = ending.exit_code.map(|code| format!(" (exit {code})")).unwrap_or_default();
-                format!("it last ended at {}: {}{exit}", timestamp_seconds(ending.at_ms), reason(ending))
+                let advice = if ending.exit_code == Some(0) {
+                    "; if it is to run only once, write `restart: \"no\"`"
+                } else {
+                    ""
+                };
+                format!("it last ended at {}: {}{exit}{advice}", timestamp_seconds(ending.at_ms), reason(ending))
             }
             (None, None) => String::new(),
         };
@@ -74,5 +79,12 @@ mod tests {
                 Status::try_from(v1::StatusResponse { replicas: vec![replica], ..Default::default() }).unwrap();
             assert!(status.table().contains(expected), "{}", status.table());
         }
+    }
+
+    #[test]
+    fn a_program_that_runs_again_after_ending_with_0_is_told_how_to_run_once() {
+        let last_ending = Some(v1::LastEnding { at_ms: 5_000, exit_code: Some(0), out_of_memory: false });
+        let text = Mishaps::of(&v1::Replica { last_ending, ..replica("shop-web-0") }).text;
+        assert!(text.ends_with("write `restart: \"no\"`"), "{text}");
     }
 }

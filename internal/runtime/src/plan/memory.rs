@@ -293,6 +293,8 @@ impl Memory {
         self.undo = Some((now.mono_ms, self.failures));
         if ended && cause == EndCause::Program && self.policy.is_success(container.exit_code) {
             (self.final_state, self.failures) = (Some(FinalState::Completed), 0);
+            // An earlier run is no longer its last ending.
+            self.mishaps.last_ending = None;
             return;
         }
         self.failures += 1;

@@ -67,3 +67,13 @@ fn an_end_counts_while_the_daemon_is_away_but_not_at_a_shutdown() {
         assert_eq!(sim.running().len(), runs, "{exit_code} {has_rebooted}");
     }
 }
+
+#[test]
+fn a_replica_that_has_completed_does_not_show_an_earlier_run_as_its_last() {
+    let mut sim = started(RestartMode::OnFailure, None);
+    for (exit_code, shows_ending) in [(3, true), (0, false)] {
+        sim.exit(exit_code);
+        sim.settle();
+        assert_eq!(sim.memory().mishaps.last_ending.is_some(), shows_ending);
+    }
+}
