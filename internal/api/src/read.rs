@@ -101,6 +101,11 @@ impl Api {
         certificates.retain(|certificate| shown.contains(certificate.domain.as_str()));
         let deployments = || view.list::<Deployment>().filter(|deployment| wanted(deployment.name.as_str()));
         let is_selected = |name: &str| filter.service.is_none_or(|service| service == name);
+        let render = |deployment| {
+            let mut rendered = render::deployment(&view, deployment, self.now_ms());
+            rendered.unplaced_replicas.retain(|service, _| is_selected(service));
+            rendered
+        };
         Ok(v1::StatusResponse {
             rollouts: deployments()
                 .flat_map(|deployment| render::rollouts(&view, deployment))
@@ -110,7 +115,7 @@ impl Api {
                 .flat_map(|deployment| render::jobs(&view, deployment))
                 .filter(|job| is_selected(&job.name))
                 .collect(),
-            deployments: deployments().map(|deployment| render::deployment(&view, deployment, self.now_ms())).collect(),
+            deployments: deployments().map(render).collect(),
             replicas,
             index: view.index(),
             remarks: render::lost_nodes_remark(&view).into_iter().collect(),

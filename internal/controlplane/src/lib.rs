@@ -47,7 +47,8 @@ pub use jaco_scheduler::intent::{
     one_off_node, push_image, remove_image, spare_used_paths,
 };
 pub use jaco_scheduler::{
-    Explanation, explain, lost_data, namesake_on, node_name, question_about_copies, shared_data_warnings, staying,
+    Explanation, explain, is_kept_by_data, lost_data, namesake_on, node_name, question_about_copies,
+    shared_data_warnings, staying,
 };
 pub use known_nodes::{KnownNodes, Standing, is_named_at_join, nodes_for_joiner, nodes_to_ask, standing};
 pub use membership_loop::{

@@ -167,6 +167,23 @@ pub(crate) fn stopped_services(view: &View, node: NodeId) -> BTreeSet<String> {
     services
 }
 
+/// Whether a replica would wait on its node, with its data, when the `hosts` of this spec leave that node out. It does not if it ends, or
+/// if it takes over the copies of a replica that ends.
+pub fn is_kept_by_data(view: &View, spec: &DeploymentSpec, replica: &ReplicaDesired) -> bool {
+    let Some(service) = spec.services.get(&replica.service) else { return false };
+    let Some(number) = replica.index.number().filter(|number| *number < service.replicas) else { return false };
+    let is_kept_by = |mount: DataMount<'_>| {
+        let mut exchanged = homes::exchanges(view, spec, &replica.service, &mount).into_iter();
+        mount.is_written
+            && mount.recorded.is_some_and(|data| data.holds_its_data(spec))
+            && !exchanged.any(|[(own, _), _]| own == number)
+    };
+    let has_unnamed = view.on_node::<VolumeCopy>(replica.node).any(|copy| copy.is_taken_by(spec, replica));
+    view.records_volumes()
+        && service.reschedule != Reschedule::Always
+        && (has_unnamed || data_mounts(spec, service).any(is_kept_by))
+}
+
 /// The volumes, files and paths that a replica writes to on its node, by the names that commands take. With `reschedule: always` a path or a share is the same on all nodes, and is left out.
 pub(crate) fn written_by(view: &View, replica: &ReplicaDesired) -> Vec<String> {
     let Some(spec) = view.spec(&replica.deployment, replica.revision) else { return Vec::new() };

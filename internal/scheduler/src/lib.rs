@@ -75,7 +75,7 @@ mod usage;
 mod voters;
 
 pub use autoscaler::Autoscaler;
-pub use data::{lost_data, namesake_on, node_name, question_about_copies};
+pub use data::{is_kept_by_data, lost_data, namesake_on, node_name, question_about_copies};
 pub use explain::{Explanation, Preview, explain, preview, staying};
 pub use facts::{Capacity, Facts, LeaseTerms, Leases};
 pub use liveness::{RECONNECT, Sessions, UNREACHABLE_AFTER, judge};

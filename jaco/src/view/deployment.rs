@@ -25,6 +25,9 @@ pub struct Summary {
     /// Absent if the daemon is of an older release.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outcome: Option<LatestChange>,
+    /// The replicas that wait for a node.
+    #[serde(skip)]
+    pub unplaced_replicas: u32,
 }
 
 /// How the latest change of a deployment has ended.
@@ -69,6 +72,7 @@ impl TryFrom<v1::Deployment> for Summary {
             previous_revision: wire.previous_revision,
             status_details: wire.status_details,
             outcome: wire.outcome.and_then(LatestChange::of),
+            unplaced_replicas: wire.unplaced_replicas.values().sum(),
         })
     }
 }

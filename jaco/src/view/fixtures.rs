@@ -23,6 +23,7 @@ pub fn deployment() -> v1::Deployment {
         services: vec!["db".into(), "web".into()],
         attempt: 7,
         outcome: None,
+        unplaced_replicas: BTreeMap::new(),
     }
 }
 

@@ -91,10 +91,10 @@ impl Status {
     }
 
     /// How many replicas of a deployment run, and how many are wanted: `2/3`.
-    fn ready(&self, deployment: &str) -> String {
-        let replicas = self.replicas.iter().filter(|row| row.deployment == deployment);
+    fn ready(&self, deployment: &deployment::Summary) -> String {
+        let replicas = self.replicas.iter().filter(|row| row.deployment == deployment.name);
         let wanted = replicas.filter(|row| row.urgency() != Urgency::Going);
-        let (running, all) = wanted.fold((0, 0), |(running, all), row| {
+        let (running, all) = wanted.fold((0, deployment.unplaced_replicas), |(running, all), row| {
             (running + usize::from(matches!(row.state, ReplicaState::Running | ReplicaState::Completed)), all + 1)
         });
         format!("{running}/{all}")
@@ -154,7 +154,7 @@ impl Printable for Status {
         }
         let mut deployments = Table::new(&["DEPLOYMENT", "STATUS", "READY", "REVISION"]);
         for row in self.deployments_by_urgency() {
-            let ready = self.ready(&row.name);
+            let ready = self.ready(row);
             deployments.row([row.name.clone(), upper(row.status.as_str()), ready, row.applied_revision.to_string()]);
         }
         let mut replicas = Table::new(&SCREEN_HEADINGS);

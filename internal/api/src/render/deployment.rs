@@ -1,10 +1,12 @@
 //! Renders deployments and their revisions.
 
+use std::collections::BTreeMap;
+
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, Mount, NetworkMode, Placement, ReplicaDesired,
-    ReplicaObserved, Reschedule, ServiceSpec, UserError,
+    ReplicaId, ReplicaObserved, ServiceSpec, UserError,
 };
 
 use super::left_data::left_data_detail;
@@ -31,7 +33,23 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
         status_details,
         services: revision.map(|r| r.spec.services.keys().map(ToString::to_string).collect()).unwrap_or_default(),
         attempt: record.attempt,
+        unplaced_replicas: revision.map(|revision| unplaced_replicas(view, record, &revision.spec)).unwrap_or_default(),
     }
+}
+
+fn unplaced_replicas(view: &View, record: &Deployment, spec: &DeploymentSpec) -> BTreeMap<String, u32> {
+    let is_numbered = |service: &ServiceSpec| {
+        service.placement != Placement::Global && service.job.is_none() && service.stopped.is_none()
+    };
+    let mut unplaced = BTreeMap::new();
+    for (name, service) in spec.services.iter().filter(|(_, service)| is_numbered(service)) {
+        let ids =
+            (0..record.replicas_of(name, service)).flat_map(|number| ReplicaId::indexed(&record.name, name, number));
+        for _ in ids.filter(|id| view.version::<ReplicaDesired>(id.as_str()).is_none()) {
+            *unplaced.entry(name.to_string()).or_default() += 1;
+        }
+    }
+    unplaced
 }
 
 /// The services of one revision, in name order.
@@ -78,15 +96,7 @@ pub(crate) fn left_data_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::R
             return None;
         }
         let (id, host) = (&replica.id, &replica.hostname);
-        let writes_volume = service.container.mounts.iter().any(
-            |mount| matches!(mount, Mount::Volume { source, read_only: false, .. } if spec.holds_its_data(source)),
-        );
-        let has_unnamed =
-            view.on_node::<jaco_types::VolumeCopy>(replica.node).any(|copy| copy.is_taken_by(spec, replica));
-        let text = if (writes_volume || has_unnamed)
-            && view.records_volumes()
-            && service.reschedule != Reschedule::Always
-        {
+        let text = if jaco_controlplane::is_kept_by_data(view, spec, replica) {
             format!(
                 "{id} stays on {host} with its data, until `jaco volume move` brings that along or `jaco volume start-empty` leaves it"
             )

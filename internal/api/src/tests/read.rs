@@ -205,6 +205,17 @@ async fn a_deployment_names_its_ports_that_other_programs_use() {
 }
 
 #[tokio::test]
+async fn a_status_counts_the_replicas_that_have_no_node() {
+    let server = Server::start(cluster_store(&["node-a"]), Limits::default()).await;
+    server.apply(JACO, "services: {web: {image: a, deploy: {replicas: 3}}, db: {image: a}}").await.unwrap();
+    replica(&server, 0, Some(ReplicaState::Running));
+    let request = v1::StatusRequest { deployment: "shop".into(), service: "web".into() };
+    let status = server.deploy().status(request).await.unwrap().into_inner();
+    assert_eq!(status.deployments[0].unplaced_replicas, [("web".to_owned(), 2)].into());
+    server.end().await;
+}
+
+#[tokio::test]
 async fn an_apply_points_out_a_route_to_a_host_port_and_a_pin_away_from_data() {
     let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
     let says = async |jaco: &str, compose: &str, text: &str| {

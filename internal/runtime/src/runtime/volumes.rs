@@ -192,8 +192,11 @@ impl Runtime {
                 volume.record(Ledger { name: ledger.name, ..Ledger::in_phase(Phase::Receiving) }).await?;
             }
             Phase::InUse => {
+                let shown = view.copies_of(name).next().map_or_else(|| name.to_owned(), VolumeCopy::name);
+                let node = view.get::<Node>(&self.shared.node.to_string());
+                let host = node.map_or("NODE", |node| node.hostname.as_str());
                 return Err(conflict(format!(
-                    "the new node has earlier data in {name}; `jaco volume remove {name} --node NODE` deletes it"
+                    "the new node has earlier data in {shown}; `jaco volume remove {shown} --node {host}` deletes it"
                 )));
             }
         }

@@ -49,9 +49,11 @@ impl Missing {
                      `jaco volume start-empty {name}`, and restore the file into the new one"
                 );
             }
+            let has_several = view.copies_of(&copy.volume).any(|other| other.node != copy.node && !other.is_older);
+            let which = if has_several { format!(" --node {host}") } else { String::new() };
             format!(
-                "the volume {name} is on {host}, {obstacle}; bring it along with `jaco volume move {name} NODE`, or leave it with \
-                 `jaco volume start-empty {name}`"
+                "the volume {name} is on {host}, {obstacle}; bring it along with `jaco volume move {name} NODE{which}`, or leave it \
+                 with `jaco volume start-empty {name}{which}`"
             )
         };
         match self {

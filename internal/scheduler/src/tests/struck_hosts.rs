@@ -67,3 +67,27 @@ fn a_global_replica_that_ends_keeps_no_pinned_one_from_its_data() {
     world.settle();
     assert_eq!(placed(&world), ["db b"]);
 }
+
+#[test]
+fn an_apply_knows_which_replica_its_data_keeps_on_a_struck_host() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, pinned(&["a", "b"]));
+    for (hosts, replica, is_kept) in
+        [(&["b", "c"][..], "shop-db-0", true), (&["b"], "shop-db-0", false), (&["a"], "shop-db-1", false)]
+    {
+        assert_eq!(
+            crate::is_kept_by_data(&world.view(), &pinned(hosts), &world.replica(replica)),
+            is_kept,
+            "{hosts:?}"
+        );
+    }
+}
+
+#[test]
+fn the_advice_names_the_node_if_several_have_a_copy() {
+    let world = World::current(&["a", "b", "c"]);
+    deploy(&world, pinned(&["a", "b"]));
+    deploy(&world, pinned(&["b", "c"]));
+    assert_waits(&world, "`jaco volume move shop/data NODE --node a`");
+    assert_waits(&world, "`jaco volume start-empty shop/data --node a`");
+}

@@ -48,6 +48,7 @@ fn crowded() -> v1::StatusResponse {
             ("reason", "cannot_satisfy_host_placement"),
             ("missing", "node-7.eu-central.example.org"),
         ]),
+        unplaced_replicas: [("db".into(), 2)].into(),
         ..fixtures::deployment()
     };
     v1::StatusResponse { deployments: vec![fixtures::deployment(), waiting], replicas, ..v1::StatusResponse::default() }
@@ -68,6 +69,7 @@ fn long_names_and_many_rows_fit_every_width_and_reasons_stay_whole() {
         }
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         for whole in [
+            "backup PENDING 0/2",
             "✗ storefront-production-web-39: restart_exhausted: it could not read /etc/storefront/production/settings.yaml, \
              which somebody else has locked (exit 1) more: jaco logs shop/web",
             "✗ backup: cannot_satisfy_host_placement (missing=node-7.eu-central.example.org)",
