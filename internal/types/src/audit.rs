@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 71] = [
+pub const AUDIT_TYPES: [&str; 72] = [
     "apply",
     "delete",
     "rollback",
@@ -58,6 +58,7 @@ pub const AUDIT_TYPES: [&str; 71] = [
     "image_push",
     "image_remove",
     "volume_backup",
+    "volume_copy_from_compose",
     "volume_restore",
     "volume_move",
     "volume_remove",
