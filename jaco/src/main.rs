@@ -6,7 +6,6 @@
 // No other crate uses a program: `pub` marks the items that a module offers to the other modules.
 #![allow(unreachable_pub)]
 
-mod backup_set;
 mod blocking;
 mod bundle;
 mod cli;

@@ -54,13 +54,14 @@ fn json_keys() {
 
 #[test]
 fn every_command_and_view_is_in_the_table_of_outputs() {
-    let problems = outputs::gaps(&Source::read("jaco/src/main.rs"), &crate::cli::definition());
+    let source = Source::read("jaco/src/main.rs").and("internal/backup/src/lib.rs");
+    let problems = outputs::gaps(&source, &crate::cli::definition());
     assert!(problems.is_empty(), "some output cannot be recorded:\n  {}", problems.join("\n  "));
 }
 
 #[test]
 fn keys_of_the_clients_files() {
-    outputs::files(&Source::read("jaco/src/main.rs")).check("jaco-files.txt");
+    outputs::files(&Source::read("jaco/src/main.rs").and("internal/backup/src/lib.rs")).check("jaco-files.txt");
 }
 
 #[test]

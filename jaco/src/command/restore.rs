@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use clap::Args;
+use jaco_backup::set::Found;
 use jaco_types::{ErrorCode, UserError};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use crate::backup_set::Found;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::printer::Printable;
@@ -49,7 +49,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     name.push(&arguments.name);
     words.push(name);
     words.extend(["--recovery-key-file".into(), arguments.recovery_key_file.clone().into()]);
-    let images = found.path.join(crate::backup_set::IMAGES);
+    let images = found.path.join(jaco_backup::set::IMAGES);
     if found.is_set && images.is_dir() {
         words.extend(["--images".into(), images.into()]);
     }

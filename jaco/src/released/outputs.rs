@@ -16,7 +16,7 @@ const TABLE: &str = "tests/released/outputs.txt";
 
 /// The files that `jaco` writes and reads, with their types.
 const FILES: [(&str, &str); 3] =
-    [("clusters file", "Clusters"), ("context file", "ContextFile"), ("index of a backup", "backup_set::Index")];
+    [("clusters file", "Clusters"), ("context file", "ContextFile"), ("index of a backup", "set::Index")];
 
 /// These views print the keys of a struct of `view::facts`, which the table names in their place.
 const WRAPPERS: [&str; 2] = ["Sentence", "Listing"];

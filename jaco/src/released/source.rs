@@ -34,9 +34,13 @@ pub struct Source {
 impl Source {
     /// `root` is the module's file, from the root of the repository.
     pub fn read(root: &str) -> Source {
-        let mut source = Source::default();
-        source.read_file(root.into());
-        source
+        Source::default().and(root)
+    }
+
+    /// Also reads this module.
+    pub fn and(mut self, root: &str) -> Source {
+        self.read_file(root.into());
+        self
     }
 
     /// The type that a path such as `route::List` means in `file`; `None` for a type of another crate.

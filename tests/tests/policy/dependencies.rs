@@ -13,6 +13,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("jaco-types", &[]),
     ("jaco-task", &[]),
     ("jaco-archive", &[]),
+    ("jaco-backup", &["jaco-archive", "jaco-types"]),
     ("jaco-blobs", &["jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-images", &["jaco-origin", "jaco-state", "jaco-types"]),
     ("jaco-builds", &["jaco-proto", "jaco-types"]),
@@ -64,7 +65,10 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-volumes",
         ],
     ),
-    ("jaco", &["jaco-archive", "jaco-client", "jaco-manifest", "jaco-project", "jaco-proto", "jaco-types"]),
+    (
+        "jaco",
+        &["jaco-archive", "jaco-backup", "jaco-client", "jaco-manifest", "jaco-project", "jaco-proto", "jaco-types"],
+    ),
     (
         "jacod",
         &[

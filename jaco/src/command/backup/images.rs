@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::Path;
 
 use jaco_archive::at_path;
+use jaco_backup::set::{IMAGES, SavedImage};
 use jaco_client::{Client, Deadline};
 use jaco_proto::v1::ExportImageRequest;
 use jaco_proto::v1::exported_piece::Piece;
@@ -12,7 +13,6 @@ use jaco_types::UserError;
 use sha2::{Digest, Sha256};
 use tempfile::NamedTempFile;
 
-use crate::backup_set::{IMAGES, SavedImage};
 use crate::command::NORMAL;
 use crate::private_file;
 use crate::text::hex;

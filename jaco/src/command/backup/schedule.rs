@@ -17,7 +17,7 @@ use crate::invocation::Invocation;
 use crate::systemd::{property, systemctl};
 use crate::view::facts::{BackupSchedule, NoBackupSchedule};
 use crate::view::simple::Sentence;
-use crate::{backup_set, private_file, programs};
+use crate::{private_file, programs};
 
 const UNITS: &str = "/etc/systemd/system";
 const TIMER: &str = "jaco-backup.timer";
@@ -168,8 +168,9 @@ async fn describe() -> Sentence {
         let text = "This node makes no backups by itself. To begin:\n  jaco backup schedule --dir /var/backups/jaco";
         return Sentence::new(text.to_owned(), "", &NoBackupSchedule::default());
     };
-    let newest =
-        backup_set::newest(Path::new(&directory)).ok().and_then(|set| Some(set?.file_name()?.to_str()?.to_owned()));
+    let newest = jaco_backup::set::newest(Path::new(&directory))
+        .ok()
+        .and_then(|set| Some(set?.file_name()?.to_str()?.to_owned()));
     let next = Some(property(TIMER, "NextElapseUSecRealtime").await).filter(|next| !next.is_empty());
     let has_failed = property(SERVICE, "ActiveState").await == "failed";
     let text = format!(

@@ -1,8 +1,7 @@
 //! `backup --dir`: writes a backup set, which is a folder with the cluster's state, its own images and its volumes, and removes old sets.
 //!
-//! A set appears under its name only when it is on disk. Old sets go only after that, and an incomplete set never pushes out a complete one.
+//! A set appears under its name only when it is on disk. Old sets go only after that.
 
-use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -11,12 +10,13 @@ use std::time::Duration;
 
 use clap::Args;
 use jaco_archive::at_path;
+use jaco_backup::remove_old;
+use jaco_backup::set::{INDEX, Index, STATE, SavedImage, SavedVolume, folder_for_now};
 use jaco_client::{Client, Deadline};
 use jaco_proto::v1::{ClusterStatusRequest, ListRequest, Volume};
 use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, PUT_BACK_DETAIL, UserError};
 use sha2::{Digest, Sha256};
 
-use crate::backup_set::{INDEX, Index, STATE, SavedImage, SavedVolume, folder_for_now, folders};
 use crate::command::cluster_upgrade::until_all_work;
 use crate::command::{NORMAL, volume};
 use crate::failure::Failure;
@@ -200,71 +200,5 @@ pub(super) fn digest(path: &Path) -> io::Result<String> {
             0 => return Ok(crate::text::hex(&hash.finalize())),
             count => hash.update(&buffer[..count]),
         }
-    }
-}
-
-/// The sets in a directory with their indexes, the newest first. A set whose index cannot be read is left out, and so is never removed.
-fn list(directory: &Path) -> io::Result<Vec<(PathBuf, Index)>> {
-    Ok(folders(directory)?.into_iter().filter_map(|set| Index::read(&set).ok().map(|index| (set, index))).collect())
-}
-
-/// Keeps the `keep` newest sets, the `keep` newest complete ones, and each set with the last copy of a volume that has failed since.
-///
-/// Only sets of the same cluster and kind as the new one count. Those that seem newer come from a wrong clock, and are left alone.
-fn remove_old(directory: &Path, new: &Path, like: &Index, keep: usize) -> io::Result<usize> {
-    let mut sets = list(directory)?;
-    sets.retain(|(path, index)| {
-        **path <= *new && (&index.cluster_id, index.has_volumes) == (&like.cluster_id, like.has_volumes)
-    });
-    let (mut complete, mut removed, mut saved) = (0, 0, BTreeSet::new());
-    for (position, (path, index)) in sets.iter().enumerate() {
-        let has_last_copy = complete == 0 && index.volumes.iter().any(|volume| !saved.contains(&volume.file));
-        saved.extend(index.volumes.iter().map(|volume| &volume.file));
-        let is_complete = index.missing.is_empty();
-        complete += usize::from(is_complete);
-        if position >= keep && (complete > keep || !is_complete) && !has_last_copy {
-            fs::remove_dir_all(path).map_err(at_path(path))?;
-            removed += 1;
-        }
-    }
-    Ok(removed)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn add(directory: &Path, year: u32, index: &Index) {
-        let set = directory.join(format!("jaco-{year}-01-01T000000Z"));
-        fs::create_dir(&set).unwrap();
-        fs::write(set.join(INDEX), serde_json::to_vec(index).unwrap()).unwrap();
-        remove_old(directory, &set, index, 2).unwrap();
-    }
-
-    #[test]
-    fn neither_incomplete_sets_nor_a_wrong_clock_nor_another_cluster_cost_a_good_backup() {
-        let directory = tempfile::tempdir().unwrap();
-        let directory = directory.path();
-        let years = || {
-            Vec::from_iter(
-                list(directory)
-                    .unwrap()
-                    .iter()
-                    .map(|(path, _)| path.file_name().unwrap().to_str().unwrap()[5..9].to_owned()),
-            )
-            .join(" ")
-        };
-        let complete = || Index { has_volumes: true, ..Index::default() };
-        add(directory, 2001, &Index { cluster_id: "other".into(), ..complete() });
-        add(directory, 2002, &Index::default());
-        (2010..2020).for_each(|year| add(directory, year, &complete()));
-        assert_eq!(years(), "2019 2018 2002 2001");
-        let incomplete = || Index { missing: vec!["db".into()], ..complete() };
-        let [volume, node, file, sha256] = Default::default();
-        add(directory, 2020, &Index { volumes: vec![SavedVolume { volume, node, file, sha256 }], ..incomplete() });
-        (2021..2030).for_each(|year| add(directory, year, &incomplete()));
-        assert_eq!(years(), "2029 2028 2020 2019 2018 2002 2001", "2020 has the last copy of a volume");
-        (1970..1975).for_each(|year| add(directory, year, &complete()));
-        assert_eq!(years(), "2029 2028 2020 2019 2018 2002 2001 1974 1973");
     }
 }

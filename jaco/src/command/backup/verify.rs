@@ -6,11 +6,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use jaco_backup::set::{Found, IMAGES, Index, SavedImage, SavedVolume};
 use jaco_types::{ErrorCode, UserError, size_text};
 use serde::{Deserialize, Serialize};
 
 use super::set;
-use crate::backup_set::{Found, IMAGES, Index, SavedImage, SavedVolume};
 use crate::command::restore;
 use crate::failure::Failure;
 use crate::invocation::Invocation;

@@ -8,7 +8,9 @@ use jaco_archive::at_path;
 use jaco_types::{ErrorCode, UserError};
 use serde::{Deserialize, Serialize};
 
+/// The file with the backup of the store.
 pub const STATE: &str = "cluster.tar.gz";
+/// The file with the [`Index`].
 pub const INDEX: &str = "index.json";
 /// The folder with the blobs of images, each under its SHA-256.
 pub const IMAGES: &str = "images";
@@ -17,9 +19,13 @@ const PREFIX: &str = "jaco-";
 /// The file `index.json` of a set.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Index {
+    /// The cluster that it is of.
     pub cluster_id: String,
+    /// False if the volumes were left out on purpose.
     pub has_volumes: bool,
+    /// The volumes that it has.
     pub volumes: Vec<SavedVolume>,
+    /// The images that it has.
     #[serde(default)]
     pub images: Vec<SavedImage>,
     /// The volumes, images and nodes that could not be read, each with the reason.
@@ -29,31 +35,39 @@ pub struct Index {
     pub left_out: Vec<String>,
 }
 
+/// The archive of one copy of a volume.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedVolume {
+    /// The name that commands take.
     pub volume: String,
+    /// The host name of its node.
     pub node: String,
     /// Its name in the set's folder.
     pub file: String,
+    /// The digest of that file.
     pub sha256: String,
 }
 
 /// An image of an active revision that no registry has.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedImage {
+    /// Its name.
     pub image: String,
+    /// The digest of its manifest.
     pub digest: String,
     /// The names of its files in [`IMAGES`].
     pub blobs: Vec<String>,
 }
 
 impl Index {
+    /// Reads the index of the set in this folder.
     pub fn read(set: &Path) -> io::Result<Index> {
         let path = set.join(INDEX);
         fs::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?)).map_err(at_path(&path))
     }
 }
 
+/// The folder of a set that is made now.
 pub fn folder_for_now(directory: &Path) -> PathBuf {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     directory.join(format!("{PREFIX}{}", now.replace(':', "")))
@@ -85,6 +99,7 @@ pub fn folders(directory: &Path) -> io::Result<Vec<PathBuf>> {
 pub struct Found {
     /// Its file, or the folder of its set.
     pub path: PathBuf,
+    /// Whether it is a set.
     pub is_set: bool,
 }
 
