@@ -10,8 +10,8 @@ use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerInspectResponse, ContainerNetworkStats, ContainerStateStatusEnum, ContainerStatsResponse, CreateImageInfo,
-    EventMessage, HealthStatusEnum, HostConfig, Ipam, IpamConfig, MountPoint, NetworkCreateRequest, NetworkInspect,
-    NetworkSettings,
+    EventMessage, HealthConfig, HealthStatusEnum, HostConfig, Ipam, IpamConfig, MountPoint, NetworkCreateRequest,
+    NetworkInspect, NetworkSettings,
 };
 use jaco_types::secret::hide_secrets;
 
@@ -110,6 +110,14 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         reason: "the container has no id".to_owned(),
     })?;
     let health = state.health.unwrap_or_default();
+    let is_up = matches!(process_state(state.status), ProcessState::Running | ProcessState::Paused);
+    let verdict = match health_verdict(health.status) {
+        Some(Health::Unhealthy) if is_up => {
+            let started_at_ms = time_ms(state.started_at.as_deref()).unwrap_or(0);
+            Some(health_by_checks(&health, &config.healthcheck.clone().unwrap_or_default(), started_at_ms))
+        }
+        other => other,
+    };
     let last_check = health.log.unwrap_or_default().pop().unwrap_or_default();
     let (mut resolv_conf, mounts): (Vec<_>, Vec<_>) = answer.mounts.into_iter().flatten().partition(is_our_resolv_conf);
     let labels = config.labels.unwrap_or_default().into_iter().collect();
@@ -119,7 +127,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         image: config.image.unwrap_or_default(),
         created_at_ms: time_ms(answer.created.as_deref()).unwrap_or_default(),
         state: process_state(state.status),
-        health: health_verdict(health.status),
+        health: verdict,
         last_health_at_ms: time_ms(last_check.end.as_deref()),
         exit_code: state.exit_code.unwrap_or_default(),
         oom_killed: state.oom_killed.unwrap_or_default(),
@@ -166,6 +174,26 @@ fn process_state(status: Option<ContainerStateStatusEnum>) -> ProcessState {
         )
         | None => ProcessState::Changing,
     }
+}
+
+/// The engine calls a container unhealthy from a pause until its next check passes, and forgets its start period. So only the checks
+/// themselves count here.
+fn health_by_checks(health: &bollard::models::Health, settings: &HealthConfig, started_at_ms: u64) -> Health {
+    const DEFAULT_RETRIES: i64 = 3;
+    /// The engine keeps this many checks, also those of earlier runs.
+    const KEPT_CHECKS: usize = 5;
+    let checks_since = |from_ms: u64| {
+        health.log.iter().flatten().filter(move |check| time_ms(check.start.as_deref()) >= Some(from_ms))
+    };
+    let retries = settings.retries.filter(|retries| *retries > 0).unwrap_or(DEFAULT_RETRIES);
+    let has_failed = health.failing_streak.unwrap_or(0) >= retries;
+    if checks_since(started_at_ms).any(|check| check.exit_code == Some(0)) {
+        return if has_failed { Health::Unhealthy } else { Health::Healthy };
+    }
+    let start_period_ms = settings.start_period.unwrap_or(0).unsigned_abs() / 1_000_000;
+    let needed = usize::try_from(retries).map_or(KEPT_CHECKS, |retries| retries.min(KEPT_CHECKS));
+    let is_start_over = start_period_ms == 0 || checks_since(started_at_ms + start_period_ms).count() >= needed;
+    if has_failed && is_start_over { Health::Unhealthy } else { Health::Starting }
 }
 
 fn health_verdict(status: Option<HealthStatusEnum>) -> Option<Health> {
@@ -342,6 +370,28 @@ impl Layers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_pause_neither_makes_a_container_unhealthy_nor_ends_its_start_period() {
+        use serde_json::json;
+        // The run began at 10:00, and its start period ends at 10:10.
+        for (streak, checks, expected) in [
+            (0, &[("10:01", 0)][..], Health::Healthy),
+            (2, &[("10:01", 0), ("10:02", 1), ("10:03", 1)], Health::Healthy),
+            (3, &[("10:01", 0), ("10:02", 1), ("10:03", 1), ("10:04", 1)], Health::Unhealthy),
+            (0, &[("09:59", 0)], Health::Starting),
+            (9, &[("10:09", 1), ("10:11", 1), ("10:12", 1)], Health::Starting),
+            (9, &[("10:11", 1), ("10:12", 1), ("10:13", 1)], Health::Unhealthy),
+        ] {
+            let log =
+                checks.iter().map(|(at, code)| json!({"Start": format!("2026-01-01T{at}:00Z"), "ExitCode": code}));
+            let health = json!({"Status": "unhealthy", "FailingStreak": streak, "Log": Vec::from_iter(log)});
+            let state = json!({"Status": "running", "StartedAt": "2026-01-01T10:00:00Z", "Health": health});
+            let config = json!({"Healthcheck": {"StartPeriod": 600_000_000_000_u64}});
+            let answer = serde_json::from_value(json!({"Id": "a", "State": state, "Config": config})).unwrap();
+            assert_eq!(container(answer).unwrap().health, Some(expected), "{checks:?}");
+        }
+    }
 
     #[test]
     fn an_error_of_the_engine_does_not_repeat_a_secret_of_the_command() {
