@@ -70,12 +70,14 @@ impl<'a> Directory<'a> {
         fs::rename(self.locate(temporary)?, self.locate(&entry.path)?)
     }
 
+    /// Gives the directories their metadata.
+    pub(crate) fn complete(&self) -> io::Result<()> {
+        self.unfinished.iter().rev().try_for_each(|entry| set_metadata(&self.locate(&entry.path)?, entry))
+    }
+
     /// Completes the directories, and waits until everything is on the disk.
     pub(crate) fn finish(self) -> io::Result<()> {
-        for entry in self.unfinished.iter().rev() {
-            set_metadata(&self.locate(&entry.path)?, entry)?;
-        }
-        sync(self.root)
+        self.complete().and_then(|()| sync(self.root))
     }
 }
 

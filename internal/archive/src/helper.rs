@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::directory::{BLOCK, Directory, clear};
 pub use crate::frames::MAX_FRAME_BYTES;
 use crate::frames::{BodyReader, BodyWriter, read_json, write_frame, write_json};
-use crate::{Seeded, mirror, restore, room, seed, tarball};
+use crate::{Round, Seeded, mirror, restore, room, seed, tarball};
 
 /// A request of the daemon.
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,6 +47,13 @@ pub enum Operation {
     FinishRestore,
     /// Answers with the changes since the last such request; at first with everything.
     SendChanges,
+    /// Writes the same changes into another directory of this helper.
+    Stage {
+        /// That directory.
+        target: PathBuf,
+        /// Whether more may follow.
+        round: Round,
+    },
     /// Applies an answer to [`Operation::SendChanges`].
     ReceiveChanges,
     /// The same for the directory of a single file. It keeps its owner: the daemon's user has another number on each node.
@@ -113,6 +120,7 @@ fn perform(
         Operation::RestoreFile => restore::restore_file(&root, &mut body)?,
         Operation::FinishRestore => restore::finish(&root)?,
         Operation::SendChanges => sender.round(&root, &mut answer)?,
+        Operation::Stage { target, round } => sender.round_into(&root, &target, round)?,
         Operation::ReceiveChanges => mirror::receive(&root, &mut body)?,
         Operation::ReceiveFileChanges => restore::keeping_metadata(&root, || mirror::receive(&root, &mut body))?,
     }

@@ -20,6 +20,7 @@ mod tarball;
 mod tests;
 
 pub use entry::{Entry, EntryKind, at_path, walk};
+pub use mirror::Round;
 pub use room::Room;
 pub use seed::{Seeded, changed_paths};
 pub use tarball::Packer;

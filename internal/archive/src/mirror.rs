@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::fs::{File, Metadata};
-use std::io::{self, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -19,6 +19,15 @@ use crate::frames::{read_frame, read_json, write_frame, write_json};
 
 /// File systems count time in steps. A file that was changed this recently may change again and keep its time.
 const TIME_STEP_SECONDS: u64 = 2;
+
+/// Whether another round may follow.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Round {
+    /// It prepares the next one, for which it writes the changed files of the source to their disk.
+    Live,
+    /// It leaves that out, since programs wait for its end.
+    Last,
+}
 
 #[derive(Serialize, Deserialize)]
 enum Change {
@@ -47,7 +56,28 @@ struct SentFile {
 pub(crate) struct Sender(BTreeMap<PathBuf, Option<SentFile>>);
 
 impl Sender {
+    /// Makes one round into a directory of this machine. It does not wait for the disk, so the copy does not survive a power cut.
+    pub(crate) fn round_into(&mut self, root: &Path, target: &Path, round: Round) -> io::Result<()> {
+        let (changes, pipe) = io::pipe()?;
+        std::thread::scope(|scope| {
+            let applying = scope.spawn(|| apply(target, BufReader::new(changes))?.complete());
+            let mut pipe = BufWriter::new(pipe);
+            let sent = self.send(root, &mut pipe, round).and_then(|()| pipe.flush());
+            drop(pipe);
+            let applied = applying.join().unwrap_or_else(|_| Err(io::Error::other("the copy has broken off")));
+            // Each side fails when the other has ended, and only the first failure has the cause.
+            match sent {
+                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
+                sent => applied.and(sent),
+            }
+        })
+    }
+
     pub(crate) fn round(&mut self, root: &Path, output: &mut impl Write) -> io::Result<()> {
+        self.send(root, output, Round::Live)
+    }
+
+    fn send(&mut self, root: &Path, output: &mut impl Write, round: Round) -> io::Result<()> {
         let (mut before, mut first_names) = (std::mem::take(&mut self.0), HashMap::new());
         walk(root, |path, metadata| {
             let Some(entry) = if_present(Entry::read(root, path, metadata, &mut first_names))?.flatten() else {
@@ -56,7 +86,7 @@ impl Sender {
             let sent = match &entry.kind {
                 EntryKind::File => {
                     let Some(file) = if_present(open(&root.join(path)))? else { return Ok(false) };
-                    Some(send_file(&file, entry, metadata, before.remove(path).flatten(), output)?)
+                    Some(send_file((&file, metadata), entry, before.remove(path).flatten(), round, output)?)
                 }
                 // The first name vanished before it was read. The next round sends this one.
                 EntryKind::HardLink(first) if !self.0.contains_key(Path::new(first)) => return Ok(false),
@@ -74,10 +104,10 @@ impl Sender {
 }
 
 fn send_file(
-    file: &File,
+    (file, metadata): (&File, &Metadata),
     entry: Entry,
-    metadata: &Metadata,
     before: Option<SentFile>,
+    round: Round,
     output: &mut impl Write,
 ) -> io::Result<SentFile> {
     let changed = Some((metadata.ctime(), metadata.ctime_nsec()));
@@ -86,8 +116,8 @@ fn send_file(
         Some(before) => before.blocks,
         None => write_json(output, &Change::Put(Entry { size: 0, ..entry.clone() })).map(|()| Vec::new())?,
     };
-    let is_settled =
-        UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() >= metadata.ctime().unsigned_abs() + TIME_STEP_SECONDS);
+    let is_settled = round == Round::Live
+        && UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() >= metadata.ctime().unsigned_abs() + TIME_STEP_SECONDS);
     if is_settled {
         // A write through mapped memory changes the file's time only if its page was clean.
         file.sync_data()?;
@@ -108,7 +138,11 @@ fn send_file(
 }
 
 /// Applies one round, and waits until it is on the disk.
-pub(crate) fn receive(root: &Path, mut input: impl Read) -> io::Result<()> {
+pub(crate) fn receive(root: &Path, input: impl Read) -> io::Result<()> {
+    apply(root, input)?.finish()
+}
+
+fn apply(root: &Path, mut input: impl Read) -> io::Result<Directory<'_>> {
     let mut directory = Directory::new(root);
     let writable = |path: PathBuf| match path.symlink_metadata()?.is_file() {
         true => File::options().write(true).open(path),
@@ -128,5 +162,5 @@ pub(crate) fn receive(root: &Path, mut input: impl Read) -> io::Result<()> {
             Change::Remove(path) => directory.locate(path).map_or(Ok(()), |path| remove(&path))?,
         }
     }
-    directory.finish()
+    Ok(directory)
 }

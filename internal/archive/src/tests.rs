@@ -142,6 +142,24 @@ fn a_later_round_sends_only_the_changed_blocks() {
     assert_eq!(listing(&target), listing(&source));
 }
 
+#[test]
+fn a_staged_copy_has_the_archive_of_its_source_after_the_last_round() {
+    let source = tree("chmod 700 .; chown 70:70 .; mkdir d; head -c 1M /dev/urandom >d/a; ln d/a b; echo 1 >gone");
+    let (staged, mut sender) = (tree(""), mirror::Sender::default());
+    sender.round_into(source.path(), staged.path(), mirror::Round::Live).unwrap();
+    shell(&source, "echo x | dd of=d/a bs=1 seek=300000 conv=notrunc; rm gone; echo 2 >d/new");
+    sender.round_into(source.path(), staged.path(), mirror::Round::Last).unwrap();
+    assert_eq!(listing(&staged), listing(&source));
+    assert!(packed(&staged) == packed(&source));
+}
+
+#[test]
+fn a_staged_copy_that_cannot_be_written_fails_with_the_cause() {
+    let (source, place) = (tree("head -c 4M /dev/urandom >a"), tree("touch file"));
+    let error = mirror::Sender::default().round_into(source.path(), &place.path().join("file/x"), mirror::Round::Live);
+    assert!(error.unwrap_err().to_string().contains("the root is no directory"));
+}
+
 fn command() -> impl Strategy<Value = String> {
     let path = || prop::sample::select(vec!["a", "b", "c", "a/a", "b/c"]);
     let forms = vec![
