@@ -108,6 +108,12 @@ enum Command {
     /// Reads and writes files for the daemon, inside a container.
     #[command(hide = true)]
     FilesHelper,
+    /// Pauses containers for a backup, inside a container that outlives the daemon.
+    #[command(hide = true)]
+    Freezer {
+        /// The engine's socket.
+        socket: std::path::PathBuf,
+    },
     /// Watches over exclusive containers apart from the daemon, which starts it.
     #[command(hide = true)]
     Guard(fencing::GuardArguments),
@@ -150,6 +156,10 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         jaco_archive::helper::serve(std::io::stdin().lock(), output)?;
         return Ok(ExitCode::SUCCESS);
     }
+    if let Some(Command::Freezer { socket }) = &arguments.command {
+        jaco_guard::freeze(socket, std::io::BufReader::new(std::io::stdin()), std::io::stdout())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     if let Some(Command::VerifyBackup(arguments)) = &arguments.command {
         return Ok(finish(verify_backup::run(arguments), arguments.json));
     }
@@ -173,7 +183,14 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         }
         Some(Command::CleanNetwork) => network::commands::clean(&config).map(|()| ExitCode::SUCCESS),
         Some(Command::NetworkHelper) => network::commands::helper(&config).map(|()| ExitCode::SUCCESS),
-        Some(Command::Guard(_) | Command::FilesHelper | Command::VerifyBackup(_) | Command::Manual { .. }) | None => {
+        Some(
+            Command::Guard(_)
+            | Command::FilesHelper
+            | Command::Freezer { .. }
+            | Command::VerifyBackup(_)
+            | Command::Manual { .. },
+        )
+        | None => {
             let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_name("jacod").build()?;
             let logging = runtime.block_on(async { Logging::start(&config) })?;
             runtime.block_on(daemon::run(Loaded { config, logging }))?;

@@ -1,4 +1,4 @@
-//! Sends the guard's two requests to the container engine: stop a container, and ask whether it has ended.
+//! Sends the few requests of the guard and the freezer to the container engine.
 
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
@@ -32,6 +32,26 @@ pub(crate) fn stop(socket: &Path, container: &str, grace: Duration) -> io::Resul
 pub(crate) fn has_ended(socket: &Path, container: &str) -> io::Result<bool> {
     let status = call(socket, "GET", &format!("/containers/{container}/top"), Duration::ZERO)?;
     Ok(matches!(status, 404 | 409))
+}
+
+/// Pauses a container. Returns false if it does not run, or is paused already.
+///
+/// # Errors
+/// The engine did not answer, or refused. The container may be paused nevertheless.
+pub(crate) fn pause(socket: &Path, container: &str) -> io::Result<bool> {
+    match call(socket, "POST", &format!("/containers/{container}/pause"), Duration::ZERO)? {
+        204 => Ok(true),
+        404 | 409 => Ok(false),
+        status => Err(io::Error::other(format!("the engine answers {status}"))),
+    }
+}
+
+/// Lets a paused container go on. Returns false if the engine refuses, as it does when the container is not paused.
+///
+/// # Errors
+/// The engine did not answer.
+pub(crate) fn unpause(socket: &Path, container: &str) -> io::Result<bool> {
+    Ok(call(socket, "POST", &format!("/containers/{container}/unpause"), Duration::ZERO)? == 204)
 }
 
 /// Engine 29 knows no API before 1.44, and engine 20.10 none after 1.41. A version is refused before anything is done.

@@ -28,13 +28,17 @@
 //! - The guard needs nothing from the daemon but the orders, and kills without waiting for the engine.
 //!
 //! Not covered: a hung kernel, a virtual machine that is paused and resumed, and a guard that is killed together with the daemon.
+//!
+//! The freezer ([`freeze`]) is here for the same reason: it ends the freeze of a backup whatever happens to the daemon.
 
 mod engine;
+mod freezer;
 mod journal;
 mod orders;
 mod processes;
 mod run;
 
+pub use freezer::freeze;
 pub use orders::{GuardOrders, GuardedContainer, OrdersDir, OrdersError, boot_time};
 pub use processes::{ControlGroups, Processes};
 pub use run::{GuardOptions, RunError, run, run_with};

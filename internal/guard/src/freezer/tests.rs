@@ -1,0 +1,115 @@
+//! Tests the freezer against an engine that only knows which containers are paused.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
+
+use super::freeze;
+
+struct Rig {
+    paused: Arc<Mutex<BTreeSet<String>>>,
+    daemon: BufReader<UnixStream>,
+    freezer: JoinHandle<()>,
+    _folder: tempfile::TempDir,
+}
+
+/// The engine refuses to pause `broken`, and `ended` does not run.
+fn answer(paused: &mut BTreeSet<String>, request: &str) -> u16 {
+    let [_, _, _, container, action] = request.split(' ').nth(1).unwrap().split('/').collect::<Vec<_>>()[..] else {
+        panic!("{request}")
+    };
+    let has_changed = match (action, container) {
+        ("pause", "broken") => return 500,
+        ("pause", "ended") => false,
+        ("pause", _) => paused.insert(container.to_owned()),
+        _ => paused.remove(container),
+    };
+    if has_changed { 204 } else { 409 }
+}
+
+impl Rig {
+    fn start(order: &str, paused_before: &[&str]) -> Rig {
+        let folder = tempfile::tempdir().unwrap();
+        let socket = folder.path().join("engine");
+        let paused = Arc::new(Mutex::new(paused_before.iter().map(|name| (*name).to_owned()).collect()));
+        let (listener, of_engine) = (UnixListener::bind(&socket).unwrap(), Arc::clone(&paused));
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let head: Vec<String> =
+                    BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+                let status = answer(&mut of_engine.lock().unwrap(), &head[0]);
+                (&stream).write_all(format!("HTTP/1.1 {status} \r\n\r\n").as_bytes()).unwrap();
+            }
+        });
+        let (mut daemon, own) = UnixStream::pair().unwrap();
+        let input = BufReader::new(own.try_clone().unwrap());
+        let freezer = std::thread::spawn(move || drop(freeze(&socket, input, own)));
+        writeln!(daemon, "{order}").unwrap();
+        Rig { paused, daemon: BufReader::new(daemon), freezer, _folder: folder }
+    }
+
+    fn line(&mut self) -> String {
+        self.daemon.by_ref().lines().next().unwrap().unwrap()
+    }
+
+    fn thaw(&mut self) -> String {
+        writeln!(self.daemon.get_mut()).unwrap();
+        self.line()
+    }
+
+    fn paused(&self) -> Vec<String> {
+        self.paused.lock().unwrap().iter().cloned().collect()
+    }
+}
+
+#[test]
+fn it_lets_only_those_containers_go_on_that_it_has_paused() {
+    let mut rig = Rig::start("60000 db ended users web", &["users"]);
+    assert_eq!(rig.line(), "frozen");
+    assert_eq!(rig.paused(), ["db", "users", "web"]);
+    assert_eq!(rig.thaw(), "thawed");
+    assert_eq!(rig.paused(), ["users"]);
+}
+
+#[test]
+fn the_freeze_ends_with_the_daemon() {
+    let mut rig = Rig::start("3600000 db", &[]);
+    assert_eq!(rig.line(), "frozen");
+    drop(rig.daemon);
+    rig.freezer.join().unwrap();
+    assert!(rig.paused.lock().unwrap().is_empty());
+}
+
+#[test]
+fn the_freeze_ends_at_its_limit_while_the_daemon_hangs() {
+    let mut rig = Rig::start("100 db", &[]);
+    let last = (0..2).map(|_| rig.line()).find(|line| line != "frozen");
+    assert_eq!((last.as_deref(), rig.paused().len()), (Some("late"), 0));
+}
+
+#[test]
+fn a_container_that_went_on_meanwhile_spoils_the_freeze() {
+    let mut rig = Rig::start("60000 db web", &[]);
+    assert_eq!(rig.line(), "frozen");
+    rig.paused.lock().unwrap().remove("web");
+    assert!(rig.thaw().starts_with("failed: something else"));
+    assert!(rig.paused().is_empty());
+}
+
+#[test]
+fn so_does_one_that_a_user_had_paused() {
+    let mut rig = Rig::start("60000 db users", &["users"]);
+    assert_eq!(rig.line(), "frozen");
+    rig.paused.lock().unwrap().remove("users");
+    assert!(rig.thaw().starts_with("failed: something else"));
+    assert!(rig.paused().is_empty());
+}
+
+#[test]
+fn a_container_that_cannot_be_paused_leaves_none_frozen() {
+    let mut rig = Rig::start("60000 db broken web", &[]);
+    assert_eq!(rig.line(), "failed: the engine answers 500");
+    assert!(rig.paused().is_empty());
+}
