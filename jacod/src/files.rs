@@ -47,7 +47,8 @@ pub(crate) fn layout(config: &Config) -> Layout {
 pub(crate) fn options(config: &Config, blobs: Arc<Blobs>) -> std::io::Result<FileOptions> {
     // The kernel adds this ending after an upgrade has replaced the file.
     let program = std::env::current_exe()?.to_string_lossy().trim_end_matches(" (deleted)").into();
-    Ok(FileOptions { layout: layout(config), program, blobs: Some(blobs) })
+    let engine_socket = std::path::absolute(&config.docker_socket)?;
+    Ok(FileOptions { layout: layout(config), program, engine_socket, blobs: Some(blobs) })
 }
 
 pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, runtime: &Arc<Runtime>, blobs: &Arc<Blobs>) {

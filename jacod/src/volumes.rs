@@ -79,7 +79,7 @@ impl Disk for OwnDisk {
     }
 
     fn run_pre_backup<'a>(&'a self, name: &'a str) -> Call<'a, bool> {
-        Box::pin(self.0.run_pre_backup(name))
+        Box::pin(async move { self.0.run_pre_backup(&[name.to_owned()]).await })
     }
 }
 

@@ -69,7 +69,7 @@ pub enum ProcessState {
     Created,
     /// Up.
     Running,
-    /// Paused by a user.
+    /// Paused by a user, or for a backup.
     Paused,
     /// Restarting, stopping or being removed.
     Changing,
@@ -307,6 +307,8 @@ pub trait Engine: EngineData + EngineImages + Send + Sync + 'static {
     fn stop<'a>(&'a self, container: &'a str, grace: Duration) -> BoxFuture<'a, Result<(), EngineError>>;
     /// Sends a container a signal.
     fn kill<'a>(&'a self, container: &'a str, signal: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
+    /// Lets a paused container go on. Fails if it is not paused.
+    fn unpause<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>>;
     /// Removes a container by force, with its anonymous volumes except `kept_volumes` and those that another container uses. No error when
     /// it does not exist.
     fn remove<'a>(

@@ -5,6 +5,7 @@
 
 mod changed_files;
 mod copies;
+pub(crate) mod freezer;
 pub(crate) mod helper;
 pub(crate) mod holding;
 pub(crate) mod host_paths;
@@ -13,6 +14,7 @@ pub(crate) mod ledger;
 mod provide;
 pub(crate) mod replaced;
 mod secrets;
+pub(crate) mod staged;
 mod unnamed;
 mod upkeep;
 
@@ -42,6 +44,8 @@ pub struct FileOptions {
     pub layout: Layout,
     /// The daemon's program, which helper containers run.
     pub program: PathBuf,
+    /// The engine's socket, which the freezer mounts.
+    pub engine_socket: PathBuf,
     /// The archives of projects.
     pub blobs: Option<Arc<Blobs>>,
 }

@@ -58,7 +58,7 @@ pub use port_probe::PortProbe;
 pub use progress::{ProgressTable, ReplicaProgress, Stats, StatsSnapshot};
 pub use runtime::{
     ComposeUse, ComposeVolume, ExecHandle, Execution, HangUp, Intervention, ListedVolume, OpenVolume, Options, Runtime,
-    RuntimeError,
+    RuntimeError, Settled, StagedVolume,
 };
 pub use specs::{NothingSealed, SpecOpener};
 pub use traffic::{NoTraffic, Traffic};

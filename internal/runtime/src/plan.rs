@@ -139,12 +139,18 @@ pub fn plan(world: &World<'_>) -> Plan {
             continue;
         }
         match next_step(world, &id) {
+            Next::Step(step) if waits_for_thaw(world, &id, &step) => {}
             Next::Step(step) => plan.steps.push((id, step)),
             Next::At(at) => plan.wake_at = Some(plan.wake_at.map_or(at, |earliest| earliest.min(at))),
             Next::Nothing => {}
         }
     }
     plan
+}
+
+/// A backup is less important than the end of a lease or a shutdown. It fails if one of them stops a frozen container.
+fn waits_for_thaw(world: &World<'_>, id: &ReplicaId, step: &Step) -> bool {
+    world.facts.settled.contains(id) && world.facts.shutdown_since_ms.is_none() && !matches!(step, Step::Fence { .. })
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]

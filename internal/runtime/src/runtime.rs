@@ -3,6 +3,7 @@
 mod compose;
 mod engine_events;
 mod exec;
+mod freeze;
 mod hang_up;
 mod interventions;
 mod job;
@@ -47,6 +48,7 @@ use crate::usage::{Machine, NodeUsage, UsageMeter};
 
 pub use compose::{ComposeUse, ComposeVolume};
 pub use exec::{ExecHandle, Execution};
+pub use freeze::{Settled, StagedVolume};
 pub use hang_up::HangUp;
 pub use interventions::Intervention;
 pub use volumes::{ListedVolume, OpenVolume};
@@ -149,6 +151,7 @@ pub(crate) struct Shared {
     machine: Machine,
     usage: UsageMeter,
     interventions: watch::Sender<interventions::Interventions>,
+    frozen: freeze::FrozenContainers,
     shutdown: watch::Sender<shutdown::Shutdown>,
     /// The daemon's directories that containers mount; `None` while the containers are not all known.
     mounted: watch::Sender<Option<BTreeSet<std::path::PathBuf>>>,
@@ -221,6 +224,7 @@ impl Runtime {
                 attempt: options.attempt,
                 usage: UsageMeter::default(),
                 interventions: watch::Sender::default(),
+                frozen: freeze::FrozenContainers::default(),
                 shutdown: watch::Sender::default(),
                 mounted: watch::Sender::default(),
                 holdings: watch::Sender::default(),
@@ -296,11 +300,12 @@ impl Runtime {
     }
 
     /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has. Deletes the content that
-    /// restores have replaced, once it has had its time.
+    /// restores have replaced, once it has had its time, and the staged copies of backups that were cut off.
     pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
         let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
         let files = &self.shared.runner.files;
-        files.look_into_idle(&holdings).await.and(files.remove_expired(self.shared.clock.monotonic()).await)
+        let result = files.remove_left_staged().await.and(files.look_into_idle(&holdings).await);
+        result.and(files.remove_expired(self.shared.clock.monotonic()).await)
     }
 
     /// Removes helper containers that were never started.

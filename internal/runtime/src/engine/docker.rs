@@ -216,6 +216,10 @@ impl Engine for DockerEngine {
         .boxed()
     }
 
+    fn unpause<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        async move { self.bounded("unpause", LONG, self.client().await?.unpause_container(container)).await }.boxed()
+    }
+
     fn remove<'a>(
         &'a self,
         container: &'a str,

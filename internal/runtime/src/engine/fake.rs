@@ -89,6 +89,8 @@ pub struct State {
     pub counters: Option<CountersOf>,
     /// Plays the helper containers. Without it none can be started.
     pub helper: Option<HelperOn>,
+    /// The input and output of the next helper container that mounts no volume.
+    pub freezer: Option<StartedExec>,
     past: EnginePast,
     next: u64,
 }
@@ -405,6 +407,19 @@ impl Engine for FakeEngine {
         });
         self.send_event(container, "destroy");
         ready(removed)
+    }
+
+    fn unpause<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {
+        let answer = self.answer(|state, _| {
+            let found = state.find(container)?;
+            if found.state != ProcessState::Paused {
+                return Err(EngineError::Conflict { message: format!("{container} is not paused") });
+            }
+            found.state = ProcessState::Running;
+            Ok(())
+        });
+        self.send_event(container, "unpause");
+        ready(answer)
     }
 
     fn rename<'a>(&'a self, container: &'a str, name: &'a str) -> BoxFuture<'a, Result<(), EngineError>> {

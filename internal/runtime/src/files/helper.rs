@@ -43,6 +43,8 @@ pub(super) fn pieces_of(file: std::fs::File) -> Pieces<'static> {
 
 /// A running helper. After an error it is of no more use.
 pub(crate) struct Helper {
+    /// The engine's id.
+    pub(super) container: String,
     input: ExecInput,
     output: Frames,
 }
@@ -52,7 +54,7 @@ struct Frames {
     buffer: BytesMut,
 }
 
-fn root(index: usize) -> String {
+pub(super) fn root(index: usize) -> String {
     format!("/data/{index}")
 }
 
@@ -60,6 +62,16 @@ impl Files {
     /// Creates a helper's container, and does not start it. The engine makes the missing sources of `binds` at the start.
     pub(super) async fn create_helper(
         &self,
+        mounts: Vec<EngineMount>,
+        binds: Vec<String>,
+    ) -> Result<String, EngineError> {
+        self.create_own_container(&["files-helper"], mounts, binds).await
+    }
+
+    /// Creates a container that runs the daemon's program with these arguments.
+    pub(super) async fn create_own_container(
+        &self,
+        arguments: &[&str],
         mut mounts: Vec<EngineMount>,
         binds: Vec<String>,
     ) -> Result<String, EngineError> {
@@ -89,7 +101,7 @@ impl Files {
         };
         let body = ContainerCreateBody {
             image: Some(IMAGE.to_owned()),
-            cmd: texts(&[PROGRAM, "files-helper"]),
+            cmd: texts(&[&[PROGRAM], arguments].concat()),
             labels: Some([(label::HELPER.to_owned(), self.node.to_string())].into()),
             open_stdin: Some(true),
             stdin_once: Some(true),
@@ -118,7 +130,8 @@ impl Files {
     pub(super) async fn run_helper(&self, container: &str) -> Result<Helper, UserError> {
         let attached = self.engine.attach(container, false).await?;
         self.engine.start(container).await?;
-        Ok(Helper { input: attached.input, output: Frames { pieces: attached.output, buffer: BytesMut::new() } })
+        let output = Frames { pieces: attached.output, buffer: BytesMut::new() };
+        Ok(Helper { container: container.to_owned(), input: attached.input, output })
     }
 }
 

@@ -32,6 +32,8 @@ pub struct Facts<'a> {
     pub retiring: &'a BTreeSet<String>,
     /// Volumes that are being copied. No container may run on them.
     pub held_volumes: &'a BTreeSet<String>,
+    /// Replicas whose volumes a backup is about to freeze, or has frozen. Their steps wait.
+    pub settled: &'a BTreeSet<ReplicaId>,
     /// Wall time of the boot, or of the engine's return. A container that ended before may have been stopped by a shutdown.
     pub engine_since_ms: u64,
     /// The monotonic time since which the machine shuts down. Containers are only stopped then.

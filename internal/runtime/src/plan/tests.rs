@@ -143,6 +143,7 @@ impl Sim {
             busy: &BTreeSet::new(),
             retiring: &self.retiring,
             held_volumes: &BTreeSet::new(),
+            settled: &BTreeSet::new(),
             engine_since_ms: self.engine_since_ms,
             shutdown_since_ms: None,
             default_monitor: std::time::Duration::from_secs(10),

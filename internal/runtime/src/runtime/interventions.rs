@@ -9,14 +9,29 @@ use tokio::sync::watch;
 
 use crate::engine::Container;
 use crate::labels::replica_of;
-use crate::plan::Records;
+use crate::plan::{Records, owner_of};
 
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Interventions {
     /// The volumes that commands want for themselves. The volumes of one command are held together.
-    pub(super) holds: BTreeMap<BTreeSet<String>, Hold>,
+    pub(super) holds: BTreeMap<BTreeSet<String>, Held>,
     /// The containers of `jaco run`, which the reconciler leaves alone.
     pub(super) one_offs: BTreeSet<ReplicaId>,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Held {
+    pub(super) way: Way,
+    pub(super) state: Hold,
+}
+
+/// How the containers on the volumes are kept from writing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    /// The reconciler stops them: `Stopping`, `Idle`.
+    Stop,
+    /// The reconciler leaves them as they are, so that the command can freeze them: `Settling`, `Settled`.
+    Freeze,
 }
 
 /// How far the reconciler has come with a hold.
@@ -30,6 +45,10 @@ pub(super) enum Hold {
     Stopping,
     /// No container runs on the volumes.
     Idle,
+    /// The replicas on the volumes get no further step, but one may be under way.
+    Settling,
+    /// These containers run on the volumes, and no other starts.
+    Settled(Vec<String>),
 }
 
 /// The containers of this node, and the replicas that have a step under way.
@@ -42,14 +61,27 @@ pub(super) struct Users<'a> {
 impl Interventions {
     /// The volumes on which no container may run.
     pub(super) fn held_volumes(&self) -> BTreeSet<String> {
-        let in_force = self.holds.iter().filter(|(_, hold)| matches!(hold, Hold::Stopping | Hold::Idle));
+        let in_force = self.holds.iter().filter(|(_, held)| matches!(held.state, Hold::Stopping | Hold::Idle));
         in_force.flat_map(|(volumes, _)| volumes.iter().cloned()).collect()
+    }
+
+    /// The replicas that must get no step, because their volumes are to be frozen.
+    pub(super) fn settled_replicas(
+        &self,
+        records: &Records<'_>,
+        containers: &BTreeMap<String, Container>,
+    ) -> BTreeSet<ReplicaId> {
+        let in_force = self.holds.iter().filter(|(_, held)| matches!(held.state, Hold::Settling | Hold::Settled(_)));
+        in_force.flat_map(|(volumes, _)| replicas_on(volumes, records, containers)).collect()
     }
 
     /// Takes each hold as far as it can go now. Returns whether one has changed.
     pub(super) fn advance_holds(&mut self, users: &Users<'_>) -> bool {
         let mut has_changed = false;
-        for (volumes, hold) in self.holds.iter_mut().filter(|(_, hold)| **hold != Hold::Idle) {
+        for (volumes, Held { way, state: hold }) in &mut self.holds {
+            if matches!(hold, Hold::Idle | Hold::Settled(_)) {
+                continue;
+            }
             let is_starting = |id: &ReplicaId| users.busy.contains(id) || self.one_offs.contains(id);
             let mounting = users.containers.values().filter(|container| container.mounts_any(volumes));
             let active: Vec<Option<ReplicaId>> = mounting
@@ -63,6 +95,7 @@ impl Interventions {
             };
             let next = match active.iter().flatten().find(is_task) {
                 Some(task) if *hold != Hold::Stopping => Hold::Awaiting(task.clone()),
+                _ if *way == Way::Freeze => settle(volumes, users),
                 _ if active.is_empty() => Hold::Idle,
                 _ => Hold::Stopping,
             };
@@ -70,6 +103,26 @@ impl Interventions {
         }
         has_changed
     }
+}
+
+/// The replicas that have a container on the volumes, or are to get one.
+fn replicas_on(
+    volumes: &BTreeSet<String>,
+    records: &Records<'_>,
+    containers: &BTreeMap<String, Container>,
+) -> BTreeSet<ReplicaId> {
+    let wanted = volumes.iter().flat_map(|volume| records.mounting(volume)).map(|wanted| wanted.desired.id.clone());
+    let mounting = containers.values().filter(|container| container.mounts_any(volumes));
+    wanted.chain(mounting.filter_map(|container| owner_of(&records.wanted, container))).collect()
+}
+
+/// The next state of a freeze that no task holds up.
+fn settle(volumes: &BTreeSet<String>, users: &Users<'_>) -> Hold {
+    if !replicas_on(volumes, users.records, users.containers).is_disjoint(users.busy) {
+        return Hold::Settling;
+    }
+    let running = users.containers.values().filter(|container| container.is_up() && container.mounts_any(volumes));
+    Hold::Settled(running.map(|container| container.id.clone()).collect())
 }
 
 /// Ends an intervention when dropped.

@@ -270,6 +270,7 @@ impl Reconciler {
         let users = Users { records, containers: &self.containers, busy: &self.busy };
         self.shared.interventions.send_if_modified(|all| all.advance_holds(&users));
         let held_volumes = self.shared.interventions.borrow().held_volumes();
+        let settled = self.shared.interventions.borrow().settled_replicas(records, &self.containers);
         self.shared.shutdown.send_if_modified(|shutdown| shutdown.begin(now.mono_ms, self.containers.values()));
         let shutdown_since_ms = self.shared.shutdown.borrow().since_ms();
         let facts = Facts {
@@ -283,6 +284,7 @@ impl Reconciler {
             busy: &self.busy,
             retiring: &self.retiring,
             held_volumes: &held_volumes,
+            settled: &settled,
             engine_since_ms: self.engine_since_ms,
             shutdown_since_ms,
             default_monitor: self.shared.default_monitor,

@@ -5,6 +5,7 @@ mod cut_off;
 mod data;
 mod docker;
 mod exclusive;
+mod freezes;
 mod helpers;
 mod histories;
 mod holds;

@@ -1,6 +1,6 @@
 //! Lists, reads, writes and removes the volumes of this node, for the commands of operators.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use jaco_types::{DeploymentSpec, ErrorCode, Node, UserError, VolumeCopy, label};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, timeout_at};
 
-use super::interventions::{Hold, Intervention, Interventions};
+use super::interventions::{Held, Hold, Intervention, Interventions, Way};
 use super::{Runtime, Shared};
 use crate::engine::Volume;
 use crate::files::copy_failed;
@@ -20,6 +20,7 @@ use crate::files::helper::{Helper, Pieces, nothing};
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase, make_private};
 use crate::files::replaced::Aside;
+use crate::files::staged::{Staged, is_staged};
 use crate::hooks;
 use crate::plan::Records;
 
@@ -62,6 +63,11 @@ fn not_held(hold: &Hold) -> UserError {
             "{task} has not ended within {hours} hours, so nothing was stopped or copied; \
              try again when that job or `jaco run` is over"
         ),
+        Hold::Settling | Hold::Settled(_) => {
+            format!(
+                "a container on the volume has been starting or stopping for {seconds} s; `jaco status` shows its state"
+            )
+        }
         Hold::Requested | Hold::Stopping | Hold::Idle => {
             format!("a container on the volume did not stop within {seconds} s; `jaco status` shows its state")
         }
@@ -80,7 +86,9 @@ impl Runtime {
         let mut found = Vec::new();
         for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
             let ledger = self.shared.ledger(&Location::Volume(volume.name.clone())).await?;
-            found.push((volume, ledger));
+            if !is_staged(&volume.name) {
+                found.push((volume, ledger));
+            }
         }
         let with_ledger: BTreeSet<String> = files.volumes_with_ledger().collect();
         // A copy that has arrived here has no record of its own until it counts. That of a removed node may be on this machine.
@@ -244,18 +252,36 @@ impl Runtime {
     /// Stops the containers on these open volumes, and keeps them stopped until the result is dropped. Before it stops any, it waits for
     /// the jobs, migrations and one-off containers on them. `report` is told what it is doing.
     pub async fn hold(&self, names: &[String], report: impl Fn(&str)) -> Result<Intervention, UserError> {
+        let (intervention, _) = self.hold_by(Way::Stop, names, report).await?;
+        // A container may have changed a file just now. A move must learn of that before its commit.
+        let holdings = self.shared.holdings.borrow().clone().unwrap_or_default();
+        for holding in &holdings {
+            self.shared.runner.files.report_holding(holding).await?;
+        }
+        Ok(intervention)
+    }
+
+    /// Waits until the reconciler has taken a hold to its end. Also returns the containers that still run on the volumes.
+    pub(super) async fn hold_by(
+        &self,
+        way: Way,
+        names: &[String],
+        report: impl Fn(&str),
+    ) -> Result<(Intervention, Vec<String>), UserError> {
         let (files, mut volumes) = (&self.shared.runner.files, BTreeSet::new());
         for name in names {
             volumes.insert(files.find(name).await?.map_or_else(|| name.clone(), |found| found.location.source()));
         }
-        let own = Interventions { holds: [(volumes.clone(), Hold::Requested)].into(), ..Default::default() };
+        let held = Held { way, state: Hold::Requested };
+        let own = Interventions { holds: [(volumes.clone(), held)].into(), ..Default::default() };
         let intervention = Intervention::begin(&self.shared.interventions, own);
         let mut changes = self.shared.interventions.subscribe();
         let begun = Instant::now();
         let (mut known, mut deadline) = (Hold::Requested, begun + STOP_LIMIT);
         loop {
-            let change = changes.wait_for(|all| all.holds.get(&volumes) != Some(&known));
-            let next = timeout_at(deadline, change).await.ok().and_then(|all| all.ok()?.holds.get(&volumes).cloned());
+            let state = |all: &Interventions| all.holds.get(&volumes).map(|held| held.state.clone());
+            let change = changes.wait_for(|all| state(all).as_ref() != Some(&known));
+            let next = timeout_at(deadline, change).await.ok().and_then(|all| state(&*all.ok()?));
             known = next.ok_or_else(|| not_held(&known))?;
             match &known {
                 Hold::Requested => {}
@@ -267,22 +293,20 @@ impl Runtime {
                     report("stopping its services");
                     deadline = Instant::now() + STOP_LIMIT;
                 }
-                Hold::Idle => break,
+                Hold::Settling => deadline = Instant::now() + STOP_LIMIT,
+                Hold::Settled(containers) => return Ok((intervention, containers.clone())),
+                Hold::Idle => return Ok((intervention, Vec::new())),
             }
         }
-        // A container may have changed a file just now. A move must learn of that before its commit.
-        let holdings = self.shared.holdings.borrow().clone().unwrap_or_default();
-        for holding in &holdings {
-            files.report_holding(holding).await?;
-        }
-        Ok(intervention)
     }
 
-    /// Runs the `pre_backup` commands of the running replicas on a volume. Returns whether there was one.
-    pub async fn run_pre_backup(&self, volume: &str) -> Result<bool, UserError> {
+    /// Runs the `pre_backup` commands of the running replicas on these volumes, each once. Returns whether there was one.
+    pub async fn run_pre_backup(&self, volumes: &[String]) -> Result<bool, UserError> {
         let view = self.shared.store.view();
         let (records, mut has_run) = (Records::read(&view, self.shared.node), false);
-        for wanted in records.mounting(volume) {
+        let mounting = volumes.iter().flat_map(|volume| records.mounting(volume));
+        let replicas = BTreeMap::from_iter(mounting.map(|wanted| (&wanted.desired.id, wanted)));
+        for wanted in replicas.into_values() {
             let running = records
                 .committed
                 .get(&wanted.desired.id)
@@ -323,6 +347,11 @@ impl OpenVolume {
     /// The room that it takes, and that its disk has left.
     pub async fn measure(&mut self) -> Result<Room, UserError> {
         self.helper.measure(0).await
+    }
+
+    /// Begins a copy of it on the node's own disk.
+    pub(super) async fn begin_staged(&mut self) -> Result<Staged, UserError> {
+        self.shared.runner.files.begin_staged(&self.name, self.location.clone()).await
     }
 
     /// Its content as a tar archive.

@@ -22,6 +22,9 @@ impl EngineData for FakeEngine {
         let state = &mut *self.state();
         let found = state.containers.get(container);
         let volume = state.volumes.values_mut().find(|volume| found.is_some_and(|found| mounts(found, &volume.name)));
+        if let Some(freezer) = state.freezer.take_if(|_| volume.is_none()) {
+            return Box::pin(async { Ok(freezer) });
+        }
         let Some((helper, volume)) = state.helper.as_ref().zip(volume) else { return refused() };
         let attached = helper(volume);
         Box::pin(async { Ok(attached) })

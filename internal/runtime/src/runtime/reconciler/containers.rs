@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{Done, EngineUpdate, RETRY_MS, Reconciler};
 use crate::act::Inspection;
-use crate::engine::{ApiVersion, EngineError};
+use crate::engine::{ApiVersion, EngineError, ProcessState};
 use crate::labels::replica_of;
 use crate::now::Now;
 use crate::plan::{Records, is_serving, owner_of};
@@ -183,6 +183,7 @@ impl Reconciler {
             self.apply_inspection(inspection, now);
         }
         self.signals.retain(|id| self.containers.contains_key(id));
+        self.shared.frozen.retain(|id| self.containers.contains_key(id));
         self.probes.retain(|id, _| self.containers.contains_key(id));
         self.listing.not_before = now.after(self.shared.safety_tick);
     }
@@ -223,6 +224,10 @@ impl Reconciler {
         }
         if let Some(id) = replica_of(&container) {
             self.follow_probe(&view, &mut container, now);
+            // Requests to a frozen container wait for a moment. They would fail if it left routing.
+            if container.state == ProcessState::Paused && self.shared.frozen.has(&container.id, inspection.sequence) {
+                container.state = ProcessState::Running;
+            }
             let health_at = match container.last_health_at_ms {
                 None if is_serving(&container, now) => Some(now.wall_ms),
                 checked_at => checked_at,

@@ -7,10 +7,10 @@ use tokio::time::sleep;
 
 use super::*;
 
-const VOLUME: &str = "jaco_shop_data";
+pub(super) const VOLUME: &str = "jaco_shop_data";
 
 /// The service `web` and the run of a job are up, on one volume.
-async fn with_job() -> Fixture {
+pub(super) async fn with_job() -> Fixture {
     let (fixture, mut web) = (Fixture::new(), testing::service("image"));
     let source = VolumeName::new("data").unwrap();
     let mount = Mount::Volume { source, target: "/data".to_owned(), read_only: false, nocopy: false, subpath: None };

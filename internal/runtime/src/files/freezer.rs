@@ -1,0 +1,76 @@
+//! Runs `jacod freezer` in a container, and talks to it as `jaco_guard::freeze` describes.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use futures_util::stream::BoxStream;
+use jaco_types::UserError;
+use tokio::io::AsyncWriteExt;
+
+use super::Files;
+use super::layout::bind;
+use crate::engine::{EngineError, ExecInput, OutputStream};
+
+const SOCKET: &str = "/engine.sock";
+
+/// A line of the freezer.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Said {
+    Frozen,
+    Thawed,
+    Late,
+    Failed(String),
+}
+
+/// A running freezer. Dropping it ends the freeze.
+pub(crate) struct Freezer {
+    input: ExecInput,
+    output: BoxStream<'static, Result<(OutputStream, Bytes), EngineError>>,
+    unread: Vec<u8>,
+}
+
+impl Files {
+    /// Starts a freezer, which waits for its order.
+    pub(crate) async fn start_freezer(&self) -> Result<Freezer, UserError> {
+        let socket = bind(&self.options.engine_socket, SOCKET, false);
+        let container = self.create_own_container(&["freezer", SOCKET], vec![socket], Vec::new()).await?;
+        let attached = self.engine.attach(&container, false).await?;
+        self.engine.start(&container).await?;
+        Ok(Freezer { input: attached.input, output: attached.output, unread: Vec::new() })
+    }
+}
+
+impl Freezer {
+    pub(crate) async fn freeze(&mut self, containers: &[String], limit: Duration) {
+        self.send(&format!("{} {}\n", limit.as_millis(), containers.join(" "))).await;
+    }
+
+    pub(crate) async fn thaw(&mut self) {
+        self.send("\n").await;
+    }
+
+    /// A freezer that takes no line has ended, which [`Freezer::next`] tells.
+    async fn send(&mut self, line: &str) {
+        drop(self.input.write_all(line.as_bytes()).await);
+        drop(self.input.flush().await);
+    }
+
+    /// Its next line; `None` when it is gone without one. Cancelling loses nothing.
+    pub(crate) async fn next(&mut self) -> Option<Said> {
+        loop {
+            if let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
+                let line = Vec::from_iter(self.unread.drain(..=end));
+                return match String::from_utf8_lossy(&line).trim_end() {
+                    "frozen" => Some(Said::Frozen),
+                    "thawed" => Some(Said::Thawed),
+                    "late" => Some(Said::Late),
+                    other => other.strip_prefix("failed: ").map(|reason| Said::Failed(reason.to_owned())),
+                };
+            }
+            if let (OutputStream::Stdout, piece) = self.output.try_next().await.ok()?? {
+                self.unread.extend_from_slice(&piece);
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Keeps the copy of a volume on the node's own disk, from which a backup is read after the services have gone on.
+//!
+//! A staged copy is never data: its ledger says that it has no content, so nothing lists, mounts or restores it.
+
+use bollard::models::VolumeCreateRequest;
+use jaco_archive::helper::Operation;
+use jaco_archive::{Room, Round};
+use jaco_types::{UserError, label, store_key};
+
+use super::Files;
+use super::helper::{Helper, Pieces, nothing, root};
+use super::layout::Location;
+use super::ledger::{Ledger, Phase};
+
+const PREFIX: &str = "jaco-staged-";
+/// The directories of the helper.
+const SOURCE: usize = 0;
+const COPY: usize = 1;
+
+pub(crate) fn is_staged(name: &str) -> bool {
+    // A compose file may give its volume a similar name.
+    let is_key = |key: &str| key.len() == store_key("").len() && key.bytes().all(|byte| byte.is_ascii_hexdigit());
+    name.strip_prefix(PREFIX).is_some_and(is_key)
+}
+
+/// A staged copy. After its drop it is deleted by [`Files::remove_left_staged`].
+pub(crate) struct Staged {
+    location: Location,
+    helper: Helper,
+    _command: tokio::sync::OwnedMutexGuard<()>,
+}
+
+impl Files {
+    /// Makes an empty copy for the volume at `source`.
+    pub(crate) async fn begin_staged(&self, name: &str, source: Location) -> Result<Staged, UserError> {
+        let name = format!("{PREFIX}{}", store_key(name));
+        let (_command, location) = (self.volume_commands.lock(&name).await, Location::Volume(name.clone()));
+        let view = self.store.view();
+        let cluster = view.cluster().map(|cluster| (label::CLUSTER_ID.to_owned(), cluster.cluster_id.clone()));
+        let labels = Some(cluster.into_iter().collect());
+        // The helper of a daemon that has died may still write to the last copy.
+        if self.engine.volume(&name).await?.is_some() {
+            self.delete_data(&location).await?;
+        }
+        Ledger::in_phase(Phase::New).write(&self.options.layout, &location).await?;
+        self.engine.create_volume(VolumeCreateRequest { name: Some(name), labels, ..Default::default() }).await?;
+        let helper = self.start_helper(vec![source, location.clone()]).await?;
+        Ok(Staged { location, helper, _command })
+    }
+
+    /// Deletes the copies of backups that were cut off.
+    pub(crate) async fn remove_left_staged(&self) -> Result<(), UserError> {
+        for name in self.volumes_with_ledger().filter(|name| is_staged(name)) {
+            let location = Location::Volume(name.clone());
+            let Some(_no_backup) = self.volume_commands.try_lock(&name) else { continue };
+            if Ledger::read(&self.options.layout, &location).await?.is_some_and(|ledger| ledger.phase == Phase::New) {
+                self.delete_data(&location).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Staged {
+    /// The room that the source takes, and that the disk of the copy has left.
+    pub(crate) async fn measure(&mut self) -> Result<Room, UserError> {
+        let free_bytes = self.helper.measure(COPY).await?.free_bytes;
+        Ok(Room { free_bytes, ..self.helper.measure(SOURCE).await? })
+    }
+
+    pub(crate) async fn refresh(&mut self, round: Round) -> Result<(), UserError> {
+        self.helper.write(SOURCE, Operation::Stage { target: root(COPY).into(), round }, nothing()).await.map(drop)
+    }
+
+    pub(crate) async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
+        self.helper.read(COPY, Operation::Pack).await
+    }
+
+    pub(crate) async fn discard(self, files: &Files) -> Result<(), UserError> {
+        // A helper notices the end of its input only after the round that it is in. One that has ended cannot be killed.
+        drop(files.engine.kill(&self.helper.container, "SIGKILL").await);
+        files.delete_data(&self.location).await
+    }
+}

@@ -1,0 +1,178 @@
+//! Tests what the node does while the containers on a volume are frozen. The tests play the freezer.
+
+use tokio::io::{AsyncBufReadExt, BufReader, DuplexStream, Lines};
+use tokio::sync::mpsc;
+use tokio::time::sleep;
+
+use super::holds::{VOLUME, with_job};
+use super::*;
+use crate::engine::{OutputStream, ProcessState, StartedExec, Volume};
+use crate::files::layout::Location;
+use crate::files::ledger::{Ledger, Phase};
+
+const LIMIT: Duration = Duration::from_secs(10);
+
+struct Freezer<'a> {
+    fixture: &'a Fixture,
+    orders: Lines<BufReader<DuplexStream>>,
+    lines: mpsc::UnboundedSender<String>,
+}
+
+impl<'a> Freezer<'a> {
+    fn of(fixture: &'a Fixture) -> Self {
+        let ((input, orders), (lines, mut said)) = (tokio::io::duplex(1024), mpsc::unbounded_channel::<String>());
+        let output = stream::poll_fn(move |context| said.poll_recv(context));
+        let output = output.map(|line| Ok((OutputStream::Stdout, line.into()))).boxed();
+        fixture.engine.state().helper = Some(Box::new(|_| unreachable!("no volume is read")));
+        fixture.engine.state().freezer = Some(StartedExec { id: String::new(), input: Box::pin(input), output });
+        Freezer { fixture, orders: BufReader::new(orders).lines(), lines }
+    }
+
+    async fn freeze(&mut self) {
+        let id = self.fixture.bench.observed("shop-web-0").unwrap().container_id.unwrap();
+        assert_eq!(self.orders.next_line().await.unwrap().unwrap(), format!("10000 {id}"));
+        self.fixture.engine.change("shop-web-0", "pause", |container, _| container.state = ProcessState::Paused);
+        self.lines.send("frozen\n".to_owned()).unwrap();
+    }
+
+    fn end(self, line: &str) {
+        self.fixture.engine.change("shop-web-0", "unpause", |container, _| container.state = ProcessState::Running);
+        self.lines.send(format!("{line}\n")).unwrap();
+    }
+}
+
+async fn settled(fixture: &Fixture) -> Settled {
+    fixture.engine.exit("shop-job-0", 0);
+    fixture.runtime.settle(&[VOLUME.to_owned()], |_| ()).await.unwrap()
+}
+
+fn is_paused(fixture: &Fixture) -> bool {
+    fixture.engine.state().containers.values().any(|container| container.state == ProcessState::Paused)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_frozen_replica_stays_in_routing_and_a_users_pause_still_shows() {
+    let fixture = with_job().await;
+    let (mut freezer, before) = (Freezer::of(&fixture), fixture.bench.observed("shop-web-0"));
+    let settled = settled(&fixture).await;
+    let work = async {
+        sleep(Duration::from_secs(3)).await;
+        assert!(is_paused(&fixture));
+        Ok(())
+    };
+    let freezing = async {
+        freezer.freeze().await;
+        freezer.orders.next_line().await.unwrap();
+        assert_eq!(fixture.bench.observed("shop-web-0"), before);
+        freezer.end("thawed");
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(fixture.bench.observed("shop-web-0"), before);
+    };
+    tokio::join!(settled.freeze_for(LIMIT, work), freezing).0.unwrap();
+    fixture.engine.change("shop-web-0", "pause", |container, _| container.state = ProcessState::Paused);
+    fixture.until(|observed| observed.state == ReplicaState::Degraded).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_frozen_before_the_job_has_ended_and_nothing_starts_until_the_thaw() {
+    let fixture = with_job().await;
+    let volumes = [VOLUME.to_owned()];
+    let early = tokio::time::timeout(Duration::from_mins(20), fixture.runtime.settle(&volumes, |_| ())).await;
+    assert!(early.is_err());
+    let settled = settled(&fixture).await;
+    fixture.engine.exit("shop-web-0", 1);
+    sleep(Duration::from_secs(30)).await;
+    assert_eq!(fixture.engine.state().calls, [""; 0]);
+    assert_eq!(fixture.bench.observed("shop-web-0").unwrap().endpoints, [], "its end is reported all the same");
+    drop(settled);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(fixture.engine.state().calls, ["start shop-web-0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_freeze_that_passes_its_limit_fails_also_if_the_work_was_just_done() {
+    for work_takes in [Duration::from_secs(9), Duration::from_hours(1)] {
+        let fixture = with_job().await;
+        let (mut freezer, settled) = (Freezer::of(&fixture), settled(&fixture).await);
+        let freezing = async {
+            freezer.freeze().await;
+            sleep(LIMIT).await;
+            freezer.end("late");
+        };
+        let work = async {
+            sleep(work_takes).await;
+            Ok(())
+        };
+        let error = tokio::join!(settled.freeze_for(LIMIT, work), freezing).0.unwrap_err();
+        assert!(error.message.contains("within the freeze of 10s") && error.message.contains("pre_backup"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_daemon_ends_the_freeze_of_a_freezer_that_dies_or_hangs() {
+    for dies in [true, false] {
+        let fixture = with_job().await;
+        let (mut freezer, settled) = (Freezer::of(&fixture), settled(&fixture).await);
+        let freezing = async {
+            freezer.freeze().await;
+            (!dies).then_some(freezer)
+        };
+        let (result, _hanging) = tokio::join!(settled.freeze_for(LIMIT, async { Ok(()) }), freezing);
+        assert!(result.unwrap_err().message.contains("no backup was made"));
+        assert!(!is_paused(&fixture));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_daemon_ends_a_freeze_once_the_engine_is_back() {
+    let fixture = with_job().await;
+    let (mut freezer, settled) = (Freezer::of(&fixture), settled(&fixture).await);
+    let restarting = async {
+        freezer.freeze().await;
+        fixture.engine.state().down = true;
+        drop(freezer);
+        sleep(Duration::from_secs(20)).await;
+        fixture.engine.state().down = false;
+    };
+    tokio::join!(settled.freeze_for(LIMIT, std::future::pending()), restarting).0.unwrap_err();
+    assert!(!is_paused(&fixture));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_freeze_begins_after_the_first() {
+    let fixture = with_job().await;
+    let (mut first, one, other) = (Freezer::of(&fixture), settled(&fixture).await, settled(&fixture).await);
+    let freezing = async {
+        first.freeze().await;
+        let mut second = Freezer::of(&fixture);
+        first.orders.next_line().await.unwrap();
+        assert!(fixture.engine.state().freezer.is_some(), "the second freezer was started");
+        first.end("thawed");
+        second.freeze().await;
+        second.orders.next_line().await.unwrap();
+        second.end("thawed");
+    };
+    let work = async || {
+        sleep(Duration::from_secs(3)).await;
+        Ok(())
+    };
+    let (one, other, ()) = tokio::join!(one.freeze_for(LIMIT, work()), other.freeze_for(LIMIT, work()), freezing);
+    assert_eq!((one, other), (Ok(()), Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_staged_copy_of_a_backup_that_was_cut_off_is_not_listed_and_is_deleted() {
+    const LEFT: &str = "jaco-staged-3f9a1c3f9a1c";
+    let folder = tempfile::tempdir().unwrap();
+    let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
+    Ledger::in_phase(Phase::New).write(&layout, &Location::Volume(LEFT.to_owned())).await.unwrap();
+    let fixture = Fixture::with(|options| options.files.layout = layout);
+    let labels = [(label::CLUSTER_ID.to_owned(), "c1".to_owned())].into();
+    let volume = Volume { name: LEFT.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
+    fixture.engine.state().volumes.insert(LEFT.to_owned(), volume);
+    fixture.want("image", 1);
+    fixture.running().await;
+    assert!(fixture.runtime.volumes().await.unwrap().is_empty());
+    fixture.runtime.tend_idle_volumes().await.unwrap();
+    assert!(fixture.engine.state().volumes.is_empty());
+}
