@@ -107,6 +107,26 @@ impl Transfer {
         Ok(Transfer { input, answers, meter: Meter::new(&crate::view::volume::name(volume), invocation) })
     }
 
+    /// Backs up volumes of one node as of one moment.
+    pub async fn of_frozen(
+        client: &Client,
+        volumes: &[&Volume],
+        limit: Duration,
+        invocation: &Invocation<'_>,
+    ) -> Result<Self, UserError> {
+        let request = jaco_proto::v1::FrozenBackupRequest {
+            host: volumes.first().map(|volume| volume.host.clone()).unwrap_or_default(),
+            engine_names: volumes.iter().map(|volume| volume.engine_name.clone()).collect(),
+            freeze_limit_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
+        };
+        let subject = match volumes {
+            [first, _, ..] => format!("{} volumes of {}", volumes.len(), first.deployment),
+            _ => volumes.iter().map(|volume| crate::view::volume::name(volume)).collect(),
+        };
+        let events = client.volume_backup_frozen(request, invocation.deadline(START)).await?;
+        Ok(Transfer { input: None, answers: Answers::Volume(events), meter: Meter::new(&subject, invocation) })
+    }
+
     pub async fn of_compose(
         client: &Client,
         source: jaco_proto::v1::ComposeVolume,
@@ -117,7 +137,7 @@ impl Transfer {
         Ok(Transfer { input: None, answers: Answers::Volume(events), meter })
     }
 
-    /// The next piece of output; `None` when the action has succeeded. Cancelling loses nothing.
+    /// The next piece of output; `None` when the action has succeeded, or one of its archives is whole. Cancelling loses nothing.
     pub async fn next(&mut self) -> Result<Option<Vec<u8>>, UserError> {
         loop {
             match self.answers.next().await? {
@@ -127,14 +147,15 @@ impl Transfer {
                     self.meter.finish();
                     return Ok(None);
                 }
+                Answer::NextArchive => return Ok(None),
                 Answer::Other => {}
             }
         }
     }
 
-    /// Gives the output to `read`, and waits for both to end.
+    /// Gives the output, or its next archive, to `read`, and waits for both to end.
     pub async fn receive(
-        mut self,
+        &mut self,
         read: impl FnOnce(&mut dyn Read) -> io::Result<()> + Send + 'static,
     ) -> Result<(), UserError> {
         let (sender, pieces) = mpsc::channel(4);

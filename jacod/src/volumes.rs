@@ -2,18 +2,23 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use jaco_proto::v1;
 use jaco_runtime::{ComposeUse, ListedVolume, Runtime};
 use jaco_types::{DataOwner, DeploymentName, DeploymentSpec, Node, ReplicaIndex, ServiceName};
-use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room};
+use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room, Round, Settled, Staged};
 
 use crate::other_nodes::OtherDaemons;
 
 pub(crate) struct OwnDisk(pub(crate) Arc<Runtime>);
 
 struct OwnVolume(jaco_runtime::OpenVolume);
+
+struct OwnStaged(jaco_runtime::StagedVolume);
+
+struct OwnSettled(jaco_runtime::Settled);
 
 impl Disk for OwnDisk {
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
@@ -78,8 +83,16 @@ impl Disk for OwnDisk {
         Box::pin(async move { Ok(Box::new(self.0.hold(names, report).await?) as Hold) })
     }
 
-    fn run_pre_backup<'a>(&'a self, name: &'a str) -> Call<'a, bool> {
-        Box::pin(async move { self.0.run_pre_backup(&[name.to_owned()]).await })
+    fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>> {
+        Box::pin(async { Ok(Box::new(OwnStaged(self.0.stage_volume(name).await?)) as Box<dyn Staged>) })
+    }
+
+    fn settle<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
+        Box::pin(async move { Ok(Box::new(OwnSettled(self.0.settle(names, report).await?)) as Box<dyn Settled>) })
+    }
+
+    fn run_pre_backup<'a>(&'a self, names: &'a [String]) -> Call<'a, bool> {
+        Box::pin(self.0.run_pre_backup(names))
     }
 }
 
@@ -129,6 +142,30 @@ impl OpenVolume for OwnVolume {
 
     fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()> {
         Box::pin(self.0.take_over(ledger))
+    }
+}
+
+impl Staged for OwnStaged {
+    fn measure(&mut self) -> Call<'_, Room> {
+        Box::pin(self.0.measure())
+    }
+
+    fn refresh(&mut self, round: Round) -> Call<'_, ()> {
+        Box::pin(self.0.refresh(round))
+    }
+
+    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+        Box::pin(self.0.pack())
+    }
+
+    fn discard(self: Box<Self>) -> Call<'static, ()> {
+        Box::pin(self.0.discard())
+    }
+}
+
+impl Settled for OwnSettled {
+    fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
+        Box::pin(self.0.freeze_for(limit, work))
     }
 }
 

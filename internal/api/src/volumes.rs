@@ -37,6 +37,7 @@ impl Volumes for Api {
     }
 
     type BackupStream = Events;
+    type BackupFrozenStream = Events;
     type RestoreStream = Events;
     type CopyFromComposeStream = Events;
     type MoveStream = Events;
@@ -44,6 +45,16 @@ impl Volumes for Api {
 
     async fn backup(&self, request: Request<v1::VolumeOnNode>) -> Answer<Events> {
         self.serve_command(&operator(&request)?, request.get_ref(), Verb::Backup, stream::empty().boxed()).await
+    }
+
+    async fn backup_frozen(&self, request: Request<v1::FrozenBackupRequest>) -> Answer<Events> {
+        let (caller, v1::FrozenBackupRequest { host, engine_names, freeze_limit_ms }) =
+            (operator(&request)?, request.into_inner());
+        let mut names = engine_names.into_iter();
+        let engine_name = names.next().ok_or_else(|| to_status(&messages::malformed()))?;
+        let verb = messages::frozen_backup(names.collect(), freeze_limit_ms).map_err(|error| to_status(&error))?;
+        let first = v1::VolumeOnNode { engine_name, host, ..Default::default() };
+        self.serve_command(&caller, &first, verb, stream::empty().boxed()).await
     }
 
     async fn restore(&self, request: Request<Streaming<v1::RestoreVolumeRequest>>) -> Answer<Events> {

@@ -2,7 +2,7 @@
 
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::volumes_client::VolumesClient;
-use jaco_proto::v1::{ComposeVolume, MoveVolumeRequest, VolumeEvent, VolumeOnNode};
+use jaco_proto::v1::{ComposeVolume, FrozenBackupRequest, MoveVolumeRequest, VolumeEvent, VolumeOnNode};
 use jaco_types::UserError;
 use tonic::transport::Channel;
 
@@ -22,6 +22,18 @@ impl Client {
     ) -> Result<Events<VolumeEvent>, UserError> {
         let events = self
             .call(Repeat::Stream, volume, deadline, |channel, request| async { stub(channel).backup(request).await });
+        Ok(Events::new(events.await?, self))
+    }
+
+    /// The archives of volumes as of one moment.
+    pub async fn volume_backup_frozen(
+        &self,
+        request: FrozenBackupRequest,
+        deadline: Deadline,
+    ) -> Result<Events<VolumeEvent>, UserError> {
+        let events = self.call(Repeat::Stream, request, deadline, |channel, request| async {
+            stub(channel).backup_frozen(request).await
+        });
         Ok(Events::new(events.await?, self))
     }
 

@@ -49,4 +49,4 @@ pub use rollout::{MoreErrors, RevisionOutcomes, Rollout, Trial, TrialState, serv
 pub use rules::{KindRules, Part, Visibility};
 pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};
-pub use volume::{DataOwner, VolumeCopy, Writer, is_random_name};
+pub use volume::{DataOwner, LONGEST_FREEZE, VolumeCopy, Writer, is_random_name};

@@ -8,10 +8,12 @@
 //!   whether that has happened, also when the client has gone.
 
 mod commit;
+mod frozen_backup;
 mod making;
 mod node;
 mod output;
 mod receiver;
+mod rounds;
 mod sender;
 #[cfg(test)]
 mod tests;
@@ -28,8 +30,9 @@ use jaco_state::{Retry, Store, UpdateError, View, update};
 use jaco_types::{DeploymentName, ErrorCode, Hostname, NodeId, UserError};
 use tokio_util::task::TaskTracker;
 
-pub use jaco_archive::Room;
-pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces};
+pub use frozen_backup::FrozenBackup;
+pub use jaco_archive::{Room, Round};
+pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Settled, Staged};
 use output::Output;
 
 /// A client that neither sends nor takes data for this long must not keep a service stopped.
@@ -46,11 +49,24 @@ pub struct Command {
     pub identity: String,
 }
 
+impl Command {
+    /// All volumes that it works on.
+    pub fn volumes(&self) -> Vec<String> {
+        let others = match &self.verb {
+            Verb::FrozenBackup(backup) => backup.other_volumes(),
+            Verb::Backup | Verb::Restore(_) | Verb::Move(_) | Verb::Remove | Verb::CopyFromCompose(_) => &[],
+        };
+        std::iter::once(&self.volume).chain(others).cloned().collect()
+    }
+}
+
 /// What a command does.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Verb {
     /// Answers with the volume's archive.
     Backup,
+    /// Answers with its archive and those of further volumes, as of one moment, and stops no container.
+    FrozenBackup(FrozenBackup),
     /// Replaces its content by an archive.
     Restore(Restore),
     /// Moves it to this node, with its services and their other volumes.
@@ -161,6 +177,9 @@ impl Volumes {
         let name = &command.volume;
         match &command.verb {
             Verb::Backup => output.while_wanted(self.back_up(name, output)).await,
+            Verb::FrozenBackup(backup) => {
+                frozen_backup::back_up(self, &command.volumes(), backup.limit(), output).await
+            }
             Verb::Restore(restore) => output.while_wanted(self.restore(name, archive, restore, output)).await,
             Verb::Remove => {
                 output.while_wanted(self.disk.remove(name)).await?;
@@ -186,23 +205,13 @@ impl Volumes {
     async fn back_up(&self, name: &str, output: &Output<v1::VolumeEvent>) -> Result<(), UserError> {
         let mut volume = self.disk.open(name).await?;
         output.progress("preparing its services", 0);
-        let hold = if self.disk.run_pre_backup(name).await? {
-            None
-        } else {
-            Some(self.hold(&[name.to_owned()], output).await?)
-        };
+        let names = [name.to_owned()];
+        let hold = if self.disk.run_pre_backup(&names).await? { None } else { Some(self.hold(&names, output).await?) };
         output.progress(
             if hold.is_some() { "copying, with its services stopped" } else { "copying after pre_backup" },
             0,
         );
-        let mut archive = volume.pack().await?;
-        while let Some(piece) = archive.try_next().await? {
-            let sent =
-                tokio::time::timeout(SILENCE_LIMIT, output.send(v1::volume_event::Event::Data(piece.into()).into()))
-                    .await;
-            sent.map_err(|_| cut_off("the client stopped taking data, so the backup is incomplete"))?;
-        }
-        Ok(())
+        output.send_archive(volume.pack().await?).await
     }
 
     async fn restore(

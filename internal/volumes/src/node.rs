@@ -1,10 +1,11 @@
 //! Defines what the commands need of this node's disk and of the other nodes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use jaco_archive::Room;
+use jaco_archive::{Room, Round};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{DeploymentSpec, Node, UserError};
@@ -45,8 +46,12 @@ pub trait Disk: Send + Sync + 'static {
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Stops the containers on open volumes. `report` is told what it waits for.
     fn hold<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold>;
-    /// Runs the `pre_backup` commands of the running replicas on a volume. Returns whether there was one.
-    fn run_pre_backup<'a>(&'a self, name: &'a str) -> Call<'a, bool>;
+    /// Opens a volume, and begins an empty copy of it on this node's disk.
+    fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>>;
+    /// Waits for the jobs on open volumes, and then lets no container start or stop on them. `report` is told what it waits for.
+    fn settle<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>>;
+    /// Runs the `pre_backup` commands of the running replicas on these volumes, each once. Returns whether there was one.
+    fn run_pre_backup<'a>(&'a self, names: &'a [String]) -> Call<'a, bool>;
 }
 
 /// A volume that a command has for itself.
@@ -67,6 +72,24 @@ pub trait OpenVolume: Send {
     fn hand_over(&mut self) -> Call<'_, Vec<u8>>;
     /// Marks it as complete, with the ledger of the old node.
     fn take_over<'a>(&'a mut self, ledger: &'a [u8]) -> Call<'a, ()>;
+}
+
+/// A volume that a command has for itself, with a copy on the same node.
+pub trait Staged: Send {
+    /// The room that the volume takes, and that the disk of the copy has left.
+    fn measure(&mut self) -> Call<'_, Room>;
+    /// Writes the changes since the last call into the copy; at first everything.
+    fn refresh(&mut self, round: Round) -> Call<'_, ()>;
+    /// The copy as a tar archive.
+    fn pack(&mut self) -> Call<'_, Pieces<'_>>;
+    /// Deletes the copy. If that fails, or the daemon dies before, the node deletes it later.
+    fn discard(self: Box<Self>) -> Call<'static, ()>;
+}
+
+/// Volumes on which no container starts or stops until this is dropped.
+pub trait Settled: Send {
+    /// Does the work while their containers are frozen. Fails unless the freeze has lasted until its end.
+    fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()>;
 }
 
 /// The other nodes.

@@ -1,12 +1,12 @@
 //! Sends the answers of a call, and notices when they are not wanted any more.
 
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use jaco_proto::v1;
 use jaco_types::UserError;
 use tokio::sync::mpsc;
 
-use crate::cut_off;
-use crate::node::Answers;
+use crate::node::{Answers, Pieces};
+use crate::{SILENCE_LIMIT, cut_off};
 
 /// Answers that wait for the caller.
 const QUEUED: usize = 4;
@@ -42,6 +42,19 @@ impl<T: Send + 'static> Output<T> {
 }
 
 impl Output<v1::VolumeEvent> {
+    /// Sends an event of a backup, unless the client has stopped taking them.
+    pub(crate) async fn send_in_time(&self, event: v1::volume_event::Event) -> Result<(), UserError> {
+        let sent = tokio::time::timeout(SILENCE_LIMIT, self.send(event.into())).await;
+        sent.map_err(|_| cut_off("the client stopped taking data, so the backup is incomplete"))
+    }
+
+    pub(crate) async fn send_archive(&self, mut archive: Pieces<'_>) -> Result<(), UserError> {
+        while let Some(piece) = archive.try_next().await? {
+            self.send_in_time(v1::volume_event::Event::Data(piece.into())).await?;
+        }
+        Ok(())
+    }
+
     /// Never waits: a client that does not read must not hold up the work.
     pub(crate) fn progress(&self, doing: &str, bytes: u64) {
         let progress = v1::volume_event::Progress { doing: doing.to_owned(), bytes };

@@ -13,11 +13,9 @@ use tokio::time::Instant;
 use crate::commit::Decision;
 use crate::node::{Answers, Hold, OpenVolume, Pieces};
 use crate::output::Output;
+use crate::rounds::LiveRounds;
 use crate::{Volumes, cut_off};
 
-/// Rounds while the services run. They end earlier when one is short, or not much shorter than the one before.
-const LIVE_ROUNDS: usize = 5;
-const SHORT_ROUND: Duration = Duration::from_millis(500);
 /// The ledger travels in pieces of this size.
 const LEDGER_PIECE: usize = 256 * 1024;
 /// Messages that wait for the network.
@@ -59,13 +57,9 @@ pub(crate) async fn copy(
     };
     output.progress(&format!("preparing {} on {to}", Vec::from_iter(names.iter().map(shown)).join(", ")), 0);
     let mut transfers = begin(volumes, &names, &decision.to).await?;
-    let mut previous = Duration::MAX;
-    for _ in 0..LIVE_ROUNDS {
-        let took = round(&mut transfers, false, output).await?;
-        if took < SHORT_ROUND || took > previous / 2 {
-            break;
-        }
-        previous = took;
+    let mut rounds = LiveRounds::default();
+    while rounds.need_another() {
+        rounds.note(round(&mut transfers, false, output).await?);
     }
     // The services must not be stopped in vain.
     decision.check(&volumes.store.view())?;

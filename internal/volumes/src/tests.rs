@@ -1,5 +1,6 @@
 //! Tests the commands between two nodes in one process, with a cut after every message.
 
+mod frozen;
 mod rig;
 
 use std::sync::atomic::Ordering;

@@ -34,7 +34,7 @@ const WHOLE: Duration = Duration::from_secs(300);
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Arguments {
     /// Where to write the backup; --output does the same when it names no format.
-    #[arg(long, value_name = "PATH", required_unless_present = "dir", conflicts_with_all = ["dir", "keep", "no_volumes"])]
+    #[arg(long, value_name = "PATH", required_unless_present = "dir", conflicts_with_all = ["dir", "keep", "no_volumes", "freeze"])]
     file: Option<PathBuf>,
     #[command(flatten)]
     sets: set::Settings,

@@ -51,7 +51,7 @@ pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Inv
                 .map_err(at_path(&destination))
                 .map_err(local)?;
             let folder = staging.path().to_owned();
-            let transfer =
+            let mut transfer =
                 start(target, Action::CopyFrom(Path::new(path).with_file_name(name).display().to_string())).await?;
             transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(folder)).await?;
             Ok(merge(&staging.path().join(name), &destination).map_err(at_path(&destination)).map_err(local)?)

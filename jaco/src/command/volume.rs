@@ -1,26 +1,19 @@
 //! `volume`: lists, backs up, restores, moves, removes and prunes the volumes of deployments, and chooses their valid copies.
 
+pub(super) mod backup;
 mod choice;
 mod prune;
 mod restore;
 
-use std::io::{self, IsTerminal, Read, Write};
-use std::path::{Path, PathBuf};
-
 use clap::Subcommand;
-use flate2::Compression;
-use flate2::write::GzEncoder;
-use jaco_archive::at_path;
-use jaco_client::Client;
 use jaco_proto::v1::{ChooseCopyRequest, ListRequest, ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, UserError};
-use tempfile::NamedTempFile;
 
 use self::choice::Choice;
 use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::{Transfer, VolumeCommand, local};
+use crate::transfer::{Transfer, VolumeCommand};
 use crate::view::facts::VolumeDone;
 use crate::view::simple::Sentence;
 use crate::view::volume::{self, name};
@@ -33,13 +26,8 @@ pub enum Command {
     List,
     /// One volume in detail.
     Inspect(Choice),
-    /// Write a volume to a tar file. Its services stop meanwhile, unless one has `pre_backup`.
-    Backup {
-        #[command(flatten)]
-        volume: Choice,
-        /// The file, compressed if it ends in .gz; - is standard output.
-        file: PathBuf,
-    },
+    /// Write a volume to a tar file. Its services stop meanwhile, unless one has `pre_backup` or you pass --freeze.
+    Backup(backup::Arguments),
     /// Replace the content of a volume by a tar file, or make a missing one from it. Its services stop meanwhile.
     ///
     /// With --node it also makes a volume before the first apply of its deployment.
@@ -139,24 +127,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             let found = choice.find(&listed.replaced, false).or_else(|_| choice.find(&listed.volumes, true))?;
             invocation.printer().show(&volume::detail(found))
         }
-        Command::Backup { volume, file } if file == Path::new("-") => {
-            if io::stdout().is_terminal() {
-                return Err(
-                    UserError::new(ErrorCode::Usage, "an archive is not written to a terminal; name a file").into()
-                );
-            }
-            Ok(start(volume, VolumeCommand::Backup)
-                .await?
-                .2
-                .receive(|archive| write_archive(archive, io::stdout(), false))
-                .await?)
-        }
-        Command::Backup { volume, file } => {
-            let partial = begin_file(file)?;
-            let (name, host, transfer) = start(volume, VolumeCommand::Backup).await?;
-            receive_file(transfer, partial, file).await?;
-            done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host)
-        }
+        Command::Backup(arguments) => backup::run(arguments, &client, &listed, invocation).await,
         Command::Restore(arguments) => restore::run(arguments, &client, &listed, invocation).await,
         Command::Use { volume, instead_of } => {
             let copy = &volume.copy_to_use(&listed)?;
@@ -200,42 +171,4 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
             done(format!("Removed {name} from {host}."), &name, host)
         }
     }
-}
-
-/// Backs up a listed volume, as `volume backup` does.
-pub(super) async fn back_up(
-    client: &Client,
-    volume: &Volume,
-    file: &Path,
-    invocation: &Invocation<'_>,
-) -> Result<(), UserError> {
-    let partial = begin_file(file)?;
-    let transfer = Transfer::of_volume(client, volume, VolumeCommand::Backup, invocation).await?;
-    receive_file(transfer, partial, file).await
-}
-
-/// A temporary file beside `file`. It is made first, so that a wrong path stops no service.
-fn begin_file(file: &Path) -> Result<NamedTempFile, UserError> {
-    crate::transfer::check_replaceable(file)
-        .and_then(|()| NamedTempFile::with_prefix_in(".jaco-backup", file.with_file_name("")))
-        .map_err(at_path(file))
-        .map_err(local)
-}
-
-async fn receive_file(transfer: Transfer, partial: NamedTempFile, file: &Path) -> Result<(), UserError> {
-    let failed = |error| local(at_path(file)(error));
-    let output = partial.reopen().map_err(failed)?;
-    let is_compressed = file.extension().is_some_and(|ending| ending == "gz" || ending == "tgz");
-    transfer
-        .receive(move |archive| write_archive(archive, &output, is_compressed).and_then(|()| output.sync_all()))
-        .await?;
-    partial.persist(file).map(drop).map_err(|error| failed(error.error))
-}
-
-fn write_archive(archive: &mut dyn Read, mut output: impl Write, is_compressed: bool) -> io::Result<()> {
-    if !is_compressed {
-        return io::copy(archive, &mut output).and_then(|_| output.flush());
-    }
-    let mut compressed = GzEncoder::new(output, Compression::fast());
-    io::copy(archive, &mut compressed).and_then(|_| compressed.try_finish())
 }

@@ -59,7 +59,12 @@ pub(super) enum Answers {
 
 pub(super) enum Answer {
     Data(Vec<u8>),
-    Progress { doing: String, bytes: u64 },
+    Progress {
+        doing: String,
+        bytes: u64,
+    },
+    /// The output so far is whole, and that of the next volume follows.
+    NextArchive,
     Done,
     Other,
 }
@@ -83,6 +88,7 @@ impl Answers {
                     Answer::Progress { doing, bytes }
                 }
                 Some(volume_event::Event::Done(_)) => Answer::Done,
+                Some(volume_event::Event::NextArchive(_)) => Answer::NextArchive,
                 None => Answer::Other,
             },
         })

@@ -46,6 +46,7 @@ fn not_here<T>() -> Result<Response<T>, Status> {
 #[tonic::async_trait]
 impl Volumes for FakeVolumes {
     type BackupStream = Events;
+    type BackupFrozenStream = Events;
     type RestoreStream = Events;
     type CopyFromComposeStream = Events;
     type MoveStream = Events;
@@ -68,6 +69,10 @@ impl Volumes for FakeVolumes {
     }
 
     async fn backup(&self, _: Request<VolumeOnNode>) -> Result<Response<Events>, Status> {
+        not_here()
+    }
+
+    async fn backup_frozen(&self, _: Request<FrozenBackupRequest>) -> Result<Response<Events>, Status> {
         not_here()
     }
 

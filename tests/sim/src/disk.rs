@@ -8,7 +8,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use jaco_proto::v1;
 use jaco_types::{DeploymentSpec, ErrorCode, Node, NodeId, UserError};
-use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room, cut_off};
+use jaco_volumes::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Room, Settled, Staged, cut_off};
 
 use crate::database::{Phase, Volume};
 use crate::random::Random;
@@ -161,7 +161,15 @@ impl Disk for HostDisk {
         refused(ErrorCode::Internal)
     }
 
-    fn run_pre_backup<'a>(&'a self, _: &'a str) -> Call<'a, bool> {
+    fn stage<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
+        refused(ErrorCode::Internal)
+    }
+
+    fn run_pre_backup<'a>(&'a self, _: &'a [String]) -> Call<'a, bool> {
         refused(ErrorCode::Internal)
     }
 }

@@ -127,6 +127,7 @@ Upgrades/Finish         yes    -      -        -     -    -        -
 Upgrades/Get            yes    -      -        yes   -    -        -
 Upgrades/Request        yes    -      -        yes   -    -        -
 Volumes/Backup          yes    -      -        yes   -    -        -
+Volumes/BackupFrozen    yes    -      -        yes   -    -        -
 Volumes/Choose          yes    -      -        yes   -    -        -
 Volumes/CopyFromCompose yes    -      -        yes   -    -        -
 Volumes/List            yes    yes    yes      yes   -    -        yes
@@ -369,6 +370,7 @@ fn every_call_that_writes_needs_a_majority() {
         "Upgrades/Get",
         "Upgrades/Request",
         "Volumes/Backup",
+        "Volumes/BackupFrozen",
         "Volumes/Choose",
         "Volumes/CopyFromCompose",
         "Volumes/Move",

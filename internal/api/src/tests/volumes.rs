@@ -5,7 +5,7 @@ use futures_util::stream::{self, BoxStream};
 use jaco_proto::v1::volume_action::Verb;
 use jaco_proto::v1::volumes_client::VolumesClient;
 use jaco_types::{ClusterMeta, DeploymentSpec};
-use jaco_volumes::{Call, Disk, Hold, OpenVolume, Peers};
+use jaco_volumes::{Call, Disk, Hold, OpenVolume, Peers, Settled, Staged};
 
 use super::*;
 
@@ -64,7 +64,15 @@ impl Disk for FakeDaemon {
         refused()
     }
 
-    fn run_pre_backup<'a>(&'a self, _: &'a str) -> Call<'a, bool> {
+    fn stage<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
+        refused()
+    }
+
+    fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
+        refused()
+    }
+
+    fn run_pre_backup<'a>(&'a self, _: &'a [String]) -> Call<'a, bool> {
         refused()
     }
 }
@@ -98,6 +106,27 @@ async fn a_command_is_audited_and_goes_to_its_node_by_a_call_that_the_node_knows
     let expected = ["remove data", "/jaco.v1.Internal/CommandVolume node-b", "/jaco.v1.Internal/Exec node-b"];
     assert_eq!(*server.fake.requests.lock().unwrap(), expected);
     assert_eq!(server.store.view().audit().filter(|record| record.event == "volume_remove").count(), 3);
+    server.end().await;
+}
+
+#[tokio::test]
+async fn a_frozen_backup_is_checked_for_each_volume_and_never_goes_to_a_node_that_would_stop_them() {
+    let server = Server::start(cluster_store(&["node-a", "node-b"]), Limits::default()).await;
+    for (level, names, freeze_limit_ms, refusal) in [
+        (6, ["data", "wal"], 1_000, Some(ErrorCode::VersionIncompatible)),
+        (7, ["data", "../wal"], 1_000, Some(ErrorCode::ValidationFailed)),
+        (7, ["data", "wal"], 0, Some(ErrorCode::ValidationFailed)),
+        (7, ["data", "wal"], 51_000, Some(ErrorCode::ValidationFailed)),
+        (7, ["data", "wal"], 1_000, None),
+    ] {
+        set_level(&server, level);
+        let engine_names = names.map(str::to_owned).into();
+        let request = v1::FrozenBackupRequest { host: "node-b".into(), engine_names, freeze_limit_ms };
+        let started = VolumesClient::new(server.channel.clone()).backup_frozen(request).await;
+        assert_eq!(started.err().map(|status| jaco_proto::from_status(&status).code), refusal, "{names:?}");
+    }
+    assert_eq!(*server.fake.requests.lock().unwrap(), ["/jaco.v1.Internal/CommandVolume node-b"]);
+    assert_eq!(server.store.view().audit().filter(|record| record.event == "volume_backup").count(), 2);
     server.end().await;
 }
 

@@ -84,7 +84,14 @@ impl Api {
                 format!("{} may not reach the host, whose volumes those of docker compose are", command.identity);
             return Err(UserError::new(ErrorCode::PrivilegeDenied, text));
         }
-        judge(&view, &command.identity, &command.volume).map(|()| view)
+        if matches!(command.verb, Verb::FrozenBackup(_)) && !view.cluster().is_some_and(ClusterMeta::has_volume_calls) {
+            let text = "a node runs a version that cannot freeze services: upgrade every node, or leave `--freeze` out";
+            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+        }
+        for volume in command.volumes() {
+            judge(&view, &command.identity, &volume)?;
+        }
+        Ok(view)
     }
 }
 
@@ -108,13 +115,15 @@ pub(super) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), Use
 
 fn audit(command: &Command, host: &Hostname) -> Transaction {
     let (event, other) = match &command.verb {
-        Verb::Backup => ("volume_backup", None),
+        Verb::Backup | Verb::FrozenBackup(_) => ("volume_backup", None),
         Verb::Restore(_) => ("volume_restore", None),
         Verb::Move(to) => ("volume_move", Some(("to", to.to_string()))),
         Verb::Remove => ("volume_remove", None),
         Verb::CopyFromCompose(source) => ("volume_copy_from_compose", Some(("from", source.name.clone()))),
     };
     let mut transaction = Transaction::new(&*command.identity);
-    transaction.audit(event, [("volume", command.volume.clone()), ("host", host.to_string())].into_iter().chain(other));
+    for volume in command.volumes() {
+        transaction.audit(event, [("volume", volume), ("host", host.to_string())].into_iter().chain(other.clone()));
+    }
     transaction
 }

@@ -1,5 +1,7 @@
 //! Converts commands on volumes to and from the messages of the calls that carry them. Pure.
 
+use std::time::Duration;
+
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt};
 use jaco_proto::v1::node_volume_request::command as wire;
@@ -8,7 +10,7 @@ use jaco_proto::v1::{
     self, exec_request, exec_response, node_exec_request, node_volume_request, restore_volume_request, volume_event,
 };
 use jaco_types::{DeploymentName, ErrorCode, Hostname, UserError};
-use jaco_volumes::{Command, Pieces, Restore, Verb, cut_off};
+use jaco_volumes::{Command, FrozenBackup, Pieces, Restore, Verb, cut_off};
 
 pub(super) fn malformed() -> UserError {
     UserError::new(ErrorCode::ValidationFailed, "the first message does not say what to do with which volume")
@@ -100,6 +102,10 @@ pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'
     });
     let verb = Some(match command.verb {
         Verb::Backup => wire::Verb::Backup(wire::Backup {}),
+        Verb::FrozenBackup(backup) => wire::Verb::FrozenBackup(wire::FrozenBackup {
+            other_engine_names: backup.other_volumes().to_vec(),
+            freeze_limit_ms: u64::try_from(backup.limit().as_millis()).unwrap_or(u64::MAX),
+        }),
         Verb::Restore(Restore { discards_content, deployment }) => {
             let deployment = deployment.map(String::from).unwrap_or_default();
             wire::Verb::Restore(wire::Restore { discards_content, deployment })
@@ -116,9 +122,14 @@ pub(super) fn to_node(command: Command, archive: Pieces<'static>) -> BoxStream<'
     stream::iter([first]).chain(rest).map(|message| v1::NodeVolumeRequest { message: Some(message) }).boxed()
 }
 
+pub(super) fn frozen_backup(other_volumes: Vec<String>, limit_ms: u64) -> Result<Verb, UserError> {
+    FrozenBackup::new(other_volumes, Duration::from_millis(limit_ms)).map(Verb::FrozenBackup)
+}
+
 pub(super) fn command(sent: node_volume_request::Command) -> Result<Command, UserError> {
     let verb = match sent.verb.ok_or_else(unknown_verb)? {
         wire::Verb::Backup(_) => Verb::Backup,
+        wire::Verb::FrozenBackup(sent) => frozen_backup(sent.other_engine_names, sent.freeze_limit_ms)?,
         wire::Verb::Restore(sent) => Verb::Restore(restore(sent.discards_content, &sent.deployment)),
         wire::Verb::MoveTo(to) => Verb::Move(Hostname::new(to)?),
         wire::Verb::Remove(_) => Verb::Remove,
@@ -154,7 +165,7 @@ pub(super) fn to_older_node(
         Verb::Restore(_) => (ActionVerb::Restore, String::new()),
         Verb::Move(to) => (ActionVerb::Move, to.into()),
         Verb::Remove => (ActionVerb::Remove, String::new()),
-        Verb::CopyFromCompose(_) => (ActionVerb::Unspecified, String::new()),
+        Verb::FrozenBackup(_) | Verb::CopyFromCompose(_) => (ActionVerb::Unspecified, String::new()),
     };
     let action =
         Some(v1::exec_start::Action::Volume(v1::VolumeAction { verb: verb.into(), host: host.to_string(), to }));
@@ -179,12 +190,14 @@ pub(super) fn verb(action: &v1::VolumeAction) -> Result<Verb, UserError> {
 }
 
 pub(super) fn to_exec(event: v1::VolumeEvent) -> v1::ExecResponse {
-    let event = event.event.map(|event| match event {
+    let event = event.event.and_then(|event| match event {
         volume_event::Event::Progress(volume_event::Progress { doing, bytes }) => {
-            exec_response::Event::Progress(v1::ExecProgress { doing, bytes })
+            Some(exec_response::Event::Progress(v1::ExecProgress { doing, bytes }))
         }
-        volume_event::Event::Data(piece) => exec_response::Event::Stdout(piece),
-        volume_event::Event::Done(_) => exec_response::Event::ExitCode(0),
+        volume_event::Event::Data(piece) => Some(exec_response::Event::Stdout(piece)),
+        volume_event::Event::Done(_) => Some(exec_response::Event::ExitCode(0)),
+        // No action of `Exec` has several archives.
+        volume_event::Event::NextArchive(_) => None,
     });
     v1::ExecResponse { event }
 }

@@ -272,3 +272,6 @@ impl DeploymentSpec {
         self.volumes.get(key).is_none_or(|volume| !volume.external && volume.driver_opts.is_empty())
     }
 }
+
+/// The longest time for which a backup may freeze containers. The ingress waits a minute for a replica that takes no data.
+pub const LONGEST_FREEZE: std::time::Duration = std::time::Duration::from_secs(50);

@@ -34,6 +34,9 @@ pub(super) struct DiskState {
     /// Holds that are in force, and that there have been.
     pub(super) holds: u32,
     pub(super) stops: u32,
+    /// Staged copies that were not discarded.
+    pub(super) staged: u32,
+    pub(super) job_ends_in: Duration,
     /// Volumes that a move has begun and not completed.
     incomplete: Vec<String>,
 }
@@ -117,8 +120,68 @@ impl Disk for MemoryDisk {
         done(Box::new(MemoryHold(self.clone())))
     }
 
-    fn run_pre_backup<'a>(&'a self, _: &'a str) -> Call<'a, bool> {
+    fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>> {
+        Box::pin(async move {
+            self.open(name).await?;
+            self.lock().staged += 1;
+            Ok(Box::new(MemoryStaged { disk: self.clone(), name: name.to_owned(), copy: Vec::new() })
+                as Box<dyn Staged>)
+        })
+    }
+
+    fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
+        let job = std::mem::take(&mut self.lock().job_ends_in);
+        Box::pin(async move {
+            sleep(job).await;
+            Ok(Box::new(self.clone()) as Box<dyn Settled>)
+        })
+    }
+
+    fn run_pre_backup<'a>(&'a self, _: &'a [String]) -> Call<'a, bool> {
         done(false)
+    }
+}
+
+impl Settled for MemoryDisk {
+    fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
+        self.lock().holds += 1;
+        let frozen = MemoryHold(*self);
+        Box::pin(async move {
+            let _frozen = frozen;
+            tokio::time::timeout(limit, work).await.map_err(|_| UserError::new(ErrorCode::CopyFailed, "late"))?
+        })
+    }
+}
+
+struct MemoryStaged {
+    disk: MemoryDisk,
+    name: String,
+    copy: Vec<u8>,
+}
+
+impl Staged for MemoryStaged {
+    fn measure(&mut self) -> Call<'_, Room> {
+        let disk = self.disk.lock();
+        done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes, is_empty: false })
+    }
+
+    /// It copies four times as fast as the database writes.
+    fn refresh(&mut self, _: Round) -> Call<'_, ()> {
+        let content = self.disk.lock().volumes[&self.name].clone();
+        Box::pin(async move {
+            sleep(TICK / 4 * u32::try_from(content.len() - self.copy.len()).unwrap()).await;
+            self.copy = content;
+            Ok(())
+        })
+    }
+
+    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+        done(stream::iter(self.copy.chunks(PIECE)).map(|piece| Ok(Bytes::copy_from_slice(piece))).boxed())
+    }
+
+    fn discard(self: Box<Self>) -> Call<'static, ()> {
+        self.disk.lock().staged -= 1;
+        done(())
     }
 }
 

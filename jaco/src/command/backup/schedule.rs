@@ -59,8 +59,8 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
             invocation
                 .warn(&format!("this replaces every setting of the schedule: --dir {directory} {flags} --at {at}"));
         }
-        if !arguments.sets.no_volumes {
-            invocation.warn("a service stops while its volume is copied, unless it has `pre_backup`");
+        if !arguments.sets.no_volumes && arguments.sets.freeze.limit.is_none() {
+            invocation.warn("a service stops while its volume is copied, unless it has `pre_backup`; see --freeze");
         }
     } else if arguments.off && Path::new(UNITS).join(TIMER).exists() {
         remove().await.map_err(failed)?;
@@ -91,16 +91,18 @@ fn invalid(text: String) -> UserError {
 
 /// The names and texts of both units. Pure.
 fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'static str, String); 2], UserError> {
-    let (Settings { keep, no_volumes, .. }, at) = (&arguments.sets, &arguments.at);
+    let (Settings { keep, no_volumes, freeze, .. }, at) = (&arguments.sets, &arguments.at);
     let [program, directory] = [program, directory].map(|path| path.to_string_lossy());
     let is_special = |character: char| character.is_control() || "\"\\%$\u{fffd}".contains(character);
     if let Some(text) = [&*program, &*directory, at].into_iter().find(|text| text.contains(is_special)) {
         return Err(invalid(format!("{text:?} has a character that systemd would read in its own way")));
     }
-    let (head, volumes) = (
-        "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup",
-        if *no_volumes { " --no-volumes" } else { "" },
-    );
+    let head = "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup";
+    let volumes = match freeze.limit {
+        Some(limit) => format!(" --freeze={}ms", limit.as_millis()),
+        None if *no_volumes => " --no-volumes".to_owned(),
+        None => String::new(),
+    };
     let service = format!(
         "{head}\nAfter=jaco.service\nRequiresMountsFor=\"{directory}\"\n{MARKED}\n\n[Service]\nType=oneshot\n\
          ExecStart=\"{program}\" backup --dir \"{directory}\" --keep {keep}{volumes}\n\

@@ -2,6 +2,7 @@
 //!
 //! A set appears under its name only when it is on disk. Old sets go only after that.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -17,14 +18,16 @@ use jaco_proto::v1::{ClusterStatusRequest, ListRequest, Volume};
 use jaco_types::{DATA_WAITS_DETAIL, ErrorCode, PUT_BACK_DETAIL, UserError};
 use sha2::{Digest, Sha256};
 
+use crate::command::NORMAL;
 use crate::command::cluster_upgrade::until_all_work;
-use crate::command::{NORMAL, volume};
+use crate::command::volume::backup::{Freeze, back_up, back_up_frozen};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::private_file;
 use crate::transfer::local;
 use crate::view::facts::BackupSet;
 use crate::view::simple::Sentence;
+use crate::view::volume::name;
 
 const NODES_RETURN: Duration = Duration::from_secs(60);
 const NOBODY: u32 = 65534;
@@ -37,6 +40,7 @@ pub(super) const LOCK: &str = ".jaco-lock";
 
 /// The flags for backup sets.
 #[derive(Debug, Args)]
+#[command(mut_arg("freeze", |flag| flag.requires("dir").conflicts_with("no_volumes")))]
 pub(super) struct Settings {
     /// Write state and volumes to a new folder in this directory.
     #[arg(long, value_name = "DIR")]
@@ -47,6 +51,8 @@ pub(super) struct Settings {
     /// Leave the volumes out.
     #[arg(long, requires = "dir")]
     pub(super) no_volumes: bool,
+    #[command(flatten)]
+    pub(super) freeze: Freeze,
 }
 
 impl Settings {
@@ -147,21 +153,19 @@ async fn fill(
             .missing
             .iter()
             .filter(|volume| !volume.services.is_empty() && !listed.unanswered.contains_key(&volume.host));
-        index.missing.extend(gone.map(|volume| {
-            format!("{} of {}: it is missing; see `jaco status`", crate::view::volume::name(volume), volume.host)
-        }));
+        index.missing.extend(
+            gone.map(|volume| format!("{} of {}: it is missing; see `jaco status`", name(volume), volume.host)),
+        );
         let deadline = Deadline::after(VOLUMES_LIMIT);
-        for volume in listed.volumes.iter().filter(|volume| !volume.services.is_empty()) {
+        for group in groups(&listed.volumes, settings.freeze.limit.is_some()) {
             let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
-            let saved = share.limit(save(client, volume, set, invocation)).await;
+            let saved = share.limit(save(client, &group, set, settings.freeze.limit, invocation)).await;
             match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
-                Ok(saved) => index.volumes.push(saved),
-                Err(error) => index.missing.push(format!(
-                    "{} of {}: {}",
-                    crate::view::volume::name(volume),
-                    volume.host,
-                    error.message
-                )),
+                Ok(saved) => index.volumes.extend(saved),
+                Err(error) => {
+                    let names = group.iter().map(|volume| format!("{} of {}", name(volume), volume.host));
+                    index.missing.push(format!("{}: {}", Vec::from_iter(names).join(", "), error.message));
+                }
             }
         }
     }
@@ -179,18 +183,45 @@ async fn check_is_current(client: &Client, volume: &Volume, deadline: Deadline) 
     }
 }
 
+/// The volumes in use, as they are copied together: with a freeze those of one deployment on one node, and otherwise each alone.
+fn groups(volumes: &[Volume], freezes: bool) -> Vec<Vec<&Volume>> {
+    let used = volumes.iter().filter(|volume| !volume.services.is_empty());
+    if !freezes {
+        return used.map(|volume| vec![volume]).collect();
+    }
+    let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for volume in used {
+        groups.entry((&volume.deployment, &volume.host)).or_default().push(volume);
+    }
+    groups.into_values().collect()
+}
+
 async fn save(
     client: &Client,
-    volume: &Volume,
+    volumes: &[&Volume],
     set: &Path,
+    freeze_limit: Option<Duration>,
     invocation: &Invocation<'_>,
-) -> Result<SavedVolume, UserError> {
-    check_is_current(client, volume, invocation.deadline(NORMAL)).await?;
+) -> Result<Vec<SavedVolume>, UserError> {
     // The names come from another node, and must not lead out of the folder.
-    let file = format!("{}@{}.tar.gz", volume.engine_name, volume.host).replace('/', "_");
-    volume::back_up(client, volume, &set.join(&file), invocation).await?;
-    let sha256 = digest(&set.join(&file)).map_err(local)?;
-    Ok(SavedVolume { volume: crate::view::volume::name(volume), node: volume.host.clone(), file, sha256 })
+    let file_of = |volume: &Volume| format!("{}@{}.tar.gz", volume.engine_name, volume.host).replace('/', "_");
+    let paths = Vec::from_iter(volumes.iter().map(|volume| set.join(file_of(volume))));
+    if let Some(first) = volumes.first() {
+        check_is_current(client, first, invocation.deadline(NORMAL)).await?;
+    }
+    if let Some(limit) = freeze_limit {
+        back_up_frozen(client, volumes, &paths, limit, invocation).await?;
+    } else {
+        for (volume, path) in volumes.iter().zip(&paths) {
+            back_up(client, volume, path, invocation).await?;
+        }
+    }
+    let mut saved = Vec::new();
+    for (volume, path) in volumes.iter().zip(&paths) {
+        let (file, sha256) = (file_of(volume), digest(path).map_err(local)?);
+        saved.push(SavedVolume { volume: name(volume), node: volume.host.clone(), file, sha256 });
+    }
+    Ok(saved)
 }
 
 pub(super) fn digest(path: &Path) -> io::Result<String> {
@@ -200,5 +231,23 @@ pub(super) fn digest(path: &Path) -> io::Result<String> {
             0 => return Ok(crate::text::hex(&hash.finalize())),
             count => hash.update(&buffer[..count]),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_freeze_takes_the_used_volumes_of_one_deployment_on_one_node() {
+        let volumes = [("shop", "n1", 1), ("blog", "n1", 1), ("shop", "n2", 1), ("shop", "n1", 1), ("shop", "n1", 0)]
+            .map(|(deployment, host, users)| Volume {
+                deployment: deployment.into(),
+                host: host.into(),
+                services: vec!["db".into(); users],
+                ..Volume::default()
+            });
+        let sizes = |freezes| Vec::from_iter(groups(&volumes, freezes).iter().map(Vec::len));
+        assert_eq!((sizes(true), sizes(false)), (vec![1, 2, 1], vec![1; 4]));
     }
 }

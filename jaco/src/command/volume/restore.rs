@@ -9,8 +9,9 @@ use jaco_client::Client;
 use jaco_proto::v1::{ChooseCopyRequest, GetDeploymentsRequest, ListRequest, ListVolumesResponse, Volume};
 use jaco_types::{ErrorCode, UserError};
 
+use super::backup::back_up;
 use super::choice::Choice;
-use super::{NORMAL, back_up, done, find_for};
+use super::{NORMAL, done, find_for};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::transfer::{Transfer, VolumeCommand, local};

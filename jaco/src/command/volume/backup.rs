@@ -1,0 +1,140 @@
+//! `volume backup`: writes the archives of volumes to files, which appear only when they are whole.
+
+use std::io::{self, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use jaco_archive::at_path;
+use jaco_client::Client;
+use jaco_proto::v1::{ListVolumesResponse, Volume};
+use jaco_types::{ErrorCode, LONGEST_FREEZE, UserError};
+use tempfile::NamedTempFile;
+
+use super::choice::Choice;
+use super::{done, find_for};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::text::parse_duration;
+use crate::transfer::{Transfer, VolumeCommand, local};
+use crate::view::volume::name;
+
+/// Arguments of `volume backup`.
+#[derive(Debug, Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    volume: Choice,
+    /// The file, compressed if it ends in .gz; - is standard output.
+    file: PathBuf,
+    #[command(flatten)]
+    freeze: Freeze,
+}
+
+/// The flag for a backup that stops no service.
+#[derive(Debug, Args)]
+pub struct Freeze {
+    /// Stop no service: copy while they run, and freeze them for the last changes, this long at most [default: 10s].
+    ///
+    /// The backup has what a power cut would leave. Its node needs room for one more copy.
+    #[arg(
+        id = "freeze",
+        long = "freeze",
+        value_name = "LIMIT",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "10s",
+        value_parser = parse_limit
+    )]
+    pub limit: Option<Duration>,
+}
+
+/// A schedule must not be stored with a limit that each of its runs would be refused for.
+fn parse_limit(text: &str) -> Result<Duration, String> {
+    let limit = parse_duration(text)?;
+    if !(Duration::from_millis(1)..=LONGEST_FREEZE).contains(&limit) {
+        return Err(format!("it must be from 1ms to {}s: requests would fail after that", LONGEST_FREEZE.as_secs()));
+    }
+    Ok(limit)
+}
+
+pub(super) async fn run(
+    Arguments { volume, file, freeze }: &Arguments,
+    client: &Client,
+    listed: &ListVolumesResponse,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let is_piped = file == Path::new("-");
+    if is_piped && io::stdout().is_terminal() {
+        return Err(UserError::new(ErrorCode::Usage, "an archive is not written to a terminal; name a file").into());
+    }
+    let partial = (!is_piped).then(|| begin_file(file)).transpose()?;
+    let volume = find_for(volume, listed, VolumeCommand::Backup, invocation)?;
+    let mut transfer = match freeze.limit {
+        Some(limit) => Transfer::of_frozen(client, &[volume], limit, invocation).await?,
+        None => Transfer::of_volume(client, volume, VolumeCommand::Backup, invocation).await?,
+    };
+    let Some(partial) = partial else {
+        return Ok(transfer.receive(|archive| write_archive(archive, io::stdout(), false)).await?);
+    };
+    receive_files(transfer, vec![(partial, file)]).await?;
+    let (name, host) = (name(volume), &volume.host);
+    done(format!("Wrote {name} of {host} to {}.", file.display()), &name, host, invocation)
+}
+
+/// Backs up a listed volume, as `volume backup` does.
+pub async fn back_up(
+    client: &Client,
+    volume: &Volume,
+    file: &Path,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    let partial = begin_file(file)?;
+    let transfer = Transfer::of_volume(client, volume, VolumeCommand::Backup, invocation).await?;
+    receive_files(transfer, vec![(partial, file)]).await
+}
+
+/// Backs up listed volumes of one node as of one moment, each to its file.
+pub async fn back_up_frozen(
+    client: &Client,
+    volumes: &[&Volume],
+    files: &[PathBuf],
+    limit: Duration,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    let partials =
+        files.iter().map(|file| Ok((begin_file(file)?, file.as_path()))).collect::<Result<_, UserError>>()?;
+    receive_files(Transfer::of_frozen(client, volumes, limit, invocation).await?, partials).await
+}
+
+/// A temporary file beside `file`. It is made first, so that a wrong path stops no service.
+fn begin_file(file: &Path) -> Result<NamedTempFile, UserError> {
+    crate::transfer::check_replaceable(file)
+        .and_then(|()| NamedTempFile::with_prefix_in(".jaco-backup", file.with_file_name("")))
+        .map_err(at_path(file))
+        .map_err(local)
+}
+
+/// No file appears before all archives are whole.
+async fn receive_files(mut transfer: Transfer, files: Vec<(NamedTempFile, &Path)>) -> Result<(), UserError> {
+    for (partial, file) in &files {
+        let output = partial.reopen().map_err(at_path(file)).map_err(local)?;
+        let is_compressed = file.extension().is_some_and(|ending| ending == "gz" || ending == "tgz");
+        transfer
+            .receive(move |archive| write_archive(archive, &output, is_compressed).and_then(|()| output.sync_all()))
+            .await?;
+    }
+    for (partial, file) in files {
+        partial.persist(file).map_err(|failed| local(at_path(file)(failed.error)))?;
+    }
+    Ok(())
+}
+
+fn write_archive(archive: &mut dyn Read, mut output: impl Write, is_compressed: bool) -> io::Result<()> {
+    if !is_compressed {
+        return io::copy(archive, &mut output).and_then(|_| output.flush());
+    }
+    let mut compressed = GzEncoder::new(output, Compression::fast());
+    io::copy(archive, &mut compressed).and_then(|_| compressed.try_finish())
+}
