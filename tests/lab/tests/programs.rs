@@ -3,6 +3,7 @@
 use jaco_e2e::{Case, Shared, cases};
 
 use crate::projects;
+use crate::support::cluster::options;
 
 const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../programs");
 
@@ -11,6 +12,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::nginx_follows_the_replicas_behind_it_without_a_failed_request,
     self::a_probe_and_the_share_of_errors_judge_a_release,
     self::a_project_moves_in_from_compose_and_keeps_all_its_data,
+    self::a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon,
     // It removes a node, so it comes last.
     self::a_database_never_starts_empty_by_surprise,
 ];
@@ -59,4 +61,39 @@ fn a_database_never_starts_empty_by_surprise(fixture: &mut Fixture) -> anyhow::R
 
 fn a_project_moves_in_from_compose_and_keeps_all_its_data(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.check("moving-in")
+}
+
+fn a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon(fixture: &mut Fixture) -> anyhow::Result<()> {
+    const IS_FROZEN: &str = "docker ps --quiet --filter status=paused | grep --quiet .";
+    fixture.check("steady")?;
+    let (host, script) = (fixture.0.lab.host(1), |text: &str| fixture.0.script(1, "steady", text));
+    let until_frozen = |limit: &str| {
+        let backup = format!("setsid jaco volume backup steady/left left.tar --freeze={limit} >said 2>&1 </dev/null &");
+        script(&format!("{backup} timeout 60 sh -c 'until {IS_FROZEN}; do :; done'"))
+    };
+    let until_thawed = || script(&format!("timeout 20 sh -c 'while {IS_FROZEN}; do sleep 0.1; done'"));
+
+    let has_no_staged_copy = "soon lacks jaco-staged docker volume ls";
+    fixture.0.script(2, "steady", has_no_staged_copy)?;
+
+    until_frozen("5s")?;
+    host.jacod().pause()?;
+    let thawed = script(IS_FROZEN).and_then(|()| until_thawed());
+    host.jacod().resume()?;
+    thawed?;
+    script(&format!("soon grep --quiet 'no backup was made' said; {has_no_staged_copy}"))?;
+    fixture.0.settled()?;
+
+    until_frozen("50s")?;
+    host.jacod().pause()?;
+    let was_frozen = script(IS_FROZEN);
+    host.jacod().kill9()?;
+    let thawed = was_frozen.and_then(|()| until_thawed());
+    host.start_jacod(&options())?;
+    thawed?;
+    fixture.0.settled()?;
+    script(&format!("{has_no_staged_copy}; test ! -e left.tar"))?;
+    script(
+        "jaco status steady/twin -o json | jq --exit-status '.replicas[0] | .state == \"running\" and (.restart_count // 0) == 0'",
+    )
 }
