@@ -73,8 +73,13 @@ pub(crate) async fn back_up(
         let settled = output.while_wanted(copy_live(volumes, names, &mut copies, output)).await?;
         output.progress("copying the rest, with its services frozen", 0);
         // It is short, and goes on without the client, so that the node knows when the containers run again.
-        settled.freeze_for(limit, Box::pin(refresh(&mut copies, Round::Last))).await?;
-        output.progress("sending the copy, with its services running", 0);
+        let mut took = Duration::ZERO;
+        let last_round = async {
+            let began = Instant::now();
+            refresh(&mut copies, Round::Last).await.map(|()| took = began.elapsed())
+        };
+        settled.freeze_for(limit, Box::pin(last_round)).await?;
+        output.progress(&format!("sending the copy, after a freeze of {:.1} s", took.as_secs_f32()), 0);
         output.while_wanted(send(&mut copies, output)).await
     };
     let ended = ended.await;

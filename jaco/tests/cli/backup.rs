@@ -180,3 +180,18 @@ fn a_recovery_warns_and_is_refused_without_yes() {
     let end = with_jacod(script, &["cluster", "recover"]);
     assert_eq!((end.code, end.stderr.as_str()), (2, "Error: usage: recover --json\n"));
 }
+
+#[test]
+fn flags_of_a_freeze_that_do_not_fit_are_refused_before_anything_is_copied() {
+    let fake = Fake::start();
+    for (flags, named) in [
+        ("volume backup shop/data a.tar --freeze-limit 5s", "--freeze"),
+        ("volume backup shop/data a.tar --freeze --freeze-limit 51s", "from 1ms to 50s"),
+        ("backup schedule --dir /none --freeze --freeze-limit 0", "from 1ms to 50s"),
+        ("backup --dir /none --freeze --no-volumes", "--no-volumes"),
+        ("backup --file a --freeze", "--freeze"),
+    ] {
+        let end = run(&mut jaco_at(&fake.socket(), &Vec::from_iter(flags.split(' '))));
+        assert!(end.code == 2 && end.stderr.contains(named), "{flags}: {end:?}");
+    }
+}

@@ -68,8 +68,9 @@ fn a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon(fixture: &mu
     fixture.check("steady")?;
     let (host, script) = (fixture.0.lab.host(1), |text: &str| fixture.0.script(1, "steady", text));
     let until_frozen = |limit: &str| {
-        let backup = format!("setsid jaco volume backup steady/left left.tar --freeze={limit} >said 2>&1 </dev/null &");
-        script(&format!("{backup} timeout 60 sh -c 'until {IS_FROZEN}; do :; done'"))
+        let backup = format!("jaco volume backup steady/left left.tar --freeze --freeze-limit {limit}");
+        let backup = format!("setsid {backup} >said 2>&1 </dev/null &");
+        script(&format!("{backup} timeout 200 sh -c 'until {IS_FROZEN}; do sleep 0.05; done'"))
     };
     let until_thawed = || script(&format!("timeout 20 sh -c 'while {IS_FROZEN}; do sleep 0.1; done'"));
 
@@ -81,7 +82,7 @@ fn a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon(fixture: &mu
     let thawed = script(IS_FROZEN).and_then(|()| until_thawed());
     host.jacod().resume()?;
     thawed?;
-    script(&format!("soon grep --quiet 'no backup was made' said; {has_no_staged_copy}"))?;
+    script(&format!("soon grep --quiet 'given up' said; {has_no_staged_copy}"))?;
     fixture.0.settled()?;
 
     until_frozen("50s")?;

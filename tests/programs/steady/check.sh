@@ -12,7 +12,7 @@ before=$(states)
 last=$(acknowledged)
 ln -s /var/backups/steady sets
 jaco backup --dir /var/backups/steady --freeze
-exits 1 'within the freeze of 1ms*pre_backup' jaco volume backup steady/data late.tar --freeze=1ms
+exits 1 'within the freeze of 1ms*pre_backup' jaco volume backup steady/data late.tar --freeze --freeze-limit 1ms
 test ! -e late.tar
 thawed_at=$(acknowledged)
 has_gone_on() { (($(acknowledged) > thawed_at)); }

@@ -184,17 +184,17 @@ impl Failure {
         match self {
             Failure::Late => {
                 let text = format!(
-                    "the last changes were not copied within the freeze of {}, so no backup was made, and the services go on. Allow a \
-                     longer one with `--freeze=30s`, choose a quieter time, or leave `--freeze` out and dump with `pre_backup`",
+                    "the last changes were not copied within the freeze of {}, so the copy was given up. Raise `--freeze-limit`, choose \
+                     a quieter time, or leave `--freeze` out and dump with `pre_backup`",
                     humantime::format_duration(limit)
                 );
                 UserError::new(ErrorCode::CopyFailed, text).with("freeze_limit_ms", limit.as_millis())
             }
             Failure::NotFrozen(reason) => {
-                copy_failed(format!("the containers on the volume were not frozen, so no backup was made: {reason}"))
+                copy_failed(format!("the containers on the volume were not frozen, so the copy was given up: {reason}"))
             }
             Failure::FreezerLost => copy_failed(
-                "the helper container that freezes the services has ended, so no backup was made; try again",
+                "the helper container that freezes the services has ended, so the copy was given up; try again",
             ),
             Failure::OfWork(error) => error,
         }

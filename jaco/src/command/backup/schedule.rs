@@ -59,7 +59,7 @@ pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> R
             invocation
                 .warn(&format!("this replaces every setting of the schedule: --dir {directory} {flags} --at {at}"));
         }
-        if !arguments.sets.no_volumes && arguments.sets.freeze.limit.is_none() {
+        if !arguments.sets.no_volumes && arguments.sets.freeze.limit().is_none() {
             invocation.warn("a service stops while its volume is copied, unless it has `pre_backup`; see --freeze");
         }
     } else if arguments.off && Path::new(UNITS).join(TIMER).exists() {
@@ -98,8 +98,11 @@ fn units(program: &Path, directory: &Path, arguments: &Arguments) -> Result<[(&'
         return Err(invalid(format!("{text:?} has a character that systemd would read in its own way")));
     }
     let head = "# Written by `jaco backup schedule`.\n[Unit]\nDescription=JACO backup";
-    let volumes = match freeze.limit {
-        Some(limit) => format!(" --freeze={}ms", limit.as_millis()),
+    let volumes = match freeze.limit() {
+        Some(limit) => {
+            let limit = humantime::format_duration(limit).to_string().replace(' ', "");
+            format!(" --freeze --freeze-limit {limit}")
+        }
         None if *no_volumes => " --no-volumes".to_owned(),
         None => String::new(),
     };

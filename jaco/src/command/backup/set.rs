@@ -157,17 +157,19 @@ async fn fill(
             gone.map(|volume| format!("{} of {}: it is missing; see `jaco status`", name(volume), volume.host)),
         );
         let deadline = Deadline::after(VOLUMES_LIMIT);
-        for group in groups(&listed.volumes, settings.freeze.limit.is_some()) {
+        let mut failed_by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for group in groups(&listed.volumes, settings.freeze.limit().is_some()) {
             let share = Deadline::after(deadline.left().unwrap_or_default() / 2);
-            let saved = share.limit(save(client, &group, set, settings.freeze.limit, invocation)).await;
+            let saved = share.limit(save(client, &group, set, settings.freeze.limit(), invocation)).await;
             match saved.unwrap_or_else(|| Err(local("it takes too long"))) {
                 Ok(saved) => index.volumes.extend(saved),
                 Err(error) => {
                     let names = group.iter().map(|volume| format!("{} of {}", name(volume), volume.host));
-                    index.missing.push(format!("{}: {}", Vec::from_iter(names).join(", "), error.message));
+                    failed_by_reason.entry(error.message).or_default().extend(names);
                 }
             }
         }
+        index.missing.extend(failed_by_reason.iter().map(|(reason, names)| format!("{}: {reason}", names.join(", "))));
     }
     private_file::write(&set.join(INDEX), serde_json::to_vec_pretty(&index).map_err(local)?)?;
     Ok(index)

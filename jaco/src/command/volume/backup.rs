@@ -32,31 +32,34 @@ pub struct Arguments {
     freeze: Freeze,
 }
 
-/// The flag for a backup that stops no service.
+/// The flags for a backup that stops no service.
 #[derive(Debug, Args)]
 pub struct Freeze {
-    /// Stop no service: copy while they run, and freeze them for the last changes, this long at most [default: 10s].
+    /// Stop no service: copy while they run, and freeze them for the last changes.
     ///
     /// The backup has what a power cut would leave. Its node needs room for one more copy.
-    #[arg(
-        id = "freeze",
-        long = "freeze",
-        value_name = "LIMIT",
-        num_args = 0..=1,
-        require_equals = true,
-        default_missing_value = "10s",
-        value_parser = parse_limit
-    )]
-    pub limit: Option<Duration>,
+    #[arg(long)]
+    freeze: bool,
+    /// The backup fails if its freeze would last longer; at most 50s.
+    #[arg(long, value_name = "DURATION", default_value = "10s", requires = "freeze", value_parser = parse_limit)]
+    freeze_limit: Duration,
+}
+
+impl Freeze {
+    /// `None` for a backup that stops the services.
+    pub fn limit(&self) -> Option<Duration> {
+        self.freeze.then_some(self.freeze_limit)
+    }
 }
 
 /// A schedule must not be stored with a limit that each of its runs would be refused for.
 fn parse_limit(text: &str) -> Result<Duration, String> {
     let limit = parse_duration(text)?;
     if !(Duration::from_millis(1)..=LONGEST_FREEZE).contains(&limit) {
-        return Err(format!("it must be from 1ms to {}s: requests would fail after that", LONGEST_FREEZE.as_secs()));
+        return Err(format!("it must be from 1ms to {}s", LONGEST_FREEZE.as_secs()));
     }
-    Ok(limit)
+    // The daemon counts in milliseconds.
+    Ok(Duration::new(limit.as_secs(), limit.subsec_millis() * 1_000_000))
 }
 
 pub(super) async fn run(
@@ -71,7 +74,7 @@ pub(super) async fn run(
     }
     let partial = (!is_piped).then(|| begin_file(file)).transpose()?;
     let volume = find_for(volume, listed, VolumeCommand::Backup, invocation)?;
-    let mut transfer = match freeze.limit {
+    let mut transfer = match freeze.limit() {
         Some(limit) => Transfer::of_frozen(client, &[volume], limit, invocation).await?,
         None => Transfer::of_volume(client, volume, VolumeCommand::Backup, invocation).await?,
     };

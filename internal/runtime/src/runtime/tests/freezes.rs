@@ -118,7 +118,7 @@ async fn the_daemon_ends_the_freeze_of_a_freezer_that_dies_or_hangs() {
             (!dies).then_some(freezer)
         };
         let (result, _hanging) = tokio::join!(settled.freeze_for(LIMIT, async { Ok(()) }), freezing);
-        assert!(result.unwrap_err().message.contains("no backup was made"));
+        assert!(result.unwrap_err().message.contains("the copy was given up"));
         assert!(!is_paused(&fixture));
     }
 }
