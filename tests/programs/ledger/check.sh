@@ -32,7 +32,7 @@ jaco volume backup ledger/data saved.tar.gz
 jaco stop ledger --wait
 soon docker volume rm jaco_ledger_data
 exits 9 'data_missing*jaco volume start-empty ledger/data' jaco start ledger --wait
-refuses 'ledger/data of host1: it is missing' jaco backup --dir /var/backups/ledger
+refuses 'ledger/data of host1: it is missing' jaco backup --dir sets
 head -c 1M saved.tar.gz >cut.tar.gz
 refuses copy_failed jaco volume restore ledger/data cut.tar.gz --node host1
 exits 9 data_missing jaco restart ledger --wait

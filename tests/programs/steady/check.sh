@@ -10,8 +10,7 @@ apply
 soon acknowledged
 before=$(states)
 last=$(acknowledged)
-ln -s /var/backups/steady sets
-jaco backup --dir /var/backups/steady --freeze
+jaco backup --dir sets --freeze
 exits 1 'within the freeze of 1ms*pre_backup' jaco volume backup steady/data late.tar --freeze --freeze-limit 1ms
 test ! -e late.tar
 thawed_at=$(acknowledged)
