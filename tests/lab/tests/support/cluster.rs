@@ -229,14 +229,16 @@ pub(crate) fn erase(host: &Host) -> anyhow::Result<()> {
     }
     host.wait_for_docker(Duration::from_secs(60))?;
     // The engine may still be creating a container or a network for the daemon, which only the second pass finds. It keeps the daemon's
-    // connection until it has done that. It may also still be removing a container, and refuses a second removal until then.
+    // connection until it has done that, but some other connections for good. It may also still be removing a container, and refuses a
+    // second removal until then.
     let script = "for pass in 1 2; do\n\
                   for attempt in $(seq 100); do containers=$(docker ps --all --quiet)\n\
                   if [ -z \"$containers\" ] || docker rm --force --volumes $containers; then break; fi\n\
                   [ $attempt -lt 100 ]; sleep 0.1; done\n\
                   networks=$(docker network ls --quiet --filter type=custom)\n\
                   [ -z \"$networks\" ] || docker network rm $networks\n\
-                  timeout 60 sh -c 'while grep -q \" 03 .*/docker.sock$\" /proc/net/unix; do sleep 0.05; done'\n\
+                  is_busy='grep -q \" 03 .*/docker.sock$\" /proc/net/unix'\n\
+                  [ $pass = 2 ] || timeout 5 sh -c \"while $is_busy; do sleep 0.05; done\" || true\n\
                   done\njacod --config /dev/null clean-network\nip address flush dev eth0 secondary\n\
                   find /var/lib/jaco -mindepth 1 -delete";
     host.run(&["sh", "-ec", script])?.ok().map(|_| ()).context("clearing a host")
