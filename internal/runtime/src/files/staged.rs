@@ -5,22 +5,23 @@
 use bollard::models::VolumeCreateRequest;
 use jaco_archive::helper::Operation;
 use jaco_archive::{Room, Round};
-use jaco_types::{UserError, label, store_key};
+use jaco_types::{ErrorCode, UserError, label, store_key};
 
 use super::Files;
 use super::helper::{Helper, Pieces, nothing, root};
 use super::layout::Location;
 use super::ledger::{Ledger, Phase};
+use crate::engine::Volume;
 
 const PREFIX: &str = "jaco-staged-";
+const LABEL: &str = "jaco.staged";
 /// The directories of the helper.
 const SOURCE: usize = 0;
 const COPY: usize = 1;
 
-pub(crate) fn is_staged(name: &str) -> bool {
-    // A compose file may give its volume a similar name.
-    let is_key = |key: &str| key.len() == store_key("").len() && key.bytes().all(|byte| byte.is_ascii_hexdigit());
-    name.strip_prefix(PREFIX).is_some_and(is_key)
+/// The name proves nothing, as a compose file may give its volume any.
+pub(crate) fn is_staged(volume: &Volume) -> bool {
+    volume.labels.contains_key(LABEL)
 }
 
 /// A staged copy. After its drop it is deleted by [`Files::remove_left_staged`].
@@ -37,10 +38,15 @@ impl Files {
         let (_command, location) = (self.volume_commands.lock(&name).await, Location::Volume(name.clone()));
         let view = self.store.view();
         let cluster = view.cluster().map(|cluster| (label::CLUSTER_ID.to_owned(), cluster.cluster_id.clone()));
-        let labels = Some(cluster.into_iter().collect());
-        // The helper of a daemon that has died may still write to the last copy.
-        if self.engine.volume(&name).await?.is_some() {
-            self.delete_data(&location).await?;
+        let labels = Some(cluster.into_iter().chain([(LABEL.to_owned(), "true".to_owned())]).collect());
+        match self.engine.volume(&name).await? {
+            // The helper of a daemon that has died may still write to the last copy.
+            Some(left) if is_staged(&left) => self.delete_data(&location).await?,
+            Some(_) => {
+                let text = format!("another volume has the name {name}, which `--freeze` needs; leave that flag out");
+                return Err(UserError::new(ErrorCode::Conflict, text));
+            }
+            None => {}
         }
         Ledger::in_phase(Phase::New).write(&self.options.layout, &location).await?;
         self.engine.create_volume(VolumeCreateRequest { name: Some(name), labels, ..Default::default() }).await?;
@@ -50,10 +56,10 @@ impl Files {
 
     /// Deletes the copies of backups that were cut off.
     pub(crate) async fn remove_left_staged(&self) -> Result<(), UserError> {
-        for name in self.volumes_with_ledger().filter(|name| is_staged(name)) {
+        for name in self.volumes_with_ledger().filter(|name| name.starts_with(PREFIX)) {
             let location = Location::Volume(name.clone());
             let Some(_no_backup) = self.volume_commands.try_lock(&name) else { continue };
-            if Ledger::read(&self.options.layout, &location).await?.is_some_and(|ledger| ledger.phase == Phase::New) {
+            if self.engine.volume(&name).await?.as_ref().is_some_and(is_staged) {
                 self.delete_data(&location).await?;
             }
         }

@@ -86,7 +86,7 @@ impl Runtime {
         let mut found = Vec::new();
         for volume in self.engine().volumes(label::CLUSTER_ID, &self.cluster_id()).await? {
             let ledger = self.shared.ledger(&Location::Volume(volume.name.clone())).await?;
-            if !is_staged(&volume.name) {
+            if !is_staged(&volume) {
                 found.push((volume, ledger));
             }
         }

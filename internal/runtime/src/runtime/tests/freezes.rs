@@ -161,18 +161,21 @@ async fn a_second_freeze_begins_after_the_first() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_staged_copy_of_a_backup_that_was_cut_off_is_not_listed_and_is_deleted() {
+async fn a_staged_copy_that_was_left_is_deleted_and_a_users_volume_of_such_a_name_is_not() {
     const LEFT: &str = "jaco-staged-3f9a1c3f9a1c";
-    let folder = tempfile::tempdir().unwrap();
-    let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
-    Ledger::in_phase(Phase::New).write(&layout, &Location::Volume(LEFT.to_owned())).await.unwrap();
-    let fixture = Fixture::with(|options| options.files.layout = layout);
-    let labels = [(label::CLUSTER_ID.to_owned(), "c1".to_owned())].into();
-    let volume = Volume { name: LEFT.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
-    fixture.engine.state().volumes.insert(LEFT.to_owned(), volume);
-    fixture.want("image", 1);
-    fixture.running().await;
-    assert!(fixture.runtime.volumes().await.unwrap().is_empty());
-    fixture.runtime.tend_idle_volumes().await.unwrap();
-    assert!(fixture.engine.state().volumes.is_empty());
+    for is_staged in [true, false] {
+        let folder = tempfile::tempdir().unwrap();
+        let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
+        Ledger::in_phase(Phase::New).write(&layout, &Location::Volume(LEFT.to_owned())).await.unwrap();
+        let fixture = Fixture::with(|options| options.files.layout = layout);
+        let labels = [(label::CLUSTER_ID, "c1")].into_iter().chain(is_staged.then_some(("jaco.staged", "true")));
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let volume = Volume { name: LEFT.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
+        fixture.engine.state().volumes.insert(LEFT.to_owned(), volume);
+        fixture.want("image", 1);
+        fixture.running().await;
+        assert_eq!(fixture.runtime.volumes().await.unwrap().is_empty(), is_staged);
+        fixture.runtime.tend_idle_volumes().await.unwrap();
+        assert_eq!(fixture.engine.state().volumes.is_empty(), is_staged);
+    }
 }
