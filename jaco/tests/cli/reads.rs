@@ -135,8 +135,10 @@ fn events_come_from_the_audit_log_and_from_replicas() {
         change(ReplicaState::Running, None, 1000),
     ];
     fake.script.change(status);
-    let applied =
-        AuditEvent { ts_ms: now - 2000, ..audit_event(7, "apply", &[("deployment", "shop"), ("revision", "3")]) };
+    let applied = AuditEvent {
+        ts_ms: now - 2000,
+        ..audit_event(7, "rollout_aborted", &[("deployment", "shop"), ("service", "db")])
+    };
     let node_down = AuditEvent { ts_ms: now - 500, ..audit_event(9, "node_down", &[("hostname", "n2")]) };
     let of_db = [("deployment", "shop"), ("service", "db"), ("replica_id", "shop-db-0")];
     let killed = AuditEvent { ts_ms: now - 700, ..audit_event(8, "oom_killed", &of_db) };
@@ -147,7 +149,8 @@ fn events_come_from_the_audit_log_and_from_replicas() {
             |event: &Value| format!("{} {}", event["object"].as_str().unwrap(), event["event"].as_str().unwrap());
         json.as_array().unwrap().iter().map(text).collect()
     };
-    let all = ["shop-web-0 failed", "shop apply", "shop-web-0 running", "shop-db-0 oom_killed", "n2 node_down"];
+    let all =
+        ["shop-web-0 failed", "shop rollout_aborted", "shop-web-0 running", "shop-db-0 oom_killed", "n2 node_down"];
     assert_eq!(events(&["events", "-o", "json"]), all);
     assert_eq!(events(&["events", "shop", "-o", "json"]), all[..4]);
     assert_eq!(events(&["events", "shop/web", "-o", "json"]), all[..3]);

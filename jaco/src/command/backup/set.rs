@@ -165,7 +165,12 @@ async fn fill(
                 Ok(saved) => index.volumes.extend(saved),
                 Err(error) => {
                     let names = group.iter().map(|volume| format!("{} of {}", name(volume), volume.host));
-                    failed_by_reason.entry(error.message).or_default().extend(names);
+                    // The advice about a freeze is long, and the same for each group.
+                    if settings.freeze.limit().is_some() {
+                        failed_by_reason.entry(error.message).or_default().extend(names);
+                    } else {
+                        index.missing.extend(names.map(|name| format!("{name}: {}", error.message)));
+                    }
                 }
             }
         }
