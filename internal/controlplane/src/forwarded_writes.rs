@@ -262,6 +262,8 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         | Kind::TicketSecrets
         | Kind::Secret
         | Kind::RegistryCredential
+        | Kind::BackupSettings
+        | Kind::BackupResult
         | Kind::NodeOperation => false,
     }
 }

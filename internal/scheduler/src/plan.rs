@@ -167,6 +167,8 @@ impl Planner {
                 Kind::Route
                 | Kind::LatePin
                 | Kind::PushedImage
+                | Kind::BackupSettings
+                | Kind::BackupResult
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 72] = [
+pub const AUDIT_TYPES: [&str; 76] = [
     "apply",
     "delete",
     "rollback",
@@ -19,6 +19,10 @@ pub const AUDIT_TYPES: [&str; 72] = [
     "isolation_ruleset_reconciled",
     "isolation_unavailable",
     "backup_taken",
+    "backup_failed",
+    "backup_repository_set",
+    "backup_settings_changed",
+    "backup_restore",
     "restore_completed",
     "upgrade_requested",
     "upgrade_succeeded",

@@ -7,6 +7,7 @@
 //! The body of a record is stored as JSON, without fields that have their default.
 
 mod access;
+mod backup;
 mod certificate;
 mod cluster;
 mod credentials;
@@ -25,6 +26,9 @@ mod upgrade;
 mod volume;
 
 pub use access::{Authority, DataKey, NextAuthority, RecoveryRecipient, SealedValue, Token};
+pub use backup::{
+    BackupChoices, BackupFailure, BackupPolicy, BackupResult, BackupSettings, BackupSubject, Retention, SavedVolume,
+};
 pub use certificate::{
     AcmeAccount, AcmeOrder, AcmeSettings, CertificateFailure, CertificateSource, CustomCertificate, FailureClass,
     InternalAuthority, IssuedCertificate, ManagedCertificate, TicketSecrets,

@@ -216,6 +216,10 @@ codes! {
     VolumeNotFound = "volume_not_found", 4, false;
     /// Files cannot be read or written on a node.
     CopyFailed = "copy_failed", 1, true;
+    /// The repository of backups is missing, out of reach or too slow, or restic is not installed.
+    RepositoryUnavailable = "repository_unavailable", 9, true;
+    /// The cluster has no repository, or that has no such backup.
+    BackupNotFound = "backup_not_found", 4, false;
     /// A `post_start` or `pre_backup` command has failed.
     HookFailed = "hook_failed", 1, true;
 }

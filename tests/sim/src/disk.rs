@@ -161,6 +161,10 @@ impl Disk for HostDisk {
         refused(ErrorCode::Internal)
     }
 
+    fn scratch<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
+        refused(ErrorCode::Internal)
+    }
+
     fn stage<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
         refused(ErrorCode::Internal)
     }
@@ -220,6 +224,14 @@ impl OpenVolume for Opened {
 
     fn pack(&mut self) -> Call<'_, Pieces<'_>> {
         refused(ErrorCode::Internal)
+    }
+
+    fn begin_fill(&mut self) -> Call<'_, bool> {
+        Box::pin(async { Ok(false) })
+    }
+
+    fn end_fill(&mut self) -> Call<'_, ()> {
+        Box::pin(async { Ok(()) })
     }
 
     fn keep_aside(&mut self) -> Call<'_, ()> {

@@ -57,6 +57,8 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::HostPaths
         | Kind::LatePin
         | Kind::PushedImage
+        | Kind::BackupSettings
+        | Kind::BackupResult
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken

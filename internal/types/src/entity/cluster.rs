@@ -73,6 +73,8 @@ impl ClusterMeta {
     pub const DEPENDENT_RESTARTS_LEVEL: u32 = 7;
     /// First feature level with probes, `max_5xx`, the mishaps of replicas, and IPv6 as the default.
     pub const PROBES_LEVEL: u32 = 7;
+    /// The feature level from which the cluster has [`crate::BackupSettings`].
+    pub const BACKUPS_LEVEL: u32 = 7;
 
     /// Whether every node supports [`Self::PROBES_LEVEL`].
     pub fn has_probes(&self) -> bool {

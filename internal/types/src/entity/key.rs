@@ -89,6 +89,10 @@ pub enum Kind {
     LatePin = 39,
     /// [`PushedImage`].
     PushedImage = 40,
+    /// [`BackupSettings`].
+    BackupSettings = 41,
+    /// [`BackupResult`].
+    BackupResult = 42,
 }
 
 /// A record type of the store.
@@ -215,10 +219,12 @@ entities! {
     VolumeCopy, |record| VolumeCopy::key_of(&record.volume, record.node);
     NodeMark, |record| record.node.to_string();
     PushedImage, |record| PushedImage::prefix_of(&record.image) + &record.identity;
+    BackupSettings, |_record| CLUSTER_KEY.to_owned();
+    BackupResult, |record| record.subject.key();
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 
-/// The key of [`ClusterMeta`], [`AcmeSettings`], [`InternalAuthority`], [`Upgrade`] and [`TicketSecrets`], of which a cluster has one each.
+/// The key of [`ClusterMeta`] and of the other kinds of which a cluster has one record.
 pub const CLUSTER_KEY: &str = "cluster";
 
 impl DeploymentRevision {

@@ -95,6 +95,8 @@ impl Kind {
             Kind::Authority => (Admin, Hidden, &[Rotation]),
             Kind::DataKey => (Admin, Hidden, &[Rotation, Ingress]),
             Kind::RecoveryRecipient => (Admin, Hidden, &[]),
+            Kind::BackupSettings => (Admin, Hidden, &[Rotation]),
+            Kind::BackupResult => (Admin, Hidden, &[]),
         };
         KindRules { changed_by, visibility, wakes }
     }
@@ -148,6 +150,8 @@ impl Entity {
             | Entity::Upgrade(_)
             | Entity::LatePin(_)
             | Entity::PushedImage(_)
+            | Entity::BackupSettings(_)
+            | Entity::BackupResult(_)
             | Entity::RecoveryRecipient(_) => None,
         }
     }
@@ -168,6 +172,7 @@ impl Entity {
             Entity::Claim(record) => Some(&record.owner),
             Entity::VolumeCopy(record) => Some(&record.deployment),
             Entity::LatePin(record) => Some(&record.deployment),
+            Entity::BackupResult(record) => record.subject.deployment(),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
             | Entity::NodeStatus(_)
@@ -194,6 +199,7 @@ impl Entity {
             | Entity::HostPaths(_)
             | Entity::Upgrade(_)
             | Entity::PushedImage(_)
+            | Entity::BackupSettings(_)
             | Entity::ExclusiveSlot(_) => None,
         }
     }

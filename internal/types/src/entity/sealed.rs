@@ -110,6 +110,16 @@ impl SealedValues for TicketSecrets {
     }
 }
 
+impl SealedValues for BackupSettings {
+    fn sealed_values(&self) -> Vec<&SealedValue> {
+        vec![&self.secrets]
+    }
+
+    fn sealed_values_mut(&mut self) -> Vec<&mut SealedValue> {
+        vec![&mut self.secrets]
+    }
+}
+
 /// Records without sealed values. The copies in a [`DataKey`] do not count: each is sealed with a node's own key, not with a data key.
 macro_rules! nothing_sealed {
     ($($type:ty)*) => { $(impl SealedValues for $type {})* };
@@ -118,7 +128,7 @@ macro_rules! nothing_sealed {
 nothing_sealed! {
     ClusterMeta Node NodeStatus NodeSchedulability Deployment RevisionCounter Route PortRoute ReplicaDesired ReplicaObserved Subnet
     Claim Token JoinToken Tombstone DataKey RecoveryRecipient NodeOperation ExclusiveSlot MeshPeer AddressBlock ExternalNetwork HostPaths Rollout Job
-    Upgrade VolumeCopy NodeMark
+    Upgrade VolumeCopy NodeMark BackupResult
 }
 
 /// The texts that a stored revision keeps sealed: both manifests, and the settings in which users write secrets. `Debug` hides them.
