@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::directory::{BLOCK, Directory, clear};
+use crate::directory::{BLOCK, Directory, clear, sync};
 pub use crate::frames::MAX_FRAME_BYTES;
 use crate::frames::{BodyReader, BodyWriter, read_json, write_frame, write_json};
 use crate::{Round, Seeded, mirror, restore, room, seed, tarball};
@@ -37,6 +37,8 @@ pub enum Operation {
     WriteSecrets,
     /// Answers with its [`crate::Room`], as JSON.
     Measure,
+    /// Waits until what other programs have written to it is on the disk.
+    Sync,
     /// Answers with its archive.
     Pack,
     /// Replaces its content by the body, all or nothing.
@@ -115,6 +117,7 @@ fn perform(
         Operation::Seed(before) => seeded = seed::seed(&root, &mut body, before)?,
         Operation::WriteSecrets => write_secrets(&root, &mut body)?,
         Operation::Measure => serde_json::to_writer(&mut answer, &room::measure(&root)?)?,
+        Operation::Sync => sync(&root)?,
         Operation::Pack => tarball::pack(&root, &mut answer)?,
         Operation::Restore => restore::restore(&root, &mut body)?,
         Operation::RestoreFile => restore::restore_file(&root, &mut body)?,

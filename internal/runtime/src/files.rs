@@ -15,6 +15,7 @@ mod provide;
 pub(crate) mod replaced;
 mod secrets;
 pub(crate) mod staged;
+pub(crate) mod tool;
 mod unnamed;
 mod upkeep;
 

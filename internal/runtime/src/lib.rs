@@ -47,6 +47,7 @@ pub use engine::{
     TerminalSize,
 };
 pub use files::helper::Pieces;
+pub use files::tool::Tool;
 pub use files::{FileOptions, Layout};
 pub use images::ImageOptions;
 pub use lease::{Exclusive, ExclusivePermits, Guard, GuardOrders, Lease, LeaseHandle};

@@ -313,6 +313,14 @@ impl Runtime {
         self.shared.runner.files.remove_abandoned_helpers(self.shared.clock.now_ms()).await
     }
 
+    /// Starts a helper container, and returns its standard input and output. It ends with its input.
+    pub async fn start_tool(
+        &self,
+        tool: crate::files::tool::Tool,
+    ) -> Result<(crate::engine::ExecInput, crate::files::helper::Pieces<'static>), UserError> {
+        self.shared.runner.files.start_tool(tool).await
+    }
+
     /// Writes this node's [`jaco_types::HostPaths`], if they have changed.
     pub async fn report_host_paths(&self) -> Result<(), UserError> {
         self.shared.runner.files.report_host_paths().await

@@ -15,6 +15,7 @@ mod output;
 mod receiver;
 mod rounds;
 mod sender;
+mod staging;
 #[cfg(test)]
 mod tests;
 
@@ -33,7 +34,8 @@ use tokio_util::task::TaskTracker;
 pub use frozen_backup::FrozenBackup;
 pub use jaco_archive::{Room, Round};
 pub use node::{Answers, Call, Disk, Hold, OpenVolume, Peers, Pieces, Settled, Staged};
-use output::Output;
+pub use output::Output;
+pub use staging::Staging;
 
 /// A client that neither sends nor takes data for this long must not keep a service stopped.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
@@ -168,6 +170,26 @@ impl Volumes {
         confirmations
     }
 
+    /// The node's disk, for work that is no command on one volume.
+    pub fn disk(&self) -> &dyn Disk {
+        &*self.disk
+    }
+
+    /// Opens the volume that a restore writes to, and makes it if the node lacks it. Also returns its name in this node's engine.
+    pub async fn open_for_restore(
+        &self,
+        name: &str,
+        deployment: Option<&DeploymentName>,
+    ) -> Result<(String, Box<dyn OpenVolume>), UserError> {
+        let view = self.store.view();
+        let target = making::target(&view, name, self.node, deployment)?;
+        let volume = match target.spec {
+            Some(spec) => self.disk.open_for_restore(&spec, &target.volume).await?,
+            None => self.disk.open(&target.volume).await?,
+        };
+        Ok((target.volume, volume))
+    }
+
     async fn carry_out(
         &self,
         command: &Command,
@@ -178,7 +200,7 @@ impl Volumes {
         match &command.verb {
             Verb::Backup => output.while_wanted(self.back_up(name, output)).await,
             Verb::FrozenBackup(backup) => {
-                frozen_backup::back_up(self, &command.volumes(), backup.limit(), output).await
+                frozen_backup::back_up(&*self.disk, &command.volumes(), backup.limit(), output).await
             }
             Verb::Restore(restore) => output.while_wanted(self.restore(name, archive, restore, output)).await,
             Verb::Remove => {
@@ -221,14 +243,8 @@ impl Volumes {
         restore: &Restore,
         output: &Output<v1::VolumeEvent>,
     ) -> Result<(), UserError> {
-        let view = self.store.view();
-        let target = making::target(&view, name, self.node, restore.deployment.as_ref())?;
-        let mut volume = match target.spec {
-            Some(spec) => self.disk.open_for_restore(&spec, &target.volume).await?,
-            None => self.disk.open(&target.volume).await?,
-        };
-        let held = [target.volume];
-        drop(view);
+        let (name, mut volume) = self.open_for_restore(name, restore.deployment.as_ref()).await?;
+        let held = [name];
         let _hold = self.hold(&held, output).await?;
         if !restore.discards_content {
             output.progress("keeping its content aside, with its services stopped", 0);

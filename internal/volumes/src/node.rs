@@ -48,6 +48,8 @@ pub trait Disk: Send + Sync + 'static {
     fn hold<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold>;
     /// Opens a volume, and begins an empty copy of it on this node's disk.
     fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>>;
+    /// Makes an empty volume that is thrown away like a staged copy. One with the same key is waited for.
+    fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>>;
     /// Waits for the jobs on open volumes, and then lets no container start or stop on them. `report` is told what it waits for.
     fn settle<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>>;
     /// Runs the `pre_backup` commands of the running replicas on these volumes, each once. Returns whether there was one.
@@ -64,6 +66,10 @@ pub trait OpenVolume: Send {
     fn keep_aside(&mut self) -> Call<'_, ()>;
     /// Replaces its content, all or nothing.
     fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()>;
+    /// If it was made for a restore: empties it, and says that another program may write to it by its name.
+    fn begin_fill(&mut self) -> Call<'_, bool>;
+    /// Lets containers start on what that program has written, once it is on the disk.
+    fn end_fill(&mut self) -> Call<'_, ()>;
     /// The changes since the last call; at first everything.
     fn changes(&mut self) -> Call<'_, Pieces<'_>>;
     /// Writes the changes of another node's volume, and returns when they are on the disk.
@@ -76,6 +82,8 @@ pub trait OpenVolume: Send {
 
 /// A volume that a command has for itself, with a copy on the same node.
 pub trait Staged: Send {
+    /// The name of the copy in the engine.
+    fn name(&self) -> String;
     /// The room that the volume takes, and that the disk of the copy has left.
     fn measure(&mut self) -> Call<'_, Room>;
     /// Writes the changes since the last call into the copy; at first everything.

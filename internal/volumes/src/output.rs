@@ -11,28 +11,33 @@ use crate::{SILENCE_LIMIT, cut_off};
 /// Answers that wait for the caller.
 const QUEUED: usize = 4;
 
-pub(crate) struct Output<T>(mpsc::Sender<Result<T, UserError>>);
+/// The sending end of a call's answers.
+pub struct Output<T>(mpsc::Sender<Result<T, UserError>>);
 
 impl<T: Send + 'static> Output<T> {
-    pub(crate) fn new() -> (Self, Answers<T>) {
+    /// Also returns the caller's end.
+    pub fn new() -> (Self, Answers<T>) {
         let (sender, mut receiver) = mpsc::channel(QUEUED);
         (Output(sender), stream::poll_fn(move |context| receiver.poll_recv(context)).boxed())
     }
 
     /// A caller that has gone is noticed by [`Output::while_wanted`].
-    pub(crate) async fn send(&self, answer: T) {
+    pub async fn send(&self, answer: T) {
         self.end(Ok(answer)).await;
     }
 
-    pub(crate) async fn end(&self, last: Result<T, UserError>) {
+    /// Sends an answer only if that needs no wait: a caller that does not read must not hold up the work.
+    pub fn offer(&self, answer: T) {
+        drop(self.0.try_send(Ok(answer)));
+    }
+
+    /// Sends the last answer, or the error.
+    pub async fn end(&self, last: Result<T, UserError>) {
         drop(self.0.send(last).await);
     }
 
     /// Does the work, and abandons it when the caller goes.
-    pub(crate) async fn while_wanted<R>(
-        &self,
-        work: impl Future<Output = Result<R, UserError>>,
-    ) -> Result<R, UserError> {
+    pub async fn while_wanted<R>(&self, work: impl Future<Output = Result<R, UserError>>) -> Result<R, UserError> {
         tokio::select! {
             biased;
             () = self.0.closed() => Err(cut_off("the caller has gone")),
@@ -55,9 +60,8 @@ impl Output<v1::VolumeEvent> {
         Ok(())
     }
 
-    /// Never waits: a client that does not read must not hold up the work.
     pub(crate) fn progress(&self, doing: &str, bytes: u64) {
         let progress = v1::volume_event::Progress { doing: doing.to_owned(), bytes };
-        drop(self.0.try_send(Ok(v1::volume_event::Event::Progress(progress).into())));
+        self.offer(v1::volume_event::Event::Progress(progress).into());
     }
 }

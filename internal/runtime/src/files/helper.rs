@@ -72,14 +72,30 @@ impl Files {
     pub(super) async fn create_own_container(
         &self,
         arguments: &[&str],
-        mut mounts: Vec<EngineMount>,
+        mounts: Vec<EngineMount>,
         binds: Vec<String>,
     ) -> Result<String, EngineError> {
+        self.create_from(self.own_container(arguments, mounts, binds)).await
+    }
+
+    pub(super) async fn create_from(&self, mut body: ContainerCreateBody) -> Result<String, EngineError> {
         let importing = self.writing.lock(IMAGE).await;
         if self.engine.image(IMAGE).await?.is_none() {
             self.engine.import_empty_image(IMAGE).await?;
         }
         drop(importing);
+        let name = format!("jaco-helper-{:016x}", rand::random::<u64>());
+        // On the host's network it would have the host's name. restic would then judge the locks of other helpers by their process ids.
+        body.hostname = Some(name.clone());
+        self.engine.create_container(&name, None, body).await
+    }
+
+    pub(super) fn own_container(
+        &self,
+        arguments: &[&str],
+        mut mounts: Vec<EngineMount>,
+        binds: Vec<String>,
+    ) -> ContainerCreateBody {
         mounts.push(bind(&self.options.program, PROGRAM, true));
         mounts.extend(
             LIBRARIES.into_iter().filter(|path| Path::new(path).exists()).map(|path| bind(Path::new(path), path, true)),
@@ -99,7 +115,7 @@ impl Files {
             log_config: Some(HostConfigLogConfig { typ: Some("none".to_owned()), config: None }),
             ..Default::default()
         };
-        let body = ContainerCreateBody {
+        ContainerCreateBody {
             image: Some(IMAGE.to_owned()),
             cmd: texts(&[&[PROGRAM], arguments].concat()),
             labels: Some([(label::HELPER.to_owned(), self.node.to_string())].into()),
@@ -108,8 +124,7 @@ impl Files {
             network_disabled: Some(true),
             host_config: Some(host),
             ..Default::default()
-        };
-        self.engine.create_container(&format!("jaco-helper-{:016x}", rand::random::<u64>()), None, body).await
+        }
     }
 
     /// Starts a helper. Requests name the locations by their index.
@@ -188,7 +203,7 @@ async fn send_frame(input: &mut ExecInput, content: &[u8]) -> Result<(), UserErr
     input.write_all(content).await.map_err(ended)
 }
 
-fn ended(reason: impl std::fmt::Display) -> UserError {
+pub(super) fn ended(reason: impl std::fmt::Display) -> UserError {
     copy_failed(format!("the helper container has ended: {reason}"))
 }
 

@@ -16,8 +16,8 @@ use crate::engine::Volume;
 const PREFIX: &str = "jaco-staged-";
 const LABEL: &str = "jaco.staged";
 /// The directories of the helper.
-const SOURCE: usize = 0;
-const COPY: usize = 1;
+const COPY: usize = 0;
+const SOURCE: usize = 1;
 
 /// The name proves nothing, as a compose file may give its volume any.
 pub(crate) fn is_staged(volume: &Volume) -> bool {
@@ -27,13 +27,14 @@ pub(crate) fn is_staged(volume: &Volume) -> bool {
 /// A staged copy. After its drop it is deleted by [`Files::remove_left_staged`].
 pub(crate) struct Staged {
     location: Location,
+    has_source: bool,
     helper: Helper,
     _command: tokio::sync::OwnedMutexGuard<()>,
 }
 
 impl Files {
-    /// Makes an empty copy for the volume at `source`.
-    pub(crate) async fn begin_staged(&self, name: &str, source: Location) -> Result<Staged, UserError> {
+    /// Makes an empty copy for the volume at `source`, or without one for another program to write to.
+    pub(crate) async fn begin_staged(&self, name: &str, source: Option<Location>) -> Result<Staged, UserError> {
         let name = format!("{PREFIX}{}", store_key(name));
         let (_command, location) = (self.volume_commands.lock(&name).await, Location::Volume(name.clone()));
         let view = self.store.view();
@@ -43,15 +44,16 @@ impl Files {
             // The helper of a daemon that has died may still write to the last copy.
             Some(left) if is_staged(&left) => self.delete_data(&location).await?,
             Some(_) => {
-                let text = format!("another volume has the name {name}, which `--freeze` needs; leave that flag out");
+                let text = format!("another volume has the name {name}, which the copy of a backup needs; rename it");
                 return Err(UserError::new(ErrorCode::Conflict, text));
             }
             None => {}
         }
         Ledger::in_phase(Phase::New).write(&self.options.layout, &location).await?;
         self.engine.create_volume(VolumeCreateRequest { name: Some(name), labels, ..Default::default() }).await?;
-        let helper = self.start_helper(vec![source, location.clone()]).await?;
-        Ok(Staged { location, helper, _command })
+        let has_source = source.is_some();
+        let helper = self.start_helper(std::iter::once(location.clone()).chain(source).collect()).await?;
+        Ok(Staged { location, has_source, helper, _command })
     }
 
     /// Deletes the copies of backups that were cut off.
@@ -68,10 +70,17 @@ impl Files {
 }
 
 impl Staged {
-    /// The room that the source takes, and that the disk of the copy has left.
+    pub(crate) fn name(&self) -> String {
+        self.location.source()
+    }
+
+    /// The room that the source takes, if there is one, and that the disk of the copy has left.
     pub(crate) async fn measure(&mut self) -> Result<Room, UserError> {
-        let free_bytes = self.helper.measure(COPY).await?.free_bytes;
-        Ok(Room { free_bytes, ..self.helper.measure(SOURCE).await? })
+        let of_copy = self.helper.measure(COPY).await?;
+        if !self.has_source {
+            return Ok(of_copy);
+        }
+        Ok(Room { free_bytes: of_copy.free_bytes, ..self.helper.measure(SOURCE).await? })
     }
 
     pub(crate) async fn refresh(&mut self, round: Round) -> Result<(), UserError> {

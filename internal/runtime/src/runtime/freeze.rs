@@ -58,7 +58,7 @@ impl FrozenContainers {
 pub struct StagedVolume {
     shared: Arc<Shared>,
     staged: Staged,
-    _volume: OpenVolume,
+    _volume: Option<OpenVolume>,
 }
 
 /// Volumes on which no job runs, and no container starts or stops until this is dropped.
@@ -72,7 +72,14 @@ impl Runtime {
     /// Opens a volume, and begins an empty copy of it.
     pub async fn stage_volume(&self, name: &str) -> Result<StagedVolume, UserError> {
         let mut volume = self.open_volume(name).await?;
-        Ok(StagedVolume { shared: Arc::clone(&self.shared), staged: volume.begin_staged().await?, _volume: volume })
+        let staged = volume.begin_staged().await?;
+        Ok(StagedVolume { shared: Arc::clone(&self.shared), staged, _volume: Some(volume) })
+    }
+
+    /// Makes an empty volume that is thrown away like a staged copy. One with the same key is waited for.
+    pub async fn scratch_volume(&self, key: &str) -> Result<StagedVolume, UserError> {
+        let staged = self.shared.runner.files.begin_staged(key, None).await?;
+        Ok(StagedVolume { shared: Arc::clone(&self.shared), staged, _volume: None })
     }
 
     /// Waits for the jobs, migrations and one-off containers on these open volumes, and for the steps that are under way. `report` is told
@@ -84,6 +91,11 @@ impl Runtime {
 }
 
 impl StagedVolume {
+    /// The name of the copy in the engine.
+    pub fn name(&self) -> String {
+        self.staged.name()
+    }
+
     /// The room that the volume takes, and that the disk of its copy has left.
     pub async fn measure(&mut self) -> Result<Room, UserError> {
         self.staged.measure().await

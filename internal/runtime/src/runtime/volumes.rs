@@ -351,7 +351,7 @@ impl OpenVolume {
 
     /// Begins a copy of it on the node's own disk.
     pub(super) async fn begin_staged(&mut self) -> Result<Staged, UserError> {
-        self.shared.runner.files.begin_staged(&self.name, self.location.clone()).await
+        self.shared.runner.files.begin_staged(&self.name, Some(self.location.clone())).await
     }
 
     /// Its content as a tar archive.
@@ -384,6 +384,22 @@ impl OpenVolume {
         self.helper.write(0, operation, archive.chain(stream::once(confirm)).boxed()).await?;
         self.record(Ledger { phase: Phase::InUse, restore_pending: false, ..ledger }).await?;
         // Without its record a new volume would not draw its replicas to this node.
+        self.shared.runner.files.report_volume(&self.name).await
+    }
+
+    /// If it was made for a restore: empties it, and says that another program may write to it. A file has no name to be mounted by.
+    pub async fn begin_fill(&mut self) -> Result<bool, UserError> {
+        if self.is_file() || self.shared.ledger(&self.location).await?.phase != Phase::Receiving {
+            return Ok(false);
+        }
+        self.helper.write(0, Operation::Clear, nothing()).await.map(|_| true)
+    }
+
+    /// Lets containers start on what that program has written, once it is on the disk.
+    pub async fn end_fill(&mut self) -> Result<(), UserError> {
+        self.helper.write(0, Operation::Sync, nothing()).await?;
+        let ledger = self.shared.ledger(&self.location).await?;
+        self.record(Ledger { phase: Phase::InUse, ..ledger }).await?;
         self.shared.runner.files.report_volume(&self.name).await
     }
 

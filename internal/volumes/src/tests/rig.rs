@@ -129,6 +129,10 @@ impl Disk for MemoryDisk {
         })
     }
 
+    fn scratch<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
+        unreachable!("no command on a volume needs one")
+    }
+
     fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
         let job = std::mem::take(&mut self.lock().job_ends_in);
         Box::pin(async move {
@@ -160,6 +164,10 @@ struct MemoryStaged {
 }
 
 impl Staged for MemoryStaged {
+    fn name(&self) -> String {
+        format!("staged-{}", self.name)
+    }
+
     fn measure(&mut self) -> Call<'_, Room> {
         let disk = self.disk.lock();
         done(Room { used_bytes: disk.volumes[&self.name].len() as u64, free_bytes: disk.free_bytes, is_empty: false })
@@ -216,6 +224,14 @@ impl OpenVolume for MemoryVolume {
             self.disk.lock().volumes.insert(self.name.clone(), pieces.concat());
             Ok(())
         })
+    }
+
+    fn begin_fill(&mut self) -> Call<'_, bool> {
+        done(false)
+    }
+
+    fn end_fill(&mut self) -> Call<'_, ()> {
+        done(())
     }
 
     fn changes(&mut self) -> Call<'_, Pieces<'_>> {
