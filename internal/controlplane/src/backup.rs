@@ -49,6 +49,18 @@ pub struct BackupMeta {
     pub snapshot_sha256: String,
 }
 
+/// The digests and names of the images that a restored cluster needs, and that no registry has.
+pub fn images_to_back_up(view: &jaco_state::View) -> Vec<(String, String)> {
+    // A rollout that fails after the restore returns to the baseline.
+    let specs = view.list::<jaco_types::Deployment>().flat_map(|deployment| {
+        let revisions = [Some(deployment.active_revision), deployment.outcomes.baseline];
+        revisions.into_iter().filter_map(|revision| view.spec(&deployment.name, revision?))
+    });
+    let services = specs.flat_map(|spec| spec.services.values());
+    let own = services.filter(|service| service.image_source == jaco_types::ImageSource::Cluster);
+    own.filter_map(|service| Some((service.container.digest.clone()?, service.container.image.clone()))).collect()
+}
+
 /// Bytes in lower-case hexadecimal.
 struct Hex<'a>(&'a [u8]);
 

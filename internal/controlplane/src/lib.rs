@@ -30,7 +30,7 @@ mod upgrades;
 pub use authority_change::{EndsWithAuthority, reported_authorities};
 pub use backup::{
     BACKUP_SCHEMA, Backup, BackupMeta, BackupOrigin, BackupSummary, BlobPiece, ReadBackupError, Reader,
-    blobs_to_back_up, read_backup, write_backup,
+    blobs_to_back_up, images_to_back_up, read_backup, write_backup,
 };
 pub use deployments::{Applied, ApplyCommand, Deployments, ServiceChange, ServicesCommand};
 pub use enrolment::{
@@ -57,7 +57,7 @@ pub use membership_loop::{
 pub use move_aside::{finish_moving_aside, move_aside};
 pub use networks::NetworkChange;
 pub use renewal::{CERTIFICATE, Renewal, Signers};
-pub use restore::{Recovered, Recovery, Restore, Staging, open_with_recovery_key, rehearse_restore};
+pub use restore::{FoundRepository, Recovered, Recovery, Restore, Staging, open_with_recovery_key, rehearse_restore};
 pub use rotation::{DATA_KEY, plan_rotation, rotate, rotation_due};
 pub use scheduler_command::SchedulerCommand;
 pub use scheduling::{Scheduling, SchedulingError, SchedulingStats};

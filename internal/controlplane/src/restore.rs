@@ -21,7 +21,7 @@ mod rehearsal;
 mod staging;
 
 pub use from_backup::Restore;
-pub use new_incarnation::open_with_recovery_key;
+pub use new_incarnation::{FoundRepository, open_with_recovery_key};
 pub use recover::{Recovered, Recovery};
 pub use rehearsal::rehearse_restore;
 pub use staging::Staging;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -35,13 +35,7 @@ impl Images {
         known: BTreeSet<Digest>,
     ) -> BoxStream<'static, Result<Exported, ImageError>> {
         let (images, reader) = (Arc::clone(self), Arc::clone(self));
-        let blobs = async move {
-            images.fetch_tree(&Image { digest, repository: None }).await?;
-            let architectures = architectures(&images.store.view());
-            let tree = images.on_disk(move |disk| Ok(Tree::read(disk, digest, &architectures))).await?;
-            let blobs = Vec::from_iter(tree.blobs.into_iter().map(Ok::<_, ImageError>));
-            if tree.is_whole { Ok(stream::iter(blobs)) } else { Err(ImageError::Missing) }
-        };
+        let blobs = async move { images.whole_tree(digest).await.map(|blobs| stream::iter(blobs).map(Ok)) };
         let parts = move |blob: Result<Digest, ImageError>| {
             let blob = blob?;
             let pieces = if known.contains(&blob) { Some(stream::empty().boxed()) } else { reader.read_here(blob, 0) };
@@ -49,6 +43,29 @@ impl Images {
             Ok::<_, ImageError>(stream::iter([Ok(Exported::Blob(blob))]).chain(pieces))
         };
         stream::once(blobs).try_flatten().map(parts).try_flatten().boxed()
+    }
+
+    /// Gives the same blobs a second name in a folder of the data directory: their SHA-256. That takes no room.
+    pub async fn link_into(self: &Arc<Self>, digest: Digest, folder: PathBuf) -> Result<(), ImageError> {
+        let blobs = self.whole_tree(digest).await?;
+        self.on_disk(move |disk| {
+            for path in blobs.into_iter().map(|blob| disk.path(blob)) {
+                let link = folder.join(path.file_name().unwrap_or_default());
+                // Images share layers.
+                if !link.exists() {
+                    fs::hard_link(path, link)?;
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    async fn whole_tree(self: &Arc<Self>, digest: Digest) -> Result<Vec<Digest>, ImageError> {
+        self.fetch_tree(&Image { digest, repository: None }).await?;
+        let architectures = architectures(&self.store.view());
+        let tree = self.on_disk(move |disk| Ok(Tree::read(disk, digest, &architectures))).await?;
+        if tree.is_whole { Ok(Vec::from_iter(tree.blobs)) } else { Err(ImageError::Missing) }
     }
 }
 

@@ -71,7 +71,7 @@ impl Disk {
         Ok(folder)
     }
 
-    fn path(&self, digest: Digest) -> PathBuf {
+    pub(crate) fn path(&self, digest: Digest) -> PathBuf {
         self.folder(BLOBS).join(digest.hex())
     }
 

@@ -18,6 +18,7 @@ mod fit_spec;
 mod growth;
 mod host_access;
 mod init;
+mod lost_copies;
 mod membership;
 mod networks;
 mod pending;
@@ -40,6 +41,7 @@ pub use exec::judge_exec;
 pub use fit_spec::{drop_unsupported_restarts, spare_used_paths};
 pub use host_access::{Admitted, AllowedBinds, judge_host_access};
 pub use init::init;
+pub use lost_copies::{NewHomes, new_homes};
 pub use membership::{
     Admission, Joining, MAX_JOIN_TOKEN_LIFE, admit, cordon, find_node, issue_join_token, join, operate, uncordon,
 };

@@ -10,7 +10,7 @@ use jaco_identity::{NodeDirectory, RecoveryKey, load_node_id, load_or_create_nod
 use jaco_types::{ErrorCode, Node, UserError};
 
 use super::first_node::{FirstNode, internal, lock};
-use super::new_incarnation::{NewIncarnation, Origin, open_with_recovery_key};
+use super::new_incarnation::{FoundRepository, NewIncarnation, Origin, open_with_recovery_key};
 use super::staging::{Replaced, Staging};
 use crate::backup::{BackupMeta, Reader, read_backup};
 
@@ -28,6 +28,8 @@ pub struct Restore<'a> {
     pub now_ms: u64,
     /// The operator says that no other node of the cluster runs: exclusive replicas may start.
     pub old_nodes_are_off: bool,
+    /// The repository that the backup was read from.
+    pub repository: Option<FoundRepository>,
 }
 
 impl Restore<'_> {
@@ -70,6 +72,7 @@ impl Restore<'_> {
                 incarnation: rand::random(),
                 now_ms: self.now_ms,
                 old_nodes_are_off: self.old_nodes_are_off,
+                repository: self.repository,
             },
         };
         let blobs = jaco_blobs::BlobDisk::new(staging.path());

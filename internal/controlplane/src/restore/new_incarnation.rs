@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use jaco_identity::{DataKeyCopy, Keyring, RecoveryKey, SealPublicKey};
 use jaco_scheduler::replace_by_tombstone;
 use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transaction, View, Write};
+use jaco_types::secret::SecretText;
 use jaco_types::{
-    Actor, Claim, ClaimKind, ClusterMeta, DataKey, DataOwner, DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken,
-    Mount, Node, NodeId, NodeMark, NodeOperation, NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient,
-    ReplicaDesired, ReplicaObserved, ReplicaRole, ReplicaState, Stored, Subnet, UserError, VolumeCopy,
-    derived_volume_name,
+    Actor, BackupResult, BackupSettings, CLUSTER_KEY, Claim, ClaimKind, ClusterMeta, DataKey, DataOwner,
+    DeploymentRevision, ErrorCode, ExclusiveSlot, JoinToken, Mount, Node, NodeId, NodeMark, NodeOperation,
+    NodeSchedulability, NodeState, NodeStatus, RecoveryRecipient, ReplicaDesired, ReplicaObserved, ReplicaRole,
+    ReplicaState, Stored, Subnet, UserError, VolumeCopy, derived_volume_name,
 };
 
 use crate::rotation::plan_rotation;
@@ -61,6 +62,19 @@ pub(super) struct NewIncarnation {
     /// An operator says that no other node of the old incarnation runs, nor will before it has joined anew. Otherwise exclusive replicas
     /// do not start.
     pub old_nodes_are_off: bool,
+    /// The repository that its state was read from.
+    pub repository: Option<FoundRepository>,
+}
+
+/// The way by which a restore has reached the repository of backups. It takes the place of the recorded one, whose disk or login may be gone.
+#[derive(Debug, Clone)]
+pub struct FoundRepository {
+    /// As [`BackupSettings::repository`].
+    pub address: String,
+    /// Whether that is a directory of the restored node.
+    pub is_directory: bool,
+    /// As [`BackupSettings::secrets`], in clear.
+    pub secrets: SecretText,
 }
 
 fn internal(reason: impl std::fmt::Display) -> UserError {
@@ -202,6 +216,7 @@ fn plan(view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<Vec<Write>,
     }
     delete_all::<Subnet>(&mut all, view, |record| record.node != own);
     slots(&mut all, view, new);
+    backups(&mut all, view, new, keys)?;
     all.put(new.node.clone());
     // The node reports `ready` itself.
     all.put(NodeStatus {
@@ -245,6 +260,26 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
             .attached()
     };
     view.list::<ReplicaDesired>().filter(has_data).map(record).collect()
+}
+
+/// Pauses the backups of a restored cluster. It may be a trial beside the living one, whose backups it must not push out.
+fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<(), UserError> {
+    let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Ok(()) };
+    if new.origin != Origin::Backup {
+        return Ok(());
+    }
+    let mut settings = BackupSettings { is_paused: true, ..settings.clone() };
+    if let Some(found) = &new.repository {
+        settings.repository.clone_from(&found.address);
+        settings.node = found.is_directory.then(|| new.node.hostname.clone());
+        settings.secrets = keys.seal_text::<BackupSettings>(CLUSTER_KEY, &found.secrets).map_err(internal)?;
+    }
+    all.put(settings);
+    // The store was copied during the run that made this backup.
+    for result in view.list::<BackupResult>().filter(|result| result.is_running) {
+        all.put(BackupResult { is_running: false, ..result.clone() });
+    }
+    Ok(())
 }
 
 fn delete_all<T: Stored>(all: &mut Transaction, view: &View, which: impl Fn(&T) -> bool) {

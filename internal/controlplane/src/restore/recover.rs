@@ -87,6 +87,7 @@ impl Recovery<'_> {
                 incarnation: rand::random(),
                 now_ms: self.now_ms,
                 old_nodes_are_off: self.old_nodes_are_off,
+                repository: None,
             },
         };
         first.build(staging.path(), state.machine)?;

@@ -29,8 +29,16 @@ pub fn rehearse_restore(
     let id = match recovery_key {
         Some(recovery_key) => {
             file.rewind().map_err(|error| internal("the backup", error))?;
-            Restore { data_dir, reader, recovery_key, node, now_ms: view.now_ms(), old_nodes_are_off: false }
-                .run(file)?;
+            Restore {
+                data_dir,
+                reader,
+                recovery_key,
+                node,
+                now_ms: view.now_ms(),
+                old_nodes_are_off: false,
+                repository: None,
+            }
+            .run(file)?;
             load_node_id(data_dir).map_err(|error| internal("the node's identity", error))?
         }
         None => {

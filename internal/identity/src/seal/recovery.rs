@@ -64,6 +64,12 @@ impl RecoveryKey {
         &self.0
     }
 
+    /// The password with which the cluster opens its repository of backups. It does not reveal this key.
+    pub fn repository_password(&self) -> Zeroizing<String> {
+        let digest = Sha256::new().chain_update(b"jaco repository password 1").chain_update(self.0.bytes()).finalize();
+        Zeroizing::new(hex::encode(digest))
+    }
+
     /// The text to print once: 8 groups of 7 characters, with hyphens between.
     pub fn reveal(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new([0u8; KEY + CHECKSUM]);

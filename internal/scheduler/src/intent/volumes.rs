@@ -34,7 +34,7 @@ fn conflict(text: String) -> UserError {
 }
 
 /// The services that are tied to a volume, directly or through each other.
-fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
+pub(super) fn tied_services(view: &View, spec: &DeploymentSpec, volume: &str) -> BTreeSet<ServiceName> {
     let mut waiting = Vec::from_iter(spec.services.iter().filter(|(name, _)| view.has_data_in(spec, name, volume)));
     let mut tied: BTreeSet<ServiceName> = waiting.iter().map(|(name, _)| (*name).clone()).collect();
     while let Some((name, service)) = waiting.pop() {

@@ -116,6 +116,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
         incarnation: 5,
         now_ms: NOW_MS,
         old_nodes_are_off: true,
+        repository: None,
     };
     let sealing = Sealing::new(NodeId(9), seal);
     let machine = begin_incarnation(backup.machine, &new, &keys, &sealing).unwrap();

@@ -75,6 +75,7 @@ fn restored(old: &Founded, old_nodes_are_off: bool) -> Restored {
         incarnation: 0xbeef,
         now_ms: NOW_MS + 5_000_000,
         old_nodes_are_off,
+        repository: None,
     };
     let sealing = Sealing::new(NodeId(NEW), seal);
     let keys = open_with_recovery_key(&old.view(), &old.recovery).unwrap();
@@ -90,6 +91,7 @@ fn recovered(old: &Founded, old_nodes_are_off: bool) -> View {
         incarnation: 0xbeef,
         now_ms: NOW_MS + 5_000_000,
         old_nodes_are_off,
+        repository: None,
     };
     begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap().view()
 }
@@ -249,6 +251,7 @@ fn a_recovery_on_a_node_that_was_put_back_keeps_its_data_waiting() {
         incarnation: 0xbeef,
         now_ms: NOW_MS,
         old_nodes_are_off: true,
+        repository: None,
     };
     let view = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap().view();
     assert_eq!(view.get::<NodeMark>(&own.to_string()), Some(&NodeMark { data_waits: true, ..NodeMark::unmarked(own) }));

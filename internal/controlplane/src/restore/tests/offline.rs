@@ -67,6 +67,7 @@ async fn a_new_incarnation_elects_its_only_voter_and_survives_restarts() {
         incarnation: 0xbeef,
         now_ms: crate::testing::NOW_MS,
         old_nodes_are_off: false,
+        repository: None,
     };
     let machine = begin_incarnation(old.machine.clone(), &new, &old.keyring(), &old.sealing()).unwrap();
     write_state(folder.path(), &machine, old.node.id, "127.0.0.1:7001").unwrap();

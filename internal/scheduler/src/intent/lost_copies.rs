@@ -1,0 +1,38 @@
+//! Finds the nodes on which the replicas of a lost copy could go on.
+
+use std::collections::BTreeSet;
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, NodeId, Placement, ServiceName};
+
+use super::volumes::tied_services;
+use crate::cluster::Cluster;
+use crate::facts::Facts;
+
+/// The services that are tied to a volume, and the nodes that may run all of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NewHomes {
+    /// Their volumes must be on one node.
+    pub services: BTreeSet<ServiceName>,
+    /// The nodes that take replicas now, and that their placement allows.
+    pub nodes: Vec<NodeId>,
+    /// The names in their `hosts`.
+    pub pinned_to: BTreeSet<String>,
+}
+
+/// The places for a volume of this spec.
+pub fn new_homes(view: &View, spec: &DeploymentSpec, volume: &str) -> NewHomes {
+    let cluster = Cluster::new(view, &Default::default(), &Facts::default());
+    let mut nodes = Vec::from_iter(cluster.eligible().filter(|node| !view.data_waits(node.id)));
+    let (services, mut pinned_to) = (tied_services(view, spec, volume), BTreeSet::new());
+    for service in services.iter().filter_map(|name| spec.services.get(name)) {
+        let excluded = crate::admission::excluded(view, &cluster, spec, service);
+        nodes.retain(|node| !excluded.contains_key(&node.id));
+        let placement = service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement);
+        if let Placement::Hosts(hosts) = placement {
+            nodes.retain(|node| hosts.contains(node.hostname));
+            pinned_to.extend(hosts.iter().map(ToString::to_string));
+        }
+    }
+    NewHomes { services, nodes: nodes.iter().map(|node| node.id).collect(), pinned_to }
+}
