@@ -3,6 +3,7 @@
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "jaco/v1/audit.proto",
+        "jaco/v1/backups.proto",
         "jaco/v1/builds.proto",
         "jaco/v1/certificates.proto",
         "jaco/v1/cluster.proto",
@@ -45,7 +46,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".jaco.v1.SetSecretRequest",
         ".jaco.v1.LoginRequest",
         ".jaco.v1.SecretValues",
+        ".jaco.v1.RepositoryLogin",
+        ".jaco.v1.InitRepositoryRequest",
+        ".jaco.v1.BackupTaskRequest.Drill",
     ]);
-    configured.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").compile_fds(descriptors)?;
+    let configured = configured.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").bytes(".jaco.v1.RepositoryBytes");
+    configured.compile_fds(descriptors)?;
     Ok(())
 }

@@ -28,6 +28,7 @@ macro_rules! questions {
 
 questions! {
     Admit(JoinRequest) -> JoinResponse;
+    BackupPart(PartOrder) -> PartAnswer;
     Build(NodeBuildRequest) -> BuildEvent;
     BuilderStatus(BuilderStatusRequest) -> BuilderStatusResponse;
     BuiltImage(BuiltImageRequest) -> BuiltImageResponse;
@@ -49,6 +50,8 @@ questions! {
     Relocate(RelocateRequest) -> RelocateResponse;
     Replicas(NodeReplicasRequest) -> NodeReplicasResponse;
     RoutesApplied(RoutesAppliedRequest) -> RoutesAppliedResponse;
+    RunBackupTask(BackupTaskRequest) -> BackupEvent;
+    ServeRepository(RepositoryBytes) -> RepositoryBytes;
     SetLogLevel(NodeLogLevelRequest) -> SetLogLevelResponse;
     SignNodeCert(SignNodeCertRequest) -> SignNodeCertResponse;
     TryConnection(TryConnectionRequest) -> TryConnectionResponse;

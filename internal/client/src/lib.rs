@@ -12,6 +12,7 @@
 //! - The crate starts no tasks.
 
 mod activation;
+mod backups;
 mod call;
 mod closable;
 mod connect;

@@ -2,6 +2,7 @@
 
 use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::audit_client::AuditClient;
+use jaco_proto::v1::backups_client::BackupsClient;
 use jaco_proto::v1::blobs_client::BlobsClient;
 use jaco_proto::v1::certificates_client::CertificatesClient;
 use jaco_proto::v1::cluster_client::ClusterClient;
@@ -130,6 +131,10 @@ calls! {
     pub volume_list = VolumesClient.list(ListRequest) -> ListVolumesResponse, Read;
     /// Gives up a valid copy of a volume.
     pub volume_choose = VolumesClient.choose(ChooseCopyRequest) -> ChooseCopyResponse, NotIdempotent;
+    /// The schedules and results of the backups in the repository.
+    pub backup_status = BackupsClient.status(BackupStatusRequest) -> BackupStatus, Read;
+    /// Changes those schedules. Repeating it does no harm.
+    pub change_backups = BackupsClient.change(ChangeBackupsRequest) -> BackupStatus, Read;
     /// Why a replica is on its node, or on none.
     pub explain = SchedulerClient.explain(ExplainRequest) -> ExplainResponse, Read;
     /// Has a node install a release.
