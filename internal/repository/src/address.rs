@@ -1,0 +1,234 @@
+//! Reads the address of a repository, and checks that its login fits. Pure.
+
+use std::collections::BTreeMap;
+
+use jaco_proto::v1;
+use jaco_types::secret::SecretText;
+use jaco_types::{ErrorCode, UserError};
+use serde::{Deserialize, Serialize};
+
+const MAX_ADDRESS_BYTES: usize = 1024;
+/// It is stored in one record.
+const MAX_LOGIN_BYTES: usize = 64 * 1024;
+/// Without both, restic would look for a login by itself, also at the metadata service of a cloud.
+const S3_KEYS: [&str; 2] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+const S3_OPTIONS: [&str; 2] = ["AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION"];
+
+/// Where a repository is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Address {
+    /// An absolute path of one node.
+    Directory(String),
+    /// A bucket, as restic writes it.
+    S3(String),
+    /// A directory of an SSH server.
+    Sftp(SftpAddress),
+}
+
+/// The parts of an SFTP address. User and host are plain words, as they become arguments of `ssh`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SftpAddress {
+    pub(crate) user: String,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    /// A relative one begins at the user's home.
+    pub(crate) path: String,
+}
+
+fn invalid(text: impl Into<String>) -> UserError {
+    UserError::new(ErrorCode::ValidationFailed, text)
+}
+
+impl Address {
+    /// Errors: `validation_failed`. It never repeats the text, which may have a password.
+    pub fn parse(text: &str) -> Result<Address, UserError> {
+        let forms = "a repository is /DIRECTORY, s3:https://HOST/BUCKET[/PREFIX], sftp:USER@HOST:PATH or sftp://USER@HOST:PORT//PATH";
+        if text.len() > MAX_ADDRESS_BYTES || text.contains(char::is_control) {
+            return Err(invalid(forms));
+        }
+        if let Some(rest) = text.strip_prefix("s3:") {
+            let rest = rest.strip_prefix("https://").or(rest.strip_prefix("http://")).unwrap_or(rest);
+            if rest.contains('@') {
+                return Err(invalid("the address must have no login; put that into the file of --login-file"));
+            }
+            let has_bucket = rest.split_once('/').is_some_and(|(host, bucket)| !host.is_empty() && !bucket.is_empty());
+            return if has_bucket { Ok(Address::S3(text.to_owned())) } else { Err(invalid(forms)) };
+        }
+        if let Some(rest) = text.strip_prefix("sftp:") {
+            return SftpAddress::parse(rest).map(Address::Sftp).ok_or_else(|| invalid(forms));
+        }
+        let path = text.trim_end_matches('/');
+        // The engine reads a colon as the end of a path.
+        if !path.starts_with('/') || path.contains(':') || path.split('/').any(|part| part == "." || part == "..") {
+            return Err(invalid(forms));
+        }
+        Ok(Address::Directory(path.to_owned()))
+    }
+
+    /// Whether it is a directory of a node.
+    pub fn is_directory(&self) -> bool {
+        matches!(self, Address::Directory(_))
+    }
+}
+
+impl std::fmt::Display for Address {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Address::Directory(text) | Address::S3(text) => f.write_str(text),
+            Address::Sftp(SftpAddress { user, host, port: 22, path }) if !host.contains(':') => {
+                write!(f, "sftp:{user}@{host}:{path}")
+            }
+            Address::Sftp(SftpAddress { user, host, port, path }) if host.contains(':') => {
+                write!(f, "sftp://{user}@[{host}]:{port}/{path}")
+            }
+            Address::Sftp(SftpAddress { user, host, port, path }) => write!(f, "sftp://{user}@{host}:{port}/{path}"),
+        }
+    }
+}
+
+impl SftpAddress {
+    fn parse(text: &str) -> Option<SftpAddress> {
+        let (server, path) = match text.strip_prefix("//") {
+            Some(url) => url.split_once('/')?,
+            None => text.split_once(':')?,
+        };
+        let (user, server) = server.split_once('@')?;
+        let (host, port) = match server.strip_prefix('[') {
+            Some(bracketed) => bracketed.split_once(']')?,
+            None => server.split_at(server.find(':').unwrap_or(server.len())),
+        };
+        let port = if port.is_empty() { 22 } else { port.strip_prefix(':')?.parse().ok()? };
+        let is_word = |word: &str, further: &str| {
+            let is_plain = word.chars().all(|letter| letter.is_ascii_alphanumeric() || further.contains(letter));
+            is_plain && !word.is_empty() && !word.starts_with('-')
+        };
+        // restic does not expand a tilde, and reads the other three in its own way in a URL.
+        let is_path = !path.is_empty() && !path.starts_with('~') && !path.contains(['%', '?', '#']);
+        let is_valid = is_word(user, "._-") && is_word(host, "._-:") && is_path;
+        is_valid.then(|| SftpAddress { user: user.to_owned(), host: host.to_owned(), port, path: path.to_owned() })
+    }
+}
+
+/// All that opens a repository. It is stored, sealed, in [`jaco_types::BackupSettings::secrets`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Secrets {
+    pub(crate) variables: BTreeMap<String, SecretText>,
+    pub(crate) ssh_key: SecretText,
+    pub(crate) known_hosts: String,
+    pub(crate) authority: String,
+    pub(crate) password: SecretText,
+    /// The id of the password's key. restic needs half a second for each key that it tries.
+    pub(crate) key_hint: String,
+}
+
+impl Secrets {
+    /// A login without a password yet.
+    ///
+    /// Errors: `validation_failed` if it does not fit the address.
+    pub fn of_login(address: &Address, login: v1::RepositoryLogin) -> Result<Secrets, UserError> {
+        let v1::RepositoryLogin { variables, ssh_key, known_hosts, authority } = login;
+        let bytes = variables.values().chain([&ssh_key, &known_hosts, &authority]).map(String::len).sum::<usize>();
+        if bytes > MAX_LOGIN_BYTES {
+            let text = format!("the files of the login have {bytes} bytes, and the limit is {MAX_LOGIN_BYTES}");
+            return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_LOGIN_BYTES));
+        }
+        let is_s3 = matches!(address, Address::S3(_));
+        let is_sftp = matches!(address, Address::Sftp(_));
+        let is_known = |name: &String| S3_KEYS.iter().chain(&S3_OPTIONS).any(|known| known == name);
+        let has = |name: &str| variables.get(name).is_some_and(|value| !value.is_empty());
+        if !is_s3 && (!variables.is_empty() || !authority.is_empty()) {
+            return Err(invalid("--login-file and --repository-ca-file are for a repository on S3"));
+        }
+        if !is_sftp && (!ssh_key.is_empty() || !known_hosts.is_empty()) {
+            return Err(invalid("--ssh-key-file and --known-hosts-file are for a repository over SFTP"));
+        }
+        if is_s3 && (!S3_KEYS.into_iter().all(has) || !variables.keys().all(is_known)) {
+            return Err(invalid(format!(
+                "S3 needs --login-file with the lines {}=… and {}=…; it may also have {}, and nothing else",
+                S3_KEYS[0],
+                S3_KEYS[1],
+                S3_OPTIONS.join(" and ")
+            )));
+        }
+        if is_sftp && (!ssh_key.contains("PRIVATE KEY") || known_hosts.trim().is_empty()) {
+            return Err(invalid(
+                "SFTP needs --ssh-key-file with a private key, and --known-hosts-file with what `ssh-keyscan HOST` prints",
+            ));
+        }
+        Ok(Secrets {
+            variables: variables.into_iter().map(|(name, value)| (name, value.into())).collect(),
+            // ssh refuses a key without its last line break.
+            ssh_key: if is_sftp { format!("{}\n", ssh_key.trim_end()).into() } else { SecretText::default() },
+            known_hosts,
+            authority,
+            ..Secrets::default()
+        })
+    }
+
+    /// The same login with another password.
+    #[must_use]
+    pub fn with_password(&self, password: &str) -> Secrets {
+        Secrets { password: password.to_owned().into(), key_hint: String::new(), ..self.clone() }
+    }
+
+    /// The text that is sealed.
+    pub fn to_text(&self) -> Result<SecretText, UserError> {
+        let text =
+            serde_json::to_string(self).map_err(|error| UserError::internal("the login cannot be stored", error));
+        text.map(SecretText::from)
+    }
+
+    /// Replaces each secret in a program's message.
+    pub(crate) fn hide_in(&self, text: &str) -> String {
+        let of_login = self.variables.iter().filter(|(name, _)| *name != "AWS_DEFAULT_REGION").map(|(_, value)| value);
+        let secrets = of_login.chain([&self.password]).map(SecretText::reveal).filter(|secret| !secret.is_empty());
+        secrets.fold(text.to_owned(), |text, secret| text.replace(secret, jaco_types::secret::HIDDEN))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_stored_in_a_form_that_reads_the_same() {
+        for (given, stored) in [
+            ("/mnt/backups/", "/mnt/backups"),
+            ("s3:https://s3.example.com/bucket/prefix", "s3:https://s3.example.com/bucket/prefix"),
+            ("s3:s3.example.com/bucket", "s3:s3.example.com/bucket"),
+            ("sftp:u1@box.example.com:/srv/a b", "sftp:u1@box.example.com:/srv/a b"),
+            ("sftp://u1@box/jaco", "sftp:u1@box:jaco"),
+            ("sftp://u1@box:23//srv", "sftp://u1@box:23//srv"),
+            ("sftp://u1@[fd00::1]/jaco", "sftp://u1@[fd00::1]:22/jaco"),
+        ] {
+            let address = Address::parse(given).unwrap();
+            assert_eq!((address.to_string().as_str(), Address::parse(stored).unwrap()), (stored, address));
+        }
+    }
+
+    #[test]
+    fn a_wrong_address_is_refused_and_not_repeated() {
+        let wrong = "/ backups /a/../b /a:b s3:host s3:https://key:hunter2@host/bucket sftp:box:/srv sftp://u:hunter2@box/a \
+                     sftp:u@-oProxyCommand=x:/a sftp:u@box:~/a sftp://u@box:99999/a rclone:remote:a";
+        for text in wrong.split(' ').chain(["", "sftp:u,v@box:/a", "/a\n"]) {
+            let error = Address::parse(text).expect_err(text);
+            assert!(error.code == ErrorCode::ValidationFailed && !error.message.contains("hunter2"), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_login_has_all_that_its_address_needs_and_nothing_else() {
+        let fits = |address: &str, names: &[&str], ssh_key: &str| {
+            let variables = names.iter().map(|name| ((*name).to_owned(), "value".to_owned())).collect();
+            let (ssh_key, known_hosts) = (ssh_key.to_owned(), ssh_key.to_owned());
+            let login = v1::RepositoryLogin { variables, ssh_key, known_hosts, authority: String::new() };
+            Secrets::of_login(&Address::parse(address).unwrap(), login).is_ok()
+        };
+        assert!(fits("/a", &[], "") && fits("s3:h/b", &S3_KEYS, "") && fits("sftp:u@h:a", &[], "PRIVATE KEY"));
+        assert!(
+            !fits("/a", &S3_KEYS, "") && !fits("s3:h/b", &S3_KEYS[..1], "") && !fits("sftp:u@h:a", &[], "ssh-ed25519")
+        );
+        assert!(!fits("s3:h/b", &[S3_KEYS[0], S3_KEYS[1], "RESTIC_PASSWORD_COMMAND"], ""));
+    }
+}

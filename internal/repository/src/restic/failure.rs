@@ -1,0 +1,161 @@
+//! Tells from restic's messages why it has failed. Pure.
+//!
+//! Its exit codes say that only from version 0.17 on, and only for some reasons.
+
+use jaco_types::{ErrorCode, UserError};
+
+use super::Command;
+
+const QUOTED_CHARACTERS: usize = 300;
+const ABSENT: [&str; 2] = ["no such file", "does not exist"];
+const FULL: [&str; 4] = ["no space left", "disk quota exceeded", "quota exceeded", "minimum free drive threshold"];
+const DAMAGED: [&str; 7] = [
+    "ciphertext verification failed",
+    "invalid data returned",
+    "wrong data returned",
+    "hash does not match",
+    "repository contains errors",
+    "missing in repo",
+    "not found in repository",
+];
+
+fn error(code: ErrorCode, reason: &str, text: String) -> UserError {
+    UserError::new(code, text).with("reason", reason)
+}
+
+/// Whether an error of [`super::Restic::run`] has this reason.
+pub(crate) fn is(error: &UserError, reason: &str) -> bool {
+    error.details.get("reason").is_some_and(|given| given == reason)
+}
+
+pub(crate) fn missing(repository: &str) -> UserError {
+    let text = format!(
+        "there is no repository at {repository}; mount its disk, or correct the address with `jaco backup init`"
+    );
+    error(ErrorCode::RepositoryUnavailable, "missing", text)
+}
+
+pub(super) fn slow(repository: &str, seconds: u64, messages: &str) -> UserError {
+    let said = if messages.trim().is_empty() { String::new() } else { format!(" ({})", quote(messages)) };
+    let text =
+        format!("the repository {repository} has made no progress for {seconds} s{said}; see whether its server works");
+    error(ErrorCode::RepositoryUnavailable, "slow", text)
+}
+
+fn has_any(text: &str, marks: &[&str]) -> bool {
+    marks.iter().any(|mark| text.contains(mark))
+}
+
+/// SFTP has no word for a full disk or quota, and hardly another reason for this failure of a write.
+fn is_full(line: &str) -> bool {
+    has_any(line, &FULL) || (line.contains("save(") && line.contains("write") && line.contains("ssh_fx_failure"))
+}
+
+fn is_damage(line: &str) -> bool {
+    has_any(line, &DAMAGED) || (line.contains("<data/") && line.contains("load(") && has_any(line, &ABSENT))
+}
+
+/// Whether the run cannot succeed any more. restic would go on: with the other files, or with a minute of attempts for each.
+pub(super) fn is_final(line: &str) -> bool {
+    let line = line.to_lowercase();
+    let lacks_pack = is_damage(&line) && has_any(&line, &ABSENT);
+    line.contains("ignoring error for") || is_full(&line) || lacks_pack
+}
+
+/// `messages` is restic's standard error, without secrets.
+pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> UserError {
+    let (lower, said) = (messages.to_lowercase(), quote(messages));
+    if lower.contains("wrong password or no key found") {
+        let text = format!(
+            "the key does not open the repository {repository}; it belongs to another cluster or program, or its keys were changed"
+        );
+        error(ErrorCode::ValidationFailed, "wrong_key", text)
+    } else if lower.contains("repository is already locked") {
+        let text = format!(
+            "the repository {repository} is locked ({said}); try again when that has ended. The lock of a dead process ends after 30 minutes"
+        );
+        error(ErrorCode::Conflict, "locked", text)
+    } else if lower.lines().any(is_full) {
+        let text = match command {
+            Command::Fetch(..) | Command::Unpack(..) => "the disk has no room for the restore; make room".to_owned(),
+            _ => format!(
+                "the repository {repository} is full; make room, and then keep fewer backups: `jaco backup set` and `jaco backup prune`"
+            ),
+        };
+        error(ErrorCode::DiskFull, "full", text)
+    } else if lower.lines().any(|line| line.contains("unable to open config file") && has_any(line, &ABSENT)) {
+        missing(repository)
+    } else if lower.contains("source file could not be read") {
+        error(
+            ErrorCode::CopyFailed,
+            "unread",
+            format!("restic could not read a file ({said}); see whether the node's disk works"),
+        )
+    } else if lower.lines().any(is_damage) {
+        let text = format!(
+            "the repository {repository} is damaged ({said}); an older backup may be whole, and `restic check --read-data` tells more"
+        );
+        error(ErrorCode::BackupIncompatible, "damaged", text)
+    } else {
+        error(ErrorCode::RepositoryUnavailable, "other", format!("restic has failed on {repository}: {said}"))
+    }
+}
+
+/// The first line and the fatal one: the first often has the cause, such as the message of `ssh`.
+fn quote(messages: &str) -> String {
+    let plain = |line: &str| {
+        let object = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+        let message = object.get("message").or(object.pointer("/error/message")).and_then(|message| message.as_str());
+        message.unwrap_or(line).lines().next().unwrap_or_default().trim().to_owned()
+    };
+    let lines = Vec::from_iter(messages.lines().map(plain).filter(|line| !line.is_empty()));
+    let fatal = lines.iter().skip(1).find(|line| line.starts_with("Fatal:"));
+    let quoted = lines.first().into_iter().chain(fatal).map(|line| line.trim_start_matches("Fatal: "));
+    let quoted = Vec::from_iter(quoted.map(|line| format!("{line:.QUOTED_CHARACTERS$}"))).join("; ");
+    if quoted.is_empty() { "it was killed, or ran out of memory".to_owned() } else { quoted }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As restic 0.14 and 0.18 print them, with shorter names.
+    #[test]
+    fn each_reason_is_told_from_the_messages_of_old_and_new_versions() {
+        let cases = [
+            ("missing", false, "Fatal: unable to open config file: stat /r/config: no such file or directory"),
+            ("missing", false, "Fatal: repository does not exist: unable to open config file: file does not exist"),
+            ("other", false, "Fatal: unable to open config file: Stat: Access Denied.\nIs there a repository at"),
+            ("wrong_key", false, "Fatal: wrong password or no key found"),
+            (
+                "wrong_key",
+                false,
+                r#"{"message_type":"exit_error","code":12,"message":"Fatal: wrong password or no key found"}"#,
+            ),
+            ("locked", false, "unable to create lock in backend: repository is already locked exclusively by PID 7"),
+            ("full", true, "Save(<data/5c>) returned error, retrying after 1s: write /r/a: no space left on device"),
+            ("full", true, r#"Save(<lock/d0>) returned error: Write: sftp: "Failure" (SSH_FX_FAILURE)"#),
+            ("damaged", true, "ignoring error for /v/f: ciphertext verification failed"),
+            (
+                "damaged",
+                true,
+                "Load(<data/53>, 3, 0) returned error, retrying after 1s: open /r/53: no such file or directory",
+            ),
+            ("damaged", false, "pack 53: does not exist\nFatal: repository contains errors"),
+            ("other", false, "Load(<data/53>, 3, 0) returned error, retrying after 1s: connection reset by peer"),
+            ("unread", false, "Warning: at least one source file could not be read"),
+            ("other", false, ""),
+        ];
+        for (reason, ends_the_run, messages) in cases {
+            assert!(is(&explain("/r", &Command::Prune, messages), reason), "{messages}");
+            assert_eq!(messages.lines().any(is_final), ends_the_run, "{messages}");
+        }
+    }
+
+    #[test]
+    fn the_cause_is_quoted_in_one_line() {
+        let messages =
+            "subprocess ssh: Host key verification failed.\n{\"message\":\"Fatal: unable to open\\nIs there\"}\n";
+        assert_eq!(quote(messages), "subprocess ssh: Host key verification failed.; unable to open");
+    }
+}
