@@ -1,0 +1,60 @@
+//! Divides the streams between daemon and helper into frames: a byte for the kind, four for the length, and the content.
+
+use std::io::{self, Read};
+
+use bytes::{Buf, Bytes, BytesMut};
+
+const HEAD_BYTES: usize = 5;
+const MAX_CONTENT_BYTES: usize = 16 << 20;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// To the helper, first: the order as JSON.
+    Order = 1,
+    /// Both ways: bytes of the SFTP session.
+    Tunnel,
+    /// To the helper: no more of those follow.
+    TunnelEnd,
+    /// The program's standard output.
+    Output,
+    /// Its standard error.
+    Errors,
+    /// The bytes that it has read and written so far, as two numbers of 64 bits.
+    Traffic,
+    /// Its exit code. This is the last frame.
+    Ended,
+}
+
+pub(crate) fn encode(kind: Kind, content: &[u8]) -> Vec<u8> {
+    let length = u32::try_from(content.len()).unwrap_or(u32::MAX);
+    [&[kind as u8][..], &length.to_be_bytes(), content].concat()
+}
+
+fn decode_head([kind, length @ ..]: [u8; HEAD_BYTES]) -> io::Result<(Kind, usize)> {
+    use Kind::{Ended, Errors, Order, Output, Traffic, Tunnel, TunnelEnd};
+    let kind =
+        [Order, Tunnel, TunnelEnd, Output, Errors, Traffic, Ended].into_iter().find(|known| *known as u8 == kind);
+    match (kind, u32::from_be_bytes(length) as usize) {
+        (Some(kind), length @ ..=MAX_CONTENT_BYTES) => Ok((kind, length)),
+        _ => Err(io::Error::other("a frame cannot be read")),
+    }
+}
+
+pub(crate) fn read(input: &mut impl Read) -> io::Result<(Kind, Vec<u8>)> {
+    let mut head = [0; HEAD_BYTES];
+    input.read_exact(&mut head)?;
+    let (kind, length) = decode_head(head)?;
+    let mut content = vec![0; length];
+    input.read_exact(&mut content).map(|()| (kind, content))
+}
+
+/// Takes the first frame out of a buffer, if it is whole.
+pub(crate) fn take(buffer: &mut BytesMut) -> io::Result<Option<(Kind, Bytes)>> {
+    let Some(head) = buffer.first_chunk() else { return Ok(None) };
+    let (kind, length) = decode_head(*head)?;
+    if buffer.len() < HEAD_BYTES + length {
+        return Ok(None);
+    }
+    buffer.advance(HEAD_BYTES);
+    Ok(Some((kind, buffer.split_to(length).freeze())))
+}

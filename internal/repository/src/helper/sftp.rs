@@ -1,0 +1,85 @@
+//! Makes an SFTP server write a repository in an order that survives a power cut.
+//!
+//! restic writes each file under another name and renames it, and over SFTP it never asks for a sync. After a power cut an index could then name
+//! a pack that is empty, and later backups would rely on that. A prune could have deleted the old pack, too.
+
+use std::io::{self, Write};
+
+/// A request begins with four bytes of length, and one for its type.
+const HEAD_BYTES: usize = 5;
+/// The types that remove or rename a file. restic renames by an extension where the server has one.
+const DECISIVE: [u8; 3] = [13, 18, 200];
+
+/// Passes requests on to the server, and syncs before each that lets earlier ones count.
+pub(super) struct DurableOrder<W, S> {
+    server: W,
+    sync: S,
+    head: Vec<u8>,
+    /// The bytes of the present request that follow its head.
+    left: usize,
+}
+
+impl<W, S> DurableOrder<W, S> {
+    pub(super) fn new(server: W, sync: S) -> Self {
+        DurableOrder { server, sync, head: Vec::new(), left: 0 }
+    }
+}
+
+impl<W: Write, S: FnMut() -> io::Result<()>> Write for DurableOrder<W, S> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.left > 0 {
+            let count = self.server.write(&bytes[..bytes.len().min(self.left)])?;
+            self.left -= count;
+            return Ok(count);
+        }
+        let count = bytes.len().min(HEAD_BYTES - self.head.len());
+        self.head.extend_from_slice(&bytes[..count]);
+        if let Some(&[length @ .., kind]) = self.head.first_chunk::<HEAD_BYTES>() {
+            if DECISIVE.contains(&kind) {
+                (self.sync)()?;
+            }
+            self.server.write_all(&std::mem::take(&mut self.head))?;
+            self.left = (u32::from_be_bytes(length) as usize).saturating_sub(1);
+        }
+        Ok(count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.server.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    struct Server<'a>(&'a RefCell<Vec<u8>>);
+
+    impl Write for Server<'_> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.borrow_mut().write(bytes)
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn the_disk_is_synced_just_before_a_rename_or_a_removal_however_the_bytes_are_cut() {
+        let write = [0, 0, 0, 7, 6, 0, 0, 0, 1, 13, 200];
+        let requests = [&write[..], &[0, 0, 0, 2, 200, 9], &write, &[0, 0, 0, 1, 13]].concat();
+        for piece in 1..requests.len() {
+            let (received, mut synced_at) = (RefCell::new(Vec::new()), Vec::new());
+            let sync = || {
+                synced_at.push(received.borrow().len());
+                Ok(())
+            };
+            let mut order = DurableOrder::new(Server(&received), sync);
+            requests.chunks(piece).for_each(|piece| order.write_all(piece).unwrap());
+            assert_eq!((synced_at, &*received.borrow()), (vec![11, 28], &requests));
+        }
+    }
+}

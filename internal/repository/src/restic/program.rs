@@ -1,0 +1,283 @@
+//! Runs the node's own restic in a helper, and ends it when it cannot succeed or makes no progress (docs/adr/0029).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Buf;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt};
+use jaco_proto::v1::RepositoryBytes;
+use jaco_types::{ErrorCode, Node, UserError};
+use jaco_volumes::{Answers, Call, cut_off};
+use tokio::io::AsyncWriteExt;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::arguments::{Installation, plan};
+use super::{Access, Command, Restic, Traffic, failure};
+use crate::address::Address;
+use crate::helper::frames::Kind;
+use crate::launch::{FromHelper, Launcher, ToHelper, find_program, is_missing_path, launch};
+
+/// The first one that compresses. Debian 12 has it.
+const OLDEST_VERSION: (u32, u32) = (0, 14);
+/// For commands that move a few kilobytes. Newer versions of restic would try for a quarter of an hour.
+const SHORT_LIMIT: Duration = Duration::from_secs(45);
+/// Any other command must move [`LEAST_BYTES`] in this time.
+const STALL_LIMIT: Duration = Duration::from_secs(300);
+const LEAST_BYTES: u64 = 256 * 1024;
+const MAX_PRINTED_BYTES: usize = 256 << 20;
+const MAX_MESSAGE_BYTES: usize = 64 * 1024;
+const AUTHORITIES: [&str; 2] = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt"];
+const PROXY_VARIABLES: [&str; 6] = ["HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy"];
+
+/// Reaches the directories of other nodes.
+pub trait Tunnels: Send + Sync + 'static {
+    /// Calls [`crate::Backups::serve_directory`] on a node.
+    fn open<'a>(
+        &'a self,
+        node: &'a Node,
+        requests: BoxStream<'static, RepositoryBytes>,
+    ) -> Call<'a, Answers<RepositoryBytes>>;
+}
+
+/// The restic that is installed on this node.
+pub struct Program {
+    /// Starts its helper.
+    pub launcher: Arc<dyn Launcher>,
+    /// `None` without a cluster.
+    pub tunnels: Option<Arc<dyn Tunnels>>,
+}
+
+impl Restic for Program {
+    fn run<'a>(
+        &'a self,
+        access: &'a Access,
+        command: &'a Command,
+        progress: &'a (dyn Fn(Traffic) + Sync),
+    ) -> Call<'a, Vec<u8>> {
+        Box::pin(async move {
+            let (order, needs) = plan(access, command, &installation(&access.address).await?);
+            let launched = launch(&*self.launcher, needs, &order).await;
+            let (mut input, frames) = launched.map_err(|error| {
+                if is_missing_path(&error) && error.message.contains(&access.address.to_string()) {
+                    return failure::missing(&access.name());
+                }
+                error
+            })?;
+            let run = Run { access, command, progress, frames };
+            let (Some(node), Some(tunnels)) = (&access.other_node, &self.tunnels) else {
+                return run.follow(None).await;
+            };
+            let (requests, mut sent) = mpsc::channel(16);
+            let (directory, creates) = (access.address.to_string(), *command == Command::Init);
+            let first = stream::iter([RepositoryBytes { directory, creates, ..Default::default() }]);
+            let all = first.chain(stream::poll_fn(move |context| sent.poll_recv(context))).boxed();
+            let answering = async { pass_answers(tunnels.open(node, all).await?, &mut input).await };
+            let mut answering = std::pin::pin!(answering.map_err(|error| of_directory_node(node, error)));
+            let printed = tokio::select! {
+                biased;
+                printed = run.follow(Some(requests)) => printed?,
+                ended = &mut answering => return Err(ended.err().unwrap_or_else(|| cut_off("the SFTP server has ended"))),
+            };
+            // The other node's disk may hang in its last sync.
+            let slow = |_| failure::slow(&access.name(), STALL_LIMIT.as_secs(), "");
+            timeout(STALL_LIMIT, answering).await.map_err(slow)?.map(|()| printed)
+        })
+    }
+}
+
+fn of_directory_node(node: &Node, error: UserError) -> UserError {
+    let message = format!("on {}, the node of the repository: {}", node.hostname, error.message);
+    let code = if error.code == ErrorCode::Unreachable { ErrorCode::RepositoryUnavailable } else { error.code };
+    UserError { code, message, ..error }
+}
+
+/// Returns when the other node has all on its disk.
+async fn pass_answers(mut answers: Answers<RepositoryBytes>, input: &mut ToHelper) -> Result<(), UserError> {
+    loop {
+        let answer = answers.try_next().await?.ok_or_else(|| cut_off("the connection has ended"))?;
+        if answer.is_end {
+            return Ok(());
+        }
+        input.send(Kind::Tunnel, &answer.data).await?;
+    }
+}
+
+async fn installation(address: &Address) -> Result<Installation, UserError> {
+    let restic = find_program("restic", "restic")?;
+    let ssh = if let Address::Sftp(_) = address { find_program("ssh", "openssh-client")? } else { PathBuf::new() };
+    Ok(Installation {
+        version: version_of(&restic).await?,
+        restic,
+        ssh,
+        authorities: AUTHORITIES.iter().find_map(|file| Path::new(file).canonicalize().ok()),
+        proxy_variables: PROXY_VARIABLES
+            .iter()
+            .filter_map(|&name| Some((name.to_owned(), std::env::var(name).ok()?)))
+            .collect(),
+    })
+}
+
+async fn version_of(restic: &Path) -> Result<(u32, u32), UserError> {
+    let asked =
+        timeout(SHORT_LIMIT, tokio::process::Command::new(restic).arg("version").kill_on_drop(true).output()).await;
+    let printed = asked.ok().and_then(Result::ok).map(|output| output.stdout).unwrap_or_default();
+    let printed = String::from_utf8_lossy(&printed);
+    let mut numbers = printed.split([' ', '.']).skip(1).map(|number| number.parse().ok());
+    let version = numbers.next().flatten().zip(numbers.next().flatten());
+    version.filter(|version| *version >= OLDEST_VERSION).ok_or_else(|| {
+        let (major, minor) = OLDEST_VERSION;
+        let text =
+            format!("{} is not restic {major}.{minor} or newer; put a newer one into /usr/local/bin", restic.display());
+        UserError::new(ErrorCode::RepositoryUnavailable, text).with("reason", "no_program")
+    })
+}
+
+struct Run<'a> {
+    access: &'a Access,
+    command: &'a Command,
+    progress: &'a (dyn Fn(Traffic) + Sync),
+    frames: FromHelper,
+}
+
+impl Run<'_> {
+    /// Returns what restic has printed, once it has succeeded.
+    async fn follow(mut self, tunnel: Option<mpsc::Sender<RepositoryBytes>>) -> Result<Vec<u8>, UserError> {
+        let cannot_write =
+            |error: std::io::Error| UserError::new(ErrorCode::CopyFailed, format!("the store of the backup: {error}"));
+        let mut file = match self.command {
+            Command::DumpStore(_, path) => Some(tokio::fs::File::create(path).await.map_err(cannot_write)?),
+            _ => None,
+        };
+        let is_short = matches!(
+            self.command,
+            Command::Open | Command::Lock | Command::Init | Command::AddKey(_) | Command::Unlock
+        );
+        let limit = if is_short { SHORT_LIMIT } else { STALL_LIMIT };
+        let (mut deadline, mut moved) = (Instant::now() + limit, 0);
+        let (mut printed, mut messages) = (Vec::new(), Messages::default());
+        loop {
+            let next = async {
+                let (kind, data) = self.frames.next().await?;
+                if let (Kind::Tunnel, Some(tunnel)) = (kind, &tunnel) {
+                    // The tunnel's own error tells why it takes no more.
+                    drop(tunnel.send(RepositoryBytes { data: data.clone(), ..Default::default() }).await);
+                }
+                Ok::<_, UserError>((kind, data))
+            };
+            let Ok(frame) = timeout_at(deadline, next).await else {
+                return Err(failure::slow(&self.access.name(), limit.as_secs(), &messages.text(self.access)));
+            };
+            let (kind, mut data) = frame?;
+            let has_failed = match (kind, &mut file) {
+                (Kind::Output, Some(file)) => file.write_all(&data).await.map(|()| false).map_err(cannot_write)?,
+                (Kind::Output, None) => {
+                    printed.extend_from_slice(&data);
+                    printed.len() > MAX_PRINTED_BYTES
+                }
+                (Kind::Errors, _) => messages.add(&data),
+                (Kind::Traffic, _) => {
+                    let read = data.try_get_u64().unwrap_or(0);
+                    let traffic = Traffic { read, written: data.try_get_u64().unwrap_or(0) };
+                    (self.progress)(traffic);
+                    if !is_short && traffic.read + traffic.written >= moved + LEAST_BYTES {
+                        (deadline, moved) = (Instant::now() + limit, traffic.read + traffic.written);
+                    }
+                    false
+                }
+                (Kind::Ended, _) if data.iter().all(|byte| *byte == 0) => break,
+                (Kind::Ended, _) => true,
+                (Kind::Order | Kind::Tunnel | Kind::TunnelEnd, _) => false,
+            };
+            if has_failed {
+                return Err(failure::explain(&self.access.name(), self.command, &messages.text(self.access)));
+            }
+        }
+        if let Some(file) = &mut file {
+            file.flush().await.map_err(cannot_write)?;
+        }
+        if let Some(tunnel) = tunnel {
+            drop(tunnel.send(RepositoryBytes { is_end: true, ..Default::default() }).await);
+        }
+        Ok(printed)
+    }
+}
+
+/// The end of restic's standard error.
+#[derive(Default)]
+struct Messages(Vec<u8>);
+
+impl Messages {
+    /// Returns whether a line has ended after which the run cannot succeed.
+    fn add(&mut self, piece: &[u8]) -> bool {
+        let after_last_break = |bytes: &[u8]| bytes.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+        // Whole lines go, so that no part of a secret is left that would not be hidden.
+        self.0.drain(..after_last_break(&self.0[..self.0.len().saturating_sub(MAX_MESSAGE_BYTES)]));
+        let first_new = after_last_break(&self.0);
+        self.0.extend_from_slice(piece);
+        String::from_utf8_lossy(&self.0[first_new..after_last_break(&self.0)]).lines().any(failure::is_final)
+    }
+
+    fn text(&self, access: &Access) -> String {
+        access.secrets.hide_in(&String::from_utf8_lossy(&self.0))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::address::Secrets;
+    use crate::helper::frames::encode;
+    use crate::launch::{Input, Needs};
+
+    /// A helper that sends one frame a second, and then nothing.
+    struct Scripted(Vec<Vec<u8>>);
+
+    impl Launcher for Scripted {
+        fn start(&self, _: Needs) -> Call<'_, (Input, jaco_volumes::Pieces<'static>)> {
+            let slowly = async |frame: Vec<u8>| {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                Ok(frame.into())
+            };
+            let frames = stream::iter(self.0.clone()).then(slowly).chain(stream::pending()).boxed();
+            Box::pin(async { Ok((Box::pin(tokio::io::sink()) as Input, frames)) })
+        }
+    }
+
+    /// Returns the error, and the seconds until then.
+    async fn failure_of(command: Command, frames: Vec<Vec<u8>>) -> (UserError, u64) {
+        let secrets = Secrets::default().with_password("hunter2");
+        let access = Access { address: Address::Directory("/r".into()), other_node: None, secrets };
+        let (_input, frames) = launch(&Scripted(frames), Needs::default(), &Default::default()).await.unwrap();
+        let began = Instant::now();
+        let error =
+            Run { access: &access, command: &command, progress: &|_| {}, frames }.follow(None).await.unwrap_err();
+        (error, began.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repository_that_only_trickles_is_given_up() {
+        let traffic = |second: u64| {
+            encode(Kind::Traffic, &[second.min(400) * LEAST_BYTES, second].map(u64::to_be_bytes).concat())
+        };
+        for (command, seconds) in
+            [(Command::Prune, 400 + STALL_LIMIT.as_secs()), (Command::Open, SHORT_LIMIT.as_secs())]
+        {
+            let (error, took) = failure_of(command, (1..2000).map(traffic).collect()).await;
+            assert_eq!((error.details["reason"].as_str(), took), ("slow", seconds));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_run_that_cannot_succeed_is_ended_at_once_and_its_message_has_no_secret() {
+        let pieces = ["ignoring error for /hun", "ter2: ciphertext verification failed\n"];
+        let (error, took) =
+            failure_of(Command::Check, pieces.map(|piece| encode(Kind::Errors, piece.as_bytes())).into()).await;
+        assert!(
+            took == 2 && error.code == ErrorCode::BackupIncompatible && error.message.contains("/(hidden): "),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,61 @@
+//! Serves a directory of this node to the restic of another node, with OpenSSH's SFTP server in a helper.
+//!
+//! Any directory is served, as `backup init` opens one before it is recorded. That gives a node nothing new: it can apply a deployment that
+//! binds any path.
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use jaco_proto::v1::RepositoryBytes;
+use jaco_types::{ErrorCode, UserError};
+use jaco_volumes::{Output, cut_off};
+
+use crate::address::Address;
+use crate::helper::frames::Kind;
+use crate::helper::{Order, TunnelEnd};
+use crate::launch::{Launcher, Needs, find_program, is_missing_path, launch};
+use crate::restic::failure;
+
+/// Returns the last answer, when all is on the disk.
+pub(crate) async fn serve(
+    launcher: &dyn Launcher,
+    mut requests: BoxStream<'static, RepositoryBytes>,
+    output: &Output<RepositoryBytes>,
+) -> Result<RepositoryBytes, UserError> {
+    let first = requests.next().await.unwrap_or_default();
+    let address = Address::parse(&first.directory)?;
+    let Address::Directory(directory) = &address else { return Err(cut_off("the call names no directory")) };
+    let program = find_program("sftp-server", "openssh-sftp-server")?;
+    let mut needs = Needs::default();
+    needs.directory(directory, true, first.creates);
+    needs.read(&program);
+    // The server refuses to run for a user without a name.
+    needs.read("/etc/passwd".as_ref());
+    let order = Order { program, tunnel: Some(TunnelEnd::Server(directory.into())), ..Order::default() };
+    let launched = launch(launcher, needs, &order).await;
+    let (mut input, mut frames) =
+        launched.map_err(|error| if is_missing_path(&error) { failure::missing(directory) } else { error })?;
+    let requesting = async {
+        loop {
+            let request = requests.next().await.ok_or_else(|| cut_off("the caller has gone"))?;
+            if request.is_end {
+                return input.send(Kind::TunnelEnd, &[]).await;
+            }
+            input.send(Kind::Tunnel, &request.data).await?;
+        }
+    };
+    let answering = async {
+        loop {
+            match frames.next().await? {
+                (Kind::Tunnel, data) => output.send(RepositoryBytes { data, ..Default::default() }).await,
+                (Kind::Ended, code) if code.iter().all(|byte| *byte == 0) => return Ok(()),
+                (Kind::Ended, _) => {
+                    let text = format!("the SFTP server for {directory} has failed; see whether its disk works");
+                    return Err(UserError::new(ErrorCode::RepositoryUnavailable, text));
+                }
+                (Kind::Order | Kind::TunnelEnd | Kind::Output | Kind::Errors | Kind::Traffic, _) => {}
+            }
+        }
+    };
+    tokio::try_join!(requesting, answering)?;
+    Ok(RepositoryBytes { is_end: true, ..Default::default() })
+}
