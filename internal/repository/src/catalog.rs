@@ -1,0 +1,309 @@
+//! Writes the tags of snapshots, and reads from them which backups a repository has. Pure.
+//!
+//! A backup is one snapshot for each part, which is the volumes of one deployment on one node, and then one of the store. restic also keeps the
+//! snapshot of a run that could not read every file. So a part counts only if the snapshot of the store names it.
+//!
+//! The tags are a stored format. Snapshots of another format or cluster are never read or deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_types::{DeploymentName, ErrorCode, SavedVolume, ServiceName, UserError};
+use serde::Deserialize;
+
+const FORMAT: &str = "jaco-format=1";
+
+/// An entry of `restic snapshots --json`.
+#[derive(Debug, Clone, Deserialize)]
+pub(crate) struct Snapshot {
+    id: String,
+    time: String,
+    #[serde(default)]
+    hostname: String,
+    #[serde(default)]
+    tags: Vec<String>,
+}
+
+impl Snapshot {
+    fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
+        self.tags.iter().filter_map(move |tag| tag.strip_prefix("jaco-")?.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    fn value<'a>(&'a self, name: &'a str) -> Option<&'a str> {
+        self.values(name).next()
+    }
+
+    fn time_ms(&self) -> Option<u64> {
+        self.time.parse::<jiff::Timestamp>().ok()?.as_millisecond().try_into().ok()
+    }
+}
+
+/// The backups of one cluster in a repository.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Catalog {
+    /// The newest first.
+    pub(crate) backups: Vec<Backup>,
+    /// The parts of runs that have failed or not ended, each with its time.
+    pub(crate) unconfirmed: Vec<(String, u64)>,
+}
+
+/// The result of one run.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Backup {
+    /// The snapshot of the store.
+    pub snapshot: String,
+    /// The id of its run.
+    pub(crate) run: String,
+    /// When the store was copied, milliseconds since the Unix epoch.
+    pub taken_at_ms: u64,
+    /// Whether it has every image.
+    pub is_whole: bool,
+    /// The deployments of which it has volumes.
+    pub deployments: BTreeMap<DeploymentName, SavedDeployment>,
+}
+
+impl Backup {
+    /// The time of its last moment.
+    pub fn ended_at_ms(&self) -> u64 {
+        self.deployments.values().map(SavedDeployment::taken_at_ms).fold(self.taken_at_ms, u64::max)
+    }
+}
+
+/// The volumes of one deployment in a backup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SavedDeployment {
+    /// Whether it has all that were to be saved.
+    pub is_whole: bool,
+    /// The active revision then; 0 for a deleted deployment.
+    pub revision: u64,
+    /// Each with its snapshot. There is at least one.
+    pub volumes: Vec<(String, SavedVolume)>,
+}
+
+impl SavedDeployment {
+    /// It has nothing that was written later.
+    pub fn taken_at_ms(&self) -> u64 {
+        self.volumes.iter().map(|(_, volume)| volume.saved_at_ms).max().unwrap_or(0)
+    }
+
+    pub(crate) fn snapshots(&self) -> BTreeSet<&String> {
+        self.volumes.iter().map(|(snapshot, _)| snapshot).collect()
+    }
+}
+
+/// Writes the tags of one run.
+#[derive(Debug, Clone)]
+pub(crate) struct Tags {
+    /// See [`cluster_key`].
+    pub(crate) cluster: String,
+    pub(crate) run: String,
+}
+
+/// Stands for a cluster. It comes from the public half of the recovery key, as a restore has nothing else.
+pub(crate) fn cluster_key(public_key: &str) -> String {
+    public_key.chars().take(16).collect()
+}
+
+impl Tags {
+    fn with(&self, further: impl IntoIterator<Item = String>) -> Vec<String> {
+        let common = [FORMAT.to_owned(), format!("jaco-cluster={}", self.cluster), format!("jaco-backup={}", self.run)];
+        common.into_iter().chain(further).collect()
+    }
+
+    pub(crate) fn of_part(
+        &self,
+        part: u32,
+        deployment: &DeploymentName,
+        revision: u64,
+        volumes: &[SavedVolume],
+    ) -> Vec<String> {
+        let of_volume = |saved: &SavedVolume| {
+            let writers = Vec::from_iter(saved.writers.iter().map(|(service, number)| format!("{service}:{number}")));
+            format!("jaco-volume={};{};{};{}", saved.volume, escape(&saved.source), saved.bytes, writers.join("+"))
+        };
+        let own =
+            [format!("jaco-part={part}"), format!("jaco-deployment={deployment}"), format!("jaco-revision={revision}")];
+        self.with(own.into_iter().chain(volumes.iter().map(of_volume)))
+    }
+
+    /// `parts` has for each deployment whether it is whole, and the numbers of the parts that have succeeded.
+    pub(crate) fn of_store<'a>(
+        &self,
+        is_whole: bool,
+        parts: impl Iterator<Item = (&'a DeploymentName, bool, &'a [u32])>,
+    ) -> Vec<String> {
+        let word = |is_whole| if is_whole { "whole" } else { "partial" };
+        let has = parts.map(|(deployment, is_whole, numbers)| {
+            let numbers = Vec::from_iter(numbers.iter().map(u32::to_string)).join("+");
+            format!("jaco-has={deployment};{};{numbers}", word(is_whole))
+        });
+        self.with([format!("jaco-store={}", word(is_whole))].into_iter().chain(has))
+    }
+}
+
+/// restic splits a tag at commas, and trims it.
+fn escape(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-/:".contains(&byte);
+    text.bytes()
+        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
+}
+
+fn unescape(text: &str) -> Option<String> {
+    let mut pieces = text.split('%');
+    let mut bytes = pieces.next()?.as_bytes().to_vec();
+    for piece in pieces {
+        let (digits, rest) = piece.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok()
+}
+
+fn read_volume(tag: &str, snapshot: &Snapshot) -> Option<SavedVolume> {
+    let [volume, source, bytes, writers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
+    let writer = |text: &str| {
+        let (service, number) = text.split_once(':')?;
+        Some((ServiceName::new(service).ok()?, number.parse().ok()?))
+    };
+    Some(SavedVolume {
+        // The name becomes a part of paths. Volumes and containers have the same rule for names.
+        volume: jaco_types::ReplicaId::new(volume).ok()?.to_string(),
+        source: unescape(source)?,
+        host: snapshot.hostname.clone(),
+        writers: writers.split_terminator('+').map(writer).collect::<Option<_>>()?,
+        bytes: bytes.parse().ok()?,
+        saved_at_ms: snapshot.time_ms()?,
+    })
+}
+
+impl Catalog {
+    /// `printed` is the output of `restic snapshots --json`.
+    pub(crate) fn read(printed: &[u8], cluster: &str) -> Result<Catalog, UserError> {
+        let all: Option<Vec<Snapshot>> = serde_json::from_slice(printed).map_err(|error| {
+            UserError::new(
+                ErrorCode::BackupIncompatible,
+                format!("the list of restic's snapshots cannot be read: {error}"),
+            )
+        })?;
+        let is_own = |snapshot: &&Snapshot| {
+            snapshot.tags.iter().any(|tag| tag == FORMAT) && snapshot.value("cluster") == Some(cluster)
+        };
+        let own = || all.iter().flatten().filter(is_own);
+        let mut parts =
+            BTreeMap::from_iter(own().filter_map(|part| Some(((part.value("backup")?, part.value("part")?), part))));
+        let mut backups = Vec::from_iter(own().filter_map(|store| read_backup(store, &mut parts)));
+        backups.sort_by_key(|backup| std::cmp::Reverse(backup.taken_at_ms));
+        let unconfirmed = parts.values().filter_map(|part| Some((part.id.clone(), part.time_ms()?))).collect();
+        Ok(Catalog { backups, unconfirmed })
+    }
+
+    /// The backups of a deployment, the newest first.
+    pub(crate) fn of<'a>(&'a self, deployment: &'a DeploymentName) -> impl Iterator<Item = &'a SavedDeployment> {
+        self.backups.iter().filter_map(move |backup| backup.deployments.get(deployment))
+    }
+
+    /// The deployments of which it has volumes.
+    pub(crate) fn deployments(&self) -> BTreeSet<&DeploymentName> {
+        self.backups.iter().flat_map(|backup| backup.deployments.keys()).collect()
+    }
+}
+
+/// Takes the parts that the snapshot of a store confirms out of `parts`.
+fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str), &'a Snapshot>) -> Option<Backup> {
+    let (run, is_whole) = (store.value("backup")?, store.value("store")? == "whole");
+    let mut read_deployment = |tag: &'a str| {
+        let [name, word, numbers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
+        let mut saved = SavedDeployment { is_whole: word == "whole", revision: 0, volumes: Vec::new() };
+        for number in numbers.split_terminator('+') {
+            // An operator may have forgotten a snapshot with restic itself.
+            let Some(part) = parts.remove(&(run, number)) else {
+                saved.is_whole = false;
+                continue;
+            };
+            saved.revision = part.value("revision").and_then(|revision| revision.parse().ok()).unwrap_or(0);
+            for tag in part.values("volume") {
+                match read_volume(tag, part) {
+                    Some(volume) => saved.volumes.push((part.id.clone(), volume)),
+                    None => saved.is_whole = false,
+                }
+            }
+        }
+        if saved.volumes.is_empty() { None } else { Some((DeploymentName::new(name).ok()?, saved)) }
+    };
+    let deployments = store.values("has").filter_map(&mut read_deployment).collect();
+    Some(Backup {
+        run: run.to_owned(),
+        snapshot: store.id.clone(),
+        taken_at_ms: store.time_ms()?,
+        is_whole,
+        deployments,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_testkit::{deployment_name, service_name};
+    use serde_json::json;
+
+    use super::*;
+
+    const PART: [&str; 7] = [
+        "jaco-format=1",
+        "jaco-cluster=c1",
+        "jaco-backup=r1",
+        "jaco-part=0",
+        "jaco-deployment=shop",
+        "jaco-revision=4",
+        "jaco-volume=jaco_shop_data;./a%2C%20%22%C3%A4%22%3B%25;9;db:0+worker:1",
+    ];
+    const STORE: [&str; 5] =
+        ["jaco-format=1", "jaco-cluster=c1", "jaco-backup=r1", "jaco-store=whole", "jaco-has=shop;whole;0"];
+
+    fn volume() -> SavedVolume {
+        SavedVolume {
+            volume: "jaco_shop_data".into(),
+            source: "./a, \"ä\";%".into(),
+            host: "a".into(),
+            writers: [(service_name("db"), 0), (service_name("worker"), 1)].into(),
+            bytes: 9,
+            saved_at_ms: 60_000,
+        }
+    }
+
+    fn read(snapshots: &[&[&str]], cluster: &str) -> Catalog {
+        let entry = |(id, tags)| json!({"id": format!("s{id}"), "time": "1970-01-01T01:01:00+01:00", "hostname": "a", "tags": tags});
+        Catalog::read(json!(Vec::from_iter(snapshots.iter().enumerate().map(entry))).to_string().as_bytes(), cluster)
+            .unwrap()
+    }
+
+    #[test]
+    fn the_stored_tags_are_written_and_read_as_they_are_here() {
+        let (tags, shop) = (Tags { cluster: "c1".into(), run: "r1".into() }, deployment_name("shop"));
+        assert_eq!(tags.of_part(0, &shop, 4, &[volume()]), PART);
+        assert_eq!(tags.of_store(true, [(&shop, true, &[0][..])].into_iter()), STORE);
+        let saved = SavedDeployment { is_whole: true, revision: 4, volumes: vec![("s0".into(), volume())] };
+        let backup = Backup {
+            run: "r1".into(),
+            snapshot: "s1".into(),
+            taken_at_ms: 60_000,
+            is_whole: true,
+            deployments: [(shop, saved)].into(),
+        };
+        assert_eq!(read(&[&PART, &STORE], "c1"), Catalog { backups: vec![backup], unconfirmed: Vec::new() });
+    }
+
+    #[test]
+    fn a_part_counts_only_if_the_store_names_it() {
+        let catalog = read(&[&PART, &STORE[..4]], "c1");
+        assert!(catalog.deployments().is_empty() && catalog.unconfirmed == [("s0".to_owned(), 60_000)]);
+        let with_two = [&STORE[..4], &["jaco-has=shop;whole;0+1"]].concat();
+        assert!(!read(&[&PART, &with_two], "c1").of(&deployment_name("shop")).next().unwrap().is_whole);
+    }
+
+    #[test]
+    fn the_snapshots_of_others_are_not_seen() {
+        assert_eq!(read(&[&PART, &STORE], "c2"), Catalog::default());
+        assert_eq!(read(&[&PART[1..], &STORE[1..], &[]], "c1"), Catalog::default());
+        assert_eq!(Catalog::read(b"null\n", "c1"), Ok(Catalog::default()));
+    }
+}

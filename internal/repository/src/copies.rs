@@ -1,0 +1,129 @@
+//! Tells which copies of volumes a backup must have, and which saved volume is the data of a copy. Pure.
+
+use std::collections::BTreeMap;
+
+use jaco_scheduler::intent::needs_copy;
+use jaco_state::View;
+use jaco_types::{
+    BackupSettings, DeploymentName, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume, ServiceName,
+    ServiceSpec, Tombstone, VolumeCopy,
+};
+
+/// The valid copies that hold data of the cluster's own, with those that are left out.
+pub(crate) fn with_data(view: &View) -> impl Iterator<Item = &VolumeCopy> {
+    view.list::<VolumeCopy>().filter(|copy| copy.is_written && !copy.is_older && !copy.is_external)
+}
+
+/// The copies that backups have, by their deployments. One that was lost with its node counts only while a replica waits for it.
+pub(crate) fn to_save<'v>(
+    view: &'v View,
+    settings: &BackupSettings,
+) -> BTreeMap<&'v DeploymentName, Vec<&'v VolumeCopy>> {
+    let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
+        if !is_lost(view, copy.node) || is_needed(view, copy) {
+            found.entry(deployment_of(copy)).or_default().push(copy);
+        }
+    }
+    found
+}
+
+/// Another deployment may have taken a volume over by its name.
+pub(crate) fn deployment_of(copy: &VolumeCopy) -> &DeploymentName {
+    copy.writers.first().map_or(&copy.deployment, |writer| &writer.deployment)
+}
+
+/// Whether a node is down, or has left the cluster.
+pub(crate) fn is_lost(view: &View, node: NodeId) -> bool {
+    let key = node.to_string();
+    view.get::<Node>(&key).is_none()
+        || view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Down)
+}
+
+/// The host name that a node has, or had.
+pub(crate) fn host_of(view: &View, node: NodeId) -> String {
+    let key = node.to_string();
+    let member = view.get::<Node>(&key).map(|node| &node.hostname);
+    member.or(view.get::<Tombstone>(&key).map(|gone| &gone.hostname)).map_or(key.clone(), ToString::to_string)
+}
+
+/// Whether a service of the active revision mounts it.
+pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
+    let Some(spec) = view.active_spec(deployment_of(copy)) else { return false };
+    let is_left_by_run = copy.owner.is_some() && copy.writers.is_empty();
+    !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
+}
+
+/// Whether a replica waits while it is missing.
+pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
+    let Some(spec) = view.active_spec(deployment_of(copy)) else { return false };
+    spec.services.iter().any(|(name, service)| match &copy.owner {
+        Some(owner) => {
+            let has_replica = owner.index.number().is_some_and(|number| number < replicas_of(service));
+            has_replica
+                && !copy.writers.is_empty()
+                && service.reschedule != Reschedule::Always
+                && copy.is_for(spec, name)
+        }
+        None => {
+            let mut keys = service.container.volumes().filter(|key| spec.is_volume_of(key, &copy.volume));
+            keys.any(|key| needs_copy(view, spec, name, key, copy.node))
+        }
+    })
+}
+
+fn replicas_of(service: &ServiceSpec) -> u32 {
+    service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas)
+}
+
+pub(crate) fn saved(view: &View, copy: &VolumeCopy, bytes: u64, saved_at_ms: u64) -> SavedVolume {
+    SavedVolume {
+        volume: copy.volume.clone(),
+        source: copy.source.clone(),
+        host: host_of(view, copy.node),
+        writers: copy.writers.iter().map(|writer| (writer.service.clone(), writer.number)).collect(),
+        bytes,
+        saved_at_ms,
+    }
+}
+
+/// Finds the data of a copy among the volumes of one backup of its deployment.
+///
+/// Each replica may have a copy of its own, and copies move. So the replica decides, and the node only where that is not known.
+pub(crate) fn find_saved<'a, T>(
+    view: &View,
+    copy: &VolumeCopy,
+    candidates: impl Iterator<Item = &'a T>,
+    volume_of: impl Fn(&T) -> &SavedVolume,
+) -> Option<&'a T> {
+    let host = host_of(view, copy.node);
+    let valid = || view.copies_of(&copy.volume).filter(|other| !other.is_older);
+    let has = |copy: &VolumeCopy, (service, number): &(ServiceName, u32)| {
+        copy.writers.iter().any(|writer| writer.service == *service && writer.number == *number)
+    };
+    let is_same_replica = |saved: &(ServiceName, u32)| {
+        // The service may have been renamed since, but not if another copy still has it.
+        let is_renamed =
+            copy.writers.iter().any(|writer| writer.number == saved.1) && !valid().any(|other| has(other, saved));
+        has(copy, saved) || is_renamed
+    };
+    let likeness = |saved: &SavedVolume| {
+        // An anonymous volume that has started empty has another name in the engine.
+        if saved.volume != copy.volume && saved.source != copy.source {
+            return None;
+        }
+        let (has_same_replica, is_same_node) = (saved.writers.iter().any(is_same_replica), saved.host == host);
+        let is_meant = match (copy.writers.is_empty(), saved.writers.is_empty()) {
+            (false, false) => has_same_replica,
+            // The saved one may have been a stale copy that no replica had.
+            (false, true) => is_same_node,
+            (true, _) => is_same_node || valid().count() == 1,
+        };
+        is_meant.then_some((has_same_replica, saved.volume == copy.volume, is_same_node))
+    };
+    let ranked = Vec::from_iter(candidates.filter_map(|candidate| Some((likeness(volume_of(candidate))?, candidate))));
+    let best = ranked.iter().map(|(likeness, _)| *likeness).max()?;
+    let mut found = ranked.into_iter().filter(|(likeness, _)| *likeness == best).map(|(_, candidate)| candidate);
+    // Nothing tells which of several is meant.
+    found.next().filter(|_| found.next().is_none())
+}

@@ -1,0 +1,124 @@
+//! Decides which snapshots are deleted. Pure.
+//!
+//! Invariants:
+//! - a backup that lacks something never takes the place of a whole one, nor of the last copy of a volume;
+//! - time alone deletes nothing: periods count only if they have a backup, so those of a deleted deployment stay.
+
+use std::collections::BTreeSet;
+
+use jaco_state::View;
+use jaco_types::{BackupSettings, Retention};
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+
+use crate::catalog::Catalog;
+use crate::copies;
+
+/// A part without its store may belong to a run that is still under way, such as that of a restored cluster.
+const UNCONFIRMED_STAY_MS: u64 = 2 * 24 * 3600 * 1000;
+
+/// The snapshots to delete. Those of stores come first, so that a deletion that is cut off leaves no backup that seems whole.
+pub(crate) fn spent_snapshots(view: &View, catalog: &Catalog, settings: &BackupSettings, now_ms: u64) -> Vec<String> {
+    let mut kept: BTreeSet<&String> = BTreeSet::new();
+    for name in catalog.deployments() {
+        let all = Vec::from_iter(catalog.of(name));
+        let times = Vec::from_iter(all.iter().map(|saved| (saved.taken_at_ms(), saved.is_whole)));
+        let positions = kept_positions(&times, settings.policy(Some(name)).keep, now_ms);
+        kept.extend(positions.into_iter().filter_map(|position| all.get(position)).flat_map(|saved| saved.snapshots()));
+    }
+    // A volume that was left out, or lost with its node, is in no newer backup. Its last one stays as long as its record.
+    for copy in copies::with_data(view) {
+        let mut backups = catalog.of(copies::deployment_of(copy));
+        let newest =
+            backups.find_map(|saved| copies::find_saved(view, copy, saved.volumes.iter(), |(_, volume)| volume));
+        kept.extend(newest.map(|(snapshot, _)| snapshot));
+    }
+    let times = Vec::from_iter(catalog.backups.iter().map(|backup| (backup.taken_at_ms, backup.is_whole)));
+    let stores = kept_positions(&times, settings.policy(None).keep, now_ms);
+    let (mut spent, mut parts) = (Vec::new(), Vec::new());
+    for (position, backup) in catalog.backups.iter().enumerate() {
+        let own = Vec::from_iter(backup.deployments.values().flat_map(|saved| saved.snapshots()));
+        if !stores.contains(&position) && !own.iter().any(|part| kept.contains(part)) {
+            spent.push(backup.snapshot.clone());
+        }
+        parts.extend(own.into_iter().filter(|part| !kept.contains(part)).cloned());
+    }
+    let newest = catalog.backups.first().map_or(0, |backup| backup.taken_at_ms).min(now_ms);
+    let abandoned = catalog.unconfirmed.iter().filter(|(_, time_ms)| time_ms + UNCONFIRMED_STAY_MS < newest);
+    spent.into_iter().chain(parts).chain(abandoned.map(|(id, _)| id.clone())).collect()
+}
+
+/// `backups` has the time of each and whether it is whole, the newest first. The whole ones are judged as if there were no others.
+fn kept_positions(backups: &[(u64, bool)], keep: Retention, now_ms: u64) -> BTreeSet<usize> {
+    let all = Vec::from_iter(backups.iter().enumerate().map(|(position, (time_ms, _))| (position, *time_ms)));
+    // A backup from the future comes from a wrong clock. It stays, and takes no other's place.
+    let (future, past): (Vec<_>, Vec<_>) = all.into_iter().partition(|(_, time_ms)| *time_ms > now_ms);
+    let whole = Vec::from_iter(past.iter().copied().filter(|(position, _)| backups[*position].1));
+    future
+        .into_iter()
+        .map(|(position, _)| position)
+        .chain(by_policy(&past, keep))
+        .chain(by_policy(&whole, keep))
+        .collect()
+}
+
+fn by_policy(backups: &[(usize, u64)], keep: Retention) -> Vec<usize> {
+    let newest = backups.first().map_or(0, |(_, time_ms)| *time_ms);
+    let is_recent =
+        |(_, time_ms): &&(usize, u64)| u128::from(newest.saturating_sub(*time_ms)) <= keep.within.as_millis();
+    let mut kept = Vec::from_iter(backups.iter().filter(is_recent).map(|(position, _)| *position));
+    let mut keep_last_of = |count: u32, period: fn(Date) -> (i16, i16)| {
+        let mut seen = BTreeSet::new();
+        let lasts = backups.iter().filter(|(_, time_ms)| seen.insert(period(date(*time_ms))));
+        kept.extend(lasts.take(count as usize).map(|(position, _)| *position));
+    };
+    keep_last_of(keep.daily, |date| (date.year(), date.day_of_year()));
+    keep_last_of(keep.weekly, |date| (date.iso_week_date().year(), date.iso_week_date().week().into()));
+    keep_last_of(keep.monthly, |date| (date.year(), date.month().into()));
+    kept
+}
+
+fn date(time_ms: u64) -> Date {
+    TimeZone::UTC.to_datetime(Timestamp::from_millisecond(time_ms.cast_signed()).unwrap_or_default()).date()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const HOUR: u64 = 3_600_000;
+    /// A Friday.
+    const NEW_YEAR_2027: u64 = 1_798_761_600_000;
+
+    #[test]
+    fn the_last_backup_of_each_period_stays() {
+        let keep = Retention { within: Duration::from_hours(2), daily: 2, weekly: 2, monthly: 3 };
+        let hourly = Vec::from_iter((1..2000).map(|age| (NEW_YEAR_2027 - age * HOUR, true)));
+        let kept = Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027));
+        assert_eq!(kept, [0, 1, 2, 24, 4 * 24, 31 * 24, 61 * 24]);
+        assert_eq!(Vec::from_iter(kept_positions(&hourly, keep, NEW_YEAR_2027 + 9000 * HOUR)), kept, "a year later");
+    }
+
+    proptest! {
+        #[test]
+        fn neither_partial_backups_nor_those_from_the_future_push_out_a_whole_one(
+            ages in prop::collection::btree_map(0..3000_u64, any::<bool>(), 1..60),
+            (within, daily, weekly) in (0..50_u64, 0..4_u32, 0..3_u32),
+        ) {
+            let keep = Retention { within: Duration::from_hours(within), daily, weekly, monthly: 1 };
+            let now_ms = NEW_YEAR_2027 - 500 * HOUR;
+            let all = Vec::from_iter(ages.iter().map(|(age, is_whole)| (NEW_YEAR_2027 - age * HOUR, *is_whole)));
+            let whole = Vec::from_iter(all.iter().copied().filter(|(time_ms, is_whole)| *is_whole && *time_ms <= now_ms));
+            let kept = |backups: &[(u64, bool)]| {
+                BTreeSet::from_iter(kept_positions(backups, keep, now_ms).into_iter().map(|position| backups[position]))
+            };
+            prop_assert!(kept(&whole).is_subset(&kept(&all)));
+            prop_assert!(whole.first().is_none_or(|newest| kept(&all).contains(newest)));
+        }
+    }
+}
