@@ -1,0 +1,112 @@
+//! Leads a drill: restores the newest backup of the store and of each deployment to places that are thrown away.
+
+use std::collections::BTreeMap;
+
+use jaco_identity::RecoveryKey;
+use jaco_proto::v1::part_order::{Fetch, Order, fetch};
+use jaco_state::View;
+use jaco_types::{DeploymentName, ErrorCode, Node, SavedVolume, UserError, size_text};
+
+use crate::catalog::SavedDeployment;
+use crate::lockstep::PartCall;
+use crate::restic::{Access, CLUSTER_PATH, Command, STORE_FILE};
+use crate::{Backups, Report, copies, joined, settings, time_text};
+
+/// Returns a line for all that it has restored. With the recovery key, that is tried in the place of the cluster's own password.
+pub(crate) async fn drill(
+    backups: &Backups,
+    view: &View,
+    key: Option<RecoveryKey>,
+    report: Report<'_>,
+) -> Result<Vec<String>, UserError> {
+    let mut access = backups.access(view)?;
+    if let Some(key) = &key {
+        access.secrets = access.secrets.with_password(&key.reveal());
+    }
+    report("repository", "checking it", 0);
+    let catalog = backups.catalog(view, &access).await?;
+    let newest = catalog.backups.first().ok_or_else(|| {
+        UserError::new(ErrorCode::BackupNotFound, "the repository has no backup yet; `jaco backup now` makes one")
+    })?;
+    backups.restic(&access, &Command::Check).await?;
+    report("store", "restoring it", 0);
+    let with_key = if key.is_some() { ", with the recovery key" } else { "" };
+    restore_store(backups, &access, &newest.snapshot, key).await?;
+    let mut lines = vec![format!("Restored the store of {}{with_key}.", time_text(newest.taken_at_ms))];
+
+    let mut errors = Vec::new();
+    let mut not_saved = Vec::new();
+    for name in copies::to_save(view, settings::settings(view)?).into_keys() {
+        let Some(saved) = catalog.of(name).next() else {
+            not_saved.push(format!("{name} has no backup yet."));
+            continue;
+        };
+        let time = time_text(saved.taken_at_ms());
+        match restore_volumes(backups, view, name, saved, report).await {
+            Ok(restored) => lines.extend(restored),
+            Err(error) => errors
+                .push(UserError { message: format!("{name} of {time} was not restored {}", error.message), ..error }),
+        }
+        if !saved.is_whole {
+            let text = format!("the newest backup of {name}, of {time}, lacks a volume; `jaco backup status` says why");
+            errors.push(UserError::new(ErrorCode::BackupIncompatible, text));
+        }
+    }
+    if !newest.is_whole {
+        errors.push(UserError::new(
+            ErrorCode::BackupIncompatible,
+            "the newest backup lacks an image; `jaco backup status` says why",
+        ));
+    }
+    joined(errors).map_or(Ok([lines, not_saved].concat()), Err)
+}
+
+/// restic checks each piece that it reads against its digest, so the images need no check of their own.
+async fn restore_store(
+    backups: &Backups,
+    access: &Access,
+    snapshot: &str,
+    key: Option<RecoveryKey>,
+) -> Result<(), UserError> {
+    let scratch = backups.parts().volumes.disk().scratch("/drill").await?;
+    let fetch = Command::Fetch(snapshot.to_owned(), vec![(scratch.name(), CLUSTER_PATH.to_owned())]);
+    let fetched = backups.restic(access, &fetch).await;
+    // The node tries again by itself.
+    drop(scratch.discard().await);
+    fetched?;
+    let folder = backups.clear_work_folder().await?;
+    backups.restic(access, &Command::DumpStore(snapshot.to_owned(), folder.join(STORE_FILE))).await?;
+    backups.parts().files.rehearse(folder, key).await
+}
+
+/// Each volume goes to the node that saved it, which had the room then.
+async fn restore_volumes(
+    backups: &Backups,
+    view: &View,
+    name: &DeploymentName,
+    saved: &SavedDeployment,
+    report: Report<'_>,
+) -> Result<Vec<String>, UserError> {
+    let mut by_node: BTreeMap<_, Vec<&(String, SavedVolume)>> = BTreeMap::new();
+    for entry in &saved.volumes {
+        let node =
+            view.list::<Node>().find(|node| node.hostname.as_str() == entry.1.host && !copies::is_lost(view, node.id));
+        by_node.entry(node.map_or(backups.parts().node, |node| node.id)).or_default().push(entry);
+    }
+    let mut lines = Vec::new();
+    for (node, entries) in by_node {
+        let wanted = |(snapshot, volume): &&(String, SavedVolume)| fetch::Volume {
+            snapshot: snapshot.clone(),
+            saved_name: volume.volume.clone(),
+            engine_name: String::new(),
+            bytes: volume.bytes,
+        };
+        let order = Order::Drill(Fetch { volumes: entries.iter().map(wanted).collect(), discards_content: false });
+        let reached = PartCall::open(backups, view, node, name.as_str()).await?.step(order, report).await?;
+        for (_, volume) in entries {
+            let size = size_text(reached.bytes.get(&volume.volume).copied().unwrap_or(0));
+            lines.push(format!("Restored {name}/{} of {}: {size}.", volume.source, time_text(volume.saved_at_ms)));
+        }
+    }
+    Ok(lines)
+}

@@ -1,0 +1,67 @@
+//! Gives the nodes their parts of a backup or a restore, one step at a time.
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_proto::v1::part_answer::{Answer, Reached};
+use jaco_proto::v1::part_order::Order;
+use jaco_proto::v1::{PartAnswer, PartOrder};
+use jaco_state::View;
+use jaco_types::{ErrorCode, Node, NodeId, UserError};
+use jaco_volumes::{Answers, cut_off};
+use tokio::sync::mpsc;
+
+use crate::{Backups, Report, copies};
+
+/// The call for one node's part. Dropping it makes the node give up the part, and lets its services go on.
+pub(crate) struct PartCall {
+    host: String,
+    /// Names the part in lines of progress.
+    subject: String,
+    orders: mpsc::UnboundedSender<PartOrder>,
+    answers: Answers<PartAnswer>,
+}
+
+/// Each error of a part begins with its node.
+fn on(host: &str, error: UserError) -> UserError {
+    UserError { message: format!("on {host}: {}", error.message), ..error }.with("host", host)
+}
+
+impl PartCall {
+    pub(crate) async fn open(
+        backups: &Backups,
+        view: &View,
+        node: NodeId,
+        subject: &str,
+    ) -> Result<PartCall, UserError> {
+        let host = copies::host_of(view, node);
+        let (orders, mut sent) = mpsc::unbounded_channel();
+        let sent = stream::poll_fn(move |context| sent.poll_recv(context)).boxed();
+        let answers = match view.get::<Node>(&node.to_string()) {
+            _ if node == backups.parts().node => Ok(backups.do_part(sent)),
+            Some(record) if !copies::is_lost(view, node) => backups.parts().peers.part(record, sent).await,
+            Some(_) | None => {
+                let text = format!(
+                    "the node is down, or has left the cluster; if it is dead, `jaco backup restore --node {host}` replaces its data"
+                );
+                Err(UserError::new(ErrorCode::DataMissing, text))
+            }
+        };
+        let answers = answers.map_err(|error| on(&host, error))?;
+        Ok(PartCall { subject: format!("{subject} on {host}"), host, orders, answers })
+    }
+
+    /// Returns when the node has carried out the order.
+    pub(crate) async fn step(&mut self, order: Order, report: Report<'_>) -> Result<Reached, UserError> {
+        // A node that takes no more orders has said why.
+        drop(self.orders.send(PartOrder { order: Some(order) }));
+        loop {
+            let answer = self.answers.try_next().await;
+            let answer =
+                answer.and_then(|answer| answer.ok_or_else(|| cut_off("the connection to the node has ended")));
+            match answer.map_err(|error| on(&self.host, error))?.answer {
+                Some(Answer::Progress(progress)) => report(&self.subject, &progress.doing, progress.bytes),
+                Some(Answer::Reached(reached)) => return Ok(reached),
+                None => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Carries out this node's part of a backup, a restore or a drill, by the orders of the node that leads that.
+//!
+//! Invariant: when the orders end early, no volume is changed and no service stays stopped or frozen.
+
+mod fetch;
+mod save;
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use jaco_proto::v1::part_answer::{Answer, Reached};
+use jaco_proto::v1::part_order::Order;
+use jaco_proto::v1::{PartAnswer, PartOrder, backup_event};
+use jaco_types::{ErrorCode, UserError};
+use jaco_volumes::{Output, cut_off};
+
+use crate::Backups;
+use crate::restic::Command;
+
+/// No container starts or stops on settled volumes, so they are not kept so for long while another node copies or waits for a job.
+pub(crate) const SETTLED_LIMIT: Duration = Duration::from_secs(30);
+
+/// The node's end of a part's call.
+struct Orders<'a> {
+    orders: BoxStream<'static, PartOrder>,
+    output: &'a Output<PartAnswer>,
+}
+
+impl Orders<'_> {
+    /// Cancelling loses nothing.
+    async fn next(&mut self) -> Result<Order, UserError> {
+        self.orders.next().await.and_then(|order| order.order).ok_or_else(given_up)
+    }
+
+    /// Confirms the last order, and waits for the next.
+    async fn confirm(&mut self, reached: Reached) -> Result<Order, UserError> {
+        self.output.send(PartAnswer { answer: Some(Answer::Reached(reached)) }).await;
+        self.next().await
+    }
+}
+
+fn given_up() -> UserError {
+    cut_off("the node that leads this work has given it up")
+}
+
+fn progress(output: &Output<PartAnswer>, doing: &str, bytes: u64) {
+    let progress = backup_event::Progress { subject: String::new(), doing: doing.to_owned(), bytes };
+    output.offer(PartAnswer { answer: Some(Answer::Progress(progress)) });
+}
+
+/// Returns the answer to the last order.
+pub(crate) async fn carry_out(
+    backups: &Backups,
+    orders: BoxStream<'static, PartOrder>,
+    output: &Output<PartAnswer>,
+) -> Result<PartAnswer, UserError> {
+    let mut orders = Orders { orders, output };
+    let first = orders.next().await?;
+    let access = backups.access(&backups.current_view().await?)?;
+    let reached = match first {
+        Order::Probe(_) => {
+            output.while_wanted(backups.write(&access, &Command::Lock, &|_| {})).await.map(|_| Reached::default())
+        }
+        Order::AllowPrune(_) => match backups.0.restores.try_write() {
+            Ok(_) => Ok(Reached::default()),
+            Err(_) => {
+                Err(UserError::new(ErrorCode::Conflict, "a restore is running; run `jaco backup prune` after it"))
+            }
+        },
+        Order::Save(order) => save::save(backups, &access, &order, orders).await,
+        Order::Fetch(order) => fetch::restore(backups, &access, &order, orders).await,
+        Order::Drill(order) => fetch::drill(backups, &access, &order, output).await,
+        Order::CatchUp(_)
+        | Order::Settle(_)
+        | Order::Freeze(_)
+        | Order::Upload(_)
+        | Order::Hold(_)
+        | Order::Replace(_) => Err(given_up()),
+    };
+    reached.map(|reached| PartAnswer { answer: Some(Answer::Reached(reached)) })
+}

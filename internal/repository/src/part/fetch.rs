@@ -1,0 +1,184 @@
+//! Brings volumes from the repository to this node.
+//!
+//! Data that takes the place of content is fetched beside it first. So the services run during the download, and a repository that fails
+//! changes nothing. A volume without content is written to directly, and no container starts on it until it is whole.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use futures_util::{StreamExt, stream};
+use jaco_proto::v1::PartAnswer;
+use jaco_proto::v1::part_answer::Reached;
+use jaco_proto::v1::part_order::{Fetch, Order, fetch};
+use jaco_types::{ErrorCode, UserError, size_text};
+use jaco_volumes::{OpenVolume, Output, Room, Staged, Staging};
+use tokio::sync::Barrier;
+use tokio_util::sync::CancellationToken;
+
+use super::{Orders, given_up, progress};
+use crate::Backups;
+use crate::restic::{Access, Command, volume_path};
+
+struct Target {
+    /// In this node's engine.
+    name: String,
+    volume: Box<dyn OpenVolume>,
+    /// `None` if restic writes to the volume itself.
+    scratch: Option<Box<dyn Staged>>,
+}
+
+pub(super) async fn restore(
+    backups: &Backups,
+    access: &Access,
+    order: &Fetch,
+    orders: Orders<'_>,
+) -> Result<Reached, UserError> {
+    let mut targets = Vec::new();
+    let ended = fetch_and_replace(backups, access, order, orders, &mut targets).await;
+    for scratch in targets.into_iter().filter_map(|target| target.scratch) {
+        // The node tries again by itself.
+        drop(scratch.discard().await);
+    }
+    ended.map(|()| Reached::default())
+}
+
+async fn fetch_and_replace(
+    backups: &Backups,
+    access: &Access,
+    order: &Fetch,
+    mut orders: Orders<'_>,
+    targets: &mut Vec<Target>,
+) -> Result<(), UserError> {
+    let output = orders.output;
+    let report = |doing: &str| progress(output, doing, 0);
+    let fetch_and_hold = async {
+        fetch(backups, access, order, output, targets).await?;
+        let Order::Hold(_) = orders.confirm(Reached::default()).await? else { return Err(given_up()) };
+        let names = Vec::from_iter(targets.iter().map(|target| target.name.clone()));
+        let hold = backups.parts().volumes.disk().hold(&names, &report).await?;
+        for target in targets.iter_mut().filter(|target| target.scratch.is_some() && !order.discards_content) {
+            report("keeping its content aside, with its services stopped");
+            target.volume.keep_aside().await?;
+        }
+        Ok(hold)
+    };
+    let _hold = output.while_wanted(fetch_and_hold).await?;
+    report("putting it in place, with its services stopped");
+    replace(targets, orders).await
+}
+
+/// Unpacks all volumes beside their content, and lets them count only at the order `replace`. From then on the caller is not needed, as
+/// services must not start on some old and some new volumes.
+async fn replace(targets: &mut [Target], mut orders: Orders<'_>) -> Result<(), UserError> {
+    let (output, unpacked, decided) = (orders.output, Barrier::new(targets.len() + 1), CancellationToken::new());
+    let wait_for_decision = || async {
+        unpacked.wait().await;
+        decided.cancelled().await;
+        Ok(Bytes::new())
+    };
+    let mut replacements = Vec::new();
+    for Target { volume, scratch, .. } in targets {
+        let decision = wait_for_decision();
+        replacements.push(async move {
+            match scratch {
+                // A restore replaces nothing before the end of its archive.
+                Some(scratch) => volume.restore(scratch.pack().await?.chain(stream::once(decision)).boxed()).await,
+                None => {
+                    decision.await?;
+                    volume.end_fill().await
+                }
+            }
+        });
+    }
+    let decide = async {
+        unpacked.wait().await;
+        let Order::Replace(_) = orders.confirm(Reached::default()).await? else { return Err(given_up()) };
+        decided.cancel();
+        Ok(())
+    };
+    tokio::try_join!(try_join_all(replacements), output.while_wanted(decide)).map(drop)
+}
+
+/// Opens the volumes, and downloads their data.
+async fn fetch(
+    backups: &Backups,
+    access: &Access,
+    order: &Fetch,
+    output: &Output<PartAnswer>,
+    targets: &mut Vec<Target>,
+) -> Result<(), UserError> {
+    let volumes = &backups.parts().volumes;
+    if order.volumes.len() > Staging::MOST_VOLUMES {
+        let text =
+            format!("one restore takes at most {} volumes of a node; name them one by one", Staging::MOST_VOLUMES);
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text));
+    }
+    let (mut needed, mut free) = (0, u64::MAX);
+    for wanted in &order.volumes {
+        let (name, mut volume) = volumes.open_for_restore(&wanted.engine_name, None).await?;
+        let is_direct = volume.begin_fill().await?;
+        let room = volume.measure().await?;
+        let kept_aside = if order.discards_content { 0 } else { room.used_bytes };
+        // A restore unpacks beside the present content, so the data is on the disk twice for a moment.
+        needed += if is_direct { wanted.bytes } else { 2 * wanted.bytes + kept_aside };
+        free = free.min(room.free_bytes);
+        let scratch = if is_direct { None } else { Some(volumes.disk().scratch(&name).await?) };
+        targets.push(Target { name, volume, scratch });
+    }
+    check_room(needed, free)?;
+    let names =
+        targets.iter().map(|target| target.scratch.as_ref().map_or(target.name.clone(), |scratch| scratch.name()));
+    download(backups, access, order.volumes.iter().zip(Vec::from_iter(names)), output).await
+}
+
+/// Fetches each volume, and throws it away. One after the other, so that a drill needs no more room than a backup.
+pub(super) async fn drill(
+    backups: &Backups,
+    access: &Access,
+    order: &Fetch,
+    output: &Output<PartAnswer>,
+) -> Result<Reached, UserError> {
+    let mut reached = Reached::default();
+    for wanted in &order.volumes {
+        let mut scratch = output.while_wanted(backups.parts().volumes.disk().scratch("/drill")).await?;
+        let fetched = async {
+            check_room(wanted.bytes, scratch.measure().await?.free_bytes)?;
+            download(backups, access, [(wanted, scratch.name())].into_iter(), output).await?;
+            scratch.measure().await
+        };
+        let fetched = output.while_wanted(fetched).await;
+        drop(scratch.discard().await);
+        reached.bytes.insert(wanted.saved_name.clone(), fetched?.used_bytes);
+    }
+    Ok(reached)
+}
+
+/// Writes each saved volume into the empty volume of this name.
+async fn download(
+    backups: &Backups,
+    access: &Access,
+    wanted: impl Iterator<Item = (&fetch::Volume, String)>,
+    output: &Output<PartAnswer>,
+) -> Result<(), UserError> {
+    let mut by_snapshot: BTreeMap<&String, Vec<_>> = BTreeMap::new();
+    for (saved, volume) in wanted {
+        by_snapshot.entry(&saved.snapshot).or_default().push((volume, volume_path(&saved.saved_name)));
+    }
+    progress(output, "fetching", 0);
+    for (snapshot, volumes) in by_snapshot {
+        let command = Command::Fetch(snapshot.clone(), volumes);
+        backups.parts().restic.run(access, &command, &|traffic| progress(output, "fetching", traffic.written)).await?;
+    }
+    Ok(())
+}
+
+/// A full disk would make the other services of the node fail.
+fn check_room(bytes: u64, free: u64) -> Result<(), UserError> {
+    let needed = Room::needed_for(bytes);
+    if needed <= free {
+        return Ok(());
+    }
+    let text = format!("the restore needs {} there, and {} are free; make room", size_text(needed), size_text(free));
+    Err(UserError::new(ErrorCode::DiskFull, text).with("needed_bytes", needed).with("free_bytes", free))
+}

@@ -1,0 +1,139 @@
+//! Saves volumes of this node: stages their copies, and gives those to restic once the services have gone on.
+
+use std::time::Duration;
+
+use jaco_proto::v1::part_answer::Reached;
+use jaco_proto::v1::part_order::{Order, Save, Upload};
+use jaco_types::{ErrorCode, NodeMark, UserError, size_text};
+use jaco_volumes::{FrozenBackup, Settled, Staging};
+use tokio::time::timeout;
+
+use super::{Orders, SETTLED_LIMIT, given_up, progress};
+use crate::restic::{Access, Command, Label, volume_path};
+use crate::{Backups, added_bytes, copies};
+
+pub(super) async fn save(
+    backups: &Backups,
+    access: &Access,
+    order: &Save,
+    orders: Orders<'_>,
+) -> Result<Reached, UserError> {
+    let mut staging = Staging::default();
+    let ended = stage_and_upload(backups, access, order, orders, &mut staging).await;
+    staging.discard().await;
+    ended.map_err(with_advice)
+}
+
+async fn stage_and_upload(
+    backups: &Backups,
+    access: &Access,
+    order: &Save,
+    mut orders: Orders<'_>,
+    staging: &mut Staging,
+) -> Result<Reached, UserError> {
+    let (output, disk) = (orders.output, backups.parts().volumes.disk());
+    let report = |doing: &str| progress(output, doing, 0);
+    let others = order.engine_names.iter().skip(1).cloned().collect();
+    let limit = FrozenBackup::new(others, Duration::from_millis(order.freeze_limit_ms))?.limit();
+    let mut names = order.engine_names.clone();
+    let copy_live = async {
+        let present = disk.list().await?;
+        names.retain(|name| present.iter().any(|volume| volume.engine_name == *name));
+        let bytes = staging.begin(disk, &names, &report).await?;
+        check_are_current(backups, &names).await?;
+        let mut reached = Reached { bytes: names.iter().cloned().zip(bytes).collect(), ..Reached::default() };
+        let mut settled = staging.catch_up(disk, &report).await?;
+        loop {
+            settled = match wait_settled(&mut orders, std::mem::take(&mut reached), settled).await? {
+                (Order::CatchUp(_), settled) => {
+                    drop(settled);
+                    staging.catch_up(disk, &report).await?
+                }
+                (Order::Settle(_), settled) => {
+                    drop(settled);
+                    disk.settle(&names, &report).await?
+                }
+                (Order::Freeze(freeze), Some(settled)) => return Ok((freeze, settled)),
+                // The other nodes are freezing now, and must not wait for a job here.
+                (Order::Freeze(_), None) => {
+                    let text = "its nodes were not free of jobs at the same time; choose a quieter time with `jaco backup set`";
+                    return Err(UserError::new(ErrorCode::Conflict, text));
+                }
+                _ => return Err(given_up()),
+            };
+        }
+    };
+    let (freeze, settled) = output.while_wanted(copy_live).await?;
+
+    let mut next = None;
+    let wait_for_others = async {
+        if freeze.waits {
+            next = Some(orders.confirm(Reached::default()).await?);
+        }
+        Ok(())
+    };
+    // It is short, and goes on without the caller, so that the node knows when the containers run again.
+    let frozen = staging.freeze(settled, limit, wait_for_others, &report).await?;
+
+    let upload = async {
+        let next = if let Some(next) = next { next } else { orders.confirm(Reached::default()).await? };
+        let Order::Upload(Upload { tags, time_ms }) = next else { return Err(given_up()) };
+        let volumes =
+            staging.copies().iter().zip(&names).map(|(copy, name)| (copy.name(), volume_path(name))).collect();
+        let command = Command::SaveVolumes(volumes, Label { host: backups.own_host(), time_ms, tags });
+        report("sending");
+        backups.write(access, &command, &|traffic| progress(output, "sending", traffic.read)).await
+    };
+    let printed = output.while_wanted(upload).await?;
+    let frozen_ms = u64::try_from(frozen.as_millis()).unwrap_or(u64::MAX);
+    Ok(Reached { added_bytes: added_bytes(&printed), frozen_ms, ..Reached::default() })
+}
+
+/// Returns the next order, and the volumes if they are still settled.
+async fn wait_settled(
+    orders: &mut Orders<'_>,
+    reached: Reached,
+    settled: Box<dyn Settled>,
+) -> Result<(Order, Option<Box<dyn Settled>>), UserError> {
+    let mut next = std::pin::pin!(orders.confirm(reached));
+    if let Ok(order) = timeout(SETTLED_LIMIT, &mut next).await {
+        return Ok((order?, Some(settled)));
+    }
+    drop(settled);
+    Ok((next.await?, None))
+}
+
+/// Old data must not pass for today's. No volume moves while it is staged, so the answer holds.
+async fn check_are_current(backups: &Backups, names: &[String]) -> Result<(), UserError> {
+    let (view, node) = (backups.current_view().await?, backups.parts().node);
+    if view.data_waits(node) {
+        return Err(UserError::new(ErrorCode::DataMissing, NodeMark::why_data_waits(&copies::host_of(&view, node))));
+    }
+    match names.iter().filter_map(|name| view.copy_on(name, node)).find(|copy| copy.is_older) {
+        Some(moved) => {
+            Err(UserError::new(ErrorCode::Conflict, format!("{} has just left the node; try again", moved.name())))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The errors of a freeze give advice for the flag `--freeze`, which these backups do not have.
+fn with_advice(error: UserError) -> UserError {
+    let number = |name: &str| error.details.get(name).and_then(|value| value.parse::<u64>().ok());
+    let message = if let Some(limit_ms) = number("freeze_limit_ms") {
+        format!(
+            "the last changes were not copied within the freeze of {}, so the copy was given up. With `jaco backup set`, raise \
+             --freeze-limit, choose a quieter time, or --leave-out the volume and dump into another with `pre_backup`",
+            humantime::format_duration(Duration::from_millis(limit_ms))
+        )
+    } else if let (Some(needed), Some(free)) = (number("needed_bytes"), number("free_bytes")) {
+        format!(
+            "a backup needs {} there for a copy, and {} are free; make room, or use `jaco backup set --leave-out`",
+            size_text(needed),
+            size_text(free)
+        )
+    } else {
+        return error;
+    };
+    UserError { message, ..error }
+}
