@@ -1,0 +1,90 @@
+//! Reads a repository with nothing but its address, its login and the recovery key, for a restore of the whole cluster.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use jaco_controlplane::FoundRepository;
+use jaco_identity::RecoveryKey;
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{ErrorCode, SavedVolume, UserError};
+
+use crate::address::{Address, Secrets};
+use crate::catalog::{Backup, Catalog, cluster_key};
+use crate::launch::InProcess;
+use crate::restic::{Access, CLUSTER_PATH, Command, Program, Restic};
+use crate::{copies, time_text};
+
+/// The repository of a cluster that is gone.
+pub struct LostCluster {
+    access: Access,
+    /// The way of the restored cluster to it.
+    pub repository: FoundRepository,
+    catalog: Catalog,
+}
+
+async fn restic(access: &Access, command: &Command) -> Result<Vec<u8>, UserError> {
+    Program { launcher: Arc::new(InProcess), tunnels: None }.run(access, command, &|_| {}).await
+}
+
+impl LostCluster {
+    /// Lists the backups. It writes nothing to the repository, here or later.
+    pub async fn open(address: &str, login: v1::RepositoryLogin, key: &RecoveryKey) -> Result<LostCluster, UserError> {
+        let address = Address::parse(address)?;
+        let secrets = Secrets::of_login(&address, login)?;
+        let repository = FoundRepository {
+            address: address.to_string(),
+            is_directory: address.is_directory(),
+            secrets: secrets.with_password(&key.repository_password()).to_text()?,
+        };
+        let access = Access { address, other_node: None, secrets: secrets.with_password(&key.reveal()) };
+        // It gives up on a server that does not answer much sooner than the listing would.
+        restic(&access, &Command::Open).await?;
+        let catalog =
+            Catalog::read(&restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;
+        Ok(LostCluster { access, repository, catalog })
+    }
+
+    /// The newest backup that was complete at this time.
+    ///
+    /// Errors: `backup_not_found`.
+    pub fn newest(&self, at_ms: Option<u64>) -> Result<&Backup, UserError> {
+        let found = self.catalog.backups.iter().find(|backup| at_ms.is_none_or(|at_ms| backup.ended_at_ms() <= at_ms));
+        found.ok_or_else(|| {
+            let text = match self.catalog.backups.last() {
+                Some(oldest) => {
+                    format!("the oldest backup is of {}; choose a later time", time_text(oldest.ended_at_ms()))
+                }
+                None => {
+                    format!("the repository {} has no backup of the cluster with this recovery key", self.access.name())
+                }
+            };
+            UserError::new(ErrorCode::BackupNotFound, text)
+        })
+    }
+
+    /// Writes the file of the store alone.
+    pub async fn fetch_store(&self, backup: &Backup, file: &Path) -> Result<(), UserError> {
+        restic(&self.access, &Command::DumpStore(backup.snapshot.clone(), file.to_owned())).await.map(drop)
+    }
+
+    /// The volumes for which the replicas of a restored store will wait, each with its newest backup if it has one.
+    pub fn needed_volumes(&self, view: &View, at_ms: Option<u64>) -> Vec<(String, Option<&SavedVolume>)> {
+        let mut volumes = Vec::new();
+        for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy)) {
+            let backups =
+                self.catalog.backups.iter().filter_map(|backup| backup.deployments.get(copies::deployment_of(copy)));
+            let mut backups = backups.filter(|saved| at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms));
+            let found =
+                backups.find_map(|saved| copies::find_saved(view, copy, saved.volumes.iter(), |(_, volume)| volume));
+            volumes.push((copy.name(), found.map(|(_, volume)| volume)));
+        }
+        volumes
+    }
+
+    /// Writes the store and the images below a folder, and returns the folder that has them.
+    pub async fn fetch(&self, backup: &Backup, folder: &Path) -> Result<PathBuf, UserError> {
+        restic(&self.access, &Command::Unpack(backup.snapshot.clone(), folder.to_owned())).await?;
+        Ok(folder.join(CLUSTER_PATH.trim_start_matches('/')))
+    }
+}

@@ -1,0 +1,248 @@
+//! Leads a restore of volumes in a living cluster: back to an earlier time, onto other nodes, or into a second deployment.
+//!
+//! The volumes of one deployment are all fetched before any of its services stops, and all its services on them are stopped, and all
+//! volumes unpacked, before any is replaced. A lost copy stays the valid one until its successor is whole, so its replicas wait until then.
+
+mod plan;
+mod second;
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use jaco_proto::v1::backup_event::Event;
+use jaco_proto::v1::part_order::{Fetch, Order, fetch};
+use jaco_proto::v1::{self, restore_plan};
+use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes};
+use jaco_scheduler::{namesake_on, node_name};
+use jaco_state::{Retry, Transaction, UpdateError, View, update};
+use jaco_types::{
+    BackupResult, BackupSubject, DeploymentName, ErrorCode, NodeId, Requester, SavedVolume, UserError, VolumeCopy,
+};
+use jaco_volumes::Output;
+
+use crate::lockstep::PartCall;
+use crate::{Backups, Report, copies, done, event, joined, reporter, time_text};
+
+/// What a restore will do.
+#[derive(Debug, Default)]
+struct Plan {
+    steps: Vec<Step>,
+    notes: Vec<String>,
+    /// The copies that it cannot bring back, each with the reason.
+    unmet: Vec<String>,
+}
+
+/// The restore of one copy.
+#[derive(Debug, Clone)]
+struct Step {
+    /// The record of the copy. If it is of another node than `node`, that is lost.
+    copy: VolumeCopy,
+    /// The node that gets the data.
+    node: NodeId,
+    snapshot: String,
+    saved: SavedVolume,
+    replaces_content: bool,
+}
+
+impl Plan {
+    fn render(&self, view: &View) -> v1::RestorePlan {
+        let volume = |step: &Step| restore_plan::Volume {
+            name: step.copy.name(),
+            host: copies::host_of(view, step.node),
+            instead_of: if step.copy.node == step.node { String::new() } else { copies::host_of(view, step.copy.node) },
+            saved_at_ms: step.saved.saved_at_ms,
+            bytes: step.saved.bytes,
+            replaces_content: step.replaces_content,
+        };
+        let facts =
+            |step: &Step| format!("{} {} {} {}", step.copy.volume, step.node, step.snapshot, step.replaces_content);
+        v1::RestorePlan {
+            volumes: self.steps.iter().map(volume).collect(),
+            notes: self.notes.clone(),
+            unmet: self.unmet.clone(),
+            digest: jaco_types::derived_volume_name(&Vec::from_iter(self.steps.iter().map(facts)).join("\n")),
+        }
+    }
+}
+
+/// An operator's restore.
+pub(crate) struct Restore<'a> {
+    pub(crate) backups: &'a Backups,
+    pub(crate) request: &'a v1::RestoreBackupRequest,
+    pub(crate) by: &'a Requester,
+    /// What the nodes have.
+    pub(crate) listed: &'a v1::ListVolumesResponse,
+}
+
+impl Restore<'_> {
+    pub(crate) async fn run(
+        &self,
+        judge: fn(&View, &str, &str) -> Result<(), UserError>,
+        output: &Output<v1::BackupEvent>,
+    ) -> Result<v1::BackupEvent, UserError> {
+        let (backups, request, report) = (self.backups, self.request, reporter(output));
+        // A prune is recorded before it asks the nodes, so at least one of the two sees the other.
+        let _no_prune = backups.0.restores.read().await;
+        let view = backups.current_view().await?;
+        if view.get::<BackupResult>(&BackupSubject::Prune.key()).is_some_and(|prune| prune.is_running) {
+            let text = "old backups are being deleted; wait for the end of that, or cancel it with `jaco backup pause`";
+            return Err(UserError::new(ErrorCode::Conflict, text));
+        }
+        let catalog = backups.catalog(&view, &backups.access(&view)?).await?;
+        let facts = plan::Facts { view: &view, catalog: &catalog, listed: self.listed, request };
+        let second =
+            if request.second.is_empty() { None } else { Some(second::Second::plan(&facts, backups, self.by)?) };
+        let in_place = if second.is_some() { Plan::default() } else { facts.plan()? };
+        let plan = second.as_ref().map_or(&in_place, |second| &second.plan);
+        for step in &plan.steps {
+            // The rights for the data that is read count as well as those for the volume that is written.
+            [&step.saved.volume, &step.copy.volume]
+                .into_iter()
+                .try_for_each(|volume| judge(&view, self.by.identity.as_str(), volume))?;
+            check_keeps_volumes(&view, step.node)?;
+        }
+        let rendered = plan.render(&view);
+        if !request.plan.is_empty() && request.plan != rendered.digest {
+            let text = "the plan has changed since it was shown, so nothing was restored; run the command again";
+            return Err(UserError::new(ErrorCode::Conflict, text));
+        }
+        output.send(event(Event::Plan(rendered))).await;
+        if request.dry_run {
+            return Ok(done(Vec::new(), Vec::new()));
+        }
+
+        self.audit(&view, plan).await?;
+        if let Some(second) = &second {
+            second.apply(backups).await?;
+        }
+        let mut by_deployment: BTreeMap<&DeploymentName, Vec<&Step>> = BTreeMap::new();
+        plan.steps
+            .iter()
+            .for_each(|step| by_deployment.entry(copies::deployment_of(&step.copy)).or_default().push(step));
+        let (mut lines, mut errors) = (Vec::new(), Vec::new());
+        for (name, steps) in by_deployment {
+            match self.restore(&view, name, &steps, &report).await {
+                Ok(()) => lines.extend(steps.iter().map(|step| restored(&view, step))),
+                Err(error) => {
+                    errors.push(UserError { message: format!("{name} was not restored: {}", error.message), ..error })
+                }
+            }
+        }
+        if let Some(error) = errors.first_mut().filter(|_| second.is_some()) {
+            error.message += &format!(". Run `jaco delete {}` before you try again", request.second);
+        }
+        errors.extend(plan.unmet.iter().map(|text| UserError::new(ErrorCode::DataMissing, text.clone())));
+        match joined(errors) {
+            Some(error) if lines.is_empty() => Err(error),
+            Some(error) => Err(UserError {
+                message: format!("{}. The other volumes of the plan are restored", error.message),
+                ..error
+            }),
+            None => Ok(done(lines, Vec::new())),
+        }
+    }
+
+    async fn audit(&self, view: &View, plan: &Plan) -> Result<(), UserError> {
+        let mut transaction = Transaction::new(self.by.identity.as_str());
+        for step in &plan.steps {
+            let (host, saved_at) = (copies::host_of(view, step.node), time_text(step.saved.saved_at_ms));
+            transaction.audit(
+                "backup_restore",
+                [("volume", step.copy.volume.clone()), ("host", host), ("saved_at", saved_at)],
+            );
+        }
+        if plan.steps.is_empty() {
+            return Ok(());
+        }
+        self.backups.parts().store.propose(transaction).await.map(drop).map_err(|error| error.user_error())
+    }
+
+    async fn restore(
+        &self,
+        view: &View,
+        name: &DeploymentName,
+        steps: &[&Step],
+        report: Report<'_>,
+    ) -> Result<(), UserError> {
+        let mut by_node: BTreeMap<NodeId, Fetch> = BTreeMap::new();
+        for step in steps {
+            let order = by_node.entry(step.node).or_default();
+            order.discards_content = self.request.discards_content;
+            order.volumes.push(fetch::Volume {
+                snapshot: step.snapshot.clone(),
+                saved_name: step.saved.volume.clone(),
+                engine_name: step.copy.volume.clone(),
+                bytes: step.saved.bytes,
+            });
+        }
+        let mut fetches = Vec::new();
+        for (node, order) in by_node {
+            fetches.push(async move {
+                let mut call = PartCall::open(self.backups, view, node, name.as_str()).await?;
+                call.step(Order::Fetch(order), report).await.map(|_| call)
+            });
+        }
+        let mut calls = try_join_all(fetches).await?;
+        self.check_is_unchanged(view, steps).await?;
+        try_join_all(calls.iter_mut().map(|call| call.step(Order::Hold(Default::default()), report))).await?;
+        // One node's failure must not cut off the others here.
+        let replacements = calls.iter_mut().map(|call| call.step(Order::Replace(Default::default()), report));
+        if let Some(error) =
+            joined(futures_util::future::join_all(replacements).await.into_iter().filter_map(Result::err))
+        {
+            let message = format!("{}. Some of its volumes may be replaced, so run the command again", error.message);
+            return Err(UserError { message, ..error });
+        }
+        for step in steps.iter().filter(|step| step.copy.node != step.node) {
+            self.make_valid(step).await?;
+        }
+        Ok(())
+    }
+
+    /// A download takes long. A lost node may have come back meanwhile, and its data is newer than any backup.
+    async fn check_is_unchanged(&self, planned: &View, steps: &[&Step]) -> Result<(), UserError> {
+        let view = self.backups.current_view().await?;
+        for Step { copy, node, .. } in steps {
+            let host = copies::host_of(planned, copy.node);
+            let text = if copy.node != *node && !copies::is_lost(&view, copy.node) {
+                format!("{host} is back with {}, so the backup was not used", copy.name())
+            } else if view.copy_on(&copy.volume, copy.node).is_none_or(|now| now.is_older) {
+                format!("{} has left {host} meanwhile; run the command again", copy.name())
+            } else {
+                continue;
+            };
+            return Err(UserError::new(ErrorCode::Conflict, text));
+        }
+        Ok(())
+    }
+
+    /// Makes the restored copy the valid one. That of a node which may come back becomes an older copy.
+    async fn make_valid(&self, Step { copy, node, .. }: &Step) -> Result<(), UserError> {
+        self.backups.current_view().await?;
+        let plan = |view: &View| {
+            let own = || VolumeCopy::new(copy.volume.clone(), *node, copy.deployment.clone(), copy.source.clone());
+            let taken = namesake_on(view, &copy.volume, *node).unwrap_or_else(own);
+            let instead_of = (!copy.writers.is_empty()).then(|| node_name(view, copy.node));
+            let choice = CopyChoice {
+                volume: taken.volume.clone(),
+                take: Some(taken),
+                instead_of,
+                absent_on: Default::default(),
+            };
+            choice.plan(view, self.by.identity.as_str()).map(|(transaction, _)| Some(transaction))
+        };
+        update(&*self.backups.parts().store, Retry::default(), plan)
+            .await
+            .map(drop)
+            .map_err(UpdateError::into_user_error)
+    }
+}
+
+fn restored(view: &View, step: &Step) -> String {
+    format!(
+        "Restored {} on {} as of {}.",
+        step.copy.name(),
+        copies::host_of(view, step.node),
+        time_text(step.saved.saved_at_ms)
+    )
+}

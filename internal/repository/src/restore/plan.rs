@@ -1,0 +1,323 @@
+//! Plans a restore: which backup each copy gets, and on which node. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_proto::v1;
+use jaco_scheduler::intent::{find_node, new_homes};
+use jaco_scheduler::node_name;
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentName, ErrorCode, Hostname, NodeId, ReplicaDesired, SavedVolume, UserError, VolumeCopy,
+};
+
+use super::{Plan, Step};
+use crate::catalog::{Catalog, SavedDeployment};
+use crate::{copies, settings, time_text};
+
+/// All that a plan is made from.
+pub(super) struct Facts<'a> {
+    pub(super) view: &'a View,
+    pub(super) catalog: &'a Catalog,
+    pub(super) listed: &'a v1::ListVolumesResponse,
+    pub(super) request: &'a v1::RestoreBackupRequest,
+}
+
+impl<'a> Facts<'a> {
+    pub(super) fn plan(&self) -> Result<Plan, UserError> {
+        let mut plan = Plan::default();
+        let mut by_deployment: BTreeMap<&DeploymentName, Vec<&VolumeCopy>> = BTreeMap::new();
+        for copy in self.wanted(&mut plan)? {
+            by_deployment.entry(copies::deployment_of(copy)).or_default().push(copy);
+        }
+        let is_deployment = !self.request.name.is_empty() && !self.request.name.contains('/');
+        for (name, wanted) in by_deployment {
+            // A deployment goes back to one moment. A single volume, or a lost one, takes the newest backup that has it.
+            let backups = if is_deployment { vec![self.whole_backup(name, &mut plan)?] } else { self.backups_of(name) };
+            let mut revisions = BTreeSet::new();
+            for copy in wanted {
+                let in_backup = |saved: &&'a SavedDeployment| {
+                    Some((
+                        saved.revision,
+                        copies::find_saved(self.view, copy, saved.volumes.iter(), |(_, volume)| volume)?,
+                    ))
+                };
+                match backups.iter().find_map(in_backup) {
+                    Some((revision, (snapshot, saved))) => {
+                        revisions.insert(revision);
+                        self.add_step(&mut plan, copy, snapshot, saved)?;
+                    }
+                    None if is_deployment && !self.is_missing(copy) => {
+                        plan.notes.push(format!("{} is not in that backup, and stays as it is.", copy.name()));
+                    }
+                    None => plan.unmet.push(self.no_backup_of(copy)),
+                }
+            }
+            let own = Vec::from_iter(plan.steps.iter().filter(|step| copies::deployment_of(&step.copy) == name));
+            self.check_shares(name, &own)?;
+            if own.windows(2).any(|pair| pair[0].saved.saved_at_ms != pair[1].saved.saved_at_ms) {
+                plan.notes.push(format!(
+                    "The volumes of {name} are of different times. `jaco backup restore {name}` takes them all \
+                     to one moment."
+                ));
+            }
+            plan.notes.extend(revisions.first().and_then(|revision| self.other_revision(name, *revision)));
+        }
+        if plan.steps.iter().any(|step| step.copy.node != step.node && self.is_member(step.copy.node)) {
+            plan.notes.push(
+                "If the lost node comes back, its copy is kept as an older one, and no service starts on it."
+                    .to_owned(),
+            );
+        }
+        Ok(plan)
+    }
+
+    /// Each node has a record of a share. Two of them must not unpack into it at once.
+    fn check_shares(&self, name: &DeploymentName, steps: &[&Step]) -> Result<(), UserError> {
+        let Some(spec) = self.view.active_spec(name) else { return Ok(()) };
+        for key in spec.volumes.keys().filter(|key| !spec.holds_its_data(key)) {
+            let volume = spec.engine_volume(key);
+            if steps.iter().filter(|step| step.copy.volume == volume).count() > 1 {
+                let text = format!(
+                    "{name}/{} has driver_opts, so its nodes may share it; stop its services, and restore it alone with --node",
+                    spec.volume_source(key)
+                );
+                return Err(UserError::new(ErrorCode::Conflict, text));
+            }
+        }
+        Ok(())
+    }
+
+    fn is_member(&self, node: NodeId) -> bool {
+        self.view.version::<jaco_types::Node>(&node.to_string()).is_some()
+    }
+
+    /// Whether a node has answered that it has content in a volume.
+    pub(super) fn has_content(&self, volume: &str, node: NodeId) -> bool {
+        let host = node_name(self.view, node);
+        self.listed.volumes.iter().any(|found| found.engine_name == volume && found.host == host)
+    }
+
+    /// A node that is only silent may still have its copy.
+    fn is_missing(&self, copy: &VolumeCopy) -> bool {
+        let is_silent = self.listed.unanswered.contains_key(&node_name(self.view, copy.node));
+        copies::is_lost(self.view, copy.node) || !(is_silent || self.has_content(&copy.volume, copy.node))
+    }
+
+    fn wanted(&self, plan: &mut Plan) -> Result<Vec<&'a VolumeCopy>, UserError> {
+        let (view, v1::RestoreBackupRequest { name, node, .. }) = (self.view, self.request);
+        let is_on_node =
+            |copy: &&VolumeCopy| node.is_empty() || copies::host_of(view, copy.node).eq_ignore_ascii_case(node);
+        let all = copies::with_data(view).filter(is_on_node);
+        let named = if name.is_empty() {
+            self.check_node_is_lost()?;
+            // What no service uses is only named, and only if it has gone with its node. Runs may have left hundreds without a name.
+            let is_of_note = |copy: &VolumeCopy| copies::is_lost(view, copy.node) && copy.owner.is_none();
+            let is_wanted =
+                |copy: &&VolumeCopy| self.is_missing(copy) && (copies::is_used(view, copy) || is_of_note(copy));
+            Vec::from_iter(all.filter(is_wanted))
+        } else if name.contains('/') {
+            Vec::from_iter(all.filter(|copy| copy.name() == *name))
+        } else {
+            let deployment = settings::known_deployment(view, settings::settings(view)?, name)?;
+            let is_deleted = view.active_spec(&deployment).is_none();
+            let of_deployment = all.filter(|copy| *copies::deployment_of(copy) == deployment);
+            Vec::from_iter(of_deployment.filter(|copy| is_deleted || copies::is_used(view, copy)))
+        };
+        if named.is_empty() && !name.is_empty() {
+            let on_node = if node.is_empty() { String::new() } else { format!(" on {node}") };
+            let text = format!(
+                "the cluster knows no data of {name}{on_node}; see `jaco volume list`. A volume that was removed is restored once its \
+                 service has made it anew"
+            );
+            return Err(UserError::new(ErrorCode::VolumeNotFound, text));
+        }
+        let (wanted, unneeded): (Vec<_>, Vec<_>) =
+            named.into_iter().partition(|copy| !copies::is_lost(view, copy.node) || copies::is_needed(view, copy));
+        for copy in unneeded {
+            let (volume, host) = (copy.name(), copies::host_of(view, copy.node));
+            let text = format!(
+                "No replica waits for {volume} of {host}, so it is left out. Its backup stays, and is restored once a service of \
+                 its deployment needs it."
+            );
+            if wanted.is_empty() && !name.is_empty() { plan.unmet.push(text) } else { plan.notes.push(text) }
+        }
+        if name.is_empty() {
+            let is_lost_path =
+                |copy: &&VolumeCopy| copy.is_external && !copy.writers.is_empty() && copies::is_lost(view, copy.node);
+            for path in view.list::<VolumeCopy>().filter(is_on_node).filter(is_lost_path) {
+                if path.writers.iter().any(|writer| view.present_writer(writer, path).is_some()) {
+                    plan.unmet.push(format!(
+                        "no backup has {}, which is not the cluster's own; {}",
+                        path.name(),
+                        path.ways_out()
+                    ));
+                }
+            }
+        }
+        Ok(wanted)
+    }
+
+    /// `--node` alone says that a server is dead. That must be the cluster's view too, or else the volumes are there.
+    fn check_node_is_lost(&self) -> Result<(), UserError> {
+        let (view, node) = (self.view, &self.request.node);
+        let on_node =
+            || copies::with_data(view).filter(|copy| copies::host_of(view, copy.node).eq_ignore_ascii_case(node));
+        if node.is_empty() || on_node().any(|copy| self.is_missing(copy)) {
+            return Ok(());
+        }
+        let host = Hostname::new(node)?;
+        let was_member = view.list::<jaco_types::Tombstone>().any(|gone| gone.hostname == host);
+        match find_node(view, &host) {
+            Ok(member) if !copies::is_lost(view, member.id) => {
+                let text = format!(
+                    "{host} is not down, and misses no volume; wait until `jaco node list` shows it as down, or name a deployment or a \
+                     volume to take that back in time"
+                );
+                Err(UserError::new(ErrorCode::Conflict, text))
+            }
+            Err(unknown) if !was_member => Err(unknown),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Up to the chosen time, the newest first.
+    fn backups_of(&self, name: &'a DeploymentName) -> Vec<&'a SavedDeployment> {
+        self.catalog
+            .of(name)
+            .filter(|saved| self.request.at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms))
+            .collect()
+    }
+
+    pub(super) fn whole_backup(
+        &self,
+        name: &'a DeploymentName,
+        plan: &mut Plan,
+    ) -> Result<&'a SavedDeployment, UserError> {
+        let backups = self.backups_of(name);
+        if let Some(partial) = backups.first().filter(|newest| !newest.is_whole) {
+            let time = time_text(partial.taken_at_ms());
+            plan.notes.push(format!(
+                "The backup of {time} is newer, but lacks a volume. Name single volumes to take those that it has."
+            ));
+        }
+        backups.into_iter().find(|saved| saved.is_whole).ok_or_else(|| {
+            let text = format!("there is no whole backup of {name}{}; see `jaco backup list {name}`", self.up_to());
+            UserError::new(ErrorCode::BackupNotFound, text)
+        })
+    }
+
+    fn up_to(&self) -> String {
+        self.request.at_ms.map(|at_ms| format!(" up to {}", time_text(at_ms))).unwrap_or_default()
+    }
+
+    fn no_backup_of(&self, copy: &VolumeCopy) -> String {
+        let advice = if self.is_missing(copy) { copy.ways_out() } else { "see `jaco backup list`".to_owned() };
+        format!("there is no backup of {}{}; {advice}", copy.name(), self.up_to())
+    }
+
+    fn other_revision(&self, name: &DeploymentName, revision: u64) -> Option<String> {
+        let active = self.view.get::<Deployment>(name.as_str())?.active_revision;
+        let hashes = |number| {
+            let services = self.view.spec(name, number)?.services.iter();
+            Some(Vec::from_iter(services.map(|(name, service)| (name, service.container_hash()))))
+        };
+        (hashes(revision) != hashes(active)).then(|| {
+            format!("The data of {name} is from revision {revision}. Revision {active} stays active, and runs on it.")
+        })
+    }
+
+    fn add_step(
+        &self,
+        plan: &mut Plan,
+        copy: &VolumeCopy,
+        snapshot: &str,
+        saved: &SavedVolume,
+    ) -> Result<(), UserError> {
+        let placed = if copies::is_lost(self.view, copy.node) { self.new_node(plan, copy)? } else { Ok(copy.node) };
+        match placed {
+            Ok(node) => {
+                let replaces_content = self.has_content(&copy.volume, node);
+                plan.steps.push(Step {
+                    copy: copy.clone(),
+                    node,
+                    snapshot: snapshot.to_owned(),
+                    saved: saved.clone(),
+                    replaces_content,
+                });
+            }
+            Err(reason) => {
+                plan.unmet.push(format!("{} has no node to go to: {reason}; then run the command again", copy.name()))
+            }
+        }
+        Ok(())
+    }
+
+    /// The node of `--to`.
+    pub(super) fn chosen_node(&self) -> Result<Option<NodeId>, UserError> {
+        if self.request.to.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(find_node(self.view, &Hostname::new(&self.request.to)?)?.id))
+    }
+
+    /// The node for a lost copy, or what to do for one.
+    fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
+        let view = self.view;
+        let Some(spec) = view.active_spec(copies::deployment_of(copy)) else {
+            return Ok(Err("apply its deployment".to_owned()));
+        };
+        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
+            return Ok(Err(format!(
+                "it has driver_opts, so mount it anew with `jaco volume start-empty {}`",
+                copy.name()
+            )));
+        }
+        let homes = new_homes(view, spec, &copy.volume);
+        let mut nodes = homes.nodes;
+        if let Some(chosen) = self.chosen_node()? {
+            nodes.retain(|node| *node == chosen);
+        }
+        let is_tied = |other: &VolumeCopy| {
+            other.node == copy.node
+                && homes.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
+        };
+        // Another replica's copy must not be written over, neither by this volume nor by one that must follow it.
+        let is_taken = |node: NodeId, lost: &VolumeCopy| {
+            let is_rival =
+                |step: &Step| step.node == node && step.copy.volume == lost.volume && step.copy.node != lost.node;
+            view.copy_on(&lost.volume, node).is_some_and(|other| !other.writers.is_empty())
+                || plan.steps.iter().any(is_rival)
+        };
+        let tied = Vec::from_iter(copies::with_data(view).filter(|other| is_tied(other)).chain([copy]));
+        nodes.retain(|node| !tied.iter().any(|lost| is_taken(*node, lost)));
+        // Its services have their other volumes in this plan, or on a living node already.
+        let planned = plan.steps.iter().find(|step| is_tied(&step.copy)).map(|step| step.node);
+        let arrived = copies::with_data(view)
+            .find(|other| !copies::is_lost(view, other.node) && !other.writers.is_disjoint(&copy.writers));
+        if let Some(anchor) = planned.or(arrived.map(|other| other.node)) {
+            nodes.retain(|node| *node == anchor);
+        }
+        let repository = settings::settings(view)?.node.as_ref().map(Hostname::as_str);
+        let old_host = copies::host_of(view, copy.node);
+        let burden = |node: &NodeId| {
+            let host = copies::host_of(view, *node);
+            let planned_bytes: u64 =
+                plan.steps.iter().filter(|step| step.node == *node).map(|step| step.saved.bytes).sum();
+            let replicas = view.on_node::<ReplicaDesired>(*node).count();
+            (
+                self.has_content(&copy.volume, *node),
+                host != old_host,
+                repository == Some(&host),
+                planned_bytes,
+                replicas,
+            )
+        };
+        Ok(nodes.into_iter().min_by_key(burden).ok_or_else(|| {
+            if homes.pinned_to.is_empty() {
+                return "let a node join that may run its services, and has no other replica's copy".to_owned();
+            }
+            let hosts = Vec::from_iter(homes.pinned_to).join(", ");
+            format!("its `hosts` are {hosts}. Let a node join under such a name, or apply other `hosts`")
+        }))
+    }
+}

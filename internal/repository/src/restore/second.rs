@@ -1,0 +1,213 @@
+//! Plans and applies a second deployment beside the first, with the data of a backup.
+//!
+//! Invariant: it shares nothing with the first that it could write to or take requests from: no volume, path, network, name, route or port.
+
+use jaco_controlplane::ApplyCommand;
+use jaco_scheduler::intent::new_homes;
+use jaco_state::{Retry, Transaction, UpdateError, View, update};
+use jaco_types::{
+    DataOwner, Deployment, DeploymentName, DeploymentRevision, DeploymentSpec, ErrorCode, Mount, NetworkMode, NodeId,
+    Placeholder, ReplicaIndex, Requester, SavedVolume, Stored, UserError, VolumeCopy, VolumeSpec, Writer,
+    derived_volume_name, is_random_name, is_socket_path,
+};
+
+use super::plan::Facts;
+use super::{Plan, Step};
+use crate::{Backups, copies, settings};
+
+pub(super) struct Second {
+    pub(super) plan: Plan,
+    command: ApplyCommand,
+}
+
+fn conflict(text: String) -> UserError {
+    UserError::new(ErrorCode::Conflict, text)
+}
+
+impl Second {
+    pub(super) fn plan(facts: &Facts<'_>, backups: &Backups, by: &Requester) -> Result<Second, UserError> {
+        let (view, request, mut plan) = (facts.view, facts.request, Plan::default());
+        if request.name.is_empty() || request.name.contains('/') || !request.node.is_empty() {
+            return Err(UserError::new(
+                ErrorCode::Usage,
+                "--as makes a whole deployment; name one, and no volume or --node",
+            ));
+        }
+        let first = settings::known_deployment(view, settings::settings(view)?, &request.name)?;
+        let name = DeploymentName::new(&request.second)?;
+        check_is_free(facts, &name)?;
+        let saved = facts.whole_backup(&first, &mut plan)?;
+        let stored = |number| view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&first, number));
+        let active = view.get::<Deployment>(first.as_str()).and_then(|deployment| stored(deployment.active_revision));
+        let revision = stored(saved.revision).or(active).ok_or_else(|| {
+            UserError::new(
+                ErrorCode::DeploymentNotFound,
+                format!("{first} is deleted, so its services are not known; apply it first"),
+            )
+        })?;
+        let revision = backups.parts().deployments.open(view, revision)?;
+        let spec = beside(&revision.spec, &name)?;
+
+        for (snapshot, volume) in &saved.volumes {
+            let Some(copy) = copy_for(facts, &plan, (&revision.spec, &spec), volume)? else { continue };
+            let (node, snapshot, saved) = (copy.node, snapshot.clone(), volume.clone());
+            plan.steps.push(Step { copy, node, snapshot, saved, replaces_content: false });
+        }
+        for key in spec.volumes.keys() {
+            if !plan.steps.iter().any(|step| spec.is_volume_of(key, &step.copy.volume)) {
+                plan.notes.push(format!("{name}/{} is not in that backup, and starts empty.", spec.volume_source(key)));
+            }
+        }
+        plan.notes.push(format!(
+            "{name} gets the services of revision {} of {first}, without routes, ports, jobs, outside networks \
+             and written paths of hosts. They have the same secrets, and reach the internet.",
+            revision.revision
+        ));
+        let (jaco_yaml, compose_yaml) = (format!("deployment: {name}\n"), revision.compose_yaml.clone());
+        let command = ApplyCommand { spec, jaco_yaml, compose_yaml, by: by.clone(), request_id: None };
+        backups.parts().deployments.preview_apply(view, &command)?;
+        Ok(Second { plan, command })
+    }
+
+    /// Records the copies as written before the deployment exists. So its replicas wait for them, and never start empty.
+    pub(super) async fn apply(&self, backups: &Backups) -> Result<(), UserError> {
+        let name = &self.command.spec.name;
+        let plan = |view: &View| {
+            if view.version::<Deployment>(name.as_str()).is_some() {
+                return Err(conflict(format!("{name} was applied meanwhile; choose another name")));
+            }
+            let mut transaction = Transaction::new(self.command.by.identity.as_str());
+            transaction.check_absent::<Deployment>(name.as_str());
+            // Those of an attempt that has failed have no content.
+            let is_planned = |old: &VolumeCopy| self.plan.steps.iter().any(|step| step.copy.key() == old.key());
+            for old in view.list::<VolumeCopy>().filter(|old| old.deployment == *name && !is_planned(old)) {
+                transaction.delete::<VolumeCopy>(old.key());
+            }
+            for step in &self.plan.steps {
+                transaction.put(step.copy.clone());
+            }
+            Ok(Some(transaction).filter(|transaction| !transaction.writes.is_empty()))
+        };
+        update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
+        backups.parts().deployments.apply(self.command.clone()).await.map(drop)
+    }
+}
+
+fn check_is_free(facts: &Facts<'_>, name: &DeploymentName) -> Result<(), UserError> {
+    let view = facts.view;
+    if view.version::<Deployment>(name.as_str()).is_some() {
+        return Err(conflict(format!("there is a deployment {name} already; choose another name")));
+    }
+    let may_have_content = |copy: &&VolumeCopy| {
+        facts.has_content(&copy.volume, copy.node)
+            || facts.listed.unanswered.contains_key(&copies::host_of(view, copy.node))
+    };
+    match view.list::<VolumeCopy>().filter(|copy| copy.deployment == *name).find(may_have_content) {
+        Some(left) => Err(conflict(format!(
+            "an earlier {name} has left {0}; choose another name, or run `jaco volume remove {0}`",
+            left.name()
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// The spec of the second deployment. Pure.
+///
+/// Errors: `conflict` for a service that cannot be kept from the first.
+fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpec, UserError> {
+    let mut spec =
+        DeploymentSpec { name: name.clone(), routes: Vec::new(), paths_to_make: Default::default(), ..first.clone() };
+    spec.services.retain(|_, service| service.job.is_none());
+    for network in spec.networks.values_mut() {
+        (network.external, network.fixed) = (None, None);
+    }
+    for volume in spec.volumes.values_mut() {
+        // A name with placeholders gives each replica a volume of its own, also here.
+        let pattern = volume.literal_name.take().filter(|literal| Placeholder::is_in(literal));
+        let literal_name = pattern.map(|pattern| format!("jaco_{name}_{pattern}"));
+        *volume = VolumeSpec {
+            literal_name,
+            project: volume.project.take(),
+            labels: std::mem::take(&mut volume.labels),
+            ..VolumeSpec::default()
+        };
+    }
+    for (service_name, service) in &mut spec.services {
+        let container = &service.container;
+        let shares_host = container.network_mode == NetworkMode::Host || container.ipc.as_deref() == Some("host");
+        if shares_host || container.privileged || !container.devices.is_empty() {
+            return Err(conflict(format!(
+                "service {service_name} is privileged, or has devices, the network or the memory of its host, which a second one would share"
+            )));
+        }
+        (service.ports, service.keep_client_address, service.container.container_name) = (Vec::new(), false, None);
+        service.depends_on.retain(|other, _| first.services.get(other).is_some_and(|other| other.job.is_none()));
+        for attachment in service.container.networks.values_mut() {
+            (attachment.external, attachment.ipv4_address, attachment.ipv6_address) = (None, None, None);
+        }
+        service.container.mounts.retain(|mount| match mount {
+            // A socket can be written to however it is mounted.
+            Mount::Bind { source, read_only, .. } => *read_only && !is_socket_path(source),
+            Mount::Volume { .. } | Mount::Anonymous { .. } | Mount::Tmpfs(_) | Mount::Project(_) => true,
+        });
+    }
+    Ok(spec)
+}
+
+/// The record that a saved volume has in the second deployment; `None` if none of its services mounts it.
+fn copy_for(
+    facts: &Facts<'_>,
+    plan: &Plan,
+    (first, spec): (&DeploymentSpec, &DeploymentSpec),
+    saved: &SavedVolume,
+) -> Result<Option<VolumeCopy>, UserError> {
+    let writers = saved.writers.iter().filter(|(service, _)| spec.services.contains_key(service));
+    let writers = Vec::from_iter(writers.map(|(service, number)| Writer {
+        deployment: spec.name.clone(),
+        service: service.clone(),
+        number: *number,
+    }));
+    if is_random_name(&saved.volume) {
+        let (Some(writer), Some((_, path))) = (writers.first(), saved.source.split_once(':')) else { return Ok(None) };
+        let (service, index) = (writer.service.clone(), ReplicaIndex::Index(writer.number));
+        let owner = DataOwner { service, index, path: path.to_owned(), is_file: !path.starts_with('/') };
+        let volume = derived_volume_name(&format!("{}/{}", spec.name, saved.source));
+        let copy = VolumeCopy::unnamed(volume, node_for(facts, plan, first, saved)?, spec.name.clone(), owner);
+        return Ok(Some(VolumeCopy { is_written: true, generation: 1, ..copy }.attached()));
+    }
+    let keys = first.volumes.keys().filter(|key| first.is_volume_of(key, &saved.volume));
+    let Some(key) = keys.min_by_key(|key| first.engine_volume(key) != saved.volume) else { return Ok(None) };
+    let mut copy = VolumeCopy::of_spec(spec, key, node_for(facts, plan, first, saved)?);
+    if let Some(writer) = writers.first().filter(|_| Placeholder::is_in(&copy.volume)) {
+        copy.volume = facts.view.filled_on(copy.node, &copy.volume, spec, (&writer.service, writer.number));
+        copy.source.clone_from(&copy.volume);
+    }
+    let is_planned = plan.steps.iter().any(|step| step.copy.key() == copy.key());
+    if is_planned && !writers.is_empty() {
+        return Err(conflict(format!(
+            "several replicas have a copy of {} each, and one node cannot take them all",
+            copy.name()
+        )));
+    }
+    let copy = VolumeCopy { is_written: true, generation: 1, writers: writers.into_iter().collect(), ..copy };
+    Ok(Some(copy).filter(|copy| !is_planned && !Placeholder::is_in(&copy.volume)))
+}
+
+/// The node that saved a volume, if that may still run its services. The volumes of one node stay together.
+fn node_for(facts: &Facts<'_>, plan: &Plan, first: &DeploymentSpec, saved: &SavedVolume) -> Result<NodeId, UserError> {
+    let mut nodes = new_homes(facts.view, first, &saved.volume).nodes;
+    if let Some(chosen) = facts.chosen_node()? {
+        nodes.retain(|node| *node == chosen);
+    }
+    let beside_others = plan.steps.iter().find(|step| step.saved.host == saved.host).map(|step| step.node);
+    let is_taken = |node: NodeId| plan.steps.iter().any(|step| step.node == node && step.saved.volume == saved.volume);
+    let rank = |node: &NodeId| {
+        (is_taken(*node), Some(*node) != beside_others, copies::host_of(facts.view, *node) != saved.host)
+    };
+    nodes.into_iter().min_by_key(rank).ok_or_else(|| {
+        conflict(format!(
+            "no node may run the services of {}/{} now; see `jaco node list`, and their placement",
+            first.name, saved.source
+        ))
+    })
+}
