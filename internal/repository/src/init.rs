@@ -1,0 +1,182 @@
+//! Gives the cluster its repository: `jaco backup init`.
+//!
+//! The repository has two keys. One is the recovery key itself, so that plain restic opens it with that. The other is the cluster's password,
+//! which is derived from it: the cluster never stores the recovery key.
+
+use jaco_identity::RecoveryKey;
+use jaco_proto::v1::{self, part_order::Order};
+use jaco_scheduler::intent::find_node;
+use jaco_state::{Retry, Transaction, UpdateError, View, update};
+use jaco_types::{
+    BackupResult, BackupSettings, CLUSTER_KEY, ClusterMeta, ErrorCode, Hostname, Node, RecoveryRecipient, Stored,
+    UserError,
+};
+use serde::Deserialize;
+
+use crate::address::{Address, Secrets};
+use crate::lockstep::PartCall;
+use crate::restic::{Access, Command, failure};
+use crate::{Backups, Report, copies, done, status};
+
+/// Errors: `validation_failed` unless it is the recovery key of this cluster.
+pub(crate) fn check_recovery_key(view: &View, text: &str) -> Result<RecoveryKey, UserError> {
+    let invalid = |text: String| UserError::new(ErrorCode::ValidationFailed, text).with("field", "recovery-key-file");
+    let key = RecoveryKey::parse(text).map_err(|error| invalid(error.to_string()))?;
+    if view.list::<RecoveryRecipient>().all(|recipient| recipient.public_key != key.public().to_string()) {
+        return Err(invalid(
+            "this is not the recovery key of the cluster; give the one that `jaco cluster init` printed".to_owned(),
+        ));
+    }
+    Ok(key)
+}
+
+pub(crate) async fn init(
+    backups: &Backups,
+    request: v1::InitRepositoryRequest,
+    actor: &str,
+    report: Report<'_>,
+) -> Result<v1::BackupEvent, UserError> {
+    let view = backups.current_view().await?;
+    if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::BACKUPS_LEVEL) {
+        let text = "a node runs a version that knows no repository: upgrade every node first";
+        return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+    }
+    let key = check_recovery_key(&view, &request.recovery_key)?;
+    let address = Address::parse(&request.address)?;
+    let node = directory_node(&view, &address, &request.node)?;
+    let secrets =
+        Secrets::of_login(&address, request.login.unwrap_or_default())?.with_password(&key.repository_password());
+    let other_node = node.filter(|node| node.id != backups.parts().node).cloned();
+    let mut access = Access { address, other_node, secrets };
+    let host = node.map(|node| node.hostname.clone());
+    let is_same =
+        |settings: &BackupSettings| settings.repository == access.address.to_string() && settings.node == host;
+    let is_recorded = view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(is_same);
+
+    report("repository", "opening it", 0);
+    let (key_hint, is_new) = open_or_make(backups, &access, &key, !is_recorded || request.anew).await?;
+    access.secrets.key_hint = key_hint;
+    let plan = |view: &View| record(backups, view, &access, host.clone(), is_new || !is_recorded, actor).map(Some);
+    update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
+
+    report("repository", "opening it on each node", 0);
+    let view = backups.current_view().await?;
+    let mut warnings = probe_nodes(backups, &view).await;
+    warnings
+        .extend(status::status(&view, None, false, backups.now_ms()).into_iter().flat_map(|status| status.warnings));
+    let place = host.map_or_else(|| access.address.to_string(), |host| format!("{} on {host}", access.address));
+    let line =
+        if is_new { format!("Made a repository at {place}.") } else { format!("Opened the repository at {place}.") };
+    Ok(done(vec![line], warnings))
+}
+
+fn directory_node<'v>(view: &'v View, address: &Address, named: &str) -> Result<Option<&'v Node>, UserError> {
+    let usage = |text| Err(UserError::new(ErrorCode::Usage, text));
+    match (address.is_directory(), named.is_empty()) {
+        (true, false) => find_node(view, &Hostname::new(named)?).map(Some),
+        (true, true) if view.count::<Node>() == 1 => Ok(view.list::<Node>().next()),
+        (true, true) => usage("a directory is on one node; name it with --node"),
+        (false, false) => usage("--node is for a repository in a directory; every node reaches S3 and SFTP by itself"),
+        (false, true) => Ok(None),
+    }
+}
+
+/// Returns the id of the cluster's key, and whether the repository is new.
+async fn open_or_make(
+    backups: &Backups,
+    access: &Access,
+    key: &RecoveryKey,
+    may_make: bool,
+) -> Result<(String, bool), UserError> {
+    let refusal = match backups.write(access, &Command::Lock, &|_| {}).await {
+        Ok(keys) => return Ok((current_key(&keys), false)),
+        Err(refusal) => refusal,
+    };
+    let by_recovery_key = Access { secrets: access.secrets.with_password(&key.reveal()), ..access.clone() };
+    let is_new = failure::is(&refusal, "missing");
+    if is_new && !may_make {
+        let text = format!(
+            "the cluster's repository is gone from {}; mount its disk, or pass --anew to begin an empty one",
+            access.name()
+        );
+        return Err(UserError { message: text, ..refusal });
+    }
+    if is_new {
+        // With the recovery key first, so that there is never a repository which that does not open.
+        backups.restic(&by_recovery_key, &Command::Init).await?;
+    } else if !failure::is(&refusal, "wrong_key") {
+        return Err(refusal);
+    }
+    backups.restic(&by_recovery_key, &Command::AddKey(access.secrets.password.clone())).await?;
+    Ok((current_key(&backups.write(access, &Command::Lock, &|_| {}).await?), is_new))
+}
+
+/// Empty if it is not known, which only costs time.
+fn current_key(printed: &[u8]) -> String {
+    #[derive(Deserialize)]
+    struct Key {
+        current: bool,
+        id: String,
+    }
+    let keys: Vec<Key> = serde_json::from_slice(printed).unwrap_or_default();
+    keys.into_iter().find(|key| key.current).map(|key| key.id).unwrap_or_default()
+}
+
+/// The schedules stay. The results of another repository go, as they would tell of backups that this one may lack.
+fn record(
+    backups: &Backups,
+    view: &View,
+    access: &Access,
+    node: Option<Hostname>,
+    is_another: bool,
+    actor: &str,
+) -> Result<Transaction, UserError> {
+    let mut transaction = Transaction::new(actor);
+    let keyring = backups.parts().sealing.keyring_for(&mut transaction, view)?;
+    let secrets = keyring.seal_text::<BackupSettings>(CLUSTER_KEY, &access.secrets.to_text()?);
+    let secrets = secrets.map_err(|error| UserError::internal("the login cannot be sealed", error))?;
+    let repository = access.address.to_string();
+    transaction.audit("backup_repository_set", [("repository", repository.clone())]);
+    let mut settings = match view.get::<BackupSettings>(CLUSTER_KEY) {
+        Some(before) => BackupSettings { repository, node, secrets, ..before.clone() },
+        None => BackupSettings {
+            repository,
+            node,
+            secrets,
+            since_ms: 0,
+            is_paused: false,
+            cluster: Default::default(),
+            deployments: Default::default(),
+            left_out: Default::default(),
+            drill: None,
+        },
+    };
+    if is_another {
+        settings.since_ms = backups.now_ms();
+        for result in view.list::<BackupResult>() {
+            if result.is_running {
+                let text = "a backup is running; change the repository when `jaco backup status` shows its end";
+                return Err(UserError::new(ErrorCode::Conflict, text));
+            }
+            let key = result.key();
+            transaction
+                .check_unchanged::<BackupResult>(&key, view.version::<BackupResult>(&key))
+                .delete::<BackupResult>(key);
+        }
+    }
+    transaction
+        .check_unchanged::<BackupSettings>(CLUSTER_KEY, view.version::<BackupSettings>(CLUSTER_KEY))
+        .put(settings);
+    Ok(transaction)
+}
+
+/// A node without restic, or behind a firewall, should show now and not in the night.
+async fn probe_nodes(backups: &Backups, view: &View) -> Vec<String> {
+    let others = view.list::<Node>().filter(|node| node.id != backups.parts().node && !copies::is_lost(view, node.id));
+    let probe = async |node: &Node| {
+        let mut call = PartCall::open(backups, view, node.id, "repository").await?;
+        call.step(Order::Probe(Default::default()), &|_, _, _| {}).await
+    };
+    let answers = futures_util::future::join_all(others.map(probe)).await;
+    answers.into_iter().filter_map(Result::err).map(|error| format!("backups will fail {}", error.message)).collect()
+}

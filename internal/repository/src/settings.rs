@@ -1,0 +1,151 @@
+//! Plans an operator's change of the schedules. Pure.
+
+use std::time::Duration;
+
+use jaco_proto::v1;
+use jaco_state::{Growth, Transaction, View};
+use jaco_types::{
+    BackupChoices, BackupSettings, CLUSTER_KEY, Deployment, DeploymentName, ErrorCode, LONGEST_FREEZE, Schedule,
+    UserError, VolumeCopy,
+};
+
+/// Each backup copies the volumes whole on their node, and freezes their services.
+const SHORTEST_INTERVAL_MS: u64 = 15 * 60_000;
+const MAX_ENTRIES: usize = 1000;
+
+fn invalid(text: String) -> UserError {
+    UserError::new(ErrorCode::ValidationFailed, text)
+}
+
+/// Errors: `backup_not_found` while the cluster has no repository.
+pub(crate) fn settings(view: &View) -> Result<&BackupSettings, UserError> {
+    view.get(CLUSTER_KEY).ok_or_else(|| {
+        UserError::new(
+            ErrorCode::BackupNotFound,
+            "the cluster has no repository for backups; `jaco backup init` gives it one",
+        )
+    })
+}
+
+/// `None` if the request changes nothing.
+pub(crate) fn change(
+    view: &View,
+    request: &v1::ChangeBackupsRequest,
+    actor: &str,
+    now_ms: u64,
+) -> Result<Option<Transaction>, UserError> {
+    let before = settings(view)?;
+    let mut after = before.clone();
+    let earlier = if request.deployment.is_empty() {
+        &mut after.cluster
+    } else {
+        after.deployments.entry(known_deployment(view, before, &request.deployment)?).or_default()
+    };
+    let chosen = choices(request, now_ms)?;
+    *earlier = if request.resets { chosen } else { chosen.or(earlier) };
+    after.deployments.retain(|_, choices| *choices != BackupChoices::default());
+    for name in &request.leave_out {
+        check_volume(view, name)?;
+        after.left_out.insert(name.clone());
+    }
+    for name in &request.include {
+        if !after.left_out.remove(name) {
+            check_volume(view, name)?;
+        }
+    }
+    if let Some(drill) = &request.drill {
+        after.drill = schedule(drill, now_ms)?;
+    }
+    after.is_paused = request.is_paused.unwrap_or(before.is_paused);
+    if after.left_out.len().max(after.deployments.len()) > MAX_ENTRIES {
+        let text = format!(
+            "at most {MAX_ENTRIES} volumes may be left out, and as many deployments have settings of their own"
+        );
+        return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MAX_ENTRIES));
+    }
+    if after == *before {
+        return Ok(None);
+    }
+    let mut transaction = Transaction::new(actor);
+    let facts = [
+        ("deployment", request.deployment.clone()),
+        ("left_out", request.leave_out.join(",")),
+        ("included", request.include.join(",")),
+        ("paused", request.is_paused.map(|is_paused| is_paused.to_string()).unwrap_or_default()),
+    ];
+    transaction.audit("backup_settings_changed", facts.into_iter().filter(|(_, value)| !value.is_empty()));
+    transaction.check_unchanged::<BackupSettings>(CLUSTER_KEY, view.version::<BackupSettings>(CLUSTER_KEY));
+    transaction.within_quota(Growth::default()).put(after);
+    Ok(Some(transaction))
+}
+
+/// A deleted deployment may still have data and backups.
+pub(crate) fn known_deployment(
+    view: &View,
+    settings: &BackupSettings,
+    name: &str,
+) -> Result<DeploymentName, UserError> {
+    let is_known = |name: &DeploymentName| {
+        view.version::<Deployment>(name.as_str()).is_some()
+            || settings.deployments.contains_key(name)
+            || view.list::<VolumeCopy>().any(|copy| copy.deployment == *name)
+    };
+    DeploymentName::new(name).ok().filter(is_known).ok_or_else(|| {
+        UserError::new(
+            ErrorCode::DeploymentNotFound,
+            format!("there is no deployment {name:?}; `jaco ls` shows those there are"),
+        )
+    })
+}
+
+/// A volume that no node has made yet counts too, so that it can be left out before its first backup.
+fn check_volume(view: &View, name: &str) -> Result<(), UserError> {
+    let is_of_spec = name.split_once('/').is_some_and(|(deployment, source)| {
+        let spec = DeploymentName::new(deployment).ok().and_then(|deployment| view.active_spec(&deployment));
+        spec.is_some_and(|spec| spec.volumes.keys().any(|key| spec.volume_source(key) == source))
+    });
+    if is_of_spec || view.list::<VolumeCopy>().any(|copy| copy.name() == name) {
+        return Ok(());
+    }
+    let text = format!("there is no volume {name:?}; name it as `jaco volume list` does, such as shop/uploads");
+    Err(UserError::new(ErrorCode::VolumeNotFound, text))
+}
+
+fn choices(request: &v1::ChangeBackupsRequest, now_ms: u64) -> Result<BackupChoices, UserError> {
+    if request.freeze_limit_ms.is_some_and(|limit| limit == 0 || Duration::from_millis(limit) > LONGEST_FREEZE) {
+        return Err(invalid(format!(
+            "the limit of a freeze must be above 0, and at most {}s",
+            LONGEST_FREEZE.as_secs()
+        )));
+    }
+    let chosen = request.schedule.as_ref().map(|given| schedule(given, now_ms)).transpose()?;
+    Ok(BackupChoices {
+        is_off: chosen.as_ref().map(Option::is_none),
+        schedule: chosen.flatten(),
+        keep_within_ms: request.keep_within_ms,
+        keep_daily: request.keep_daily,
+        keep_weekly: request.keep_weekly,
+        keep_monthly: request.keep_monthly,
+        freeze_limit_ms: request.freeze_limit_ms,
+    })
+}
+
+fn schedule(given: &v1::BackupSchedule, now_ms: u64) -> Result<Option<Schedule>, UserError> {
+    /// More than the most that a day may have, so every gap of a day is seen.
+    const SAMPLES: usize = 100;
+    if given.cron.is_empty() {
+        return Ok(None);
+    }
+    let time_zone = if given.time_zone.is_empty() { "UTC" } else { &given.time_zone };
+    let schedule = Schedule { cron: given.cron.clone(), time_zone: time_zone.to_owned() };
+    let refused = |error: jaco_types::ScheduleError| {
+        invalid(error.to_string().replace("a job runs once a minute at most", "backups are 15 minutes apart at least"))
+    };
+    let first = schedule.next_after(now_ms).map_err(refused)?;
+    let times =
+        Vec::from_iter(std::iter::successors(Some(first), |time| schedule.next_after(*time).ok()).take(SAMPLES));
+    if times.windows(2).any(|pair| pair[1] - pair[0] < SHORTEST_INTERVAL_MS) {
+        return Err(invalid(format!("the schedule {:?} has times that are less than 15 minutes apart", given.cron)));
+    }
+    Ok(Some(schedule))
+}
