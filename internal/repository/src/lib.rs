@@ -1,0 +1,329 @@
+//! Backs up the cluster to a restic repository, and restores from it (docs/adr/0029).
+//!
+//! The leader runs one task at a time: a backup, a drill or a prune. A restore is led by the node that the operator has called. Either gives
+//! each node its part in steps ([`lockstep`], [`part`]), and each node talks to the repository itself.
+//!
+//! restic, the disks and the other nodes are behind traits, so all of that runs in one process.
+
+mod address;
+mod backup;
+mod catalog;
+mod copies;
+mod drill;
+pub mod helper;
+mod init;
+mod launch;
+mod lockstep;
+mod lost_cluster;
+mod part;
+mod restic;
+mod restore;
+mod retention;
+mod schedule;
+mod settings;
+mod status;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod tunnel;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use futures_util::stream::BoxStream;
+use jaco_controlplane::{Deployments, Sealing};
+use jaco_identity::RecoveryKey;
+use jaco_proto::v1::backup_event::{self, Event};
+use jaco_proto::{remark_to_wire, v1};
+use jaco_state::{Retry, Store, UpdateError, View, update};
+use jaco_types::{ErrorCode, Node, NodeId, RecoveryRecipient, Requester, UserError};
+use jaco_volumes::{Answers, Call, Output, Volumes};
+use tokio_util::task::TaskTracker;
+
+pub use address::{Address, Secrets};
+use catalog::Catalog;
+pub use catalog::{Backup, SavedDeployment};
+pub use launch::{InProcess, Input, Launcher, Needs};
+pub use lost_cluster::LostCluster;
+pub use restic::{Access, Command, IMAGES_FOLDER, Label, Program, Restic, STORE_FILE, Traffic, Tunnels};
+pub use status::{status, time_text};
+
+/// Takes the subject of some work, what is being done, and the bytes so far.
+type Report<'a> = &'a (dyn Fn(&str, &str, u64) + Sync);
+
+/// The other nodes.
+pub trait Peers: Send + Sync + 'static {
+    /// Calls [`Backups::do_part`] on a node.
+    fn part<'a>(
+        &'a self,
+        node: &'a Node,
+        orders: BoxStream<'static, v1::PartOrder>,
+    ) -> Call<'a, Answers<v1::PartAnswer>>;
+    /// Calls [`Backups::lead`] on a node.
+    fn lead<'a>(&'a self, node: &'a Node, request: v1::BackupTaskRequest) -> Call<'a, Answers<v1::BackupEvent>>;
+}
+
+/// The files of a backup that are no volumes.
+pub trait ClusterFiles: Send + Sync + 'static {
+    /// Writes the store with its project files to [`STORE_FILE`] in a folder, and the images that no registry has to [`IMAGES_FOLDER`].
+    /// Returns what it had to leave out, each with the reason.
+    fn write<'a>(&'a self, view: &'a View, folder: &'a Path) -> Call<'a, Vec<String>>;
+    /// Restores the [`STORE_FILE`] of a folder into that folder.
+    fn rehearse<'a>(&'a self, folder: &'a Path, key: Option<RecoveryKey>) -> Call<'a, ()>;
+}
+
+/// The parts that [`Backups`] are built from.
+#[allow(missing_docs)]
+pub struct Parts {
+    pub node: NodeId,
+    pub store: Arc<dyn Store>,
+    pub sealing: Sealing,
+    pub deployments: Deployments,
+    pub volumes: Volumes,
+    pub restic: Arc<dyn Restic>,
+    /// Starts the SFTP server for other nodes.
+    pub launcher: Arc<dyn Launcher>,
+    pub peers: Arc<dyn Peers>,
+    pub files: Arc<dyn ClusterFiles>,
+    /// A folder in the data directory, which each task empties.
+    pub work_folder: PathBuf,
+}
+
+/// The backups of a cluster, as one node serves them. Cheap to clone.
+///
+/// The calls check no rights. Each that streams ends with its last answer or an error, and is given up when its answers are dropped.
+#[derive(Clone)]
+pub struct Backups(Arc<Inner>);
+
+struct Inner {
+    parts: Parts,
+    /// Held while this node leads a task.
+    turn: tokio::sync::Mutex<()>,
+    /// Shared by the restores that this node leads. They take no lock in the repository, so a prune asks every node for this.
+    restores: tokio::sync::RwLock<()>,
+    calls: TaskTracker,
+}
+
+impl Backups {
+    /// Connects the parts.
+    pub fn new(parts: Parts) -> Self {
+        Backups(Arc::new(Inner {
+            parts,
+            turn: Default::default(),
+            restores: Default::default(),
+            calls: TaskTracker::new(),
+        }))
+    }
+
+    /// Serves `Backups.Init`.
+    pub fn init(&self, request: v1::InitRepositoryRequest, actor: String) -> Answers<v1::BackupEvent> {
+        self.start(|backups, output| async move {
+            output.while_wanted(init::init(&backups, request, &actor, &reporter(&output))).await
+        })
+    }
+
+    /// Serves `Backups.Change`.
+    pub async fn change(&self, request: &v1::ChangeBackupsRequest, actor: &str) -> Result<(), UserError> {
+        // A change that seems to have no effect is not proposed, so the view must be current.
+        self.current_view().await?;
+        let plan = |view: &View| settings::change(view, request, actor, self.now_ms());
+        update(&*self.parts().store, Retry::default(), plan).await.map(drop).map_err(UpdateError::into_user_error)
+    }
+
+    /// Serves `Backups.List`.
+    pub fn list(&self, request: v1::ListBackupsRequest) -> Answers<v1::BackupEvent> {
+        self.start(|backups, output| async move {
+            let view = backups.parts().store.view();
+            let catalog = output.while_wanted(backups.catalog(&view, &backups.access(&view)?)).await?;
+            for listed in status::listed(&catalog, &request.deployment) {
+                output.send(event(Event::Listed(listed))).await;
+            }
+            Ok(done(Vec::new(), Vec::new()))
+        })
+    }
+
+    /// Serves `Backups.Run`, on whichever node leads.
+    pub async fn run(&self, request: v1::BackupTaskRequest) -> Result<Answers<v1::BackupEvent>, UserError> {
+        let view = self.current_view().await?;
+        match self.parts().store.leadership() {
+            jaco_state::Leadership::Leader { .. } => Ok(self.lead(request)),
+            jaco_state::Leadership::Follower { leader } => {
+                let leader =
+                    leader.and_then(|leader| view.get::<Node>(&leader.to_string())).ok_or_else(tasks::no_leader)?;
+                self.parts().peers.lead(leader, request).await
+            }
+        }
+    }
+
+    /// The same on the leader itself.
+    pub fn lead(&self, request: v1::BackupTaskRequest) -> Answers<v1::BackupEvent> {
+        self.start(|backups, output| async move { tasks::run_for_operator(&backups, request, &output).await })
+    }
+
+    /// Runs the task that is due, if this node leads. Its failure is recorded, and is no error here.
+    pub async fn run_due(&self) -> Result<(), UserError> {
+        tasks::run_due(self).await
+    }
+
+    /// Serves `Backups.Restore`. `listed` is what the nodes have, and `judge` refuses a volume that the operator may not write to.
+    pub fn restore(
+        &self,
+        request: v1::RestoreBackupRequest,
+        by: Requester,
+        listed: v1::ListVolumesResponse,
+        judge: fn(&View, &str, &str) -> Result<(), UserError>,
+    ) -> Answers<v1::BackupEvent> {
+        self.start(move |backups, output| async move {
+            let restore = restore::Restore { backups: &backups, request: &request, by: &by, listed: &listed };
+            output.while_wanted(restore.run(judge, &output)).await
+        })
+    }
+
+    /// Starts this node's part of a backup, a restore or a drill.
+    pub fn do_part(&self, orders: BoxStream<'static, v1::PartOrder>) -> Answers<v1::PartAnswer> {
+        self.start(|backups, output| async move { part::carry_out(&backups, orders, &output).await })
+    }
+
+    /// Serves a directory of this node to the restic of another.
+    pub fn serve_directory(&self, requests: BoxStream<'static, v1::RepositoryBytes>) -> Answers<v1::RepositoryBytes> {
+        self.start(|backups, output| async move {
+            output.while_wanted(tunnel::serve(&*backups.parts().launcher, requests, &output)).await
+        })
+    }
+
+    /// Runs a call in a task of its own, which can clean up after its caller has gone.
+    fn start<T: Send + 'static, F: Future<Output = Result<T, UserError>> + Send + 'static>(
+        &self,
+        work: impl FnOnce(Backups, Arc<Output<T>>) -> F,
+    ) -> Answers<T> {
+        let (output, answers) = Output::new();
+        let output = Arc::new(output);
+        let work = Box::pin(work(self.clone(), Arc::clone(&output)));
+        self.0.calls.spawn(async move { output.end(work.await).await });
+        answers
+    }
+
+    fn parts(&self) -> &Parts {
+        &self.0.parts
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.parts().deployments.now_ms()
+    }
+
+    fn own_host(&self) -> String {
+        copies::host_of(&self.parts().store.view(), self.parts().node)
+    }
+
+    async fn current_view(&self) -> Result<View, UserError> {
+        self.parts().store.linearizable_view().await.map_err(|error| error.user_error())
+    }
+
+    /// This node's way to the cluster's repository.
+    fn access(&self, view: &View) -> Result<Access, UserError> {
+        let settings = settings::settings(view)?;
+        let cannot_open =
+            |error: &dyn std::fmt::Display| UserError::internal("the repository's login cannot be opened", error);
+        let text = self
+            .parts()
+            .sealing
+            .keyring(view)?
+            .open_text(settings, &settings.secrets)
+            .map_err(|error| cannot_open(&error))?;
+        let secrets = serde_json::from_str(text.reveal()).map_err(|_| cannot_open(&"it is no JSON"))?;
+        let mut other_node = None;
+        if let Some(host) = &settings.node {
+            let found = view.list::<Node>().find(|node| node.hostname == *host && !copies::is_lost(view, node.id));
+            let node = found.ok_or_else(|| {
+                let text = format!(
+                    "{host}, the node of the repository, is down or has left the cluster; start it, or attach its \
+                     disk to another node and name that with `jaco backup init`"
+                );
+                UserError::new(ErrorCode::RepositoryUnavailable, text).with("reason", "missing")
+            })?;
+            other_node = (node.id != self.parts().node).then(|| node.clone());
+        }
+        Ok(Access { address: Address::parse(&settings.repository)?, other_node, secrets })
+    }
+
+    async fn restic(&self, access: &Access, command: &Command) -> Result<Vec<u8>, UserError> {
+        self.parts().restic.run(access, command, &|_| {}).await
+    }
+
+    /// Runs a command that takes a lock. The lock of a node that has died never goes by itself, so restic is told to remove such.
+    async fn write(
+        &self,
+        access: &Access,
+        command: &Command,
+        progress: &(dyn Fn(Traffic) + Sync),
+    ) -> Result<Vec<u8>, UserError> {
+        match self.parts().restic.run(access, command, progress).await {
+            Err(error) if restic::failure::is(&error, "locked") => {
+                self.restic(access, &Command::Unlock).await?;
+                self.parts().restic.run(access, command, progress).await
+            }
+            ended => ended,
+        }
+    }
+
+    async fn catalog(&self, view: &View, access: &Access) -> Result<Catalog, UserError> {
+        Catalog::read(&self.restic(access, &Command::Snapshots).await?, &cluster_key(view))
+    }
+
+    /// Empties the folder of the task that has the turn, also of what a dead daemon has left.
+    async fn clear_work_folder(&self) -> Result<&Path, UserError> {
+        let folder = &self.parts().work_folder;
+        drop(tokio::fs::remove_dir_all(folder).await);
+        let made = tokio::fs::DirBuilder::new().mode(0o700).create(folder).await;
+        made.map_err(|error| UserError::new(ErrorCode::CopyFailed, format!("{}: {error}", folder.display())))?;
+        Ok(folder)
+    }
+}
+
+fn cluster_key(view: &View) -> String {
+    view.list::<RecoveryRecipient>().map(|recipient| catalog::cluster_key(&recipient.public_key)).collect()
+}
+
+fn event(event: Event) -> v1::BackupEvent {
+    v1::BackupEvent { event: Some(event) }
+}
+
+fn done(lines: Vec<String>, warnings: Vec<String>) -> v1::BackupEvent {
+    let remark =
+        |text| remark_to_wire(v1::remark::Severity::Warning, UserError::new(ErrorCode::ValidationFailed, text));
+    event(Event::Done(backup_event::Done { lines, remarks: warnings.into_iter().map(remark).collect() }))
+}
+
+fn reporter(output: &Output<v1::BackupEvent>) -> impl Fn(&str, &str, u64) + Sync {
+    |subject, doing, bytes| {
+        output.offer(event(Event::Progress(backup_event::Progress {
+            subject: subject.to_owned(),
+            doing: doing.to_owned(),
+            bytes,
+        })));
+    }
+}
+
+/// The bytes that a new snapshot has added, from the summary that restic prints. Old versions count them before the compression.
+fn added_bytes(printed: &[u8]) -> u64 {
+    let objects = serde_json::Deserializer::from_slice(printed).into_iter::<serde_json::Value>().map_while(Result::ok);
+    objects
+        .filter_map(|object| object.get("data_added_packed").or(object.get("data_added"))?.as_u64())
+        .last()
+        .unwrap_or(0)
+}
+
+/// One error for several, with the code of the first.
+fn joined(errors: impl IntoIterator<Item = UserError>) -> Option<UserError> {
+    /// The message is stored, and shown in the status.
+    const MOST: usize = 5;
+    let mut errors = errors.into_iter();
+    let first = errors.next()?;
+    let mut messages = vec![first.message.clone()];
+    for error in errors {
+        if !messages.contains(&error.message) && messages.len() < MOST {
+            messages.push(error.message);
+        }
+    }
+    Some(UserError { message: messages.join(". Also "), ..first })
+}

@@ -1,0 +1,321 @@
+//! Runs the leader's tasks one at a time, and records how they end.
+//!
+//! A task is recorded as running before it begins, and ends with its leader's term. The next leader finds that record, and so no failure goes
+//! unnoticed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use jaco_identity::RecoveryKey;
+use jaco_proto::v1::part_order::Order;
+use jaco_proto::v1::{self, backup_task_request};
+use jaco_state::{Leadership, Retry, Transaction, UpdateError, View, update};
+use jaco_types::{
+    Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, ErrorCode, Node,
+    SavedVolume, Stored, UserError, size_text,
+};
+use jaco_volumes::Output;
+use tokio::time::Instant;
+
+use crate::backup::{Outcome, back_up};
+use crate::lockstep::PartCall;
+use crate::restic::Command;
+use crate::{Backups, Report, copies, done, drill, init, joined, reporter, retention, schedule, settings, status};
+
+/// How often a task looks whether it must end.
+const INTERRUPTION_CHECK: Duration = Duration::from_secs(1);
+/// They are arguments of restic.
+const FORGOTTEN_AT_ONCE: usize = 1000;
+
+enum Task {
+    Backup(BTreeSet<DeploymentName>),
+    Drill(Option<RecoveryKey>),
+    Prune,
+}
+
+impl Task {
+    fn subjects(&self) -> Vec<BackupSubject> {
+        match self {
+            Task::Backup(names) => {
+                names.iter().cloned().map(BackupSubject::Volumes).chain([BackupSubject::Store]).collect()
+            }
+            Task::Drill(_) => vec![BackupSubject::Drill],
+            Task::Prune => vec![BackupSubject::Prune],
+        }
+    }
+}
+
+pub(crate) fn no_leader() -> UserError {
+    UserError::new(ErrorCode::NoLeader, "the cluster is choosing a leader; try again")
+}
+
+pub(crate) async fn run_for_operator(
+    backups: &Backups,
+    request: v1::BackupTaskRequest,
+    output: &Output<v1::BackupEvent>,
+) -> Result<v1::BackupEvent, UserError> {
+    let view = backups.current_view().await?;
+    let task = wanted_task(&view, request.task)?;
+    let _turn = backups.0.turn.try_lock().map_err(|_| {
+        let text = "a backup, a drill or a prune is running; try again when `jaco backup status` shows its end";
+        UserError::new(ErrorCode::Conflict, text)
+    })?;
+    let is_backup = matches!(task, Task::Backup(_));
+    let cancelled = async {
+        drop(output.while_wanted(std::future::pending::<Result<(), _>>()).await);
+        UserError::new(ErrorCode::Conflict, "it was cancelled")
+    };
+    let lines = run(backups, task, request.identity.as_str().into(), cancelled, &reporter(output)).await?;
+    let status = status::status(&backups.parts().store.view(), None, false, backups.now_ms());
+    Ok(done(lines, status.filter(|_| is_backup).map(|status| status.warnings).unwrap_or_default()))
+}
+
+fn wanted_task(view: &View, wanted: Option<backup_task_request::Task>) -> Result<Task, UserError> {
+    use backup_task_request::Task as Wanted;
+    let settings = settings::settings(view)?;
+    match wanted {
+        Some(Wanted::Drill(drill)) if drill.recovery_key.is_empty() => Ok(Task::Drill(None)),
+        Some(Wanted::Drill(drill)) => Ok(Task::Drill(Some(init::check_recovery_key(view, &drill.recovery_key)?))),
+        Some(Wanted::Backup(_) | Wanted::Prune(_)) if settings.is_paused => {
+            let text = "backups are paused; if no other cluster writes to the repository, run `jaco backup resume`";
+            Err(UserError::new(ErrorCode::Conflict, text))
+        }
+        Some(Wanted::Backup(backup)) => {
+            let named = backup.deployments.iter().map(|name| settings::known_deployment(view, settings, name));
+            let named = named.collect::<Result<BTreeSet<_>, _>>()?;
+            let is_off =
+                |name: &DeploymentName| settings.deployments.get(name).is_some_and(|own| own.is_off == Some(true));
+            let is_wanted =
+                |name: &&DeploymentName| if named.is_empty() { !is_off(name) } else { named.contains(*name) };
+            Ok(Task::Backup(copies::to_save(view, settings).into_keys().filter(is_wanted).cloned().collect()))
+        }
+        Some(Wanted::Prune(_)) => Ok(Task::Prune),
+        None => Err(UserError::new(ErrorCode::VersionIncompatible, "the leader does not know this task")),
+    }
+}
+
+pub(crate) async fn run_due(backups: &Backups) -> Result<(), UserError> {
+    let Leadership::Leader { term } = backups.parts().store.leadership() else { return Ok(()) };
+    let has_work = |view: &View| {
+        let is_due = |settings| !schedule::due(view, settings, backups.now_ms()).is_empty();
+        view.list::<BackupResult>().any(|result| result.is_running) || view.get(CLUSTER_KEY).is_some_and(is_due)
+    };
+    // The first look keeps this loop from taking the turn for nothing, which would refuse an operator's task.
+    if !has_work(&backups.parts().store.view()) {
+        return Ok(());
+    }
+    let Ok(_turn) = backups.0.turn.try_lock() else { return Ok(()) };
+    backups.current_view().await?;
+    record(backups, term, Actor::System, end_cut_off).await?;
+    let view = backups.parts().store.view();
+    let due = schedule::due(&view, settings::settings(&view)?, backups.now_ms());
+    let task = match due.first() {
+        None => return Ok(()),
+        Some(BackupSubject::Drill) => Task::Drill(None),
+        Some(BackupSubject::Prune) => Task::Prune,
+        Some(BackupSubject::Store | BackupSubject::Volumes(_)) => {
+            Task::Backup(due.iter().filter_map(BackupSubject::deployment).cloned().collect())
+        }
+    };
+    if let Err(error) = run(backups, task, Actor::System, std::future::pending(), &|_, _, _| {}).await {
+        tracing::warn!(%error, "a scheduled task on the repository of backups has failed");
+    }
+    Ok(())
+}
+
+/// The caller has the turn, so a task that is recorded as running has ended with another leader or daemon.
+fn end_cut_off(view: &View, transaction: &mut Transaction) {
+    for result in view.list::<BackupResult>().filter(|result| result.is_running) {
+        let error =
+            UserError::new(ErrorCode::NoLeader, "it was cut off, as the leader has changed or its daemon has ended");
+        let failure = Some(failure(transaction, &result.subject, &error));
+        transaction.put(BackupResult { is_running: false, cut_offs: result.cut_offs + 1, failure, ..result.clone() });
+    }
+}
+
+/// Returns the lines for an operator. The caller has the turn.
+async fn run(
+    backups: &Backups,
+    task: Task,
+    actor: Actor,
+    cancelled: impl Future<Output = UserError>,
+    report: Report<'_>,
+) -> Result<Vec<String>, UserError> {
+    let Leadership::Leader { term } = backups.parts().store.leadership() else { return Err(no_leader()) };
+    let (subjects, began, started_at_ms) = (task.subjects(), Instant::now(), backups.now_ms());
+    let begin = |view: &View, transaction: &mut Transaction| {
+        for subject in &subjects {
+            transaction.put(BackupResult { started_at_ms, is_running: true, ..result_of(view, subject) });
+        }
+    };
+    record(backups, term, actor.clone(), begin).await?;
+    let view = backups.parts().store.view();
+    let writes = !matches!(task, Task::Drill(_));
+    let ended = tokio::select! {
+        ended = Box::pin(work(backups, &view, task, report)) => {
+            // After an interruption restic may still read it, and would save what is left. Then the next task empties it.
+            drop(tokio::fs::remove_dir_all(&backups.parts().work_folder).await);
+            ended
+        }
+        error = cancelled => Err(error),
+        error = interruption(backups, term, writes) => Err(error),
+    };
+    let (mut outcomes, lines) = ended.clone().unwrap_or_default();
+    for subject in &subjects {
+        let errors = Vec::from_iter(ended.as_ref().err().cloned());
+        outcomes.entry(subject.clone()).or_insert_with(|| Outcome {
+            errors,
+            took: began.elapsed(),
+            ..Outcome::default()
+        });
+    }
+    record(backups, term, actor, |view, transaction| end(view, transaction, &outcomes)).await?;
+    ended?;
+    let named = |(subject, outcome): (BackupSubject, Outcome)| {
+        let name = subject.deployment().map_or("the store".to_owned(), ToString::to_string);
+        joined(outcome.errors)
+            .map(|error| UserError { message: format!("the backup of {name} has failed: {}", error.message), ..error })
+    };
+    joined(outcomes.into_iter().filter_map(named)).map_or(Ok(lines), Err)
+}
+
+/// Completes when this node leads no more, or a task that writes is paused.
+async fn interruption(backups: &Backups, term: u64, writes: bool) -> UserError {
+    let (store, mut checks) = (&backups.parts().store, tokio::time::interval(INTERRUPTION_CHECK));
+    loop {
+        checks.tick().await;
+        let view = store.view();
+        // A leader that a majority has not confirmed for a moment may still be the leader.
+        let has_successor =
+            matches!(store.leadership(), Leadership::Follower { leader: Some(other) } if other != backups.parts().node);
+        if view.term() > term || has_successor {
+            return no_leader();
+        }
+        if writes && view.get::<BackupSettings>(CLUSTER_KEY).is_some_and(|settings| settings.is_paused) {
+            return UserError::new(ErrorCode::Conflict, "it was cancelled by `jaco backup pause`");
+        }
+    }
+}
+
+async fn work(
+    backups: &Backups,
+    view: &View,
+    task: Task,
+    report: Report<'_>,
+) -> Result<(BTreeMap<BackupSubject, Outcome>, Vec<String>), UserError> {
+    match task {
+        Task::Backup(deployments) => {
+            let outcomes = back_up(backups, view, &deployments, report).await?;
+            let lines = outcomes.iter().map(|(subject, outcome)| summary(subject, outcome)).collect();
+            Ok((outcomes, lines))
+        }
+        Task::Drill(key) => Ok((BTreeMap::new(), drill::drill(backups, view, key, report).await?)),
+        Task::Prune => Ok((BTreeMap::new(), vec![prune(backups, view, report).await?])),
+    }
+}
+
+fn summary(subject: &BackupSubject, outcome: &Outcome) -> String {
+    let new = size_text(outcome.added_bytes);
+    let Some(name) = subject.deployment() else { return format!("Saved the store: {new} new.") };
+    let size = size_text(outcome.volumes.iter().map(|volume| volume.bytes).sum());
+    let (count, frozen) = (outcome.volumes.len(), Duration::from_millis(outcome.frozen_ms).as_secs_f32());
+    format!(
+        "Saved {name}: {count} {}, {size}, {new} new, frozen for {frozen:.1} s.",
+        if count == 1 { "volume" } else { "volumes" }
+    )
+}
+
+async fn prune(backups: &Backups, view: &View, report: Report<'_>) -> Result<String, UserError> {
+    let access = backups.access(view)?;
+    report("repository", "deleting old backups", 0);
+    for node in view.list::<Node>().filter(|node| !copies::is_lost(view, node.id)) {
+        let mut call = PartCall::open(backups, view, node.id, "repository").await?;
+        call.step(Order::AllowPrune(Default::default()), report).await?;
+    }
+    let catalog = backups.catalog(view, &access).await?;
+    let spent = retention::spent_snapshots(view, &catalog, settings::settings(view)?, backups.now_ms());
+    for snapshots in spent.chunks(FORGOTTEN_AT_ONCE) {
+        backups.write(&access, &Command::Forget(snapshots.to_vec()), &|_| {}).await?;
+    }
+    // Also without a spent snapshot: a run that has failed leaves data behind.
+    backups.write(&access, &Command::Prune, &|_| {}).await?;
+    Ok(format!("Snapshots deleted: {}.", spent.len()))
+}
+
+/// Only the leader of one term writes results, and it has the turn. So they need no check of their versions.
+async fn record(
+    backups: &Backups,
+    term: u64,
+    actor: Actor,
+    fill: impl Fn(&View, &mut Transaction),
+) -> Result<(), UserError> {
+    let plan = |view: &View| {
+        if view.term() > term {
+            return Err(no_leader());
+        }
+        let mut transaction = Transaction::new(actor.clone());
+        fill(view, &mut transaction);
+        if transaction.is_empty() {
+            return Ok(None);
+        }
+        transaction.check_term(term);
+        transaction.check_unchanged::<BackupSettings>(CLUSTER_KEY, view.version::<BackupSettings>(CLUSTER_KEY));
+        Ok(Some(transaction))
+    };
+    update(&*backups.parts().store, Retry::default(), plan).await.map(drop).map_err(UpdateError::into_user_error)
+}
+
+fn result_of(view: &View, subject: &BackupSubject) -> BackupResult {
+    view.get(&subject.key()).cloned().unwrap_or_else(|| BackupResult::new(subject.clone()))
+}
+
+fn failure(transaction: &mut Transaction, subject: &BackupSubject, error: &UserError) -> BackupFailure {
+    let facts = [("task", subject.task()), ("code", error.code.as_str())];
+    transaction.audit(
+        "backup_failed",
+        facts.into_iter().chain(subject.deployment().map(|name| ("deployment", name.as_str()))),
+    );
+    BackupFailure { code: error.code.as_str().to_owned(), message: error.message.clone() }
+}
+
+fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSubject, Outcome>) {
+    for (subject, outcome) in outcomes {
+        let before = result_of(view, subject);
+        let failure = joined(outcome.errors.clone()).map(|error| failure(transaction, subject, &error));
+        transaction.put(BackupResult {
+            is_running: false,
+            cut_offs: 0,
+            succeeded_at_ms: if failure.is_none() { Some(before.started_at_ms) } else { before.succeeded_at_ms },
+            failure,
+            took_ms: u64::try_from(outcome.took.as_millis()).unwrap_or(u64::MAX),
+            frozen_ms: outcome.frozen_ms,
+            added_bytes: outcome.added_bytes,
+            volumes: newest_volumes(view, &outcome.volumes, &before.volumes),
+            ..before
+        });
+    }
+    if outcomes.get(&BackupSubject::Store).is_some_and(|store| store.errors.is_empty()) {
+        let names = Vec::from_iter(outcomes.keys().filter_map(BackupSubject::deployment).map(DeploymentName::as_str));
+        transaction.audit("backup_taken", [("deployments", names.join(","))]);
+    }
+    let with_data = BTreeSet::from_iter(copies::with_data(view).map(copies::deployment_of));
+    let is_spent = |result: &&BackupResult| {
+        !outcomes.contains_key(&result.subject)
+            && result.subject.deployment().is_some_and(|name| !with_data.contains(name))
+    };
+    for result in view.list::<BackupResult>().filter(is_spent) {
+        transaction.delete::<BackupResult>(result.key());
+    }
+}
+
+/// The newest backup of each copy that a service uses. Only those are shown, and the others may be many.
+fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVolume]) -> Vec<SavedVolume> {
+    let is_known = |copy: &&jaco_types::VolumeCopy| now.iter().chain(before).any(|saved| saved.volume == copy.volume);
+    let mut newest: Vec<SavedVolume> = Vec::new();
+    for copy in copies::with_data(view).filter(is_known).filter(|copy| copies::is_used(view, copy)) {
+        let found =
+            [now, before].into_iter().find_map(|saved| copies::find_saved(view, copy, saved.iter(), |saved| saved));
+        newest.extend(found.filter(|found| !newest.contains(found)).cloned());
+    }
+    newest
+}
