@@ -1,0 +1,9 @@
+//! Tests backups and restores of three nodes in one process, and the handling of the real restic.
+
+mod backups;
+mod disk;
+mod program;
+mod repository;
+mod restores;
+mod rig;
+mod schedules;

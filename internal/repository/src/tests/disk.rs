@@ -1,0 +1,257 @@
+//! Keeps the volumes of a node as bytes in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_proto::v1;
+use jaco_types::{DeploymentSpec, ErrorCode, UserError};
+use jaco_volumes::{Call, Disk, Hold, OpenVolume, Pieces, Room, Round, Settled, Staged};
+use tokio::time::sleep;
+
+#[derive(Default)]
+pub(super) struct DiskState {
+    /// With the staged copies, whose names begin with `staged-`.
+    pub(super) volumes: BTreeMap<String, Vec<u8>>,
+    /// Made for a restore, and not whole yet.
+    pub(super) incomplete: BTreeSet<String>,
+    pub(super) kept_aside: Vec<Vec<u8>>,
+    pub(super) is_full: bool,
+    /// The holds and freezes that are in force, and that there have been.
+    pub(super) standstills: u32,
+    pub(super) stops: u32,
+    pub(super) freezes: u32,
+    /// The length of each round of a staged copy, and the wait before its freeze begins.
+    pub(super) slowness: Duration,
+    /// The time for which each of the next waits for jobs lasts.
+    pub(super) jobs: std::collections::VecDeque<Duration>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct MemoryDisk(Arc<Mutex<DiskState>>);
+
+pub(super) fn done<'a, T: Send + 'a>(value: T) -> Call<'a, T> {
+    Box::pin(async { Ok(value) })
+}
+
+impl MemoryDisk {
+    pub(super) fn lock(&self) -> MutexGuard<'_, DiskState> {
+        self.0.lock().unwrap()
+    }
+
+    pub(super) fn with_content(&self) -> Vec<String> {
+        let disk = self.lock();
+        disk.volumes
+            .keys()
+            .filter(|name| !name.starts_with("staged-") && !disk.incomplete.contains(*name))
+            .cloned()
+            .collect()
+    }
+
+    fn room(&self, name: &str) -> Call<'static, Room> {
+        let disk = self.lock();
+        let used_bytes = disk.volumes.get(name).map_or(0, Vec::len) as u64;
+        done(Room { used_bytes, free_bytes: if disk.is_full { 0 } else { u64::MAX }, is_empty: false })
+    }
+
+    fn volume(&self, name: &str) -> Volume {
+        Volume { disk: self.clone(), name: name.to_owned() }
+    }
+
+    fn stand_still(&self) -> Standstill {
+        self.lock().standstills += 1;
+        Standstill(self.clone())
+    }
+}
+
+struct Standstill(MemoryDisk);
+
+impl Drop for Standstill {
+    fn drop(&mut self) {
+        self.0.lock().standstills -= 1;
+    }
+}
+
+impl Disk for MemoryDisk {
+    fn list(&self) -> Call<'_, Vec<v1::Volume>> {
+        done(
+            self.with_content()
+                .into_iter()
+                .map(|engine_name| v1::Volume { engine_name, ..Default::default() })
+                .collect(),
+        )
+    }
+
+    fn open<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        assert!(self.lock().volumes.contains_key(name), "{name}");
+        done(Box::new(self.volume(name)))
+    }
+
+    fn open_for_restore<'a>(&'a self, _: &'a DeploymentSpec, name: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        if !self.lock().volumes.contains_key(name) {
+            self.lock().incomplete.insert(name.to_owned());
+        }
+        done(Box::new(self.volume(name)))
+    }
+
+    fn hold<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold> {
+        self.lock().stops += 1;
+        done(Box::new(self.stand_still()))
+    }
+
+    fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>> {
+        self.scratch(name)
+    }
+
+    fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>> {
+        self.lock().volumes.insert(format!("staged-{key}"), Vec::new());
+        done(Box::new(self.volume(key)))
+    }
+
+    fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
+        let job = self.lock().jobs.pop_front().unwrap_or_default();
+        Box::pin(async move {
+            sleep(job).await;
+            Ok(Box::new(self.clone()) as Box<dyn Settled>)
+        })
+    }
+
+    fn run_pre_backup<'a>(&'a self, _: &'a [String]) -> Call<'a, bool> {
+        done(false)
+    }
+
+    fn of_compose<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        unreachable!()
+    }
+
+    fn copy_from_compose<'a>(&'a self, _: &'a v1::ComposeVolume, _: &'a str) -> Call<'a, ()> {
+        unreachable!()
+    }
+
+    fn compose_project_of<'a>(&'a self, _: &'a str) -> Call<'a, Option<String>> {
+        unreachable!()
+    }
+
+    fn compose_projects_from<'a>(&'a self, _: &'a str) -> Call<'a, BTreeSet<String>> {
+        unreachable!()
+    }
+
+    fn of_compose_with_key<'a>(&'a self, _: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
+        unreachable!()
+    }
+
+    fn open_for_move<'a>(&'a self, _: &'a DeploymentSpec, _: &'a str) -> Call<'a, Box<dyn OpenVolume>> {
+        unreachable!()
+    }
+
+    fn remove<'a>(&'a self, _: &'a str) -> Call<'a, ()> {
+        unreachable!()
+    }
+}
+
+impl Settled for MemoryDisk {
+    fn freeze_for<'a>(self: Box<Self>, limit: Duration, work: Call<'a, ()>) -> Call<'a, ()> {
+        Box::pin(async move {
+            let slowness = self.lock().slowness;
+            sleep(slowness).await;
+            self.lock().freezes += 1;
+            let _frozen = self.stand_still();
+            let late = |_| UserError::new(ErrorCode::CopyFailed, "late").with("freeze_limit_ms", limit.as_millis());
+            tokio::time::timeout(limit, work).await.map_err(late)?
+        })
+    }
+}
+
+/// A volume, or its staged copy.
+struct Volume {
+    disk: MemoryDisk,
+    name: String,
+}
+
+impl Staged for Volume {
+    fn name(&self) -> String {
+        format!("staged-{}", self.name)
+    }
+
+    fn measure(&mut self) -> Call<'_, Room> {
+        let has_source = self.disk.lock().volumes.contains_key(&self.name);
+        self.disk.room(&if has_source { self.name.clone() } else { self.name() })
+    }
+
+    fn refresh(&mut self, _: Round) -> Call<'_, ()> {
+        Box::pin(async move {
+            let (content, slowness) = {
+                let disk = self.disk.lock();
+                (disk.volumes[&self.name].clone(), disk.slowness)
+            };
+            sleep(slowness).await;
+            self.disk.lock().volumes.insert(self.name(), content);
+            Ok(())
+        })
+    }
+
+    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+        done(stream::iter([Ok(Bytes::from(self.disk.lock().volumes[&self.name()].clone()))]).boxed())
+    }
+
+    fn discard(self: Box<Self>) -> Call<'static, ()> {
+        self.disk.lock().volumes.remove(&self.name());
+        done(())
+    }
+}
+
+impl OpenVolume for Volume {
+    fn measure(&mut self) -> Call<'_, Room> {
+        self.disk.room(&self.name)
+    }
+
+    fn keep_aside(&mut self) -> Call<'_, ()> {
+        let mut disk = self.disk.lock();
+        let content = disk.volumes[&self.name].clone();
+        disk.kept_aside.push(content);
+        done(())
+    }
+
+    fn restore<'a>(&'a mut self, archive: Pieces<'a>) -> Call<'a, ()> {
+        Box::pin(async move {
+            let slowness = self.disk.lock().slowness;
+            sleep(slowness).await;
+            let pieces: Vec<Bytes> = archive.try_collect().await?;
+            let mut disk = self.disk.lock();
+            assert_eq!(disk.standstills, 1, "its services are running");
+            disk.volumes.insert(self.name.clone(), pieces.concat());
+            Ok(())
+        })
+    }
+
+    fn begin_fill(&mut self) -> Call<'_, bool> {
+        done(self.disk.lock().incomplete.contains(&self.name))
+    }
+
+    fn end_fill(&mut self) -> Call<'_, ()> {
+        self.disk.lock().incomplete.remove(&self.name);
+        done(())
+    }
+
+    fn pack(&mut self) -> Call<'_, Pieces<'_>> {
+        unreachable!()
+    }
+
+    fn changes(&mut self) -> Call<'_, Pieces<'_>> {
+        unreachable!()
+    }
+
+    fn receive<'a>(&'a mut self, _: Pieces<'a>) -> Call<'a, ()> {
+        unreachable!()
+    }
+
+    fn hand_over(&mut self) -> Call<'_, Vec<u8>> {
+        unreachable!()
+    }
+
+    fn take_over<'a>(&'a mut self, _: &'a [u8]) -> Call<'a, ()> {
+        unreachable!()
+    }
+}

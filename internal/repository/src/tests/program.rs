@@ -1,0 +1,61 @@
+//! Tests the helper with the real restic, and with programs that stand in for one which hangs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::helper::Order;
+use crate::helper::frames::Kind;
+use crate::launch::{find_program, launch};
+use crate::{Access, Address, Command, InProcess, Needs, Program, Restic, Secrets};
+
+#[tokio::test]
+async fn restic_names_its_failures_and_reads_without_a_lock() {
+    if find_program("restic", "restic").is_err() {
+        return println!("SKIPPED restic_names_its_failures_and_reads_without_a_lock: restic is not installed");
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let run = async |password: &str, command| {
+        let address = Address::Directory(folder.path().join("with a, blank").display().to_string());
+        let access = Access { address, other_node: None, secrets: Secrets::default().with_password(password) };
+        let ended = Program { launcher: Arc::new(InProcess), tunnels: None }.run(&access, &command, &|_| {}).await;
+        ended.map_err(|error| error.details["reason"].clone())
+    };
+    assert_eq!(run("sesame", Command::Open).await.unwrap_err(), "missing");
+    let address = folder.path().join("with a, blank");
+    let mut init = std::process::Command::new(find_program("restic", "restic").unwrap());
+    assert!(
+        init.args(["init", "--quiet"])
+            .env("RESTIC_REPOSITORY", &address)
+            .env("RESTIC_PASSWORD", "sesame")
+            .status()
+            .unwrap()
+            .success()
+    );
+    assert_eq!(run("other", Command::Snapshots).await.unwrap_err(), "wrong_key");
+    // Old versions take a lock for some commands in spite of --no-lock.
+    std::fs::remove_dir(address.join("locks")).unwrap();
+    std::fs::write(address.join("locks"), "").unwrap();
+    for command in [Command::Open, Command::Snapshots, Command::Check] {
+        run("sesame", command).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_program_is_interrupted_and_its_secrets_are_deleted_when_the_daemon_goes() {
+    let script = "trap 'echo >\"$1\"; exit' INT; pwd; while :; do sleep 0.05; done";
+    let mark = tempfile::NamedTempFile::new().unwrap();
+    let arguments = ["-c", script, "sh", mark.path().to_str().unwrap()].map(str::to_owned).into();
+    let order = Order {
+        program: "/bin/sh".into(),
+        arguments,
+        files: [("key".into(), "k".to_owned().into())].into(),
+        ..Order::default()
+    };
+    let (input, mut frames) = launch(&InProcess, Needs::default(), &order).await.unwrap();
+    let (Kind::Output, folder) = frames.next().await.unwrap() else { panic!("no output") };
+    let key = std::path::Path::new(std::str::from_utf8(&folder).unwrap().trim()).join("key");
+    assert!(key.exists());
+    drop(input);
+    tokio::time::timeout(Duration::from_secs(30), async { while frames.next().await.is_ok() {} }).await.unwrap();
+    assert!(!key.exists() && mark.path().metadata().unwrap().len() == 1);
+}

@@ -1,0 +1,108 @@
+//! Stands in for restic, with a repository in memory.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use jaco_types::{ErrorCode, UserError};
+use jaco_volumes::Call;
+use serde_json::json;
+
+use super::disk::MemoryDisk;
+use crate::restic::failure;
+use crate::{Access, Command, Label, Restic, Traffic, time_text};
+
+/// The time of each command.
+pub(super) const COMMAND_TIME: Duration = Duration::from_secs(1);
+
+/// Tells from the node and the command whether that fails.
+pub(super) type Fault = fn(&str, &Command) -> bool;
+
+#[derive(Default)]
+pub(super) struct Repository {
+    /// Empty while there is no repository.
+    pub(super) passwords: BTreeSet<String>,
+    /// By id, each with the content of its paths.
+    pub(super) snapshots: BTreeMap<String, (Label, BTreeMap<String, Vec<u8>>)>,
+    /// A snapshot that fails is stored all the same, as by restic when it cannot read a file.
+    pub(super) fault: Option<Fault>,
+    pub(super) has_stale_lock: bool,
+    made: u32,
+}
+
+pub(super) struct MemoryRestic {
+    pub(super) host: String,
+    pub(super) disk: MemoryDisk,
+    pub(super) repository: Arc<Mutex<Repository>>,
+}
+
+fn refusal(reason: &str) -> UserError {
+    UserError::new(ErrorCode::RepositoryUnavailable, format!("the repository says: {reason}")).with("reason", reason)
+}
+
+impl Restic for MemoryRestic {
+    fn run<'a>(
+        &'a self,
+        access: &'a Access,
+        command: &'a Command,
+        _: &'a (dyn Fn(Traffic) + Sync),
+    ) -> Call<'a, Vec<u8>> {
+        Box::pin(async move {
+            tokio::time::sleep(COMMAND_TIME).await;
+            let mut repository = self.repository.lock().unwrap();
+            let password = access.secrets.password.reveal().to_owned();
+            if *command == Command::Init {
+                repository.passwords.insert(password);
+            } else if repository.passwords.is_empty() {
+                return Err(failure::missing("the repository"));
+            } else if !repository.passwords.contains(&password) {
+                return Err(refusal("wrong_key"));
+            }
+            if repository.has_stale_lock && *command == Command::Lock {
+                return Err(refusal("locked"));
+            }
+            let has_fault = repository.fault.is_some_and(|fault| fault(&self.host, command));
+            let is_kept = matches!(command, Command::SaveVolumes(..) | Command::SaveCluster(..));
+            if has_fault && !is_kept {
+                return Err(refusal("other"));
+            }
+            let printed = self.carry_out(&mut repository, command);
+            if has_fault { Err(refusal("unread")) } else { Ok(printed.to_string().into_bytes()) }
+        })
+    }
+}
+
+impl MemoryRestic {
+    fn carry_out(&self, repository: &mut Repository, command: &Command) -> serde_json::Value {
+        let volumes = &mut self.disk.lock().volumes;
+        let mut save = |label: &Label, paths| {
+            repository.made += 1;
+            repository.snapshots.insert(format!("{:04}", repository.made), (label.clone(), paths));
+        };
+        match command {
+            Command::SaveVolumes(saved, label) => {
+                save(label, saved.iter().map(|(name, path)| (path.clone(), volumes[name].clone())).collect())
+            }
+            Command::SaveCluster(_, label) => {
+                save(label, [(crate::restic::CLUSTER_PATH.to_owned(), Vec::new())].into())
+            }
+            Command::AddKey(password) => drop(repository.passwords.insert(password.reveal().to_owned())),
+            Command::Snapshots => {
+                let entry = |(id, (label, _)): (_, &(Label, _))| json!({"id": id, "time": time_text(label.time_ms), "hostname": label.host, "tags": label.tags});
+                return repository.snapshots.iter().map(entry).collect();
+            }
+            Command::Fetch(id, wanted) => volumes
+                .extend(wanted.iter().map(|(name, path)| (name.clone(), repository.snapshots[id].1[path].clone()))),
+            Command::Forget(ids) => repository.snapshots.retain(|id, _| !ids.contains(id)),
+            Command::Unlock => repository.has_stale_lock = false,
+            Command::Open
+            | Command::Lock
+            | Command::Init
+            | Command::Unpack(..)
+            | Command::DumpStore(..)
+            | Command::Check
+            | Command::Prune => {}
+        }
+        json!({"data_added": 7})
+    }
+}
