@@ -1,0 +1,268 @@
+//! Tests backups, drills and prunes, and all that may fail in them.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use jaco_identity::RecoveryKey;
+use jaco_proto::v1::backup_task_request::{Drill, Task};
+use jaco_types::{ClusterMeta, ErrorCode, NodeMark, NodeState, VolumeCopy};
+use tokio::time::sleep;
+
+use super::repository::COMMAND_TIME;
+use super::rig::{DB, FILES, Rig, end_of, node};
+use crate::Command;
+
+const DAY: Duration = Duration::from_hours(24);
+
+#[tokio::test(start_paused = true)]
+async fn the_volumes_of_two_nodes_are_of_one_moment_whichever_is_slower() {
+    for slow in ["b", "c"] {
+        let rig = Rig::new().await;
+        rig.disk(slow).lock().slowness = Duration::from_secs(2);
+        let acknowledged = rig.content("b", DB);
+        rig.back_up().await.unwrap();
+        let (db, files) = (rig.saved(DB), rig.saved(FILES));
+        assert!(db.starts_with(&acknowledged) && db.len() >= files.len(), "a file without its row");
+        assert_eq!((rig.listed().await, rig.status().warnings), (vec![true], vec![]));
+        assert_eq!([slow, "a"].map(|host| rig.disk(host).lock().stops), [0, 0]);
+        rig.assert_undisturbed().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_service_is_frozen_while_restic_works_or_for_a_repository_that_is_missing() {
+    let rig = Rig::new().await;
+    let passwords = std::mem::take(&mut rig.repository().passwords);
+    assert_eq!(rig.back_up().await.unwrap_err().code, ErrorCode::RepositoryUnavailable);
+    assert_eq!(rig.disk("b").lock().freezes, 0);
+    assert!(rig.status().warnings.iter().any(|text| text.starts_with("the last backup has failed: there is no")));
+    rig.repository().passwords = passwords;
+    rig.set(|change| change.freeze_limit_ms = Some(COMMAND_TIME.as_millis() as u64 / 2)).await.unwrap();
+    rig.back_up().await.unwrap();
+    assert_eq!(rig.status().warnings, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_freeze_that_passes_its_limit_saves_nothing_and_says_what_to_do() {
+    let rig = Rig::new().await;
+    rig.disk("b").lock().slowness = Duration::from_secs(11);
+    let error = rig.back_up().await.unwrap_err();
+    assert!(error.message.contains("within the freeze of 10s") && error.message.contains("jaco backup set"), "{error}");
+    assert_eq!(rig.listed().await, [false; 0]);
+    rig.assert_undisturbed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_fails_on_one_node_leaves_a_partial_backup_of_the_other() {
+    type Fault = fn(&Rig);
+    let faults: [(Fault, ErrorCode); 5] = [
+        (|rig| rig.set_state("c", NodeState::Down), ErrorCode::DataMissing),
+        (|rig| rig.disk("c").lock().is_full = true, ErrorCode::DiskFull),
+        (|rig| drop(rig.disk("c").lock().volumes.remove(FILES)), ErrorCode::DataMissing),
+        (|rig| rig.repository().fault = Some(|host, _| host == "c"), ErrorCode::RepositoryUnavailable),
+        (
+            |rig| {
+                drop(
+                    rig.cluster
+                        .write(|all| _ = all.put(NodeMark { data_waits: true, ..NodeMark::unmarked(node("c")) })),
+                )
+            },
+            ErrorCode::DataMissing,
+        ),
+    ];
+    for (fault, code) in faults {
+        let rig = Rig::new().await;
+        rig.back_up().await.unwrap();
+        let first = rig.status().volumes[1].saved_at_ms;
+        fault(&rig);
+        let error = rig.back_up().await.unwrap_err();
+        assert!(error.code == code && error.message.contains("on c: "), "{error}");
+        assert_eq!(rig.listed().await, [false, true]);
+        let volumes = rig.status().volumes;
+        assert!(volumes[0].saved_at_ms > first && volumes[1].saved_at_ms == first, "{volumes:?}");
+        rig.assert_undisturbed().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_breaks_at_any_message_leaves_no_backup_that_seems_whole() {
+    for messages in 0.. {
+        let rig = Rig::new().await;
+        rig.messages_left.store(messages, Ordering::Relaxed);
+        let has_succeeded = rig.back_up().await.is_ok();
+        assert_eq!(rig.listed().await.contains(&true), has_succeeded, "{messages}");
+        rig.assert_undisturbed().await;
+        if has_succeeded {
+            return assert!(messages > 10);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_second_backup_is_refused_and_one_whose_client_goes_is_recorded_as_failed() {
+    for gone_after in (1..12).map(|step| Duration::from_millis(300 * step)) {
+        let rig = Rig::new().await;
+        rig.disk("b").lock().slowness = Duration::from_millis(400);
+        let unread = rig.start_backup();
+        sleep(gone_after).await;
+        assert_eq!(rig.back_up().await.unwrap_err().code, ErrorCode::Conflict);
+        drop(unread);
+        rig.assert_undisturbed().await;
+        assert!(rig.status().warnings[0].ends_with("it was cancelled"), "{:?}", rig.status().warnings);
+        rig.back_up().await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lock_of_a_dead_node_is_removed() {
+    let rig = Rig::new().await;
+    rig.repository().has_stale_lock = true;
+    rig.back_up().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_is_left_out_or_gone_without_a_user_fails_no_backup() {
+    let rig = Rig::new().await;
+    assert_eq!(
+        rig.set(|change| change.leave_out = vec!["shop/typo".into()]).await.unwrap_err().code,
+        ErrorCode::VolumeNotFound
+    );
+    rig.set(|change| change.leave_out = vec!["shop/files".into()]).await.unwrap();
+    rig.set_state("c", NodeState::Down);
+    for name in ["unused", "pruned"] {
+        let copy =
+            VolumeCopy::new(format!("jaco_shop_{name}"), node("b"), jaco_testkit::deployment_name("shop"), name.into());
+        rig.cluster.write(|transaction| _ = transaction.put(VolumeCopy { is_written: true, ..copy })).unwrap();
+    }
+    rig.disk("b").lock().volumes.insert("jaco_shop_unused".into(), vec![9]);
+    rig.back_up().await.unwrap();
+    assert_eq!((rig.saved("jaco_shop_unused"), rig.status().volumes[1].is_left_out), (vec![9], true));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_prune_keeps_the_last_whole_backup_and_the_last_copy_of_each_volume() {
+    let rig = Rig::new().await;
+    let keep_one = |change: &mut jaco_proto::v1::ChangeBackupsRequest| {
+        (change.keep_within_ms, change.keep_daily, change.keep_weekly, change.keep_monthly) =
+            (Some(0), Some(0), Some(0), Some(0));
+    };
+    rig.set(keep_one).await.unwrap();
+    rig.back_up().await.unwrap();
+    rig.back_up().await.unwrap();
+    rig.repository().fault = Some(|host, _| host == "b");
+    rig.back_up().await.unwrap_err();
+    rig.repository().fault = Some(|host, _| host == "c");
+    for _ in 0..3 {
+        rig.pass(DAY);
+        rig.back_up().await.unwrap_err();
+    }
+    end_of(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
+    assert_eq!(rig.listed().await, [false, false, true]);
+    // Three stores with their four parts, and the parts that have failed in the last two days.
+    assert_eq!(rig.repository().snapshots.len(), 3 + 4 + 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drill_fetches_every_volume_and_touches_none() {
+    let mut rig = Rig::new().await;
+    let drill = async |rig: &Rig, recovery_key: &str| {
+        end_of(rig.start(Task::Drill(Drill { recovery_key: recovery_key.into() }))).await.1
+    };
+    assert_eq!(drill(&rig, "").await.unwrap_err().code, ErrorCode::BackupNotFound);
+    rig.back_up().await.unwrap();
+    rig.shop = None;
+    let before = rig.content("b", DB);
+    let lines = drill(&rig, &rig.key.reveal()).await.unwrap();
+    assert!(
+        lines[0].ends_with("with the recovery key.") && lines[1].ends_with(&format!(": {}B.", rig.saved(DB).len())),
+        "{lines:?}"
+    );
+    assert_eq!(
+        drill(&rig, &RecoveryKey::generate().unwrap().reveal()).await.unwrap_err().code,
+        ErrorCode::ValidationFailed
+    );
+    rig.repository().fault = Some(|host, command| host == "c" && matches!(command, Command::Fetch(..)));
+    drill(&rig, "").await.unwrap_err();
+    assert!(rig.status().warnings[0].starts_with("the last drill has failed: shop of"));
+    assert_eq!((rig.content("b", DB), rig.disk("b").lock().stops), (before, 0));
+    rig.assert_undisturbed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_recovery_key_opens_the_repository_and_is_not_stored() {
+    let rig = Rig::bare();
+    let other = RecoveryKey::generate().unwrap().reveal().to_string();
+    assert_eq!(rig.init(|request| request.recovery_key = other).await.unwrap_err().code, ErrorCode::ValidationFailed);
+    assert_eq!(rig.init(|request| request.node.clear()).await.unwrap_err().code, ErrorCode::Usage);
+    let lines = rig.init(|request| request.node = "b".into()).await.unwrap();
+    assert!(lines[1].starts_with("b has both the repository and shop/db;"), "{lines:?}");
+    let password = rig.leader.access(&rig.view()).unwrap().secrets.password.reveal().to_owned();
+    assert_eq!(rig.repository().passwords, [password, rig.key.reveal().to_string()].into());
+    assert_eq!(rig.repository().passwords.len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn init_makes_no_repository_in_the_place_of_one_that_is_not_mounted_or_is_anothers() {
+    let rig = Rig::new().await;
+    rig.back_up().await.unwrap();
+    rig.init(|_| {}).await.unwrap();
+    assert!(rig.status().volumes[0].saved_at_ms.is_some());
+    rig.repository().passwords = ["another".to_owned()].into();
+    assert_eq!(rig.init(|_| {}).await.unwrap_err().details["reason"], "wrong_key");
+    rig.repository().passwords.clear();
+    assert!(rig.init(|_| {}).await.unwrap_err().message.contains("--anew") && rig.repository().passwords.is_empty());
+    rig.init(|request| request.anew = true).await.unwrap();
+    assert_eq!(rig.status().volumes[0].saved_at_ms, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_with_an_older_node_gets_no_repository() {
+    let rig = Rig::bare();
+    let older = ClusterMeta { feature_level: ClusterMeta::BACKUPS_LEVEL - 1, ..rig.view().cluster().unwrap().clone() };
+    rig.cluster.write(|transaction| _ = transaction.put(older)).unwrap();
+    assert_eq!(rig.init(|_| {}).await.unwrap_err().code, ErrorCode::VersionIncompatible);
+    assert!(rig.repository().passwords.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_node_is_frozen_while_another_waits_for_a_job() {
+    let rig = Rig::new().await;
+    // A job starts on b whenever that has waited for long, and c has a long one in its second round.
+    rig.disk("b").lock().jobs = [0, 0, 60].map(Duration::from_secs).into();
+    rig.disk("c").lock().jobs = [0, 60].map(Duration::from_secs).into();
+    rig.back_up().await.unwrap();
+    assert_eq!(rig.status().tasks[1].frozen_ms, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_restic_could_not_read_whole_is_no_backup() {
+    let rig = Rig::new().await;
+    rig.repository().fault = Some(|_, command| matches!(command, Command::SaveCluster(..)));
+    rig.back_up().await.unwrap_err();
+    assert_eq!(rig.listed().await, [false; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_ends_the_backup_that_is_running() {
+    let rig = Rig::new().await;
+    rig.disk("b").lock().slowness = Duration::from_secs(5);
+    let backup = rig.start_backup();
+    sleep(Duration::from_secs(3)).await;
+    rig.set(|change| change.is_paused = Some(true)).await.unwrap();
+    assert!(end_of(backup).await.1.unwrap_err().message.contains("pause") && rig.repository().snapshots.is_empty());
+    rig.assert_undisturbed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_backup_of_a_volume_that_was_left_out_stays() {
+    let rig = Rig::new().await;
+    rig.back_up().await.unwrap();
+    rig.set(|change| change.leave_out = vec!["shop/files".into()]).await.unwrap();
+    for _ in 0..20 {
+        rig.pass(31 * DAY);
+        rig.back_up().await.unwrap();
+    }
+    end_of(rig.start(Task::Prune(Default::default()))).await.1.unwrap();
+    assert_eq!(rig.listed().await.len(), 14 + 1);
+    rig.restore(|request| request.name = "shop/files".into()).await.1.unwrap();
+}
