@@ -111,6 +111,8 @@ struct Built {
     blobs: Arc<jaco_blobs::Blobs>,
     images: Arc<jaco_images::Images>,
     builder: Arc<jaco_builds::Builder>,
+    /// Absent until the node belongs to a cluster.
+    backups: Option<jaco_repository::Backups>,
     discovery: Arc<Discovery>,
     ingress: Arc<Ingress>,
     api: Api,

@@ -3,6 +3,7 @@
 //! The daemon holds the control plane, the scheduler, the engine's driver and the ingress.
 
 mod allocator;
+mod backups;
 mod builds;
 mod certificates;
 mod config;
@@ -27,6 +28,7 @@ mod recover;
 #[cfg(test)]
 mod released;
 mod restore;
+mod restore_repository;
 mod route_answers;
 mod runtime;
 mod self_check;
@@ -108,6 +110,16 @@ enum Command {
     /// Reads and writes files for the daemon, inside a container.
     #[command(hide = true)]
     FilesHelper,
+    /// Runs restic for the daemon, inside a container.
+    #[command(hide = true)]
+    ResticHelper {
+        /// Stand in for ssh.
+        #[arg(long)]
+        connect: bool,
+    },
+    /// Restores the cluster from a repository, for `jaco restore --repository`.
+    #[command(hide = true)]
+    RestoreRepository(restore_repository::Arguments),
     /// Pauses containers for a backup, inside a container that outlives the daemon.
     #[command(hide = true)]
     Freezer {
@@ -151,9 +163,15 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(Command::FilesHelper) = &arguments.command {
-        // Standard output itself would look for line breaks in all data.
-        let output = std::fs::File::from(std::os::fd::AsFd::as_fd(&std::io::stdout()).try_clone_to_owned()?);
-        jaco_archive::helper::serve(std::io::stdin().lock(), output)?;
+        jaco_archive::helper::serve(std::io::stdin().lock(), raw_output()?)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(Command::ResticHelper { connect }) = &arguments.command {
+        if *connect {
+            jaco_repository::helper::connect(std::io::stdin(), raw_output()?)?;
+        } else {
+            jaco_repository::helper::serve(std::io::stdin(), raw_output()?)?;
+        }
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(Command::Freezer { socket }) = &arguments.command {
@@ -177,6 +195,11 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             config.override_data_dir();
             Ok(finish(restore::run(arguments, &config), arguments.json))
         }
+        Some(Command::RestoreRepository(arguments)) => {
+            config.override_data_dir();
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            Ok(finish(runtime.block_on(Box::pin(restore_repository::run(arguments, &config))), arguments.json))
+        }
         Some(Command::Recover(arguments)) => {
             config.override_data_dir();
             Ok(finish(recover::run(arguments, &config), arguments.json))
@@ -186,6 +209,7 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
         Some(
             Command::Guard(_)
             | Command::FilesHelper
+            | Command::ResticHelper { .. }
             | Command::Freezer { .. }
             | Command::VerifyBackup(_)
             | Command::Manual { .. },
@@ -197,6 +221,11 @@ fn start(arguments: &Arguments) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+/// Standard output itself would look for line breaks in all data.
+fn raw_output() -> std::io::Result<std::fs::File> {
+    std::os::fd::AsFd::as_fd(&std::io::stdout()).try_clone_to_owned().map(Into::into)
 }
 
 /// The file's values, and the cluster's where it has fixed them.

@@ -28,6 +28,7 @@ use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
+mod backups;
 mod cluster;
 mod ingress;
 #[cfg(test)]
@@ -221,6 +222,7 @@ impl Collector for Figures {
         let (view, now_ms) = (self.0.replicated_store.view(), SystemClock::new().now_ms());
         ingress::certificates(&mut encoder, &jaco_certificates::statuses(&view, now_ms), now_ms)?;
         cluster::encode(&mut encoder, &view, &self.0.version)?;
+        backups::encode(&mut encoder, &view, now_ms)?;
         self.loops(&mut encoder)
     }
 }

@@ -5,7 +5,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use jaco_controlplane::{Reader, Restore};
+use jaco_controlplane::{FoundRepository, Reader, Restore};
 use jaco_identity::RecoveryKey;
 use jaco_state::{Clock, SystemClock};
 use jaco_types::{ErrorCode, Hostname, Node, NodeId, UserError};
@@ -20,19 +20,19 @@ use crate::own_node::own_record;
 pub(crate) struct RestoreArguments {
     /// The backup.
     #[arg(long, value_name = "PATH")]
-    input: PathBuf,
+    pub(crate) input: PathBuf,
     /// The folder `images` of the backup set.
     #[arg(long, value_name = "PATH")]
-    images: Option<PathBuf>,
+    pub(crate) images: Option<PathBuf>,
     /// Name of this node in the restored cluster.
     #[arg(long, value_name = "HOSTNAME")]
-    name: String,
+    pub(crate) name: String,
     /// File with the recovery key that `jaco cluster init` printed.
     #[arg(long, value_name = "PATH")]
-    recovery_key_file: PathBuf,
+    pub(crate) recovery_key_file: PathBuf,
     /// No other node of the cluster runs, nor will before it has joined anew: exclusive replicas may start.
     #[arg(long)]
-    old_nodes_are_off: bool,
+    pub(crate) old_nodes_are_off: bool,
     /// Print the result, or the error, as one JSON object on standard output.
     #[arg(long, hide = true)]
     pub(crate) json: bool,
@@ -66,6 +66,15 @@ impl std::fmt::Display for Restored {
 /// # Errors
 /// Those of [`Restore::run`], and `validation_failed` for the name or a file that cannot be read.
 pub(crate) fn run(arguments: &RestoreArguments, config: &Config) -> Result<Restored, UserError> {
+    run_from(arguments, config, None)
+}
+
+/// The same for files that were fetched from a repository.
+pub(crate) fn run_from(
+    arguments: &RestoreArguments,
+    config: &Config,
+    repository: Option<FoundRepository>,
+) -> Result<Restored, UserError> {
     let hostname = Hostname::new(arguments.name.as_str())
         .map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()).with("field", "name"))?;
     let recovery_key = read_recovery_key(&arguments.recovery_key_file)?;
@@ -78,6 +87,7 @@ pub(crate) fn run(arguments: &RestoreArguments, config: &Config) -> Result<Resto
         node: Node { hostname: hostname.clone(), ..own_record(config, NodeId(0), now_ms) },
         now_ms,
         old_nodes_are_off: arguments.old_nodes_are_off,
+        repository,
     };
     let add_images = |data_dir: &Path| {
         let Some(folder) = &arguments.images else { return Ok(()) };

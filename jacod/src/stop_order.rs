@@ -16,6 +16,7 @@ pub(crate) const NODE_PORT: &str = "members";
 pub(crate) const API_TLS: &str = "api-tls";
 /// Task that carries on a replacement of the cluster's certificate authority.
 pub(crate) const AUTHORITY: &str = "certificate-authority";
+pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DEMAND: &str = "demand";
 pub(crate) const FREED_MEMORY: &str = "freed-memory";
 pub(crate) const SESSION: &str = "session";
@@ -27,7 +28,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     LEADER_LOOPS,
     // Tasks that take requests stop before those that carry them out.
     &[API, API_TLS],
-    &[DEMAND, UPGRADES, FREED_MEMORY],
+    &[BACKUPS, DEMAND, UPGRADES, FREED_MEMORY],
     &crate::files::FILE_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
     // After the runtime, whose pulls would else fail and be reported.

@@ -87,6 +87,10 @@ impl Disk for OwnDisk {
         Box::pin(async { Ok(Box::new(OwnStaged(self.0.stage_volume(name).await?)) as Box<dyn Staged>) })
     }
 
+    fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>> {
+        Box::pin(async { Ok(Box::new(OwnStaged(self.0.scratch_volume(key).await?)) as Box<dyn Staged>) })
+    }
+
     fn settle<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
         Box::pin(async move { Ok(Box::new(OwnSettled(self.0.settle(names, report).await?)) as Box<dyn Settled>) })
     }
@@ -128,6 +132,14 @@ impl OpenVolume for OwnVolume {
         Box::pin(self.0.restore(archive))
     }
 
+    fn begin_fill(&mut self) -> Call<'_, bool> {
+        Box::pin(self.0.begin_fill())
+    }
+
+    fn end_fill(&mut self) -> Call<'_, ()> {
+        Box::pin(self.0.end_fill())
+    }
+
     fn changes(&mut self) -> Call<'_, Pieces<'_>> {
         Box::pin(self.0.changes())
     }
@@ -146,6 +158,10 @@ impl OpenVolume for OwnVolume {
 }
 
 impl Staged for OwnStaged {
+    fn name(&self) -> String {
+        self.0.name()
+    }
+
     fn measure(&mut self) -> Call<'_, Room> {
         Box::pin(self.0.measure())
     }

@@ -85,4 +85,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'The cluster has no backup from the last two days'
-          description: 'Run `jaco backup schedule` on the node that makes them.'
+          description: 'See `jaco backup status`, or for backup sets `jaco backup schedule` on the node that makes them.'
+      - alert: JacoBackupFailed
+        expr: max by (task, deployment) (jaco_backup_failed{job="jaco"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The task {{ $labels.task }} {{ $labels.deployment }} has failed on the repository of backups'
+          description: '`jaco backup status` says why.'
+      - alert: JacoBackupOverdue
+        expr: max by (task, deployment) (jaco_backup_overdue{job="jaco"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The task {{ $labels.task }} {{ $labels.deployment }} is overdue on the repository of backups'
+          description: 'See `jaco backup status`.'

@@ -27,6 +27,19 @@ tests:
       - expr: sum by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 65m
         exp_samples: [{labels: '{alertname="JacoBackupOld"}', value: 1}]
+  # Each node reports the same failed backup.
+  - interval: 1m
+    input_series:
+      - {series: 'jaco_backup_failed{job="jaco", node="a", task="volumes", deployment="shop"}', values: 1x10}
+      - {series: 'jaco_backup_failed{job="jaco", node="b", task="volumes", deployment="shop"}', values: 1x10}
+      - {series: 'jaco_backup_overdue{job="jaco", node="a", task="volumes", deployment="blog"}', values: 1x10}
+      - {series: 'jaco_backup_overdue{job="jaco", node="a", task="volumes", deployment="shop"}', values: 0x10}
+    promql_expr_test:
+      - expr: sum by (alertname, deployment) (ALERTS{alertstate="firing", task="volumes"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="JacoBackupFailed", deployment="shop"}', value: 1}
+          - {labels: '{alertname="JacoBackupOverdue", deployment="blog"}', value: 1}
   # Prometheus has restarted while the node that it asks is down.
   - interval: 1m
     promql_expr_test:

@@ -57,6 +57,12 @@ pub(crate) enum Limited {
 /// Every call of the API, sorted by path. A call that is missing here is not answered, and a test fails.
 pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Audit/Query", Rule::Read, Limited::Filtered),
+    ("/jaco.v1.Backups/Change", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Init", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/List", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Restore", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Run", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Backups/Status", Rule::Read, Limited::Filtered),
     ("/jaco.v1.Blobs/Lacking", Rule::Deploy, Limited::Filtered),
     ("/jaco.v1.Blobs/Replicate", Rule::Deploy, Limited::Filtered),
     ("/jaco.v1.Blobs/Write", Rule::Deploy, Limited::Filtered),
@@ -105,6 +111,7 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Images/Push", Rule::Deploy, Limited::Named),
     ("/jaco.v1.Images/Remove", Rule::Deploy, Limited::Filtered),
     ("/jaco.v1.Internal/Admit", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/BackupPart", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/Build", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/BuilderStatus", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/BuiltImage", Rule::Nobody, Limited::Refused),
@@ -129,6 +136,8 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Internal/Relocate", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/Replicas", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/RoutesApplied", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/RunBackupTask", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/ServeRepository", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/Session", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/SetLogLevel", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/SignNodeCert", Rule::Node, Limited::Refused),
@@ -234,6 +243,10 @@ pub(crate) fn need(path: &str, rule: Rule) -> Need {
 /// The calls that stream their answer. Their callers are judged again while the stream is open.
 pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Audit/Query",
+    "/jaco.v1.Backups/Init",
+    "/jaco.v1.Backups/List",
+    "/jaco.v1.Backups/Restore",
+    "/jaco.v1.Backups/Run",
     "/jaco.v1.Builds/Build",
     "/jaco.v1.Cluster/Backup",
     "/jaco.v1.Cluster/WatchNodeProgress",

@@ -121,22 +121,10 @@ impl Backup {
             snapshot_index: summary.meta.snapshot_index,
             cluster_id: summary.meta.cluster_id,
             sha256: summary.sha256,
-            images: own_images(&self.view).into_iter().collect(),
+            images: jaco_controlplane::images_to_back_up(&self.view).into_iter().collect(),
         };
         Ok(v1::BackupResponse { part: Some(v1::backup_response::Part::Done(done)) })
     }
-}
-
-/// The digests and names of the images that a restored cluster needs, and that no registry has.
-fn own_images(view: &View) -> Vec<(String, String)> {
-    // A rollout that fails after the restore returns to the baseline.
-    let specs = view.list::<jaco_types::Deployment>().flat_map(|deployment| {
-        let revisions = [Some(deployment.active_revision), deployment.outcomes.baseline];
-        revisions.into_iter().filter_map(|revision| view.spec(&deployment.name, revision?))
-    });
-    let services = specs.flat_map(|spec| spec.services.values());
-    let own = services.filter(|service| service.image_source == jaco_types::ImageSource::Cluster);
-    own.filter_map(|service| Some((service.container.digest.clone()?, service.container.image.clone()))).collect()
 }
 
 /// Cuts the archive into messages. Blocks its thread until the client takes them.

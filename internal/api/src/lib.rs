@@ -9,6 +9,7 @@ mod access;
 mod answer_stream;
 mod audit;
 mod backup;
+mod backups;
 mod blobs;
 mod builds;
 mod caller;
@@ -104,6 +105,8 @@ pub struct Parts {
     pub blobs: Option<Arc<jaco_blobs::Blobs>>,
     /// The image store. Absent until the node belongs to a cluster.
     pub images: Option<Arc<jaco_images::Images>>,
+    /// The backups in a repository. Absent until the node belongs to a cluster.
+    pub backups: Option<jaco_repository::Backups>,
     /// This daemon's loops, log and metrics.
     pub diagnostics: Arc<dyn Diagnostics>,
     /// The daemons of other nodes.
@@ -135,6 +138,10 @@ impl Parts {
 
     fn images(&self) -> Result<&Arc<jaco_images::Images>, UserError> {
         self.images.as_ref().ok_or_else(uninitialized)
+    }
+
+    fn backups(&self) -> Result<&jaco_repository::Backups, UserError> {
+        self.backups.as_ref().ok_or_else(uninitialized)
     }
 
     fn enrolment(&self) -> Result<&Enrolment, UserError> {

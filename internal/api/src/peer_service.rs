@@ -79,6 +79,10 @@ impl InternalApi {
         })
     }
 
+    fn backups(&self) -> Result<&jaco_repository::Backups, Status> {
+        self.daemon()?.api.parts().backups().map_err(|error| to_status(&error))
+    }
+
     fn caller<T>(&self, request: &Request<T>) -> Result<NodeCaller, Status> {
         let (caller, incarnation) = calling_node(request.extensions()).map_err(|error| to_status(&error))?;
         judge(&self.parts.store.view(), &caller, incarnation).map_err(|error| to_status(&error))?;
@@ -119,6 +123,15 @@ impl InternalApi {
         }
         Ok(Sender { caller, incarnation, confirmed })
     }
+}
+
+/// A broken connection ends the messages. No call takes that for their proper end.
+fn messages<T: Send + 'static>(request: Request<Streaming<T>>) -> futures_util::stream::BoxStream<'static, T> {
+    tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok).boxed()
+}
+
+fn streamed<T: 'static>(answers: crate::Answers<T>) -> Response<AnswerStream<T>> {
+    Response::new(Box::pin(answers.map(|answer| answer.map_err(|error| to_status(&error)))))
 }
 
 /// The sender of consensus messages. It is judged again at each message of a stream, which would otherwise go on after
@@ -364,10 +377,35 @@ impl Internal for InternalApi {
         request: Request<Streaming<v1::ReceiveVolumeRequest>>,
     ) -> Answer<Self::ReceiveVolumeStream> {
         self.caller(&request)?;
-        // A broken connection ends the messages, and data without its end is not taken.
-        let messages = tokio_stream::StreamExt::map_while(request.into_inner(), Result::ok);
-        let confirmations = self.daemon()?.api.parts().volumes.receive(messages.boxed());
-        Ok(Response::new(Box::pin(confirmations.map(|answer| answer.map_err(|error| to_status(&error))))))
+        Ok(streamed(self.daemon()?.api.parts().volumes.receive(messages(request))))
+    }
+
+    type RunBackupTaskStream = AnswerStream<v1::BackupEvent>;
+
+    async fn run_backup_task(
+        &self,
+        request: Request<Streaming<v1::BackupTaskRequest>>,
+    ) -> Answer<Self::RunBackupTaskStream> {
+        self.caller(&request)?;
+        let task = request.into_inner().message().await?.unwrap_or_default();
+        Ok(streamed(self.backups()?.lead(task)))
+    }
+
+    type BackupPartStream = AnswerStream<v1::PartAnswer>;
+
+    async fn backup_part(&self, request: Request<Streaming<v1::PartOrder>>) -> Answer<Self::BackupPartStream> {
+        self.caller(&request)?;
+        Ok(streamed(self.backups()?.do_part(messages(request))))
+    }
+
+    type ServeRepositoryStream = AnswerStream<v1::RepositoryBytes>;
+
+    async fn serve_repository(
+        &self,
+        request: Request<Streaming<v1::RepositoryBytes>>,
+    ) -> Answer<Self::ServeRepositoryStream> {
+        self.caller(&request)?;
+        Ok(streamed(self.backups()?.serve_directory(messages(request))))
     }
 
     async fn builder_status(&self, request: Request<v1::BuilderStatusRequest>) -> Answer<v1::BuilderStatusResponse> {

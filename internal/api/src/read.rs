@@ -121,6 +121,7 @@ impl Api {
             remarks: render::lost_nodes_remark(&view).into_iter().collect(),
             certificates,
             routes,
+            backups: self.backup_status(&view, filter.deployment, caller),
             stale_ms: stale_ms(&*self.parts().consensus),
         })
     }

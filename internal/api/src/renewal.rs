@@ -47,6 +47,9 @@ impl Internal for Renewal {
     type CommandVolumeStream = AnswerStream<v1::VolumeEvent>;
     type ReceiveVolumeStream = AnswerStream<v1::ReceiveVolumeResponse>;
     type BuildStream = AnswerStream<v1::BuildEvent>;
+    type RunBackupTaskStream = AnswerStream<v1::BackupEvent>;
+    type BackupPartStream = AnswerStream<v1::PartAnswer>;
+    type ServeRepositoryStream = AnswerStream<v1::RepositoryBytes>;
 
     async fn build(&self, _: Request<Streaming<v1::NodeBuildRequest>>) -> Result<Response<Self::BuildStream>, Status> {
         not_here()
@@ -74,6 +77,27 @@ impl Internal for Renewal {
         &self,
         _: Request<Streaming<v1::ReceiveVolumeRequest>>,
     ) -> Result<Response<Self::ReceiveVolumeStream>, Status> {
+        not_here()
+    }
+
+    async fn run_backup_task(
+        &self,
+        _: Request<Streaming<v1::BackupTaskRequest>>,
+    ) -> Result<Response<Self::RunBackupTaskStream>, Status> {
+        not_here()
+    }
+
+    async fn backup_part(
+        &self,
+        _: Request<Streaming<v1::PartOrder>>,
+    ) -> Result<Response<Self::BackupPartStream>, Status> {
+        not_here()
+    }
+
+    async fn serve_repository(
+        &self,
+        _: Request<Streaming<v1::RepositoryBytes>>,
+    ) -> Result<Response<Self::ServeRepositoryStream>, Status> {
         not_here()
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use jaco_identity::Acceptor;
 use jaco_proto::v1::audit_server::AuditServer;
+use jaco_proto::v1::backups_server::BackupsServer;
 use jaco_proto::v1::blobs_server::BlobsServer;
 use jaco_proto::v1::builds_server::BuildsServer;
 use jaco_proto::v1::certificates_server::CertificatesServer;
@@ -148,6 +149,7 @@ where
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(NodeLabelsServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(BackupsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(VolumesServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(InternalServer::new(Renewal(api.clone())).max_decoding_message_size(largest))
         .add_service(NodeServer::new(api.clone()).max_decoding_message_size(largest))

@@ -120,7 +120,13 @@ fn is_shown(event: &Event, deployment: &str) -> bool {
         matches!(
             change.known_kind(),
             Some(
-                Kind::Node | Kind::NodeStatus | Kind::ManagedCertificate | Kind::CustomCertificate | Kind::AcmeSettings
+                Kind::Node
+                    | Kind::NodeStatus
+                    | Kind::BackupSettings
+                    | Kind::BackupResult
+                    | Kind::ManagedCertificate
+                    | Kind::CustomCertificate
+                    | Kind::AcmeSettings
             )
         ) || records
             .filter_map(|record| record.entity.as_ref().and_then(Entity::deployment))

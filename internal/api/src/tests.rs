@@ -74,6 +74,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         version: "1.2.3".into(),
         blobs: None,
         images: None,
+        backups: None,
     }
 }
 

@@ -17,6 +17,7 @@ use tonic::{Request, Response, Streaming};
 use crate::Api;
 use crate::answer_stream::{Answer, AnswerStream, answer};
 use crate::caller::{Identity, operator};
+pub(crate) use command::judge;
 
 type Events = AnswerStream<v1::VolumeEvent>;
 

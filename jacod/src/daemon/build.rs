@@ -11,6 +11,7 @@ use jaco_controlplane::{
     BootClock, ClusterWrites, Deployments, Enrolment, Scheduling, Sealing, SessionTable, SessionTableOptions,
 };
 use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions, Scheme, StartError};
+use jaco_repository::{Backups, Program};
 use jaco_runtime::LeaseHandle;
 use jaco_scheduler::LeaseTerms;
 use jaco_state::{Clock, Store, SystemClock};
@@ -20,6 +21,7 @@ use jaco_volumes::Volumes;
 use tokio_util::sync::CancellationToken;
 
 use super::{Built, ClusterParts, Process};
+use crate::backups::{HelperContainers, OwnFiles};
 use crate::certificates::NodeKey;
 use crate::config::Config;
 use crate::consensus::ClusterConsensus;
@@ -105,8 +107,28 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         ready: Arc::clone(&ready),
         version: config.version.clone(),
     }));
+    let deployments = Deployments::new(Arc::clone(&store), Arc::clone(&clock)).with_sealing(sealing.clone());
+    let volumes =
+        Volumes::new(node, Arc::clone(&store), Arc::new(OwnDisk(Arc::clone(&runtime))), Arc::new(others.clone()));
+    let work_folder = std::path::absolute(config.data_dir.join("backup"))?;
+    let backups = sealing.map(|sealing| {
+        let launcher = Arc::new(HelperContainers(Arc::clone(&runtime)));
+        let (blobs, images, hostname) = (Arc::clone(&blobs), Arc::clone(&images), config.hostname.to_string());
+        Backups::new(jaco_repository::Parts {
+            node,
+            store: Arc::clone(&store),
+            deployments: deployments.clone(),
+            volumes: volumes.clone(),
+            restic: Arc::new(Program { launcher: launcher.clone(), tunnels: Some(Arc::new(others.clone())) }),
+            launcher,
+            peers: Arc::new(others.clone()),
+            files: Arc::new(OwnFiles { blobs, images, sealing: sealing.clone(), hostname }),
+            sealing,
+            work_folder,
+        })
+    });
     let api = Api::new(Parts {
-        deployments: Deployments::new(Arc::clone(&store), Arc::clone(&clock)).with_sealing(sealing),
+        deployments,
         network: Arc::new(OwnNetwork {
             discovery: Arc::clone(&discovery),
             ingress: Arc::clone(&ingress),
@@ -132,14 +154,10 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
             supervisor: supervisor.clone(),
             clock: Arc::clone(&clock),
         }),
-        other_nodes: Arc::new(others.clone()),
+        other_nodes: Arc::new(others),
         containers: Arc::new(OwnContainers { runtime: Arc::clone(&runtime) }),
-        volumes: Volumes::new(
-            node,
-            Arc::new(replicated_store.clone()),
-            Arc::new(OwnDisk(Arc::clone(&runtime))),
-            Arc::new(others),
-        ),
+        volumes,
+        backups: backups.clone(),
         builder: Arc::clone(&builder),
         blobs: trust.as_ref().map(|_| Arc::clone(&blobs)),
         images: trust.as_ref().map(|_| Arc::clone(&images)),
@@ -164,6 +182,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         blobs,
         images,
         builder,
+        backups,
         discovery,
         ingress,
         api,

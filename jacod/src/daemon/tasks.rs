@@ -63,6 +63,9 @@ impl Built {
         crate::files::spawn(&self.supervisor, &store, &self.runtime, &self.blobs);
         crate::images::spawn(&self.supervisor, &store, &self.runtime, &self.images);
         crate::builds::spawn(&self.supervisor, &self.builder);
+        if let Some(backups) = &self.backups {
+            crate::backups::spawn(&self.supervisor, backups);
+        }
         let raft = Arc::new(self.replicated_store.clone());
         LeaderLoops::new(store, cluster.sessions.clone(), raft).spawn(&self.supervisor);
     }

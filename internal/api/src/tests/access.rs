@@ -19,6 +19,12 @@ use super::*;
 const TABLE: &str = "
                         socket viewer deployer admin node stranger cut-off
 Audit/Query             yes    yes    yes      yes   -    -        yes
+Backups/Change          yes    -      -        yes   -    -        -
+Backups/Init            yes    -      -        yes   -    -        -
+Backups/List            yes    -      -        yes   -    -        -
+Backups/Restore         yes    -      -        yes   -    -        -
+Backups/Run             yes    -      -        yes   -    -        -
+Backups/Status          yes    yes    yes      yes   -    -        yes
 Blobs/Lacking           yes    -      yes      yes   -    -        -
 Blobs/Replicate         yes    -      yes      yes   -    -        -
 Blobs/Write             yes    -      yes      yes   -    -        -
@@ -67,6 +73,7 @@ Images/Prune            yes    -      -        yes   -    -        -
 Images/Push             yes    -      yes      yes   -    -        -
 Images/Remove           yes    -      yes      yes   -    -        -
 Internal/Admit          -      -      -        -     -    -        -
+Internal/BackupPart     -      -      -        -     -    -        -
 Internal/Build          -      -      -        -     -    -        -
 Internal/BuilderStatus  -      -      -        -     -    -        -
 Internal/BuiltImage     -      -      -        -     -    -        -
@@ -91,6 +98,8 @@ Internal/ReceiveVolume  -      -      -        -     -    -        -
 Internal/Relocate       -      -      -        -     -    -        -
 Internal/Replicas       -      -      -        -     -    -        -
 Internal/RoutesApplied  -      -      -        -     -    -        -
+Internal/RunBackupTask  -      -      -        -     -    -        -
+Internal/ServeRepository -      -      -        -     -    -        -
 Internal/Session        -      -      -        -     -    -        -
 Internal/SetLogLevel    -      -      -        -     -    -        -
 Internal/SignNodeCert   -      -      -        -     yes  -        -
@@ -326,6 +335,11 @@ fn every_call_that_writes_needs_a_majority() {
         .map(|(path, ..)| path.trim_start_matches("/jaco.v1."))
         .collect();
     let expected = [
+        "Backups/Change",
+        "Backups/Init",
+        "Backups/List",
+        "Backups/Restore",
+        "Backups/Run",
         "Blobs/Lacking",
         "Blobs/Replicate",
         "Blobs/Write",

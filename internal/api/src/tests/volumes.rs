@@ -68,6 +68,10 @@ impl Disk for FakeDaemon {
         refused()
     }
 
+    fn scratch<'a>(&'a self, _: &'a str) -> Call<'a, Box<dyn Staged>> {
+        refused()
+    }
+
     fn settle<'a>(&'a self, _: &'a [String], _: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Box<dyn Settled>> {
         refused()
     }

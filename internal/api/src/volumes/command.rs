@@ -96,7 +96,7 @@ impl Api {
 }
 
 /// The content of a volume can make a container run any command. So an admin needs the rights of the deployments that mount it as well.
-pub(super) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
+pub(crate) fn judge(view: &View, identity: &str, volume: &str) -> Result<(), UserError> {
     let by = requester(view, identity)?;
     if !by.rights.role.allows(Role::Admin) {
         let text = format!("{identity} has the role {}, and this needs the role admin", by.rights.role);

@@ -16,7 +16,7 @@ use crate::caller::Identity;
 use crate::replica_reports::is_lost;
 
 impl Api {
-    pub(super) async fn list_copies(&self, view: &View) -> v1::ListVolumesResponse {
+    pub(crate) async fn list_copies(&self, view: &View) -> v1::ListVolumesResponse {
         let (mut list, mut answered) = (v1::ListVolumesResponse::default(), BTreeSet::new());
         for (node, answer) in self.ask_all(view, v1::ListRequest {}).await {
             match answer {

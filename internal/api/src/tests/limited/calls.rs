@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, stream};
 use http::uri::PathAndQuery;
-use jaco_types::{NetworkName, NodeStatus, Scope, Subnet};
+use jaco_types::{BackupSettings, NetworkName, NodeStatus, Scope, SealedValue, Subnet, VolumeCopy, VolumeName};
 use prost::Message;
 use prost::bytes::{Buf, BufMut};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -151,8 +151,10 @@ async fn scene() -> Scene {
         let subnet = Subnet::new(scope, node.id, format!("10.244.{number}.0/24").parse().unwrap());
         let mut status = view.get::<NodeStatus>(&node.id.to_string()).unwrap().clone();
         status.details.insert("waits_for".into(), desired.id.to_string());
+        let data = VolumeCopy::of_spec(&revision.unwrap().spec, &VolumeName::new("data").unwrap(), node.id);
         scene.write(|transaction| {
             let observed = ReplicaObserved { container_id: Some(format!("c-{name}")), ..observed };
+            transaction.put(VolumeCopy { is_written: true, ..data });
             transaction.put(desired).put(observed).put(subnet).put(status).put(jaco_types::PushedImage {
                 image: format!("{name}-app"),
                 digest: "sha256:bb".into(),
@@ -168,6 +170,19 @@ async fn scene() -> Scene {
             v1::Volume { engine_name: format!("jaco_{name}_data"), deployment: name.into(), ..Default::default() };
         scene.server.fake.volumes.lock().unwrap().extend([volume.clone(), v1::Volume { replaced_at_ms: 1, ..volume }]);
     }
+    scene.write(|transaction| {
+        transaction.put(BackupSettings {
+            repository: "s3:https://s3.test/blog".into(),
+            node: None,
+            secrets: SealedValue { epoch: 1, bytes: String::new() },
+            since_ms: 0,
+            is_paused: false,
+            cluster: Default::default(),
+            deployments: Default::default(),
+            left_out: Default::default(),
+            drill: None,
+        });
+    });
     scene
 }
 

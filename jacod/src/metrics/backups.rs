@@ -1,0 +1,45 @@
+//! Encodes the results of the backups in a repository. Every node has the same, from the store.
+
+use jaco_proto::v1::backup_status::{Task, Volume};
+use jaco_state::View;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::gauges;
+
+fn seconds(milliseconds: u64) -> f64 {
+    milliseconds as f64 / 1e3
+}
+
+pub(super) fn encode(encoder: &mut DescriptorEncoder<'_>, view: &View, now_ms: u64) -> std::fmt::Result {
+    let Some(status) = jaco_repository::status(view, None, false, now_ms) else { return Ok(()) };
+    gauges(
+        encoder,
+        "backup_paused",
+        "1 while backups are paused",
+        [(Vec::new(), status.is_paused.into())].into_iter(),
+    )?;
+    let mut of_tasks = |name, help, value: fn(&Task) -> Option<f64>| {
+        let labels = |task: &Task| vec![("task", task.task.clone()), ("deployment", task.deployment.clone())];
+        gauges(encoder, name, help, status.tasks.iter().filter_map(|task| Some((labels(task), value(task)?))))
+    };
+    of_tasks("backup_failed", "1 if the last run has failed", |task| Some((!task.error.is_empty()).into()))?;
+    of_tasks("backup_overdue", "1 if a run should have succeeded by now", |task| Some(task.is_overdue.into()))?;
+    of_tasks("backup_success_timestamp_seconds", "Start of the last run that has succeeded", |task| {
+        task.succeeded_at_ms.map(seconds)
+    })?;
+    of_tasks("backup_duration_seconds", "Length of the last run", |task| Some(seconds(task.took_ms)))?;
+    of_tasks("backup_freeze_seconds", "Longest freeze of the last run", |task| Some(seconds(task.frozen_ms)))?;
+    of_tasks("backup_added_bytes", "Bytes that the last run has added to the repository", |task| {
+        Some(task.added_bytes as f64)
+    })?;
+    let of_volume = |volume: &Volume| {
+        let labels = vec![
+            ("deployment", volume.deployment.clone()),
+            ("volume", volume.name.clone()),
+            ("hostname", volume.host.clone()),
+        ];
+        (labels, seconds(volume.saved_at_ms.unwrap_or(0)))
+    };
+    let volumes = status.volumes.iter().filter(|volume| !volume.is_left_out).map(of_volume);
+    gauges(encoder, "backup_volume_timestamp_seconds", "Time of the newest backup of a volume; 0 without one", volumes)
+}

@@ -1,0 +1,135 @@
+//! `jacod restore-repository`: fetches the store and the images from a repository, and restores them as `jacod restore` does.
+//!
+//! The login comes as JSON on standard input, so that it is in no argument. The volumes follow when the daemon runs.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use jaco_controlplane::{Reader, open_with_recovery_key, read_backup};
+use jaco_proto::v1::RepositoryLogin;
+use jaco_repository::{IMAGES_FOLDER, LostCluster, STORE_FILE};
+use jaco_types::{ErrorCode, UserError};
+use serde::{Deserialize, Serialize};
+
+use crate::VERSION;
+use crate::config::Config;
+use crate::restore::{self, RestoreArguments, Restored, open_backup, read_recovery_key};
+
+/// Flags of `jacod restore-repository`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Arguments {
+    /// The address of the repository.
+    #[arg(long)]
+    repository: String,
+    /// Name of this node in the restored cluster; by default that of the configuration.
+    #[arg(long)]
+    name: Option<String>,
+    /// File with the recovery key.
+    #[arg(long)]
+    recovery_key_file: PathBuf,
+    /// The newest backup up to this time, in milliseconds since the Unix epoch.
+    #[arg(long)]
+    at_ms: Option<u64>,
+    /// No other node of the cluster runs.
+    #[arg(long)]
+    old_nodes_are_off: bool,
+    /// Only say what would be restored.
+    #[arg(long)]
+    dry_run: bool,
+    /// Print the result, or the error, as one JSON object on standard output.
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(Deserialize)]
+struct Login {
+    variables: BTreeMap<String, String>,
+    ssh_key: String,
+    known_hosts: String,
+    authority: String,
+}
+
+/// The plan of a dry run, or the restored cluster.
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(crate) enum Outcome {
+    Plan { cluster_name: String, hostname: String, ended_at_ms: u64, is_whole: bool, volumes: Vec<PlannedVolume> },
+    Restored(Restored),
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct PlannedVolume {
+    name: String,
+    saved_at_ms: Option<u64>,
+    bytes: u64,
+}
+
+impl std::fmt::Display for Outcome {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Outcome::Plan { cluster_name, ended_at_ms, .. } => {
+                write!(f, "the newest backup of {cluster_name} is of {}", jaco_repository::time_text(*ended_at_ms))
+            }
+            Outcome::Restored(restored) => restored.fmt(f),
+        }
+    }
+}
+
+pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcome, UserError> {
+    let key = read_recovery_key(&arguments.recovery_key_file)?;
+    let Login { variables, ssh_key, known_hosts, authority } =
+        serde_json::from_reader(std::io::stdin()).map_err(|_| {
+            UserError::new(ErrorCode::Usage, "standard input has no login; run `jaco restore --repository`")
+        })?;
+    let login = RepositoryLogin { variables, ssh_key, known_hosts, authority };
+    let lost = LostCluster::open(&arguments.repository, login, &key).await?;
+    let (backup, folder) = (lost.newest(arguments.at_ms)?, folder_beside(&config.data_dir)?);
+    let hostname = arguments.name.clone().unwrap_or_else(|| config.hostname.to_string());
+    if !arguments.dry_run {
+        let fetched = lost.fetch(backup, folder.path()).await?;
+        let files = RestoreArguments {
+            input: fetched.join(STORE_FILE),
+            images: Some(fetched.join(IMAGES_FOLDER)),
+            name: hostname,
+            recovery_key_file: arguments.recovery_key_file.clone(),
+            old_nodes_are_off: arguments.old_nodes_are_off,
+            json: arguments.json,
+        };
+        return restore::run_from(&files, config, Some(lost.repository.clone())).map(Outcome::Restored);
+    }
+    jaco_types::Hostname::new(hostname.as_str())?;
+    let file = folder.path().join(STORE_FILE);
+    lost.fetch_store(backup, &file).await?;
+    let reader = Reader { version: VERSION, feature_level: config.feature_level };
+    let view = read_backup(open_backup(&file)?, reader).map_err(|error| error.user_error())?.machine.view();
+    open_with_recovery_key(&view, &key)?;
+    let volumes = lost.needed_volumes(&view, arguments.at_ms).into_iter().map(|(name, saved)| PlannedVolume {
+        name,
+        saved_at_ms: saved.map(|saved| saved.saved_at_ms),
+        bytes: saved.map_or(0, |saved| saved.bytes),
+    });
+    Ok(Outcome::Plan {
+        cluster_name: view.cluster().map(|cluster| cluster.name.clone()).unwrap_or_default(),
+        hostname,
+        ended_at_ms: backup.ended_at_ms(),
+        is_whole: backup.is_whole,
+        volumes: volumes.collect(),
+    })
+}
+
+/// Images may be larger than a temporary directory in memory.
+fn folder_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
+    let absolute = std::path::absolute(data_dir).unwrap_or_else(|_| data_dir.to_owned());
+    let parent = absolute.ancestors().skip(1).find(|folder| folder.is_dir()).unwrap_or(Path::new("/"));
+    let made = tempfile::Builder::new()
+        .prefix(".jaco-restore-")
+        .permissions(PermissionsExt::from_mode(0o700))
+        .tempdir_in(parent);
+    made.map_err(|error| {
+        UserError::new(
+            ErrorCode::PermissionDenied,
+            format!("no folder can be made in {}: {error}; run it with sudo", parent.display()),
+        )
+    })
+}
