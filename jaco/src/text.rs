@@ -61,6 +61,11 @@ pub fn age(length: Duration) -> String {
 /// The last millisecond of the year 9999. RFC 3339 has no form for later times.
 const LAST_MILLISECOND: u64 = 253_402_300_799_999;
 
+/// The present time, from which ages are counted: milliseconds since the Unix epoch.
+pub fn now_ms() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |passed| u64::try_from(passed.as_millis()).unwrap_or(u64::MAX))
+}
+
 /// RFC 3339 in UTC, with milliseconds when there are any. A time beyond the year 9999 is given as that year's end.
 pub fn timestamp(ms: u64) -> String {
     let at = SystemTime::UNIX_EPOCH + Duration::from_millis(ms.min(LAST_MILLISECOND));

@@ -27,6 +27,8 @@ pub mod placement;
 pub mod remark;
 pub mod replica;
 pub mod replica_detail;
+pub mod repository;
+pub mod repository_status;
 pub mod rollout;
 pub mod route;
 pub mod services;

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::remark::{Remark, remarks};
 use super::replica::{SCREEN_HEADINGS, Urgency, screen_row};
+use super::repository_status::RepositoryStatus;
 use super::rollout::Rollouts;
 use super::{certificate, deployment, explain, replica, route, upper};
 use crate::printer::Printable;
@@ -23,6 +24,8 @@ pub struct Status {
     pub certs: certificate::List,
     #[serde(flatten)]
     pub rollouts: Rollouts,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub backups: Option<RepositoryStatus>,
     /// The jobs whose last run has failed or waits.
     #[serde(skip)]
     job_notes: Vec<(bool, String)>,
@@ -46,6 +49,7 @@ impl TryFrom<v1::StatusResponse> for Status {
             routes: wire.routes.into_iter().map(From::from).collect(),
             certs: wire.certificates.into(),
             rollouts: wire.rollouts.into(),
+            backups: wire.backups.map(Into::into),
             job_notes: wire.jobs.iter().filter_map(|job| super::job::reason(job, job.runs.last()?)).collect(),
             remarks: remarks(wire.remarks)?,
         })
@@ -88,6 +92,10 @@ impl Status {
             routes.row(route::status_row(row));
         }
         routes
+    }
+
+    fn backups(&self, screen: Option<&Screen>, now_ms: u64) -> Option<String> {
+        self.backups.as_ref().map(|backups| backups.volumes(screen, now_ms)).filter(|text| !text.is_empty())
     }
 
     /// How many replicas of a deployment run, and how many are wanted: `2/3`.
@@ -140,8 +148,10 @@ impl Printable for Status {
         }
         let rollouts = self.rollouts.unfinished(None).map(|text| format!("\nRollouts:\n{text}")).unwrap_or_default();
         let certs = if self.certs.is_empty() { String::new() } else { format!("\nCerts:\n{}", self.certs.table()) };
+        let backups =
+            self.backups(None, crate::text::now_ms()).map(|text| format!("\nBackups:\n{text}")).unwrap_or_default();
         format!(
-            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}{rollouts}",
+            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}{rollouts}{backups}",
             deployments.render(),
             replicas.render(),
             self.routes().render()
@@ -181,6 +191,9 @@ impl Printable for Status {
             } else {
                 format!("{}\n{}", screen.paint(Tone::Heading, "Certs:"), self.certs.on_screen(screen))
             },
+            self.backups(Some(screen), screen.now_ms)
+                .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Backups:")))
+                .unwrap_or_default(),
         ];
         sections.into_iter().filter(|section| !section.is_empty()).collect::<Vec<_>>().join("\n")
     }
