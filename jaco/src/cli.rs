@@ -119,9 +119,9 @@ pub enum Command {
     Events(events::Arguments),
     /// Who changed what, and what happened by itself.
     Audit(audit::Arguments),
-    /// Back up now or on a schedule, or verify a backup.
+    /// Backups: make, schedule, list, verify and restore them.
     Backup(backup::Arguments),
-    /// Begin a cluster again from a backup, with jacod stopped.
+    /// Begin a lost cluster again from a backup.
     Restore(restore::Arguments),
     /// Install a signed release on this node.
     SelfUpgrade(self_upgrade::Arguments),

@@ -25,6 +25,7 @@ mod printer;
 mod private_file;
 mod programs;
 mod progress;
+mod question;
 mod raw_terminal;
 #[cfg(test)]
 mod released;

@@ -1,10 +1,16 @@
-//! `backup`: writes the whole state of the cluster to one file, or with the volumes to a directory.
+//! `backup`: writes the whole state of the cluster to one file, or with the volumes to a directory. Its subcommands work
+//! on a repository.
 //!
 //! The file appears under its name only when it is complete and its checksum is right.
 
+mod events;
 mod images;
+pub mod login;
+mod repository;
+pub mod restore;
 mod schedule;
 mod set;
+mod settings;
 mod verify;
 
 use std::collections::BTreeMap;
@@ -44,16 +50,54 @@ pub struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Have this node make backups by itself; without flags, show how.
-    Schedule(schedule::Arguments),
-    /// Restore a backup into a throw-away directory, and list its content.
+    /// Give the cluster a restic repository, and begin nightly backups.
+    Init(repository::Init),
+    /// Change when backups are made, what they have, and how long they stay.
+    Set(settings::Arguments),
+    /// Show the schedules, failures, and the age of each volume's backup.
+    Status,
+    /// Make a backup in the repository now.
+    Now {
+        /// The deployments; by default all.
+        deployments: Vec<String>,
+    },
+    /// List the backups in the repository.
+    #[command(visible_alias = "ls")]
+    List {
+        /// Only those of this deployment.
+        deployment: Option<String>,
+    },
+    /// Take volumes back in time, or bring back those of a dead server.
+    Restore(restore::Arguments),
+    /// Restore a backup to a throw-away place, and list its content.
     Verify(verify::Arguments),
+    /// Delete the backups that need not stay; this also runs each day.
+    Prune,
+    /// Write nothing to the repository until `resume`.
+    Pause,
+    /// Go on with backups after `pause`, or after a restore of the cluster.
+    Resume {
+        /// Do not ask.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Have this node write backup sets to a directory; without flags, show how.
+    Schedule(schedule::Arguments),
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     match (&arguments.command, &arguments.file) {
         (Some(Command::Schedule(arguments)), _) => schedule::run(arguments, invocation).await,
         (Some(Command::Verify(arguments)), _) => verify::run(arguments, invocation).await,
+        (Some(Command::Init(arguments)), _) => repository::init(arguments, invocation).await,
+        (Some(Command::Set(arguments)), _) => settings::set(arguments, invocation).await,
+        (Some(Command::Status), _) => settings::status(invocation).await,
+        (Some(Command::Now { deployments }), _) => repository::now(deployments, invocation).await,
+        (Some(Command::List { deployment }), _) => repository::list(deployment.as_deref(), invocation).await,
+        (Some(Command::Restore(arguments)), _) => restore::run(arguments, invocation).await,
+        (Some(Command::Prune), _) => repository::prune(invocation).await,
+        (Some(Command::Pause), _) => settings::pause(invocation).await,
+        (Some(Command::Resume { yes }), _) => settings::resume(*yes, invocation).await,
         (None, Some(file)) => {
             let deadline = invocation.deadline(WHOLE);
             let (backup, images) = write(&invocation.connect().await?, file, deadline).await?;

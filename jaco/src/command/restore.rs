@@ -1,5 +1,7 @@
 //! `restore`: runs `jacod restore`, which does the work, and prints its result.
 
+mod repository;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -9,6 +11,7 @@ use jaco_backup::set::Found;
 use jaco_types::{ErrorCode, UserError};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tokio::io::AsyncWriteExt;
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
@@ -21,14 +24,15 @@ const JACOD: &str = "jacod";
 
 /// Arguments of `restore`.
 #[derive(Debug, Args)]
-#[command(override_usage = "jaco restore --input <PATH> --name <HOSTNAME> --recovery-key-file <PATH>")]
+#[command(override_usage = "jaco restore --repository <ADDRESS> --recovery-key-file <PATH>\n       \
+                            jaco restore --input <PATH> --name <HOSTNAME> --recovery-key-file <PATH>")]
 pub struct Arguments {
     /// A backup's file or folder, or the directory of a schedule for its newest.
-    #[arg(long, value_name = "PATH")]
-    input: PathBuf,
-    /// Name of this node in the restored cluster.
-    #[arg(long, value_name = "HOSTNAME")]
-    name: OsString,
+    #[arg(long, value_name = "PATH", required_unless_present = "repository")]
+    input: Option<PathBuf>,
+    /// Name of this node in the restored cluster; with --repository by default its own.
+    #[arg(long, value_name = "HOSTNAME", required_unless_present = "repository")]
+    name: Option<OsString>,
     /// File with the recovery key that `jaco cluster init` printed.
     #[arg(long, value_name = "PATH")]
     recovery_key_file: PathBuf,
@@ -38,15 +42,20 @@ pub struct Arguments {
     /// Do not make systemd start jacod at boot.
     #[arg(long)]
     no_systemd_enable: bool,
+    #[command(flatten)]
+    from_repository: repository::Arguments,
 }
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     crate::linux::require("restore")?;
-    let found = Found::at(&arguments.input)?;
+    let (Some(input), Some(hostname)) = (&arguments.input, &arguments.name) else {
+        return repository::run(arguments, invocation).await;
+    };
+    let found = Found::at(input)?;
     let mut words: Vec<OsString> = vec!["restore".into(), "--input".into(), found.state().into()];
     // In one word, so that a name that begins with a hyphen is not taken for a flag.
     let mut name = OsString::from("--name=");
-    name.push(&arguments.name);
+    name.push(hostname);
     words.push(name);
     words.extend(["--recovery-key-file".into(), arguments.recovery_key_file.clone().into()]);
     let images = found.path.join(jaco_backup::set::IMAGES);
@@ -58,7 +67,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     }
     let restored: Restored = ask(words).await?;
     let unit = if arguments.no_systemd_enable { systemd::Enabled::not_wanted() } else { systemd::enable().await };
-    if found.path != arguments.input {
+    if found.path != *input {
         invocation.note(&format!("The newest backup there is {}.", found.path.display()));
     }
     invocation.note(&unit.text);
@@ -90,13 +99,22 @@ pub(super) async fn show<T: Printable + DeserializeOwned>(
 }
 
 /// The result of `jacod` with these arguments.
-pub(super) async fn ask<T: DeserializeOwned>(mut words: Vec<OsString>) -> Result<T, UserError> {
+pub(super) async fn ask<T: DeserializeOwned>(words: Vec<OsString>) -> Result<T, UserError> {
+    ask_with_input(words, None).await
+}
+
+/// The same with a standard input.
+async fn ask_with_input<T: DeserializeOwned>(mut words: Vec<OsString>, input: Option<&[u8]>) -> Result<T, UserError> {
     words.push("--json".into());
     let program = program();
     let mut command = tokio::process::Command::new(&program);
-    command.args(&words).stdin(Stdio::null()).stdout(Stdio::piped());
+    command.args(&words).stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() }).stdout(Stdio::piped());
     let cannot_start = |error| UserError::internal(format!("{} cannot be started", program.display()), error);
-    let child = command.spawn().map_err(cannot_start)?;
+    let mut child = command.spawn().map_err(cannot_start)?;
+    if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
+        // A program that does not read it has failed, and says why.
+        stdin.write_all(input).await.ok();
+    }
     let output = child.wait_with_output().await.map_err(cannot_start)?;
     read(&output.stdout).unwrap_or_else(|| {
         Err(UserError::internal(format!("{} ended without a result", program.display()), output.status))

@@ -170,7 +170,8 @@ fn installed() -> Option<Schedule> {
 
 async fn describe() -> Sentence {
     let Some(Schedule { at, directory, flags, .. }) = installed() else {
-        let text = "This node makes no backups by itself. To begin:\n  jaco backup schedule --dir /var/backups/jaco";
+        let text = "This node makes no backups by itself. To begin:\n  jaco backup schedule --dir /var/backups/jaco\n\
+                    `jaco backup status` shows those of the cluster, which go to a repository.";
         return Sentence::new(text.to_owned(), "", &NoBackupSchedule::default());
     };
     let newest = jaco_backup::set::newest(Path::new(&directory))

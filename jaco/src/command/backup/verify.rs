@@ -20,8 +20,8 @@ use crate::text::one_line;
 /// Arguments of `backup verify`.
 #[derive(Debug, Args)]
 pub(super) struct Arguments {
-    /// A backup's file or folder, or the directory of a schedule for its newest.
-    path: PathBuf,
+    /// A backup's file or folder, or the directory of a schedule for its newest. Without it: the newest in the repository.
+    path: Option<PathBuf>,
     /// File with the recovery key, to show that it opens the secrets.
     #[arg(long, value_name = "PATH")]
     recovery_key_file: Option<PathBuf>,
@@ -89,7 +89,10 @@ impl Printable for Content {
 }
 
 pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let found = Found::at(&arguments.path)?;
+    let Some(path) = &arguments.path else {
+        return super::repository::verify(arguments.recovery_key_file.as_deref(), invocation).await;
+    };
+    let found = Found::at(path)?;
     let (state, path) = (found.state(), found.path);
     let index = found.is_set.then(|| Index::read(&path)).transpose();
     let index = index.map_err(|error| UserError::new(ErrorCode::ValidationFailed, error.to_string()))?;

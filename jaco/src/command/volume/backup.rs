@@ -53,7 +53,7 @@ impl Freeze {
 }
 
 /// A schedule must not be stored with a limit that each of its runs would be refused for.
-fn parse_limit(text: &str) -> Result<Duration, String> {
+pub fn parse_limit(text: &str) -> Result<Duration, String> {
     let limit = parse_duration(text)?;
     if !(Duration::from_millis(1)..=LONGEST_FREEZE).contains(&limit) {
         return Err(format!("it must be from 1ms to {}s", LONGEST_FREEZE.as_secs()));

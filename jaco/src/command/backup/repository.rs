@@ -1,0 +1,86 @@
+//! `backup init`, `now`, `list`, `prune`, and `verify` without a path: the commands that have the cluster work on its repository.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use jaco_proto::v1::backup_event::Event;
+use jaco_proto::v1::backup_task_request::{Backup, Drill, Prune, Task};
+use jaco_proto::v1::{BackupTaskRequest, InitRepositoryRequest, ListBackupsRequest};
+
+use super::events::{follow, report};
+use super::login::Login;
+use crate::command::NORMAL;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::secret::read_whole;
+use crate::view::repository::Backups;
+
+/// Arguments of `backup init`.
+#[derive(Debug, Args)]
+pub(super) struct Init {
+    /// s3:https://HOST/BUCKET, sftp:USER@HOST:PATH, or a directory of one node.
+    #[arg(value_name = "REPOSITORY")]
+    address: String,
+    /// File with the recovery key, which becomes the repository's password.
+    #[arg(long, value_name = "PATH")]
+    recovery_key_file: PathBuf,
+    /// The node that has the directory.
+    #[arg(long)]
+    node: Option<String>,
+    #[command(flatten)]
+    login: Login,
+    /// Begin an empty repository where the cluster's own is gone.
+    #[arg(long)]
+    anew: bool,
+}
+
+pub(super) async fn init(arguments: &Init, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let request = InitRepositoryRequest {
+        address: arguments.address.clone(),
+        node: arguments.node.clone().unwrap_or_default(),
+        login: Some(arguments.login.read()?),
+        recovery_key: read_whole(&arguments.recovery_key_file)?,
+        anew: arguments.anew,
+    };
+    let events = invocation.connect().await?.init_repository(request, invocation.deadline(NORMAL)).await?;
+    report(events, "init", invocation).await?;
+    invocation.note("`jaco backup status` shows the schedule, and `jaco backup now` makes a backup.");
+    Ok(())
+}
+
+pub(super) async fn now(deployments: &[String], invocation: &Invocation<'_>) -> Result<(), Failure> {
+    run(Task::Backup(Backup { deployments: deployments.to_vec() }), "backup", invocation).await
+}
+
+pub(super) async fn verify(recovery_key_file: Option<&Path>, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let recovery_key = recovery_key_file.map(read_whole).transpose()?;
+    if recovery_key.as_ref().is_some_and(String::is_empty) {
+        return Err(
+            jaco_types::UserError::new(jaco_types::ErrorCode::Usage, "the file of the recovery key is empty").into()
+        );
+    }
+    run(Task::Drill(Drill { recovery_key: recovery_key.unwrap_or_default() }), "verify", invocation).await
+}
+
+pub(super) async fn prune(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    run(Task::Prune(Prune {}), "prune", invocation).await
+}
+
+async fn run(task: Task, name: &str, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let request = BackupTaskRequest { task: Some(task), identity: String::new() };
+    let events = invocation.connect().await?.run_backup_task(request, invocation.deadline(NORMAL)).await?;
+    report(events, name, invocation).await
+}
+
+pub(super) async fn list(deployment: Option<&str>, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let request = ListBackupsRequest { deployment: deployment.unwrap_or_default().to_owned() };
+    let events = invocation.connect().await?.list_backups(request, invocation.deadline(NORMAL)).await?;
+    let mut backups = Vec::new();
+    let collect = |event| {
+        if let Event::Listed(listed) = event {
+            backups.push(listed.into());
+        }
+    };
+    follow(events, "", invocation, collect).await?;
+    invocation.printer().show(&Backups { backups })
+}

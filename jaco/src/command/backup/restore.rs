@@ -1,0 +1,134 @@
+//! `backup restore`: shows the plan of a restore from the repository, asks, and has the cluster carry out that very plan.
+
+use clap::{ArgGroup, Args};
+use jaco_client::Client;
+use jaco_proto::v1::RestoreBackupRequest;
+use jaco_proto::v1::backup_event::Event;
+use jaco_types::{ErrorCode, UserError};
+
+use super::events::follow;
+use crate::command::NORMAL;
+use crate::failure::{Failure, write_stderr};
+use crate::invocation::Invocation;
+use crate::question::confirm;
+use crate::terminal::stderr_screen;
+use crate::text::{now_ms, parse_duration};
+use crate::view::repository::RestorePlan;
+
+/// Arguments of `backup restore`.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("what").args(["name", "node", "missing"]).required(true).multiple(true)))]
+#[command(override_usage = "jaco backup restore <DEPLOYMENT|VOLUME> [--at <TIME>] [--as <NAME>]\n       \
+                            jaco backup restore --node <DEAD NODE>\n       jaco backup restore --missing")]
+pub(super) struct Arguments {
+    /// A deployment, or one volume such as shop/db.
+    name: Option<String>,
+    /// Alone: bring the data of this dead node to others. With a name: only the copies on this node.
+    #[arg(long)]
+    node: Option<String>,
+    /// Bring back every volume that a replica waits for.
+    #[arg(long, conflicts_with = "name")]
+    missing: bool,
+    /// The newest backup up to this time: "2026-12-29 14:05" in UTC, RFC 3339, or an age such as 2h.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<u64>,
+    /// Make a second deployment of this name, without routes, ports and jobs.
+    #[arg(long = "as", value_name = "NAME", requires = "name", conflicts_with = "node")]
+    second: Option<String>,
+    /// The node for data that has none; by default one that may run its services.
+    #[arg(long, value_name = "NODE")]
+    to: Option<String>,
+    /// Do not keep the content that is replaced for 7 days.
+    #[arg(long)]
+    discard: bool,
+    /// Only show the plan.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Milliseconds since the Unix epoch.
+pub fn parse_time(text: &str) -> Result<u64, String> {
+    let wrong =
+        || "write a time like \"2026-12-29 14:05\" (UTC) or 2026-12-29T15:05+01:00, or an age like 2h".to_owned();
+    if let Ok(age) = parse_duration(text.trim_end_matches(" ago")) {
+        return Ok(now_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
+    }
+    let in_utc = |_| jiff::tz::TimeZone::UTC.to_timestamp(text.parse()?);
+    let time = text.parse::<jiff::Timestamp>().or_else(in_utc).map_err(|_| wrong())?;
+    time.as_millisecond().try_into().map_err(|_| wrong())
+}
+
+pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let texts = [&arguments.name, &arguments.node, &arguments.second, &arguments.to];
+    // An empty variable in a script must not turn `--as` into a restore in place.
+    if texts.iter().any(|text| text.as_deref() == Some("")) {
+        return Err(UserError::new(ErrorCode::Usage, "a name is empty").into());
+    }
+    let [name, node, second, to] = texts.map(|text| text.clone().unwrap_or_default());
+    let mut request = RestoreBackupRequest {
+        name,
+        node,
+        at_ms: arguments.at,
+        second,
+        to,
+        discards_content: arguments.discard,
+        dry_run: true,
+        plan: String::new(),
+    };
+    let client = invocation.connect().await?;
+    if arguments.dry_run {
+        return invocation.printer().show(&call(&client, request, invocation).await?);
+    }
+    if !arguments.yes {
+        let plan = call(&client, request.clone(), invocation).await?;
+        // A plan without volumes changes nothing, and the next call says why.
+        if !plan.volumes.is_empty() || !request.second.is_empty() {
+            show(&plan);
+            confirm("Restore?").await?;
+        }
+        request.plan = plan.digest;
+    }
+    invocation.printer().show(&call(&client, RestoreBackupRequest { dry_run: false, ..request }, invocation).await?)
+}
+
+fn show(plan: &RestorePlan) {
+    write_stderr(plan.text(stderr_screen().as_ref(), now_ms()).trim_end());
+}
+
+/// Returns the plan, with what was done. A restore shows its plan first, unless that was confirmed.
+pub async fn call(
+    client: &Client,
+    request: RestoreBackupRequest,
+    invocation: &Invocation<'_>,
+) -> Result<RestorePlan, UserError> {
+    let shows_plan = !request.dry_run && request.plan.is_empty() && invocation.speaks_text() && !invocation.is_quiet();
+    let events = client.restore_backup(request.clone(), invocation.deadline(NORMAL)).await?;
+    let mut plan = RestorePlan::default();
+    let keep_plan = |event| {
+        if let Event::Plan(sent) = event {
+            plan = RestorePlan::new(sent, &request);
+            if shows_plan && !plan.volumes.is_empty() {
+                show(&plan);
+            }
+        }
+    };
+    let lines = follow(events, "restore", invocation, keep_plan).await?.lines;
+    Ok(RestorePlan { lines, ..plan })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_in_utc_unless_it_says_otherwise() {
+        for text in ["2027-01-01 00:05", "2027-01-01T00:05:00Z", "2027-01-01T01:05+01:00", "2027-01-01 00:05:00"] {
+            assert_eq!(parse_time(text), Ok(1_798_761_900_000), "{text}");
+        }
+        assert!((now_ms() - 7_200_000).abs_diff(parse_time("2h ago").unwrap()) < 60_000);
+        assert!(["14:05", "yesterday", "1960-01-01", ""].iter().all(|text| parse_time(text).is_err()));
+    }
+}

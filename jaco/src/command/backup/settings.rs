@@ -1,0 +1,152 @@
+//! `backup set`, `status`, `pause` and `resume`: shows and changes the schedules, which are records of the cluster.
+
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use jaco_proto::v1::{BackupSchedule, BackupStatusRequest, ChangeBackupsRequest};
+
+use crate::command::NORMAL;
+use crate::command::volume::backup::parse_limit;
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::question::confirm;
+use crate::text::parse_duration;
+use crate::view::repository_status::RepositoryStatus;
+
+/// Arguments of `backup set`.
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true, group(ArgGroup::new("when").args(["every", "at", "cron", "off"])))]
+#[command(group(ArgGroup::new("zoned").args(["every", "at", "cron", "verify"]).multiple(true)))]
+pub(super) struct Arguments {
+    /// The deployment whose times and retention these are; by default the whole cluster.
+    deployment: Option<String>,
+    /// Back up this often, such as 15m or 6h.
+    #[arg(long, value_name = "DURATION", value_parser = cron_of_interval)]
+    every: Option<String>,
+    /// Back up each day at this time.
+    #[arg(long, value_name = "HH:MM", value_parser = cron_of_time)]
+    at: Option<String>,
+    /// Back up at the times of a crontab line, such as "0 2,14 * * 1-5".
+    #[arg(long, value_name = "SCHEDULE")]
+    cron: Option<String>,
+    /// Make no backups by themselves.
+    #[arg(long)]
+    off: bool,
+    /// The zone of the times that this command sets.
+    #[arg(long, value_name = "ZONE", default_value = "UTC", requires = "zoned")]
+    time_zone: String,
+    /// Keep every backup of this span before the newest; at first 2d.
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    keep_within: Option<Duration>,
+    /// Keep the last backup of so many days; at first 14.
+    #[arg(long, value_name = "N")]
+    keep_daily: Option<u32>,
+    /// Keep the last backup of so many weeks; at first 8.
+    #[arg(long, value_name = "N")]
+    keep_weekly: Option<u32>,
+    /// Keep the last backup of so many months; at first 6.
+    #[arg(long, value_name = "N")]
+    keep_monthly: Option<u32>,
+    /// A backup fails if its freeze would last longer; at first 10s, at most 50s.
+    #[arg(long, value_name = "DURATION", value_parser = parse_limit)]
+    freeze_limit: Option<Duration>,
+    /// Forget the earlier times, retention and limit first.
+    #[arg(long)]
+    reset: bool,
+    /// Back up this volume no more, such as shop/cache. Repeatable.
+    #[arg(long, value_name = "VOLUME")]
+    leave_out: Vec<String>,
+    /// Back up a volume again that was left out. Repeatable.
+    #[arg(long, value_name = "VOLUME")]
+    include: Vec<String>,
+    /// When to run `jaco backup verify`: a crontab line, a word such as @weekly, or off.
+    #[arg(long, value_name = "SCHEDULE", conflicts_with = "deployment")]
+    verify: Option<String>,
+}
+
+fn cron_of_interval(text: &str) -> Result<String, String> {
+    let seconds = parse_duration(text)?.as_secs();
+    match (seconds % 60, seconds / 60) {
+        (0, minutes @ (15 | 20 | 30)) => Ok(format!("*/{minutes} * * * *")),
+        (0, 60) => Ok("0 * * * *".to_owned()),
+        (0, minutes @ (120 | 180 | 240 | 360 | 480 | 720)) => Ok(format!("0 */{} * * *", minutes / 60)),
+        (0, 1440) => Ok("30 3 * * *".to_owned()),
+        _ => Err("it is one of 15m, 20m, 30m, 1h, 2h, 3h, 4h, 6h, 8h, 12h and 1d; --cron takes other times".to_owned()),
+    }
+}
+
+fn cron_of_time(text: &str) -> Result<String, String> {
+    match text.split_once(':').map(|(hour, minute)| (hour.parse::<u8>(), minute.parse::<u8>())) {
+        Some((Ok(hour @ 0..24), Ok(minute @ 0..60))) => Ok(format!("{minute} {hour} * * *")),
+        _ => Err("write a time of the day, such as 03:30".to_owned()),
+    }
+}
+
+pub(super) async fn set(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let Arguments { every, at, cron, .. } = arguments;
+    let schedule = |cron: &str| BackupSchedule { cron: cron.to_owned(), time_zone: arguments.time_zone.clone() };
+    let times = [every, at, cron].into_iter().find_map(Option::as_deref);
+    // An empty variable in a script must not switch the backups off.
+    if times.into_iter().chain(arguments.verify.as_deref()).chain(arguments.deployment.as_deref()).any(str::is_empty) {
+        return Err(jaco_types::UserError::new(
+            jaco_types::ErrorCode::Usage,
+            "a schedule or the deployment's name is empty",
+        )
+        .into());
+    }
+    let milliseconds = |length: Duration| u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
+    let request = ChangeBackupsRequest {
+        deployment: arguments.deployment.clone().unwrap_or_default(),
+        resets: arguments.reset,
+        schedule: if arguments.off { Some(BackupSchedule::default()) } else { times.map(schedule) },
+        keep_within_ms: arguments.keep_within.map(milliseconds),
+        keep_daily: arguments.keep_daily,
+        keep_weekly: arguments.keep_weekly,
+        keep_monthly: arguments.keep_monthly,
+        freeze_limit_ms: arguments.freeze_limit.map(milliseconds),
+        leave_out: arguments.leave_out.clone(),
+        include: arguments.include.clone(),
+        drill: arguments.verify.as_deref().map(|cron| schedule(if cron == "off" { "" } else { cron })),
+        is_paused: None,
+    };
+    change(request, invocation).await
+}
+
+async fn change(request: ChangeBackupsRequest, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let status = invocation.connect().await?.change_backups(request, invocation.deadline(NORMAL)).await?;
+    invocation.printer().show(&RepositoryStatus::from(status))
+}
+
+pub(super) async fn status(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let status = invocation.connect().await?.backup_status(BackupStatusRequest {}, invocation.deadline(NORMAL)).await?;
+    invocation.printer().show(&RepositoryStatus::from(status))
+}
+
+pub(super) async fn pause(invocation: &Invocation<'_>) -> Result<(), Failure> {
+    change(ChangeBackupsRequest { is_paused: Some(true), ..Default::default() }, invocation).await
+}
+
+pub(super) async fn resume(is_confirmed: bool, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let status = invocation.connect().await?.backup_status(BackupStatusRequest {}, invocation.deadline(NORMAL)).await?;
+    if status.is_paused && !is_confirmed {
+        invocation.note("This cluster will add its backups to the repository, and delete old ones.");
+        invocation.note("If it is a trial beside the living cluster, leave them paused.");
+        confirm("Resume the backups?").await?;
+    }
+    change(ChangeBackupsRequest { is_paused: Some(false), ..Default::default() }, invocation).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interval_must_divide_the_day() {
+        assert_eq!(
+            ["15m", "1h", "6h"].map(|text| cron_of_interval(text).unwrap()),
+            ["*/15 * * * *", "0 * * * *", "0 */6 * * *"]
+        );
+        assert!(["5m", "45m", "5h", "15m1s", "7d"].iter().all(|text| cron_of_interval(text).is_err()));
+        assert_eq!((cron_of_time("03:05").unwrap().as_str(), cron_of_time("24:00").is_err()), ("5 3 * * *", true));
+    }
+}

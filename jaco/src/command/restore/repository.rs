@@ -1,0 +1,169 @@
+//! `restore --repository`: restores the store and the images with the daemon stopped, starts it, and has it fetch the volumes.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::Args;
+use jaco_client::Client;
+use jaco_proto::v1::{ClusterStatusRequest, NodeState, RestoreBackupRequest};
+use jaco_types::{ErrorCode, UserError};
+
+use super::ask_with_input;
+use crate::command::NORMAL;
+use crate::command::backup::login::Login;
+use crate::command::backup::restore::{call, parse_time};
+use crate::failure::{Failure, write_stderr};
+use crate::invocation::Invocation;
+use crate::question::confirm;
+use crate::systemd::{self, UNIT, systemctl};
+use crate::terminal::stderr_screen;
+use crate::text::now_ms;
+use crate::view::backup::Restored;
+use crate::view::repository::{ClusterPlan, RestoredCluster};
+
+const SOCKET: &str = "jaco.socket";
+const START_LIMIT: Duration = Duration::from_secs(120);
+const START_POLL: Duration = Duration::from_millis(200);
+const FETCH_VOLUMES: &str = "jaco backup restore --missing";
+
+/// The flags of a restore from a repository.
+#[derive(Debug, Args)]
+#[group(id = "from_repository")]
+#[command(next_help_heading = "From a repository")]
+#[command(group(clap::ArgGroup::new("only_with_repository").multiple(true).requires("repository").conflicts_with("input").args([
+    "repository", "at", "no_volumes", "dry_run", "yes", "login_file", "repository_ca_file", "ssh_key_file", "known_hosts_file",
+])))]
+pub(super) struct Arguments {
+    /// The address, as `jaco backup init` got it.
+    #[arg(long, value_name = "ADDRESS")]
+    repository: Option<String>,
+    #[command(flatten)]
+    login: Login,
+    /// The newest backup up to this time: "2026-12-29 14:05" in UTC, RFC 3339, or an age such as 2h.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    at: Option<u64>,
+    /// Leave the volumes for `jaco backup restore --missing`, once more nodes have joined.
+    #[arg(long)]
+    no_volumes: bool,
+    /// Only show the plan.
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    invocation.refuse_remote_flags()?;
+    let (own, login) = (&all.from_repository, all.from_repository.login.read()?);
+    let login = serde_json::json!({
+        "variables": login.variables, "ssh_key": login.ssh_key, "known_hosts": login.known_hosts, "authority": login.authority,
+    });
+    let login = login.to_string().into_bytes();
+    let has_unit = !all.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
+    if has_unit && !own.dry_run {
+        refuse_member(invocation).await?;
+    }
+    invocation.note("Reading the repository.");
+    let plan: ClusterPlan = ask_with_input(words(all, own.at, true), Some(&login)).await?;
+    if own.dry_run {
+        return invocation.printer().show(&plan);
+    }
+    if !own.yes || (invocation.speaks_text() && !invocation.is_quiet()) {
+        write_stderr(plan.text(stderr_screen().as_ref(), now_ms()).trim_end());
+    }
+    if !own.yes {
+        confirm("Restore?").await?;
+    }
+
+    let of_systemd = |error| UserError::internal("systemctl has failed", error);
+    if has_unit {
+        refuse_member(invocation).await?;
+        systemctl(&["stop", SOCKET, UNIT]).await.map_err(of_systemd)?;
+    }
+    // A living cluster may have made a newer backup since the plan.
+    let restored = ask_with_input::<Restored>(words(all, Some(plan.ended_at_ms), false), Some(&login)).await;
+    if has_unit && restored.is_err() {
+        // The error of the restore is the one to show.
+        systemctl(&["start", SOCKET]).await.ok();
+    }
+    let restored = restored?;
+    let fetch = own
+        .at
+        .map_or(FETCH_VOLUMES.to_owned(), |at| format!("{FETCH_VOLUMES} --at {}", crate::text::timestamp_seconds(at)));
+    let mut result = RestoredCluster::new(restored, fetch);
+    if has_unit {
+        invocation.note(&systemd::enable().await.text);
+    }
+    if has_unit && result.configured_hostname.is_none() {
+        let rest = async {
+            systemctl(&["start", UNIT]).await.map_err(of_systemd)?;
+            let client = until_ready(invocation).await?;
+            if own.no_volumes {
+                return Ok(None);
+            }
+            let request = RestoreBackupRequest { at_ms: Some(plan.ended_at_ms), ..Default::default() };
+            call(&client, request, invocation).await.map(|done| Some(done.lines))
+        };
+        let with_way_on = |error: UserError| UserError {
+            message: format!(
+                "the store is restored, but {}. `{}` goes on from here",
+                error.message, result.fetch_command
+            ),
+            ..error
+        };
+        result.volumes = rest.await.map_err(with_way_on)?;
+        result.is_started = true;
+    }
+    invocation.printer().show(&result)
+}
+
+fn words(all: &super::Arguments, at_ms: Option<u64>, is_dry_run: bool) -> Vec<OsString> {
+    // Each in one word, so that a value that begins with a hyphen is not taken for a flag.
+    let flag = |name: &str, value: &std::ffi::OsStr| [name.as_ref(), value].join("=".as_ref());
+    let mut words = vec!["restore-repository".into(), flag("--recovery-key-file", all.recovery_key_file.as_ref())];
+    words.extend(all.from_repository.repository.iter().map(|address| flag("--repository", address.as_ref())));
+    words.extend(all.name.iter().map(|name| flag("--name", name)));
+    words.extend(at_ms.map(|at_ms| format!("--at-ms={at_ms}").into()));
+    words.extend(all.old_nodes_are_off.then(|| "--old-nodes-are-off".into()));
+    words.extend(is_dry_run.then(|| "--dry-run".into()));
+    words
+}
+
+/// The daemon of a node must not be stopped for a restore that would be refused.
+async fn refuse_member(invocation: &Invocation<'_>) -> Result<(), UserError> {
+    if systemd::property(UNIT, "ActiveState").await != "active" {
+        return Ok(());
+    }
+    let status = invocation
+        .connect_locally()
+        .await?
+        .cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL))
+        .await?;
+    if !status.initialized {
+        return Ok(());
+    }
+    let text = format!(
+        "this machine belongs to the cluster {}; restore a lost cluster on a fresh host, or the volumes of this one with \
+         `jaco backup restore`",
+        status.cluster_name
+    );
+    Err(UserError::new(ErrorCode::RestoreNotEmpty, text))
+}
+
+/// Only a ready node is given volumes.
+async fn until_ready(invocation: &Invocation<'_>) -> Result<Client, UserError> {
+    let ready = async {
+        let client = invocation.connect_locally().await?;
+        let mut polls = tokio::time::interval(START_POLL);
+        loop {
+            polls.tick().await;
+            let status = client.cluster_status(ClusterStatusRequest {}, invocation.deadline(NORMAL)).await?;
+            if status.nodes.iter().any(|node| node.status() == NodeState::Ready) {
+                return Ok(client);
+            }
+        }
+    };
+    let late = |_| UserError::new(ErrorCode::WaitTimeout, "the node has not become ready; `jaco node status` says why");
+    tokio::time::timeout(START_LIMIT, ready).await.map_err(late)?
+}
