@@ -1,5 +1,6 @@
 //! Runs the suites that test the real programs on several hosts. Each suite starts a lab of its own.
 
+mod backups;
 mod cluster;
 mod commands;
 mod harness;
@@ -29,6 +30,7 @@ fn main() -> ExitCode {
         run.suite("cluster", cluster::CASES);
         run.suite("projects", projects::CASES);
         run.suite("programs", programs::CASES);
+        run.suite("backups", backups::CASES);
         run.suite("network", network::CASES);
         run.suite("released", released::CASES);
         run.suite("https", https::CASES);

@@ -44,6 +44,27 @@ backups_come_by_themselves_and_are_verified() {
     soon all_ready 1
 }
 
+# The fresh host is a trial beside the living cluster, and has a copy of its repository.
+one_command_restores_the_cluster_on_a_fresh_host() {
+    local host restore=(jaco restore --repository /var/lib/backups --recovery-key-file /shared/recovery.key --yes)
+    new_host 4 bookworm
+    install_on 4 "$installed" >/dev/null
+    exits 9 'restic is not installed' on 4 "${restore[@]}"
+    cp /usr/bin/restic /usr/lib/openssh/sftp-server "$shared"
+    for host in 1 2 3 4; do on $host install /shared/restic /shared/sftp-server /usr/local/bin; done
+    soon on 1 jaco exec shop/db /bin/sh -c 'echo saved >/data/file'
+    says 'Made a repository' on 1 jaco backup init /var/lib/backups --node node1 --recovery-key-file /shared/recovery.key
+    says 'Saved shop' on 2 jaco backup now
+    on 1 tar -C /var/lib -c backups | on 4 tar -C /var/lib -x
+
+    exits 7 'belongs to the cluster' on 1 "${restore[@]}"
+    says 'Restored shop/data on node4' on 4 "${restore[@]}"
+    soon says saved on 4 jaco exec shop/db /bin/cat /data/file
+    says 'backups are paused' on 4 jaco status
+    unit_is 4 jaco.service UnitFileState enabled
+    power_cut 4
+}
+
 query() { outside curl -fsS localhost:9090/api/v1/query --data-urlencode "query=$1" | jq -er '.data.result[0].value[1]'; }
 scrape() { outside curl -sS --cacert "$work/prometheus/jaco-ca.crt" -o /dev/null -w '%{http_code}' "https://$net.1:7000/metrics" "$@"; }
 

@@ -10,7 +10,7 @@ use jaco_lab::JacodOptions;
 use serde_json::Value;
 
 use super::Rig;
-use crate::support::cluster::{Cluster, cluster_status, join, options, refusal};
+use crate::support::cluster::{Cluster, cluster_status, join, options, refusal, refused};
 use crate::support::releases::Release;
 use crate::support::workload::{answers, deploy};
 use crate::support::writers::{time_passes, while_writing};
@@ -88,6 +88,9 @@ pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::R
     let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();
     let before = containers()?;
     for host in &hosts {
+        // The records of backups wait for the last node.
+        let init = ["backup", "init", "/var/lib/backups", "--node", "host1", "--recovery-key-file", "/etc/hostname"];
+        refused(cluster.host(1), &init, 7, &["version_incompatible"])?;
         host.jacod().stop()?;
         host.start_jacod(&options())?;
         cluster.settled(&[1, 2, 3])?;

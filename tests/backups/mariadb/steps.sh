@@ -1,0 +1,17 @@
+# shellcheck shell=bash
+# Both the frozen files of MariaDB and its dump give the rows back.
+
+sql() { inside db "MYSQL_PWD=sesame mariadb $1"; }
+
+check() {
+    apply
+    soon sql "-e \"CREATE DATABASE shop; CREATE TABLE shop.kept AS SELECT 'in mariadb' AS text\""
+    jaco backup init /var/lib/mariadb-backups --node host1 --recovery-key-file ../recovery.key
+    jaco backup now mariadb
+    sql "-e 'DROP DATABASE shop'"
+    jaco backup restore mariadb --yes
+    soon says 'in mariadb' sql "-e 'SELECT * FROM shop.kept'"
+    sql "-e 'DROP DATABASE shop'"
+    sql '</dump/all.sql'
+    says 'in mariadb' sql "-e 'SELECT * FROM shop.kept'"
+}
