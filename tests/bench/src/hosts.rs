@@ -84,9 +84,14 @@ pub(crate) struct Join {
 
 /// Makes a cluster of the first three hosts.
 pub(crate) fn form(lab: &Lab) -> anyhow::Result<Vec<Join>> {
+    Ok(form_with_key(lab)?.0)
+}
+
+/// The same, and also returns the recovery key.
+pub(crate) fn form_with_key(lab: &Lab) -> anyhow::Result<(Vec<Join>, String)> {
     let first = lab.host(1);
     first.start_jacod(&JacodOptions::default())?;
-    first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
+    let founded = first.jaco_json(&["cluster", "init", "--no-systemd-enable"])?;
     let peer = format!("{}:7000", first.address());
     let mut joins = Vec::new();
     for number in 2..=HOSTS {
@@ -102,7 +107,7 @@ pub(crate) fn form(lab: &Lab) -> anyhow::Result<Vec<Join>> {
         say(&format!("  {} joined in {command:.2} s, ready after {ready:.2} s", host.name()));
         joins.push(Join { command, ready });
     }
-    Ok(joins)
+    Ok((joins, founded["recovery_key"].as_str().context("no recovery key")?.to_owned()))
 }
 
 /// Waits until `observer` reports a host as ready.
