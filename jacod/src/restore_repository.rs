@@ -1,8 +1,8 @@
 //! `jacod restore-repository`: fetches the store and the images from a repository, and restores them as `jacod restore` does.
 //!
-//! The login comes as JSON on standard input, so that it is in no argument. The volumes follow when the daemon runs.
+//! The login comes as a `RepositoryLogin` on standard input, so that it is in no argument. The volumes follow when the daemon runs.
 
-use std::collections::BTreeMap;
+use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,8 @@ use jaco_controlplane::{Reader, open_with_recovery_key, read_backup};
 use jaco_proto::v1::RepositoryLogin;
 use jaco_repository::{IMAGES_FOLDER, LostCluster, STORE_FILE};
 use jaco_types::{ErrorCode, UserError};
-use serde::{Deserialize, Serialize};
+use prost::Message;
+use serde::Serialize;
 
 use crate::VERSION;
 use crate::config::Config;
@@ -42,14 +43,6 @@ pub(crate) struct Arguments {
     pub(crate) json: bool,
 }
 
-#[derive(Deserialize)]
-struct Login {
-    variables: BTreeMap<String, String>,
-    ssh_key: String,
-    known_hosts: String,
-    authority: String,
-}
-
 /// The plan of a dry run, or the restored cluster.
 #[derive(Debug, Serialize)]
 #[serde(untagged)]
@@ -78,11 +71,7 @@ impl std::fmt::Display for Outcome {
 
 pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcome, UserError> {
     let key = read_recovery_key(&arguments.recovery_key_file)?;
-    let Login { variables, ssh_key, known_hosts, authority } =
-        serde_json::from_reader(std::io::stdin()).map_err(|_| {
-            UserError::new(ErrorCode::Usage, "standard input has no login; run `jaco restore --repository`")
-        })?;
-    let login = RepositoryLogin { variables, ssh_key, known_hosts, authority };
+    let login = read_login()?;
     let lost = LostCluster::open(&arguments.repository, login, &key).await?;
     let (backup, folder) = (lost.newest(arguments.at_ms)?, folder_beside(&config.data_dir)?);
     let hostname = arguments.name.clone().unwrap_or_else(|| config.hostname.to_string());
@@ -132,4 +121,11 @@ fn folder_beside(data_dir: &Path) -> Result<tempfile::TempDir, UserError> {
             format!("no folder can be made in {}: {error}; run it with sudo", parent.display()),
         )
     })
+}
+
+fn read_login() -> Result<RepositoryLogin, UserError> {
+    let mut bytes = Vec::new();
+    let login = std::io::stdin().read_to_end(&mut bytes).ok().and_then(|_| RepositoryLogin::decode(&*bytes).ok());
+    login
+        .ok_or_else(|| UserError::new(ErrorCode::Usage, "standard input has no login; run `jaco restore --repository`"))
 }

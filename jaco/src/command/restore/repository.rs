@@ -7,6 +7,7 @@ use clap::Args;
 use jaco_client::Client;
 use jaco_proto::v1::{ClusterStatusRequest, NodeState, RestoreBackupRequest};
 use jaco_types::{ErrorCode, UserError};
+use prost::Message;
 
 use super::ask_with_input;
 use crate::command::NORMAL;
@@ -55,11 +56,7 @@ pub(super) struct Arguments {
 
 pub(super) async fn run(all: &super::Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     invocation.refuse_remote_flags()?;
-    let (own, login) = (&all.from_repository, all.from_repository.login.read()?);
-    let login = serde_json::json!({
-        "variables": login.variables, "ssh_key": login.ssh_key, "known_hosts": login.known_hosts, "authority": login.authority,
-    });
-    let login = login.to_string().into_bytes();
+    let (own, login) = (&all.from_repository, all.from_repository.login.read()?.encode_to_vec());
     let has_unit = !all.no_systemd_enable && systemd::property(UNIT, "LoadState").await == "loaded";
     if has_unit && !own.dry_run {
         refuse_member(invocation).await?;
