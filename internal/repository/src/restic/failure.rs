@@ -8,6 +8,7 @@ use super::Command;
 
 const QUOTED_CHARACTERS: usize = 300;
 const ABSENT: [&str; 2] = ["no such file", "does not exist"];
+const REFUSED: [&str; 3] = ["signature we calculated does not match", "access key id you provided", "access denied"];
 const FULL: [&str; 4] = ["no space left", "disk quota exceeded", "quota exceeded", "minimum free drive threshold"];
 const DAMAGED: [&str; 7] = [
     "ciphertext verification failed",
@@ -29,9 +30,8 @@ pub(crate) fn is(error: &UserError, reason: &str) -> bool {
 }
 
 pub(crate) fn missing(repository: &str) -> UserError {
-    let text = format!(
-        "there is no repository at {repository}; mount its disk, or correct the address with `jaco backup init`"
-    );
+    let text =
+        format!("there is no repository at {repository}; see whether the address is right, and its disk is mounted");
     error(ErrorCode::RepositoryUnavailable, "missing", text)
 }
 
@@ -55,11 +55,17 @@ fn is_damage(line: &str) -> bool {
     has_any(line, &DAMAGED) || (line.contains("<data/") && line.contains("load(") && has_any(line, &ABSENT))
 }
 
+/// The file `config` is the first that restic reads, and makes a place a repository.
+fn is_of_config(line: &str, marks: &[&str]) -> bool {
+    has_any(line, &["unable to open config file", "stat(<config/"]) && has_any(line, marks)
+}
+
 /// Whether the run cannot succeed any more. restic would go on: with the other files, or with a minute of attempts for each.
 pub(super) fn is_final(line: &str) -> bool {
     let line = line.to_lowercase();
     let lacks_pack = is_damage(&line) && has_any(&line, &ABSENT);
-    line.contains("ignoring error for") || is_full(&line) || lacks_pack
+    let is_shut = is_of_config(&line, &REFUSED) || is_of_config(&line, &ABSENT);
+    line.contains("ignoring error for") || is_full(&line) || lacks_pack || is_shut
 }
 
 /// `messages` is restic's standard error, without secrets.
@@ -78,12 +84,19 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
     } else if lower.lines().any(is_full) {
         let text = match command {
             Command::Fetch(..) | Command::Unpack(..) => "the disk has no room for the restore; make room".to_owned(),
+            Command::Lock | Command::Forget(_) | Command::Prune => format!(
+                "the repository {repository} is full; free or add a little room there, as even a prune needs some. \
+                 Then keep fewer backups: `jaco backup set` and `jaco backup prune`"
+            ),
             _ => format!(
                 "the repository {repository} is full; make room, and then keep fewer backups: `jaco backup set` and `jaco backup prune`"
             ),
         };
         error(ErrorCode::DiskFull, "full", text)
-    } else if lower.lines().any(|line| line.contains("unable to open config file") && has_any(line, &ABSENT)) {
+    } else if lower.lines().any(|line| is_of_config(line, &REFUSED)) {
+        let text = format!("the server of {repository} refuses the login ({said}); correct the file of --login-file");
+        error(ErrorCode::RepositoryUnavailable, "refused", text)
+    } else if lower.lines().any(|line| is_of_config(line, &ABSENT)) {
         missing(repository)
     } else if lower.contains("source file could not be read") {
         error(
@@ -93,7 +106,9 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
         )
     } else if lower.lines().any(is_damage) {
         let text = format!(
-            "the repository {repository} is damaged ({said}); an older backup may be whole, and `restic check --read-data` tells more"
+            "the repository {repository} is damaged ({said}). An older backup may be whole, but new ones share the \
+             damage. Delete the files that `restic check --read-data` names and run `restic rebuild-index`, or begin \
+             another repository with `jaco backup init`"
         );
         error(ErrorCode::BackupIncompatible, "damaged", text)
     } else {
@@ -123,9 +138,13 @@ mod tests {
     #[test]
     fn each_reason_is_told_from_the_messages_of_old_and_new_versions() {
         let cases = [
-            ("missing", false, "Fatal: unable to open config file: stat /r/config: no such file or directory"),
-            ("missing", false, "Fatal: repository does not exist: unable to open config file: file does not exist"),
-            ("other", false, "Fatal: unable to open config file: Stat: Access Denied.\nIs there a repository at"),
+            ("missing", true, "Fatal: unable to open config file: stat /r/config: no such file or directory"),
+            ("missing", true, "Fatal: repository does not exist: unable to open config file: file does not exist"),
+            ("missing", true, "Stat(<config/>) returned error, retrying: Stat: The specified bucket does not exist"),
+            ("refused", true, "Fatal: unable to open config file: Stat: Access Denied.\nIs there a repository at"),
+            ("refused", true, "Stat(<config/>) returned error: The request signature we calculated does not match"),
+            ("refused", true, "Fatal: unable to open config file: The Access Key Id you provided does not exist"),
+            ("other", false, "Stat(<config/>) returned error, retrying after 1s: Stat: connection refused"),
             ("wrong_key", false, "Fatal: wrong password or no key found"),
             (
                 "wrong_key",
