@@ -16,7 +16,7 @@ use serde::Deserialize;
 use crate::address::{Address, Secrets};
 use crate::lockstep::PartCall;
 use crate::restic::{Access, Command, failure};
-use crate::{Backups, Report, copies, done, status};
+use crate::{Backups, Report, copies, done, results, status};
 
 /// Errors: `validation_failed` unless it is the recovery key of this cluster.
 pub(crate) fn check_recovery_key(view: &View, text: &str) -> Result<RecoveryKey, UserError> {
@@ -58,6 +58,11 @@ pub(crate) async fn init(
     access.secrets.key_hint = key_hint;
     let plan = |view: &View| record(backups, view, &access, host.clone(), is_new || !is_recorded, actor).map(Some);
     update(&*backups.parts().store, Retry::default(), plan).await.map_err(UpdateError::into_user_error)?;
+
+    if !is_new {
+        let view = backups.current_view().await?;
+        results::learn(backups, &view, &backups.catalog(&view, &backups.access(&view)?).await?).await?;
+    }
 
     report("repository", "opening it on each node", 0);
     let view = backups.current_view().await?;

@@ -18,6 +18,7 @@ mod lost_cluster;
 mod part;
 mod restic;
 mod restore;
+mod results;
 mod retention;
 mod schedule;
 mod settings;

@@ -21,7 +21,7 @@ use jaco_types::{
 use jaco_volumes::Output;
 
 use crate::lockstep::PartCall;
-use crate::{Backups, Report, copies, done, event, joined, reporter, time_text};
+use crate::{Backups, Report, copies, done, event, joined, reporter, results, time_text};
 
 /// What a restore will do.
 #[derive(Debug, Default)]
@@ -112,6 +112,7 @@ impl Restore<'_> {
         }
 
         self.audit(&view, plan).await?;
+        results::learn(backups, &view, &catalog).await?;
         if let Some(second) = &second {
             second.apply(backups).await?;
         }

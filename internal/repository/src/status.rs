@@ -169,5 +169,6 @@ pub(crate) fn listed(catalog: &Catalog, deployment: &str) -> Vec<v1::ListedBacku
             rows.push(v1::ListedBackup { taken_at_ms, is_whole, snapshots, ..Default::default() });
         }
     }
+    rows.sort_by_key(|row| std::cmp::Reverse(row.taken_at_ms));
     rows
 }

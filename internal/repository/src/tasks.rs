@@ -12,7 +12,7 @@ use jaco_proto::v1::{self, backup_task_request};
 use jaco_state::{Leadership, Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
     Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, ErrorCode, Node,
-    SavedVolume, Stored, UserError, size_text,
+    Stored, UserError, size_text,
 };
 use jaco_volumes::Output;
 use tokio::time::Instant;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::backup::{Outcome, back_up};
 use crate::lockstep::PartCall;
 use crate::restic::Command;
+use crate::results::{newest_volumes, result_of};
 use crate::{Backups, Report, copies, done, drill, init, joined, reporter, retention, schedule, settings, status};
 
 /// How often a task looks whether it must end.
@@ -242,7 +243,7 @@ async fn prune(backups: &Backups, view: &View, report: Report<'_>) -> Result<Str
     Ok(format!("Snapshots deleted: {}.", spent.len()))
 }
 
-/// Only the leader of one term writes results, and it has the turn. So they need no check of their versions.
+/// Only the leader of one term writes the result of a running task, and it has the turn. So that needs no check of its version.
 async fn record(
     backups: &Backups,
     term: u64,
@@ -263,10 +264,6 @@ async fn record(
         Ok(Some(transaction))
     };
     update(&*backups.parts().store, Retry::default(), plan).await.map(drop).map_err(UpdateError::into_user_error)
-}
-
-fn result_of(view: &View, subject: &BackupSubject) -> BackupResult {
-    view.get(&subject.key()).cloned().unwrap_or_else(|| BackupResult::new(subject.clone()))
 }
 
 fn failure(transaction: &mut Transaction, subject: &BackupSubject, error: &UserError) -> BackupFailure {
@@ -306,16 +303,4 @@ fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSub
     for result in view.list::<BackupResult>().filter(is_spent) {
         transaction.delete::<BackupResult>(result.key());
     }
-}
-
-/// The newest backup of each copy that a service uses. Only those are shown, and the others may be many.
-fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVolume]) -> Vec<SavedVolume> {
-    let is_known = |copy: &&jaco_types::VolumeCopy| now.iter().chain(before).any(|saved| saved.volume == copy.volume);
-    let mut newest: Vec<SavedVolume> = Vec::new();
-    for copy in copies::with_data(view).filter(is_known).filter(|copy| copies::is_used(view, copy)) {
-        let found =
-            [now, before].into_iter().find_map(|saved| copies::find_saved(view, copy, saved.iter(), |saved| saved));
-        newest.extend(found.filter(|found| !newest.contains(found)).cloned());
-    }
-    newest
 }

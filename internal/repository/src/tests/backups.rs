@@ -266,3 +266,16 @@ async fn the_last_backup_of_a_volume_that_was_left_out_stays() {
     assert_eq!(rig.listed().await.len(), 14 + 1);
     rig.restore(|request| request.name = "shop/files".into()).await.1.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_backups_of_a_repository_count_again_when_the_cluster_returns_to_it() {
+    let rig = Rig::new().await;
+    rig.back_up().await.unwrap();
+    let volumes = rig.status().volumes;
+    let first = std::mem::take(&mut *rig.repository());
+    rig.init(|request| request.address = "/second".into()).await.unwrap();
+    assert_eq!(rig.status().volumes[0].saved_at_ms, None);
+    *rig.repository() = first;
+    rig.init(|_| {}).await.unwrap();
+    assert_eq!(rig.status().volumes, volumes);
+}

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use jaco_proto::v1::RestoreBackupRequest;
 use jaco_testkit::{deployed, deployment_name, hostname, service, service_name};
-use jaco_types::{DataOwner, DeploymentSpec, ErrorCode, NodeState, Placement, ReplicaIndex, VolumeCopy, Writer};
+use jaco_types::{
+    BackupResult, DataOwner, DeploymentSpec, ErrorCode, NodeState, Placement, ReplicaIndex, VolumeCopy, Writer,
+};
 use serde_json::{from_value, json};
 use tokio::time::sleep;
 
@@ -286,4 +288,34 @@ async fn a_named_volume_that_is_not_restored_is_an_error() {
         ErrorCode::DataMissing
     );
     assert!(rig.restore(of_dead_b).await.0.notes[0].starts_with("No replica waits for shop/db"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_was_copied_during_a_backup_learns_how_that_has_ended() {
+    let mut rig = Rig::new().await;
+    rig.disk("b").lock().is_full = true;
+    rig.back_up().await.unwrap_err();
+    rig.disk("b").lock().is_full = false;
+    let backup = rig.start_backup();
+    sleep(Duration::from_millis(500)).await;
+    let copied = Vec::from_iter(rig.view().list::<BackupResult>().cloned());
+    end_of(backup).await.1.unwrap();
+    let volumes = rig.status().volumes;
+    for result in copied {
+        rig.cluster.write(|transaction| _ = transaction.put(BackupResult { is_running: false, ..result })).unwrap();
+    }
+    assert_eq!(rig.status().warnings.len(), 1);
+    rig.shop = None;
+    rig.restore(of_shop).await.1.unwrap();
+    assert_eq!((rig.status().volumes, rig.status().warnings), (volumes, Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_does_not_hide_that_the_last_backup_has_failed() {
+    let rig = backed_up().await;
+    rig.disk("b").lock().is_full = true;
+    rig.back_up().await.unwrap_err();
+    rig.disk("b").lock().is_full = false;
+    rig.restore(of_shop).await.1.unwrap();
+    assert!(rig.status().warnings[0].starts_with("the last backup of shop has failed"));
 }

@@ -1,0 +1,78 @@
+//! Builds the records of results, from those before and from what a run or the repository tells.
+
+use jaco_state::{Retry, Transaction, UpdateError, View, update};
+use jaco_types::{
+    Actor, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, SavedVolume, Stored, UserError, VolumeCopy,
+};
+
+use crate::catalog::Catalog;
+use crate::{Backups, copies, settings};
+
+pub(crate) fn result_of(view: &View, subject: &BackupSubject) -> BackupResult {
+    view.get(&subject.key()).cloned().unwrap_or_else(|| BackupResult::new(subject.clone()))
+}
+
+/// The newest backup of each copy that a service uses. Only those are shown, and the others may be many.
+pub(crate) fn newest_volumes(view: &View, now: &[SavedVolume], before: &[SavedVolume]) -> Vec<SavedVolume> {
+    let is_known = |copy: &&VolumeCopy| now.iter().chain(before).any(|saved| saved.volume == copy.volume);
+    let mut newest: Vec<SavedVolume> = Vec::new();
+    for copy in copies::with_data(view).filter(is_known).filter(|copy| copies::is_used(view, copy)) {
+        let found =
+            [now, before].into_iter().find_map(|saved| copies::find_saved(view, copy, saved.iter(), |saved| saved));
+        newest.extend(found.filter(|found| !newest.contains(found)).cloned());
+    }
+    newest
+}
+
+/// Records the backups that the cluster does not know of. A restored store is from the beginning of its backup, and a repository that the
+/// cluster returns to has backups from before.
+///
+/// `read_in` is the view whose repository the catalog is of.
+pub(crate) async fn learn(backups: &Backups, read_in: &View, catalog: &Catalog) -> Result<(), UserError> {
+    let version = read_in.version::<BackupSettings>(CLUSTER_KEY);
+    let plan = |view: &View| -> Result<_, UserError> {
+        if view.version::<BackupSettings>(CLUSTER_KEY) != version {
+            return Ok(None);
+        }
+        let mut transaction = Transaction::new(Actor::System);
+        for result in newer_results(view, settings::settings(view)?, catalog) {
+            transaction.check_unchanged::<BackupResult>(&result.key(), view.version::<BackupResult>(&result.key()));
+            transaction.put(result);
+        }
+        if transaction.is_empty() {
+            return Ok(None);
+        }
+        transaction.check_unchanged::<BackupSettings>(CLUSTER_KEY, version);
+        Ok(Some(transaction))
+    };
+    update(&*backups.parts().store, Retry::default(), plan).await.map(drop).map_err(UpdateError::into_user_error)
+}
+
+fn newer_results(view: &View, settings: &BackupSettings, catalog: &Catalog) -> Vec<BackupResult> {
+    let store = catalog.backups.iter().find(|backup| backup.is_whole);
+    let mut found = Vec::from_iter(store.map(|backup| (BackupSubject::Store, backup.taken_at_ms, Vec::new())));
+    for name in copies::to_save(view, settings).into_keys() {
+        found.extend(catalog.backups.iter().find_map(|backup| {
+            let saved = backup.deployments.get(name).filter(|saved| saved.is_whole)?;
+            let volumes = saved.volumes.iter().map(|(_, volume)| volume.clone()).collect();
+            Some((BackupSubject::Volumes(name.clone()), backup.taken_at_ms, volumes))
+        }));
+    }
+    let mut results = Vec::new();
+    for (subject, began_at_ms, volumes) in found {
+        let before = result_of(view, &subject);
+        // restic keeps whole seconds.
+        let is_of_later_run = before.started_at_ms >= began_at_ms + 1000;
+        if before.is_running || is_of_later_run || before.succeeded_at_ms == Some(before.started_at_ms) {
+            continue;
+        }
+        let started_at_ms = before.started_at_ms.max(began_at_ms);
+        results.push(BackupResult {
+            started_at_ms,
+            succeeded_at_ms: Some(started_at_ms),
+            volumes: newest_volumes(view, &volumes, &before.volumes),
+            ..BackupResult::new(subject)
+        });
+    }
+    results
+}
