@@ -81,7 +81,7 @@ enum Command {
         #[arg(long)]
         yes: bool,
     },
-    /// Have this node write backup sets to a directory; without flags, show how.
+    /// Without a repository: have this node write backup sets to a directory.
     Schedule(schedule::Arguments),
 }
 

@@ -30,7 +30,7 @@ back_up_under_writes() {
     sql vault 'CREATE TABLE entries (id serial PRIMARY KEY)'
     soon answers
     sed 's/secret-of/wrong-of/' "$tests/backups/s3.env" >wrong.env
-    exits 9 'repository_unavailable' jaco backup init "$repository" --recovery-key-file ../recovery.key --login-file wrong.env
+    exits 9 'refuses the login' jaco backup init "$repository" --recovery-key-file ../recovery.key --login-file wrong.env
     lacks Warning jaco backup init "$repository" "${login[@]}"
     soon says files-0:./note.txt jaco backup status
 
@@ -57,6 +57,8 @@ drop_the_table() {
 
 restore_beside() {
     jaco backup restore vault --at "$(cat before-the-drop)" --as earlier --yes
+    until jaco exec earlier/db pg_isready --host localhost; do sleep 1; done
+    says 'CREATE TABLE' jaco exec earlier/db pg_dump --username postgres --table entries
     has_every_row earlier
     has_its_files earlier
     refuses 'does not exist' sql vault 'TABLE entries'
@@ -84,6 +86,7 @@ replace_the_dead_server() {
     soon says 'host2*DOWN' jaco node list
     exits 7 'on host2' jaco backup now vault
     says 'the last backup of vault has failed' jaco status
+    says 'jaco backup restore --node' jaco status
     says 'host2 → host*is lost: up to*Restored vault/data' jaco backup restore --node host2 --yes
     has_every_row vault
     has_its_files vault
@@ -106,6 +109,7 @@ restore_its_volumes() {
     soon says data_missing jaco status vault -o json
     lacks vault-db docker ps --all
     jaco backup restore --missing --yes
+    lacks 'has failed' jaco backup status
     has_every_row vault
     has_its_files vault
     exits 7 paused jaco backup now

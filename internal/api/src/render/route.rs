@@ -7,7 +7,8 @@ use std::time::Duration;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaState, Route, RouteOptions, UserError,
+    BackupSettings, DeploymentSpec, ErrorCode, Node, ReplicaDesired, ReplicaObserved, ReplicaState, Route,
+    RouteOptions, UserError,
 };
 
 use crate::replica_reports::is_lost;
@@ -63,10 +64,14 @@ pub(crate) fn lost_nodes_remark(view: &View) -> Option<v1::Remark> {
         return None;
     }
     let names = lost.join(", ");
-    let text = format!(
-        "{names} {} down; a node that never comes back is removed by `jaco node remove <hostname> --force`, which gives up the data on it",
+    let mut text = format!(
+        "{names} {} down; a node that never comes back is removed by `jaco node remove <hostname> --force`, \
+         which gives up the data on it",
         if lost.len() == 1 { "is" } else { "are" }
     );
+    if view.count::<BackupSettings>() > 0 {
+        text += ". Before that, `jaco backup restore --node <hostname>` brings its volumes from the backups";
+    }
     let error = UserError::new(ErrorCode::NodeDown, text).with("hostnames", names);
     Some(jaco_proto::remark_to_wire(v1::remark::Severity::Warning, error))
 }

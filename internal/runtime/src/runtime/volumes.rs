@@ -322,7 +322,15 @@ impl Runtime {
                 .services
                 .get(&wanted.desired.service)
                 .map_or(&[][..], |service| &service.container.hooks.pre_backup);
-            hooks::run(self.engine(), container, "pre_backup", commands, PRE_BACKUP_LIMIT).await?;
+            // The command's output is not quoted, as that of a dump may be anything.
+            let id = &wanted.desired.id;
+            let with_replica = |error: UserError| UserError {
+                message: format!("{} in {id}; try it with `jaco exec {id}`", error.message),
+                ..error
+            };
+            hooks::run(self.engine(), container, "pre_backup", commands, PRE_BACKUP_LIMIT)
+                .await
+                .map_err(with_replica)?;
             has_run |= !commands.is_empty();
         }
         Ok(has_run)
