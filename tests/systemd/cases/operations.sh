@@ -44,25 +44,33 @@ backups_come_by_themselves_and_are_verified() {
     soon all_ready 1
 }
 
+# It has no schedule, so that no case meets a backup that it has not asked for.
+make_repository() {
+    local host
+    cp /usr/bin/restic /usr/lib/openssh/sftp-server "$shared"
+    for host in 1 2 3; do on $host install /shared/restic /shared/sftp-server /usr/local/bin; done
+    says 'repository at' on 1 jaco backup init /var/lib/backups --node node1 --recovery-key-file /shared/recovery.key
+    on 1 jaco backup set --off >/dev/null
+}
+
 # The fresh host is a trial beside the living cluster, and has a copy of its repository.
 one_command_restores_the_cluster_on_a_fresh_host() {
-    local host restore=(jaco restore --repository /var/lib/backups --recovery-key-file /shared/recovery.key --yes)
-    new_host 4 bookworm
-    install_on 4 "$installed" >/dev/null
-    exits 9 'restic is not installed' on 4 "${restore[@]}"
-    cp /usr/bin/restic /usr/lib/openssh/sftp-server "$shared"
-    for host in 1 2 3 4; do on $host install /shared/restic /shared/sftp-server /usr/local/bin; done
+    local restore=(jaco restore --repository /var/lib/backups --recovery-key-file /shared/recovery.key --yes)
+    new_host 6 bookworm
+    install_on 6 "$installed" >/dev/null
+    exits 9 'restic is not installed' on 6 "${restore[@]}"
+    make_repository
+    on 6 install /shared/restic /shared/sftp-server /usr/local/bin
     soon on 1 jaco exec shop/db /bin/sh -c 'echo saved >/data/file'
-    says 'Made a repository' on 1 jaco backup init /var/lib/backups --node node1 --recovery-key-file /shared/recovery.key
     says 'Saved shop' on 2 jaco backup now
-    on 1 tar -C /var/lib -c backups | on 4 tar -C /var/lib -x
+    on 1 tar -C /var/lib -c backups | on 6 tar -C /var/lib -x
 
     exits 7 'belongs to the cluster' on 1 "${restore[@]}"
-    says 'Restored shop/data on node4' on 4 "${restore[@]}"
-    soon says saved on 4 jaco exec shop/db /bin/cat /data/file
-    says 'backups are paused' on 4 jaco status
-    unit_is 4 jaco.service UnitFileState enabled
-    power_cut 4
+    says 'Restored shop/data on node6' on 6 "${restore[@]}"
+    soon says saved on 6 jaco exec shop/db /bin/cat /data/file
+    says 'backups are paused' on 6 jaco status
+    unit_is 6 jaco.service UnitFileState enabled
+    power_cut 6
 }
 
 query() { outside curl -fsS localhost:9090/api/v1/query --data-urlencode "query=$1" | jq -er '.data.result[0].value[1]'; }
@@ -70,6 +78,7 @@ scrape() { outside curl -sS --cacert "$work/prometheus/jaco-ca.crt" -o /dev/null
 
 prometheus_finds_nodes_and_workloads() {
     local folder=$work/prometheus prometheus expression name unmeasured='^$'
+    make_repository
     cp -r packaging/monitoring "$folder"
     on 1 jaco token issue --name prometheus --role viewer -q >"$folder/jaco.token"
     on 1 cat /var/lib/jaco/node/ca.crt >"$folder/jaco-ca.crt"
