@@ -16,11 +16,14 @@ const TESTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// See `.ci/install`.
 const CONDA: &str = "/var/cache/jaco-lab/conda/bin";
 
+/// They are timed, as a freeze has a limit, and a backup ends with the term of its leader.
 pub(crate) const CASES: &[Case<Fixture>] = cases![
+    #[Timed]
     self::dumps_reach_a_directory_and_sftp_and_each_fault_of_the_repository_is_named,
     #[Soak]
     self::the_recipe_for_mariadb_gives_a_dump_that_loads,
     // It ends the cluster, so it comes last.
+    #[Timed]
     self::postgres_has_every_row_after_a_dropped_table_a_dead_server_and_a_lost_cluster,
 ];
 
