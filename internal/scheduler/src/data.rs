@@ -4,6 +4,7 @@
 //! node they would start with empty volumes. Each node has a volume of its own under a name, so two replicas may have their
 //! data on different nodes.
 
+pub(crate) mod awaited;
 mod binding;
 mod data_mounts;
 mod homes;

@@ -54,8 +54,10 @@ pub use reach::{closed_repositories, judge_image_names, judge_reach, judge_unpin
 pub use rollback::{RolledBack, rollback};
 pub(crate) use rollouts::abort;
 pub use rollouts::{RolloutCommand, command_rollouts, run_job};
-pub use volume_copies::{CopyChoice, check_keeps_volumes, forget_copy};
+pub use volume_copies::{CopyChoice, check_keeps_volumes, forget_copy, take_restored};
 pub use volumes::{VolumeMove, data_nodes, needs_copy, one_off_node};
+
+pub use crate::data::awaited::{copies_to_await, has_heir, heir_on, is_awaited_by, is_of_host};
 
 use jaco_state::View;
 use jaco_types::{Deployment, DeploymentName, ErrorCode, UserError};

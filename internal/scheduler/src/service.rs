@@ -201,7 +201,12 @@ impl<'a> ServicePlanner<'a, '_, '_> {
                 (Some(replica), ..) => self.refresh(cluster, replica),
             }
         }
-        if let Some(why) = unplaced.iter().find_map(|place| self.input.ties.missing_data(place.number)) {
+        let ties = &self.input.ties;
+        let missing_data = |place: &&Place<'a>| match place.pinned {
+            Some(node) => ties.waiting_nodes.get(&node),
+            None => ties.missing_data(place.number).or(ties.waiting_nodes.values().next()),
+        };
+        if let Some(why) = unplaced.iter().find_map(missing_data) {
             self.plan.obstacle = Some(Obstacle::DataMissing(why.clone()));
         }
         let count = unplaced.len() - self.waiting;

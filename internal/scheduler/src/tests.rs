@@ -3,6 +3,7 @@
 //! Plans are committed to a [`MemoryStore`], and [`World`] acts for the nodes.
 
 mod affinity;
+mod awaited;
 mod copies;
 mod data;
 mod dependencies;

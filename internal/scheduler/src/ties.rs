@@ -25,6 +25,8 @@ pub(crate) struct Ties<'a> {
     pub(crate) excluded: Excluded<'a>,
     /// The data of its replicas, by their number.
     pub(crate) data: BTreeMap<u32, ReplicaData>,
+    /// The nodes on which it waits for the data of a lost host, each with the reason.
+    pub(crate) waiting_nodes: BTreeMap<NodeId, String>,
 }
 
 impl<'a> Ties<'a> {
@@ -61,7 +63,8 @@ impl<'a> Ties<'a> {
         let of_service = |(name, excluded)| {
             let data = data.remove(name).unwrap_or_default();
             let (is_companion, is_awaited) = (all_companions.contains(name), spec.awaits_end_of(name));
-            (name, Ties { is_companion, is_awaited, shared_node: shared.of(name), excluded, data })
+            let waiting_nodes = data::awaited::waiting_nodes(view, spec, name);
+            (name, Ties { is_companion, is_awaited, shared_node: shared.of(name), excluded, data, waiting_nodes })
         };
         excluded.into_iter().map(of_service).collect()
     }

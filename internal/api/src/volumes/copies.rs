@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_controlplane::{CopyChoice, data_nodes, find_node, namesake_on, needs_copy, node_name};
+use jaco_controlplane::{CopyChoice, data_nodes, find_node, is_awaited_by, namesake_on, needs_copy, node_name};
 use jaco_proto::{from_status, v1};
 use jaco_state::{Retry, UpdateError, View, update};
 use jaco_types::{
@@ -206,7 +206,7 @@ fn users_of_unnamed(view: &View, copy: &VolumeCopy, is_there: bool) -> Vec<Strin
         let replicas = stopped.map_or_else(|| deployment.replicas_of(name, service), |stopped| stopped.replicas);
         let has_replica = owner.index.number().map_or(is_global, |number| !is_global && number < replicas);
         let is_needed = !is_global && service.reschedule != Reschedule::Always && copy.is_written;
-        copy.is_for(spec, name) && has_replica && (is_there || is_needed)
+        copy.is_for(spec, name) && has_replica && (is_there || is_needed || is_awaited_by(view, spec, name, copy))
     });
     let mut users = Vec::from_iter(users.map(|(name, _)| name.to_string()));
     // During a rollout the replica of a removed service may still run.

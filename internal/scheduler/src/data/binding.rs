@@ -166,6 +166,10 @@ impl Binding<'_> {
         self.service.reschedule != Reschedule::Always && !self.cluster.gives_up_volumes(node)
     }
 
+    fn awaits_restore(&self, data: Recorded<'_>, number: u32, node: NodeId) -> bool {
+        self.copy_of(data, number, node).awaits_restore
+    }
+
     /// The record of a replica's data on a node, also if none is stored.
     fn copy_of(&self, data: Recorded<'_>, number: u32, node: NodeId) -> VolumeCopy {
         let stored = self.view.copy_on(&data.name(self.view, self.spec, (self.name, number), node), node);
@@ -192,7 +196,7 @@ impl Binding<'_> {
     }
 
     fn add_home(&mut self, mount: &DataMount<'_>, number: u32, Home { node, whose }: Home) {
-        let awaited = mount.recorded.filter(|_| self.waits_for(node));
+        let awaited = mount.recorded.filter(|data| self.waits_for(node) || self.awaits_restore(*data, number, node));
         // Below feature level 7 nobody could give up a copy that is there.
         let is_own = mount.is_written && matches!(whose, Whose::Own | Whose::Former) && self.view.records_volumes();
         let own = awaited.filter(|_| is_own);
@@ -214,7 +218,7 @@ impl Binding<'_> {
     }
 
     fn add_unnamed(&mut self, number: u32, copy: &VolumeCopy) {
-        let is_awaited = self.waits_for(copy.node);
+        let is_awaited = self.waits_for(copy.node) || copy.awaits_restore;
         if is_awaited && self.cluster.is_leaving(copy.node) {
             self.missing.entry(number).or_insert_with(|| Missing::Lost(copy.clone()));
         } else if is_awaited && !self.is_in_manifest(copy.node) {

@@ -2,8 +2,8 @@
 
 use jaco_state::View;
 use jaco_types::{
-    DeploymentSpec, Mount, NodeId, Placeholder, ServiceName, ServiceSpec, VolumeCopy, VolumeName, Writer, is_data_path,
-    store_key,
+    DeploymentSpec, Hostname, Mount, Node, NodeId, Placeholder, Placement, ReplicaIndex, ServiceName, ServiceSpec,
+    Tombstone, VolumeCopy, VolumeName, Writer, is_data_path, store_key,
 };
 
 /// The name that identifies a volume within its deployment: the engine's name where the user gave one, else the key.
@@ -159,7 +159,32 @@ pub(crate) fn renamed_on(view: &View, copy: &VolumeCopy, node: NodeId) -> Option
         let data = mounts.filter_map(|mount| mount.recorded).find(|data| data.is_copy(view, spec, replica, copy))?;
         Some(data.unused_copy(view, spec, replica, node))
     };
-    copy.writers.iter().find_map(of_writer).filter(|other| other.volume != copy.volume)
+    let of_host = || renamed_for_host(view, copy, node).filter(|_| copy.awaits_restore);
+    copy.writers.iter().find_map(of_writer).or_else(of_host).filter(|other| other.volume != copy.volume)
+}
+
+/// The same for the copy of a global service, which has no writers.
+fn renamed_for_host(view: &View, copy: &VolumeCopy, node: NodeId) -> Option<VolumeCopy> {
+    let spec = view.active_spec(&copy.deployment)?;
+    let old_host = &view.get::<Tombstone>(&copy.node.to_string())?.hostname;
+    let new_host = &view.get::<Node>(&node.to_string())?.hostname;
+    for (name, service) in spec.services.iter().filter(|(_, service)| is_global(service)) {
+        for pattern in service.container.volumes().map(|key| spec.engine_volume(key)) {
+            let filled = |host: &Hostname| {
+                let index = ReplicaIndex::Host(host.clone());
+                Placeholder::fill(&pattern, |part| part.value_in_name(&spec.name, name, &index, host.as_str()))
+            };
+            if filled(old_host) == copy.volume {
+                return Some(VolumeCopy::new(filled(new_host), node, spec.name.clone(), filled(new_host)));
+            }
+        }
+    }
+    None
+}
+
+/// Whether a service is global, or was before it was stopped.
+pub(crate) fn is_global(service: &ServiceSpec) -> bool {
+    *service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement) == Placement::Global
 }
 
 /// What takes the place of a volume or a path on a node, if that has another name there.

@@ -273,6 +273,7 @@ pub(crate) fn is_left_behind(view: &View, copy: &VolumeCopy) -> bool {
     let mut here = view.on_node::<ReplicaDesired>(copy.node);
     copy.is_written
         && !copy.is_older
+        && !copy.awaits_restore
         && !copy.is_host_path()
         && copy.writers.is_empty()
         && !here.any(|replica| mounts(view, replica, &copy.volume))

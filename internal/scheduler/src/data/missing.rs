@@ -1,7 +1,7 @@
 //! Says why a replica waits for its data, and what ends the wait.
 
 use jaco_state::View;
-use jaco_types::{Node, NodeId, ReplicaDesired, Tombstone, VolumeCopy};
+use jaco_types::{BackupSettings, Node, NodeId, ReplicaDesired, Tombstone, VolumeCopy};
 
 use super::data_mounts::has_filled_name;
 
@@ -60,7 +60,13 @@ impl Missing {
             Missing::Lost(copy) => {
                 let host = node_name(view, copy.node);
                 let kind = if copy.is_host_path() { "path" } else { "volume" };
-                format!("the {kind} {} was on {host}, which has left the cluster; {}", copy.name(), copy.ways_out())
+                let may_be_saved = !copy.is_external && view.count::<BackupSettings>() > 0;
+                let from_backup = if may_be_saved { "run `jaco backup restore --missing`, or " } else { "" };
+                format!(
+                    "the {kind} {} was on {host}, which has left the cluster; {from_backup}{}",
+                    copy.name(),
+                    copy.ways_out()
+                )
             }
             Missing::LeftOut(copy) => elsewhere(copy, "which the service's `hosts` leave out"),
             Missing::Apart(copy) if copy.is_host_path() => {

@@ -1,9 +1,9 @@
 //! Asks about copies that nodes have reported while the replicas work with others, as after an upgrade or a restore of the cluster. Pure.
 
 use jaco_state::View;
-use jaco_types::{DeploymentSpec, Node, Placement, Reschedule, ServiceSpec, VolumeCopy};
+use jaco_types::{DeploymentSpec, Node, Reschedule, ServiceSpec, VolumeCopy};
 
-use super::data_mounts::DataMount;
+use super::data_mounts::{DataMount, is_global};
 use super::homes::{copies, is_left_behind};
 use super::missing::node_name;
 
@@ -11,10 +11,7 @@ use super::missing::node_name;
 /// what runs is left alone.
 pub fn question_about_copies(view: &View, spec: &DeploymentSpec) -> Option<String> {
     // These leave copies on many nodes by design.
-    let roams = |service: &ServiceSpec| {
-        let placement = service.stopped.as_ref().map_or(&service.placement, |stopped| &stopped.placement);
-        *placement == Placement::Global || service.reschedule == Reschedule::Always
-    };
+    let roams = |service: &ServiceSpec| is_global(service) || service.reschedule == Reschedule::Always;
     let is_on_member = |copy: &&VolumeCopy| view.version::<Node>(&copy.node.to_string()).is_some();
     let held = spec.volumes.keys().filter(|key| spec.holds_its_data(key));
     let all = held.flat_map(|key| copies(view, spec, &DataMount::of_volume(spec, key, true)));

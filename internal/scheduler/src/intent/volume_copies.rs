@@ -8,6 +8,7 @@ use jaco_types::{
 };
 
 use crate::cluster::{Availability, Cluster};
+use crate::data::awaited::heir_on;
 use crate::data::{has_filled_name, is_left_behind, is_listed, mounts, node_name, renamed_on, writers_without_home};
 use crate::facts::Facts;
 
@@ -41,6 +42,32 @@ fn put_newest(transaction: &mut Transaction, view: &View, copy: VolumeCopy) {
 pub(super) fn replace_copy(transaction: &mut Transaction, view: &View, old: &VolumeCopy, new: VolumeCopy) {
     put(transaction, view, old.superseded());
     put_newest(transaction, view, new);
+}
+
+/// Makes restored copies the valid ones in the place of those that were lost with the cluster. `restored` has each lost copy with its new
+/// node. It is one transaction, so that the volumes of one host cannot end on two nodes.
+///
+/// Errors: `conflict` if an operator has given one up meanwhile.
+pub fn take_restored(view: &View, restored: &[(&VolumeCopy, NodeId)], actor: &str) -> Result<Transaction, UserError> {
+    let (mut transaction, mut replicas) = (Transaction::new(actor), BTreeSet::new());
+    for (lost, node) in restored {
+        let Some(lost) = view.copy_on(&lost.volume, lost.node).filter(|copy| copy.awaits_restore) else {
+            let text = format!("{} was given up or restored meanwhile; see `jaco volume list`", lost.name());
+            return Err(UserError::new(ErrorCode::Conflict, text));
+        };
+        check_keeps_volumes(view, *node)?;
+        transaction.check_unchanged::<VolumeCopy>(lost.key(), view.version::<VolumeCopy>(&lost.key()));
+        transaction.delete::<VolumeCopy>(lost.key());
+        put_newest(&mut transaction, view, heir_on(view, lost, *node));
+        let on_lost_node = view.on_node::<ReplicaDesired>(lost.node);
+        replicas.extend(on_lost_node.filter(|replica| mounts(view, replica, &lost.volume)).map(|replica| &replica.id));
+        let hosts = [("host", node_name(view, *node)), ("instead_of", node_name(view, lost.node))];
+        transaction.audit("volume_use", hosts.into_iter().chain([("volume", lost.volume.clone())]));
+    }
+    for id in replicas {
+        transaction.delete::<ReplicaDesired>(id.as_str());
+    }
+    Ok(transaction)
 }
 
 /// Deletes the record of a copy that is gone; `None` if there is none.

@@ -11,6 +11,7 @@ use jaco_types::{
 
 use super::volume_copies::{put, replace_copy, waits_for_data};
 use crate::cluster::Cluster;
+use crate::data::awaited::{is_awaited_by, waiting_nodes};
 use crate::data::{DataMount, data_mounts, engine_name, homes, mounts, own_key};
 use crate::dependencies::companions;
 use crate::facts::Facts;
@@ -303,6 +304,10 @@ pub fn data_nodes(view: &View, spec: &DeploymentSpec, service: &ServiceName, vol
 
 /// Whether a service cannot do without the copy on this node. That of a replica which was scaled away does not count.
 pub fn needs_copy(view: &View, spec: &DeploymentSpec, name: &ServiceName, volume: &VolumeName, node: NodeId) -> bool {
+    let mut here = view.on_node::<VolumeCopy>(node).filter(|copy| spec.is_volume_of(volume, &copy.volume));
+    if here.any(|copy| is_awaited_by(view, spec, name, copy)) {
+        return true;
+    }
     let Some(service) = spec.services.get(name).filter(|service| service.reschedule != Reschedule::Always) else {
         return false;
     };
@@ -358,5 +363,10 @@ pub fn one_off_node(
                 .filter(|node| !excluded.contains_key(&node.id) && is_listed(node.hostname))
                 .map(|node| node.id),
         );
-    nodes.next().ok_or_else(|| conflict(format!("no node can run service {name}; see `jaco status {}`", spec.name)))
+    let waiting = waiting_nodes(view, spec, name);
+    let node = nodes.find(|node| !waiting.contains_key(node));
+    node.ok_or_else(|| match waiting.values().next() {
+        Some(why) => UserError::new(ErrorCode::DataMissing, why.clone()),
+        None => conflict(format!("no node can run service {name}; see `jaco status {}`", spec.name)),
+    })
 }

@@ -110,6 +110,10 @@ impl JobPlanner<'_> {
         if let Some(ambiguous) = data::ambiguous(pass.view, spec, &self.job.name, service) {
             return Err(ambiguous.described(pass.view));
         }
+        if let Some(why) = data::awaited::missed_by_job(pass.view, spec, &self.job.name) {
+            return Err(why);
+        }
+        let waiting = data::awaited::waiting_nodes(pass.view, spec, &self.job.name);
         let excluded = admission::excluded(pass.view, cluster, spec, service);
         let request = PlacementRequest {
             service,
@@ -118,9 +122,10 @@ impl JobPlanner<'_> {
             counts: BTreeMap::new(),
         };
         let willing = cluster.eligible().filter(|node| request.refusal(cluster, node).is_none());
-        let node = willing
-            .min_by_key(|node| node.load.replicas)
-            .ok_or_else(|| format!("no node takes it: {}", request.summary(cluster)))?;
+        let node = willing.filter(|node| !waiting.contains_key(&node.id)).min_by_key(|node| node.load.replicas);
+        let node = node.ok_or_else(|| {
+            waiting.into_values().next().unwrap_or_else(|| format!("no node takes it: {}", request.summary(cluster)))
+        })?;
         let record = ReplicaDesired {
             id: run.replica.clone(),
             deployment: deployment.name.clone(),

@@ -144,6 +144,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
     /// Whether a place's replica may go to a node. `owner` is its [`ServicePlanner::preferred_owner`].
     pub(super) fn may_go_to(&self, owner: Option<NodeId>, place: &Place<'a>, node: NodeId) -> bool {
         !self.input.ties.excluded.contains_key(&node)
+            && !self.input.ties.waiting_nodes.contains_key(&node)
             && self.input.ties.missing_data(place.number).is_none()
             && self.input.ties.data.get(&place.number).is_none_or(|data| !data.older.contains(&node))
             && self.bonds.allow(place.number, node)

@@ -17,6 +17,10 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             Placement::Spread | Placement::Pack | Placement::Hosts(_) => self.numbered_places(),
         };
         for place in &mut places {
+            // A new node may have the name of one that is gone, and so its replica has the id of that one's.
+            if by_id.get(&place.id).is_some_and(|record| place.pinned.is_some_and(|node| node != record.node)) {
+                continue;
+            }
             place.replica = by_id.remove(&place.id).map(|record| self.existing_replica(cluster, place.number, record));
         }
         (places, by_id.into_values().collect())
@@ -130,6 +134,7 @@ impl<'a> ServicePlanner<'a, '_, '_> {
             }
             let owner = self.preferred_owner(cluster, place);
             let node = match place.pinned {
+                Some(node) if self.input.ties.waiting_nodes.contains_key(&node) => None,
                 Some(node) if cluster.get(node).is_some_and(|node| node.lack(&self.need).is_some()) => None,
                 Some(node) => {
                     cluster.add_load(node, &self.need);

@@ -37,6 +37,10 @@ pub struct VolumeCopy {
     /// The cluster has not made it, so its node does not list it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_external: bool,
+    /// It was lost with its cluster, and the repository has it. So also the services wait for it that go on without the data of one lost
+    /// node: global ones, and those with `reschedule: always`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub awaits_restore: bool,
     /// The archive of the project that its node has unpacked into it last.
     #[serde(default, skip_serializing_if = "is_default")]
     pub seed: Option<BlobId>,
@@ -120,6 +124,7 @@ impl VolumeCopy {
             is_older: false,
             is_written: false,
             is_external: false,
+            awaits_restore: false,
             seed: None,
             writers: BTreeSet::new(),
             owner: None,
@@ -221,7 +226,7 @@ impl VolumeCopy {
 
     /// The record after another copy has taken its place.
     pub fn superseded(&self) -> Self {
-        VolumeCopy { is_older: true, writers: BTreeSet::new(), ..self.clone() }
+        VolumeCopy { is_older: true, awaits_restore: false, writers: BTreeSet::new(), ..self.clone() }
     }
 
     /// Why no container may start on it. `is_there` says whether the node still has its content.

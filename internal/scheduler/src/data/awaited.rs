@@ -1,0 +1,139 @@
+//! Finds the copies that a cluster waits for after its restore from a repository, of services that would else start without them. Pure.
+//!
+//! The restore sets [`VolumeCopy::awaits_restore`]. A numbered replica then waits for its own copy, like any other. A global service has
+//! had a copy on each host, and the new hosts may have other names. So it waits on each node that has not inherited one, until none is left.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jaco_state::View;
+use jaco_types::{
+    BackupSettings, CLUSTER_KEY, DataOwner, DeploymentSpec, Node, NodeId, ReplicaIndex, Reschedule, ServiceName,
+    ServiceSpec, VolumeCopy,
+};
+
+use super::data_mounts::{data_mounts, is_global, renamed_on};
+use super::homes::homes;
+use super::missing::Missing;
+
+/// The copies that get the mark if this state is restored. `saved` has the volumes that the repository has a backup of.
+pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v VolumeCopy> {
+    let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Vec::new() };
+    let is_saved = |copy: &&VolumeCopy| {
+        copy.is_written && !copy.is_older && saved.contains(&copy.volume) && !settings.left_out.contains(&copy.name())
+    };
+    let is_wanted = |copy: &&VolumeCopy| {
+        let Some(spec) = spec_of(view, copy) else { return false };
+        // A share outlives the cluster.
+        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
+            return false;
+        }
+        users(view, spec, copy).any(|(name, service)| {
+            if is_global(service) {
+                return view.version::<Node>(&copy.node.to_string()).is_some();
+            }
+            service.reschedule == Reschedule::Always && is_home(view, spec, (name, service), copy)
+        })
+    };
+    view.list::<VolumeCopy>().filter(is_saved).filter(is_wanted).collect()
+}
+
+/// Whether a service cannot do without a marked copy. A global one can, once each of its nodes has inherited another.
+pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, copy: &VolumeCopy) -> bool {
+    let Some((_, service)) = users(view, spec, copy).find(|(user, _)| *user == name && copy.awaits_restore) else {
+        return false;
+    };
+    if !is_global(service) {
+        return is_home(view, spec, (name, service), copy);
+    }
+    let may_run = |node: &&Node| !node.cordoned && service.node_rules.unmet_by(node).is_none();
+    let nodes = Vec::from_iter(view.list::<Node>().filter(may_run));
+    nodes.is_empty() || nodes.iter().any(|node| !has_heir(view, copy, node.id))
+}
+
+/// Whether it is the data that a global service has had on one host.
+pub fn is_of_host(view: &View, copy: &VolumeCopy) -> bool {
+    spec_of(view, copy).is_some_and(|spec| users(view, spec, copy).any(|(_, service)| is_global(service)))
+}
+
+/// The record that takes the place of a marked copy on a node.
+pub fn heir_on(view: &View, lost: &VolumeCopy, node: NodeId) -> VolumeCopy {
+    let heir = VolumeCopy { node, awaits_restore: false, ..lost.clone() };
+    let of_host = lost.owner.as_ref().filter(|owner| owner.index.number().is_none());
+    if let Some((owner, member)) = of_host.zip(view.get::<Node>(&node.to_string())) {
+        let owner = DataOwner { index: ReplicaIndex::Host(member.hostname.clone()), ..owner.clone() };
+        let VolumeCopy { source, owner, .. } =
+            VolumeCopy::unnamed(lost.volume.clone(), node, lost.deployment.clone(), owner);
+        return VolumeCopy { source, owner, ..heir };
+    }
+    match renamed_on(view, lost, node) {
+        Some(VolumeCopy { volume, source, .. }) => VolumeCopy { volume, source, ..heir },
+        None => heir,
+    }
+}
+
+/// Whether a node has a copy in the place of this one. A record without a generation is only the node's report of a restore that has not
+/// ended.
+pub fn has_heir(view: &View, lost: &VolumeCopy, node: NodeId) -> bool {
+    let heir = heir_on(view, lost, node);
+    view.on_node::<VolumeCopy>(node).any(|copy| copy.is_rival_of(&heir) && !copy.is_older && copy.generation > 0)
+}
+
+/// The nodes on which a service must not start, as they may still inherit the data of a host. Each has the reason.
+pub(crate) fn waiting_nodes(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> BTreeMap<NodeId, String> {
+    let lost = Vec::from_iter(marked(view, spec, name).filter(|copy| is_of_host(view, copy)));
+    let reason = |node: &Node| {
+        let copy = lost.iter().find(|copy| !has_heir(view, copy, node.id))?;
+        Some((node.id, Missing::Lost((*copy).clone()).described(view)))
+    };
+    view.list::<Node>().filter_map(reason).collect()
+}
+
+/// Why a job must not run on any node: a replica's volume that it mounts is not back.
+pub(crate) fn missed_by_job(view: &View, spec: &DeploymentSpec, name: &ServiceName) -> Option<String> {
+    let is_missed = |copy: &&VolumeCopy| {
+        copy.owner.is_none()
+            && !is_of_host(view, copy)
+            && spec.services.keys().any(|user| is_awaited_by(view, spec, user, copy))
+    };
+    marked(view, spec, name).find(is_missed).map(|copy| Missing::Lost(copy.clone()).described(view))
+}
+
+fn marked<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> impl Iterator<Item = &'v VolumeCopy> {
+    view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore && view.has_data_in(spec, name, &copy.volume))
+}
+
+/// Another deployment may have taken a volume over by its name.
+fn spec_of<'v>(view: &'v View, copy: &VolumeCopy) -> Option<&'v DeploymentSpec> {
+    view.active_spec(copy.writers.first().map_or(&copy.deployment, |writer| &writer.deployment))
+}
+
+/// The services that would mount a copy. Data without a name counts only while a replica of the service's kind has it.
+fn users<'s>(
+    view: &View,
+    spec: &'s DeploymentSpec,
+    copy: &VolumeCopy,
+) -> impl Iterator<Item = (&'s ServiceName, &'s ServiceSpec)> {
+    spec.services.iter().filter(move |(name, service)| {
+        let has_owner =
+            |owner: &DataOwner| !copy.writers.is_empty() && owner.index.number().is_none() == is_global(service);
+        copy.owner.as_ref().is_none_or(has_owner) && view.has_data_in(spec, name, &copy.volume)
+    })
+}
+
+/// Whether a numbered replica of the service has its data in this copy. One that was scaled away does not count.
+fn is_home(
+    view: &View,
+    spec: &DeploymentSpec,
+    (name, service): (&ServiceName, &ServiceSpec),
+    copy: &VolumeCopy,
+) -> bool {
+    let replicas = service.stopped.as_ref().map_or(service.replicas, |stopped| stopped.replicas).max(1);
+    if let Some(owner) = &copy.owner {
+        return owner.index.number().is_some_and(|number| number < replicas);
+    }
+    data_mounts(spec, service).any(|mount| {
+        homes(view, spec, name, &mount).range(..replicas).any(|(number, home)| {
+            home.node == copy.node && mount.recorded.is_some_and(|data| data.is_copy(view, spec, (name, *number), copy))
+        })
+    })
+}
