@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use jaco_scheduler::intent::needs_copy;
+use jaco_scheduler::intent::{is_awaited_by, is_of_host, needs_copy};
 use jaco_state::View;
 use jaco_types::{
     BackupSettings, DeploymentName, Node, NodeId, NodeState, NodeStatus, Reschedule, SavedVolume, ServiceName,
@@ -21,7 +21,9 @@ pub(crate) fn to_save<'v>(
 ) -> BTreeMap<&'v DeploymentName, Vec<&'v VolumeCopy>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for copy in with_data(view).filter(|copy| !settings.left_out.contains(&copy.name())) {
-        if !is_lost(view, copy.node) || is_needed(view, copy) {
+        // The other hosts of a global service have whole data without it.
+        let is_left_by_host = copy.awaits_restore && is_of_host(view, copy);
+        if !is_lost(view, copy.node) || (is_needed(view, copy) && !is_left_by_host) {
             found.entry(deployment_of(copy)).or_default().push(copy);
         }
     }
@@ -58,6 +60,7 @@ pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
     let Some(spec) = view.active_spec(deployment_of(copy)) else { return false };
     spec.services.iter().any(|(name, service)| match &copy.owner {
+        Some(_) if copy.awaits_restore => is_awaited_by(view, spec, name, copy),
         Some(owner) => {
             let has_replica = owner.index.number().is_some_and(|number| number < replicas_of(service));
             has_replica

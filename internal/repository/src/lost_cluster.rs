@@ -6,6 +6,7 @@ use std::sync::Arc;
 use jaco_controlplane::FoundRepository;
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1;
+use jaco_scheduler::intent::copies_to_await;
 use jaco_state::View;
 use jaco_types::{ErrorCode, SavedVolume, UserError};
 
@@ -32,16 +33,19 @@ impl LostCluster {
     pub async fn open(address: &str, login: v1::RepositoryLogin, key: &RecoveryKey) -> Result<LostCluster, UserError> {
         let address = Address::parse(address)?;
         let secrets = Secrets::of_login(&address, login)?;
-        let repository = FoundRepository {
-            address: address.to_string(),
-            is_directory: address.is_directory(),
-            secrets: secrets.with_password(&key.repository_password()).to_text()?,
-        };
+        let own_secrets = secrets.with_password(&key.repository_password()).to_text()?;
         let access = Access { address, other_node: None, secrets: secrets.with_password(&key.reveal()) };
         // It gives up on a server that does not answer much sooner than the listing would.
         restic(&access, &Command::Open).await?;
         let catalog =
             Catalog::read(&restic(&access, &Command::Snapshots).await?, &cluster_key(&key.public().to_string()))?;
+        let saved = catalog.backups.iter().flat_map(|backup| backup.deployments.values());
+        let repository = FoundRepository {
+            address: access.address.to_string(),
+            is_directory: access.address.is_directory(),
+            secrets: own_secrets,
+            volumes: saved.flat_map(|saved| &saved.volumes).map(|(_, saved)| saved.volume.clone()).collect(),
+        };
         Ok(LostCluster { access, repository, catalog })
     }
 
@@ -70,8 +74,8 @@ impl LostCluster {
 
     /// The volumes for which the replicas of a restored store will wait, each with its newest backup if it has one.
     pub fn needed_volumes(&self, view: &View, at_ms: Option<u64>) -> Vec<(String, Option<&SavedVolume>)> {
-        let mut volumes = Vec::new();
-        for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy)) {
+        let (mut volumes, awaited) = (Vec::new(), copies_to_await(view, &self.repository.volumes));
+        for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy) || awaited.contains(copy)) {
             let backups =
                 self.catalog.backups.iter().filter_map(|backup| backup.deployments.get(copies::deployment_of(copy)));
             let mut backups = backups.filter(|saved| at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms));

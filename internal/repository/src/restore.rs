@@ -3,6 +3,7 @@
 //! The volumes of one deployment are all fetched before any of its services stops, and all its services on them are stopped, and all
 //! volumes unpacked, before any is replaced. A lost copy stays the valid one until its successor is whole, so its replicas wait until then.
 
+mod new_node;
 mod plan;
 mod second;
 
@@ -12,7 +13,7 @@ use futures_util::future::try_join_all;
 use jaco_proto::v1::backup_event::Event;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_proto::v1::{self, restore_plan};
-use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes};
+use jaco_scheduler::intent::{CopyChoice, check_keeps_volumes, take_restored};
 use jaco_scheduler::{namesake_on, node_name};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
@@ -29,7 +30,7 @@ struct Plan {
     steps: Vec<Step>,
     notes: Vec<String>,
     /// The copies that it cannot bring back, each with the reason.
-    unmet: Vec<String>,
+    unmet: Vec<UserError>,
 }
 
 /// The restore of one copy.
@@ -59,7 +60,7 @@ impl Plan {
         v1::RestorePlan {
             volumes: self.steps.iter().map(volume).collect(),
             notes: self.notes.clone(),
-            unmet: self.unmet.clone(),
+            unmet: self.unmet.iter().map(|error| error.message.clone()).collect(),
             digest: jaco_types::derived_volume_name(&Vec::from_iter(self.steps.iter().map(facts)).join("\n")),
         }
     }
@@ -106,6 +107,10 @@ impl Restore<'_> {
             let text = "the plan has changed since it was shown, so nothing was restored; run the command again";
             return Err(UserError::new(ErrorCode::Conflict, text));
         }
+        let could_do_nothing = plan.steps.is_empty() && second.is_none();
+        if let Some(error) = joined(plan.unmet.clone()).filter(|_| request.dry_run && could_do_nothing) {
+            return Err(error);
+        }
         output.send(event(Event::Plan(rendered))).await;
         if request.dry_run {
             return Ok(done(Vec::new(), Vec::new()));
@@ -132,7 +137,7 @@ impl Restore<'_> {
         if let Some(error) = errors.first_mut().filter(|_| second.is_some()) {
             error.message += &format!(". Run `jaco delete {}` before you try again", request.second);
         }
-        errors.extend(plan.unmet.iter().map(|text| UserError::new(ErrorCode::DataMissing, text.clone())));
+        errors.extend(plan.unmet.iter().cloned());
         match joined(errors) {
             Some(error) if lines.is_empty() => Err(error),
             Some(error) => Err(UserError {
@@ -194,10 +199,26 @@ impl Restore<'_> {
             let message = format!("{}. Some of its volumes may be replaced, so run the command again", error.message);
             return Err(UserError { message, ..error });
         }
-        for step in steps.iter().filter(|step| step.copy.node != step.node) {
+        let moved = steps.iter().filter(|step| step.copy.node != step.node);
+        let (awaited, others): (Vec<&Step>, Vec<_>) = moved.partition(|step| step.copy.awaits_restore);
+        for step in others {
             self.make_valid(step).await?;
         }
-        Ok(())
+        self.end_wait(&awaited).await
+    }
+
+    /// Makes the copies valid that a restored cluster has waited for.
+    async fn end_wait(&self, steps: &[&Step]) -> Result<(), UserError> {
+        if steps.is_empty() {
+            return Ok(());
+        }
+        self.backups.current_view().await?;
+        let restored = Vec::from_iter(steps.iter().map(|step| (&step.copy, step.node)));
+        let plan = |view: &View| take_restored(view, &restored, self.by.identity.as_str()).map(Some);
+        update(&*self.backups.parts().store, Retry::default(), plan)
+            .await
+            .map(drop)
+            .map_err(UpdateError::into_user_error)
     }
 
     /// A download takes long. A lost node may have come back meanwhile, and its data is newer than any backup.

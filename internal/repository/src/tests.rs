@@ -2,6 +2,7 @@
 
 mod backups;
 mod disk;
+mod lost_cluster;
 mod program;
 mod repository;
 mod restores;

@@ -97,18 +97,34 @@ the_old_copy_is_kept_and_not_used() {
     lacks host2 node_of_db
 }
 
+back_up_roamers() {
+    soon says 'host2*READY' jaco node list
+    (cd roamers && jaco apply --wait)
+    for host in host1 host2 host3; do
+        jaco exec "roamers-agent-$host" sh -c "echo state of $host >/state/a; echo unnamed of $host >/anonymous/a"
+    done
+    jaco exec roamers/cache sh -c 'echo cached >/cache/a'
+    soon says 'agent-host1:*agent-host2:*agent-host3:*roamers/cache*state*state*state' jaco backup status
+    says 'Saved roamers: 7 volumes' jaco backup now roamers
+}
+
 restore_the_cluster() {
     # Only the backup has this image now.
     docker image rm jaco.test/web:1
-    says 'vault/data' jaco restore --repository "$repository" "${login[@]}" --name host4 --dry-run
+    says 'roamers/state*vault/data' jaco restore --repository "$repository" "${login[@]}" --name host4 --dry-run
     says 'jaco backup restore --missing' jaco restore --repository "$repository" "${login[@]}" --name host4 --no-systemd-enable --yes
 }
 
 restore_its_volumes() {
     soon says 'host4*READY' jaco node list
     soon says data_missing jaco status vault -o json
+    soon says data_missing jaco status roamers -o json
     lacks vault-db docker ps --all
-    jaco backup restore --missing --yes
+    lacks roamers docker ps --all
+    # One host has room for the data of one replica of the global service.
+    says 'of host2 waits for another node*Restored vault/data' jaco backup restore --missing --yes
+    soon says 'state of host1*unnamed of host1' jaco exec roamers-agent-host4 cat /state/a /anonymous/a
+    soon says cached jaco exec roamers/cache cat /cache/a
     lacks 'has failed' jaco backup status
     has_every_row vault
     has_its_files vault

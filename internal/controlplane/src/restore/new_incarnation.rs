@@ -2,9 +2,10 @@
 //!
 //! Pure, except for the random numbers of keys and nonces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_identity::{DataKeyCopy, Keyring, RecoveryKey, SealPublicKey};
+use jaco_scheduler::intent::copies_to_await;
 use jaco_scheduler::replace_by_tombstone;
 use jaco_state::{AuditEvent, Command, EntryMeta, Outcome, StateMachine, Transaction, View, Write};
 use jaco_types::secret::SecretText;
@@ -75,6 +76,8 @@ pub struct FoundRepository {
     pub is_directory: bool,
     /// As [`BackupSettings::secrets`], in clear.
     pub secrets: SecretText,
+    /// The volumes that it has a backup of, by their names in the engine.
+    pub volumes: BTreeSet<String>,
 }
 
 fn internal(reason: impl std::fmt::Display) -> UserError {
@@ -263,6 +266,7 @@ fn unrecorded_data(view: &View, new: &NewIncarnation) -> Vec<VolumeCopy> {
 }
 
 /// Pauses the backups of a restored cluster. It may be a trial beside the living one, whose backups it must not push out.
+/// One that comes from a repository waits for all the data that is there.
 fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyring) -> Result<(), UserError> {
     let Some(settings) = view.get::<BackupSettings>(CLUSTER_KEY) else { return Ok(()) };
     if new.origin != Origin::Backup {
@@ -273,6 +277,11 @@ fn backups(all: &mut Transaction, view: &View, new: &NewIncarnation, keys: &Keyr
         settings.repository.clone_from(&found.address);
         settings.node = found.is_directory.then(|| new.node.hostname.clone());
         settings.secrets = keys.seal_text::<BackupSettings>(CLUSTER_KEY, &found.secrets).map_err(internal)?;
+        let awaited = BTreeSet::from_iter(copies_to_await(view, &found.volumes).into_iter().map(Stored::key));
+        // What is left of an earlier restore must not compete with newer data.
+        for copy in view.list::<VolumeCopy>().filter(|copy| copy.awaits_restore != awaited.contains(&copy.key())) {
+            all.put(VolumeCopy { awaits_restore: !copy.awaits_restore, ..copy.clone() });
+        }
     }
     all.put(settings);
     // The store was copied during the run that made this backup.

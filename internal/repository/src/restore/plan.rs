@@ -1,14 +1,12 @@
-//! Plans a restore: which backup each copy gets, and on which node. Pure.
+//! Plans a restore: which copies it is about, and which backup each gets. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
-use jaco_scheduler::intent::{find_node, new_homes};
+use jaco_scheduler::intent::find_node;
 use jaco_scheduler::node_name;
 use jaco_state::View;
-use jaco_types::{
-    Deployment, DeploymentName, ErrorCode, Hostname, NodeId, ReplicaDesired, SavedVolume, UserError, VolumeCopy,
-};
+use jaco_types::{Deployment, DeploymentName, ErrorCode, Hostname, NodeId, SavedVolume, UserError, VolumeCopy};
 
 use super::{Plan, Step};
 use crate::catalog::{Catalog, SavedDeployment};
@@ -22,11 +20,18 @@ pub(super) struct Facts<'a> {
     pub(super) request: &'a v1::RestoreBackupRequest,
 }
 
+fn data_missing(text: String) -> UserError {
+    UserError::new(ErrorCode::DataMissing, text)
+}
+
 impl<'a> Facts<'a> {
     pub(super) fn plan(&self) -> Result<Plan, UserError> {
         let mut plan = Plan::default();
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&VolumeCopy>> = BTreeMap::new();
-        for copy in self.wanted(&mut plan)? {
+        let mut wanted = self.wanted(&mut plan)?;
+        // Host by host, and no other copy takes the node that has the name of a lost one.
+        wanted.sort_by_cached_key(|copy| (self.namesake(copy).is_none(), copies::host_of(self.view, copy.node)));
+        for copy in wanted {
             by_deployment.entry(copies::deployment_of(copy)).or_default().push(copy);
         }
         let is_deployment = !self.request.name.is_empty() && !self.request.name.contains('/');
@@ -139,18 +144,20 @@ impl<'a> Facts<'a> {
                 "No replica waits for {volume} of {host}, so it is left out. Its backup stays, and is restored once a service of \
                  its deployment needs it."
             );
-            if wanted.is_empty() && !name.is_empty() { plan.unmet.push(text) } else { plan.notes.push(text) }
+            if wanted.is_empty() && !name.is_empty() {
+                plan.unmet.push(data_missing(text))
+            } else {
+                plan.notes.push(text)
+            }
         }
         if name.is_empty() {
             let is_lost_path =
                 |copy: &&VolumeCopy| copy.is_external && !copy.writers.is_empty() && copies::is_lost(view, copy.node);
             for path in view.list::<VolumeCopy>().filter(is_on_node).filter(is_lost_path) {
                 if path.writers.iter().any(|writer| view.present_writer(writer, path).is_some()) {
-                    plan.unmet.push(format!(
-                        "no backup has {}, which is not the cluster's own; {}",
-                        path.name(),
-                        path.ways_out()
-                    ));
+                    let text =
+                        format!("no backup has {}, which is not the cluster's own; {}", path.name(), path.ways_out());
+                    plan.unmet.push(data_missing(text));
                 }
             }
         }
@@ -210,9 +217,10 @@ impl<'a> Facts<'a> {
         self.request.at_ms.map(|at_ms| format!(" up to {}", time_text(at_ms))).unwrap_or_default()
     }
 
-    fn no_backup_of(&self, copy: &VolumeCopy) -> String {
+    fn no_backup_of(&self, copy: &VolumeCopy) -> UserError {
         let advice = if self.is_missing(copy) { copy.ways_out() } else { "see `jaco backup list`".to_owned() };
-        format!("there is no backup of {}{}; {advice}", copy.name(), self.up_to())
+        let text = format!("there is no backup of {}{}; {advice}", copy.name(), self.up_to());
+        UserError::new(ErrorCode::BackupNotFound, text)
     }
 
     fn other_revision(&self, name: &DeploymentName, revision: u64) -> Option<String> {
@@ -245,79 +253,16 @@ impl<'a> Facts<'a> {
                     replaces_content,
                 });
             }
+            Err(_) if self.is_one_host_too_many(plan, copy) => plan.notes.push(format!(
+                "{} of {} waits for another node. Once that has joined, run `jaco backup restore --missing`.",
+                copy.name(),
+                copies::host_of(self.view, copy.node)
+            )),
             Err(reason) => {
-                plan.unmet.push(format!("{} has no node to go to: {reason}; then run the command again", copy.name()))
+                let text = format!("{} has no node to go to: {reason}; then run the command again", copy.name());
+                plan.unmet.push(data_missing(text));
             }
         }
         Ok(())
-    }
-
-    /// The node of `--to`.
-    pub(super) fn chosen_node(&self) -> Result<Option<NodeId>, UserError> {
-        if self.request.to.is_empty() {
-            return Ok(None);
-        }
-        Ok(Some(find_node(self.view, &Hostname::new(&self.request.to)?)?.id))
-    }
-
-    /// The node for a lost copy, or what to do for one.
-    fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
-        let view = self.view;
-        let Some(spec) = view.active_spec(copies::deployment_of(copy)) else {
-            return Ok(Err("apply its deployment".to_owned()));
-        };
-        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
-            return Ok(Err(format!(
-                "it has driver_opts, so mount it anew with `jaco volume start-empty {}`",
-                copy.name()
-            )));
-        }
-        let homes = new_homes(view, spec, &copy.volume);
-        let mut nodes = homes.nodes;
-        if let Some(chosen) = self.chosen_node()? {
-            nodes.retain(|node| *node == chosen);
-        }
-        let is_tied = |other: &VolumeCopy| {
-            other.node == copy.node
-                && homes.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
-        };
-        // Another replica's copy must not be written over, neither by this volume nor by one that must follow it.
-        let is_taken = |node: NodeId, lost: &VolumeCopy| {
-            let is_rival =
-                |step: &Step| step.node == node && step.copy.volume == lost.volume && step.copy.node != lost.node;
-            view.copy_on(&lost.volume, node).is_some_and(|other| !other.writers.is_empty())
-                || plan.steps.iter().any(is_rival)
-        };
-        let tied = Vec::from_iter(copies::with_data(view).filter(|other| is_tied(other)).chain([copy]));
-        nodes.retain(|node| !tied.iter().any(|lost| is_taken(*node, lost)));
-        // Its services have their other volumes in this plan, or on a living node already.
-        let planned = plan.steps.iter().find(|step| is_tied(&step.copy)).map(|step| step.node);
-        let arrived = copies::with_data(view)
-            .find(|other| !copies::is_lost(view, other.node) && !other.writers.is_disjoint(&copy.writers));
-        if let Some(anchor) = planned.or(arrived.map(|other| other.node)) {
-            nodes.retain(|node| *node == anchor);
-        }
-        let repository = settings::settings(view)?.node.as_ref().map(Hostname::as_str);
-        let old_host = copies::host_of(view, copy.node);
-        let burden = |node: &NodeId| {
-            let host = copies::host_of(view, *node);
-            let planned_bytes: u64 =
-                plan.steps.iter().filter(|step| step.node == *node).map(|step| step.saved.bytes).sum();
-            let replicas = view.on_node::<ReplicaDesired>(*node).count();
-            (
-                self.has_content(&copy.volume, *node),
-                host != old_host,
-                repository == Some(&host),
-                planned_bytes,
-                replicas,
-            )
-        };
-        Ok(nodes.into_iter().min_by_key(burden).ok_or_else(|| {
-            if homes.pinned_to.is_empty() {
-                return "let a node join that may run its services, and has no other replica's copy".to_owned();
-            }
-            let hosts = Vec::from_iter(homes.pinned_to).join(", ");
-            format!("its `hosts` are {hosts}. Let a node join under such a name, or apply other `hosts`")
-        }))
     }
 }

@@ -3,10 +3,11 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use jaco_proto::v1::RestoreBackupRequest;
+use jaco_proto::v1::{ListVolumesResponse, RestoreBackupRequest};
 use jaco_testkit::{deployed, deployment_name, hostname, service, service_name};
 use jaco_types::{
-    BackupResult, DataOwner, DeploymentSpec, ErrorCode, NodeState, Placement, ReplicaIndex, VolumeCopy, Writer,
+    BackupResult, DataOwner, DeploymentSpec, ErrorCode, NodeState, Placement, ReplicaIndex, Requester, VolumeCopy,
+    Writer,
 };
 use serde_json::{from_value, json};
 use tokio::time::sleep;
@@ -31,7 +32,7 @@ async fn backed_up() -> Rig {
     rig
 }
 
-fn apply(rig: &Rig, change: impl FnOnce(&mut DeploymentSpec)) {
+pub(super) fn apply(rig: &Rig, change: impl FnOnce(&mut DeploymentSpec)) {
     let mut spec = shop();
     change(&mut spec);
     rig.cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
@@ -50,8 +51,11 @@ async fn a_deployment_goes_back_to_the_chosen_time_and_keeps_what_it_had() {
     rig.back_up().await.unwrap();
     rig.shop = None;
     let before = rig.content("b", DB);
-    let too_early = rig.restore(|request| (request.name, request.at_ms) = ("shop".into(), Some(at_ms - 1))).await;
-    assert_eq!(too_early.1.unwrap_err().code, ErrorCode::BackupNotFound);
+    for (name, dry_run) in [("shop", false), ("shop/db", false), ("shop/db", true)] {
+        let too_early =
+            RestoreBackupRequest { name: name.into(), at_ms: Some(at_ms - 1), dry_run, ..Default::default() };
+        assert_eq!(rig.restore(|request| *request = too_early).await.1.unwrap_err().code, ErrorCode::BackupNotFound);
+    }
     rig.restore(|request| (request.name, request.at_ms) = ("shop".into(), Some(at_ms))).await.1.unwrap();
     assert_eq!([rig.content("b", DB), rig.content("c", FILES)], first);
     assert_eq!(rig.disk("b").lock().kept_aside, [before]);
@@ -149,6 +153,16 @@ async fn lost_data_goes_only_where_its_service_may_run() {
     assert!(error.code == ErrorCode::DataMissing && error.message.contains("its `hosts` are b"), "{error}");
     pin("a");
     rig.restore(|_| {}).await.1.unwrap();
+    assert_eq!(homes(&rig, DB), [1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_data_does_not_go_to_a_node_that_has_just_fallen_silent() {
+    let rig = backed_up().await;
+    rig.set_state("b", NodeState::Down);
+    let listed = ListVolumesResponse { unanswered: [("c".into(), "silent".into())].into(), ..Default::default() };
+    let request = RestoreBackupRequest { node: "b".into(), ..Default::default() };
+    end_of(rig.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))).await.1.unwrap();
     assert_eq!(homes(&rig, DB), [1]);
 }
 

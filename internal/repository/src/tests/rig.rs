@@ -258,7 +258,8 @@ impl Rig {
         let (mut request, mut listed) = (v1::RestoreBackupRequest::default(), v1::ListVolumesResponse::default());
         change(&mut request);
         for host in HOSTS.into_iter().filter(|host| !crate::copies::is_lost(&self.view(), node(host))) {
-            let volume = |engine_name| v1::Volume { engine_name, host: host.to_owned(), ..Default::default() };
+            let name = crate::copies::host_of(&self.view(), node(host));
+            let volume = |engine_name| v1::Volume { engine_name, host: name.clone(), ..Default::default() };
             listed.volumes.extend(self.disk(host).with_content().into_iter().map(volume));
         }
         self.leader.restore(request, Requester::local(), listed, |_, _, _| Ok(()))

@@ -6,7 +6,9 @@ use jaco_types::{
     NodeStatus, ReplicaDesired, ReplicaObserved, ReplicaState, Subnet, Tombstone,
 };
 
-use crate::restore::new_incarnation::{INDEX_GAP, NewIncarnation, Origin, begin_incarnation, open_with_recovery_key};
+use crate::restore::new_incarnation::{
+    FoundRepository, INDEX_GAP, NewIncarnation, Origin, begin_incarnation, open_with_recovery_key,
+};
 use crate::sealing::Sealing;
 use crate::testing::{Founded, NOW_MS, join_token, node_ids, node_with_keys, tokens};
 
@@ -67,6 +69,10 @@ struct Restored {
 }
 
 fn restored(old: &Founded, old_nodes_are_off: bool) -> Restored {
+    restored_from(old, old_nodes_are_off, None)
+}
+
+fn restored_from(old: &Founded, old_nodes_are_off: bool, repository: Option<FoundRepository>) -> Restored {
     let seal = SealSecretKey::generate().unwrap();
     let new = NewIncarnation {
         feature_level: jaco_consensus::FEATURE_LEVEL,
@@ -75,7 +81,7 @@ fn restored(old: &Founded, old_nodes_are_off: bool) -> Restored {
         incarnation: 0xbeef,
         now_ms: NOW_MS + 5_000_000,
         old_nodes_are_off,
-        repository: None,
+        repository,
     };
     let sealing = Sealing::new(NodeId(NEW), seal);
     let keys = open_with_recovery_key(&old.view(), &old.recovery).unwrap();
@@ -281,4 +287,35 @@ fn an_anonymous_volume_that_only_the_spec_of_an_old_backup_names_waits_too() {
     let mut names = Vec::from_iter(view.list::<jaco_types::VolumeCopy>().map(jaco_types::VolumeCopy::name));
     names.sort();
     assert_eq!(names, ["shop/web-0:unknown", "shop/web-1:unknown"]);
+}
+
+#[test]
+fn a_restore_from_a_repository_marks_the_data_of_global_services_and_drops_older_marks() {
+    use jaco_types::{BackupSettings, Mount, Placement, SealedValue, VolumeCopy, VolumeName};
+    let (mut old, key) = (old_cluster(), VolumeName::new("data").unwrap());
+    let mut agent = jaco_types::ServiceSpec { placement: Placement::Global, ..service("agent:1", 0) };
+    let (source, target) = (key.clone(), "/data".into());
+    agent.container.mounts.push(Mount::Volume { source, target, read_only: false, nocopy: false, subpath: None });
+    let mut spec = deployment_spec("logs", [("agent", agent)]);
+    spec.volumes.insert(key.clone(), Default::default());
+    let copy = |node| VolumeCopy { is_written: true, ..VolumeCopy::of_spec(&spec, &key, NodeId(node)) };
+    let mut transaction = Transaction::new("test");
+    deployed(spec.clone()).put_into(&mut transaction);
+    transaction.put(copy(2)).put(VolumeCopy { awaits_restore: true, ..copy(9) }).put(BackupSettings {
+        repository: "/backups".into(),
+        node: None,
+        secrets: SealedValue { epoch: 1, bytes: String::new() },
+        since_ms: 0,
+        is_paused: false,
+        cluster: Default::default(),
+        deployments: Default::default(),
+        left_out: Default::default(),
+        drill: None,
+    });
+    old.commit(transaction);
+    let (secrets, volumes) = ("{}".to_owned().into(), [copy(2).volume].into());
+    let found = FoundRepository { address: "/backups".into(), is_directory: true, secrets, volumes };
+    let view = restored_from(&old, true, Some(found)).view;
+    let marks = Vec::from_iter(view.list::<VolumeCopy>().map(|copy| (copy.node.0, copy.awaits_restore)));
+    assert_eq!(marks, [(2, true), (9, false)]);
 }

@@ -1,0 +1,110 @@
+//! Chooses the node for a copy whose own node is lost. Pure.
+
+use jaco_scheduler::intent::{find_node, has_heir, heir_on, is_of_host, new_homes};
+use jaco_scheduler::node_name;
+use jaco_types::{Hostname, Node, NodeId, ReplicaDesired, UserError, VolumeCopy};
+
+use super::Plan;
+use super::plan::Facts;
+use crate::{copies, settings};
+
+impl Facts<'_> {
+    /// The node of `--to`.
+    pub(super) fn chosen_node(&self) -> Result<Option<NodeId>, UserError> {
+        if self.request.to.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(find_node(self.view, &Hostname::new(&self.request.to)?)?.id))
+    }
+
+    /// The member that has the name of a copy's node.
+    pub(super) fn namesake(&self, copy: &VolumeCopy) -> Option<NodeId> {
+        let host = copies::host_of(self.view, copy.node);
+        self.view.list::<Node>().find(|node| node.hostname.as_str() == host).map(|node| node.id)
+    }
+
+    /// Whether a node has, or gets by this plan, another replica's copy in the place of a lost one.
+    fn is_taken(&self, plan: &Plan, node: NodeId, lost: &VolumeCopy) -> bool {
+        let view = self.view;
+        let mut others = plan.steps.iter().filter(|step| step.node == node && step.copy.node != lost.node);
+        if is_of_host(view, lost) && lost.awaits_restore {
+            let heir = heir_on(view, lost, node);
+            return has_heir(view, lost, node) || others.any(|step| heir_on(view, &step.copy, node).is_rival_of(&heir));
+        }
+        view.copy_on(&lost.volume, node).is_some_and(|other| !other.writers.is_empty())
+            || others.any(|step| step.copy.volume == lost.volume)
+    }
+
+    /// Whether it is a global service's data of one host, and each node has or gets that of another. No replica waits for it then.
+    pub(super) fn is_one_host_too_many(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
+        let Some(spec) = self.view.active_spec(copies::deployment_of(copy)) else { return false };
+        let nodes = new_homes(self.view, spec, &copy.volume).nodes;
+        copy.awaits_restore
+            && is_of_host(self.view, copy)
+            && !nodes.is_empty()
+            && nodes.into_iter().all(|node| self.is_taken(plan, node, copy))
+    }
+
+    /// The node for a lost copy, or what to do for one.
+    pub(super) fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
+        let view = self.view;
+        let Some(spec) = view.active_spec(copies::deployment_of(copy)) else {
+            return Ok(Err("apply its deployment".to_owned()));
+        };
+        if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
+            return Ok(Err(format!(
+                "it has driver_opts, so mount it anew with `jaco volume start-empty {}`",
+                copy.name()
+            )));
+        }
+        let homes = new_homes(view, spec, &copy.volume);
+        let mut nodes = homes.nodes;
+        // A node that has just died still counts as ready for a moment.
+        nodes.retain(|node| !self.listed.unanswered.contains_key(&node_name(view, *node)));
+        if let Some(chosen) = self.chosen_node()? {
+            nodes.retain(|node| *node == chosen);
+        }
+        let is_tied = |other: &VolumeCopy| {
+            other.node == copy.node
+                && homes.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
+        };
+        // Another replica's copy must not be written over, neither by this volume nor by one that must follow it.
+        let tied = Vec::from_iter(copies::with_data(view).filter(|other| is_tied(other)).chain([copy]));
+        nodes.retain(|node| !tied.iter().any(|lost| self.is_taken(plan, *node, lost)));
+        // Its services have their other volumes in this plan, or on a living node already.
+        let planned = plan.steps.iter().find(|step| is_tied(&step.copy)).map(|step| step.node);
+        // All replicas of a global service have the same number.
+        let is_numbered = copy.owner.as_ref().is_none_or(|owner| owner.index.number().is_some());
+        let arrived = copies::with_data(view).find(|other| {
+            is_numbered && !copies::is_lost(view, other.node) && !other.writers.is_disjoint(&copy.writers)
+        });
+        if let Some(anchor) = planned.or(arrived.map(|other| other.node)) {
+            nodes.retain(|node| *node == anchor);
+        }
+        if let Some(namesake) = self.namesake(copy).filter(|node| nodes.contains(node) && is_of_host(view, copy)) {
+            return Ok(Ok(namesake));
+        }
+        let repository = settings::settings(view)?.node.as_ref().map(Hostname::as_str);
+        let old_host = copies::host_of(view, copy.node);
+        let burden = |node: &NodeId| {
+            let host = copies::host_of(view, *node);
+            let planned_bytes: u64 =
+                plan.steps.iter().filter(|step| step.node == *node).map(|step| step.saved.bytes).sum();
+            let replicas = view.on_node::<ReplicaDesired>(*node).count();
+            (
+                self.has_content(&copy.volume, *node),
+                host != old_host,
+                repository == Some(&host),
+                planned_bytes,
+                replicas,
+            )
+        };
+        Ok(nodes.into_iter().min_by_key(burden).ok_or_else(|| {
+            if homes.pinned_to.is_empty() {
+                return "let a node join that may run its services, and has no other replica's copy".to_owned();
+            }
+            let hosts = Vec::from_iter(homes.pinned_to).join(", ");
+            format!("its `hosts` are {hosts}. Let a node join under such a name, or apply other `hosts`")
+        }))
+    }
+}

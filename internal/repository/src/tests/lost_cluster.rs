@@ -1,0 +1,107 @@
+//! Tests where the data of global services and of those with `reschedule: always` goes after a restore of the cluster.
+//!
+//! The nodes of the rig stand for the new hosts. The old ones have been theirs until the backup, and get other ids then.
+
+use jaco_scheduler::intent::copies_to_await;
+use jaco_testkit::{deployment_name, hostname, service_name};
+use jaco_types::{
+    DataOwner, Node, NodeId, NodeState, Placement, ReplicaIndex, Reschedule, Stored, Tombstone, VolumeCopy,
+};
+
+use super::restores::apply;
+use super::rig::{DB, FILES, HOSTS, Rig, node};
+
+fn anonymous(host: &str) -> String {
+    host.repeat(64)
+}
+
+/// `db` is global. On each of these hosts it has the host's name in its volume, and in an anonymous one.
+async fn with_global_db(hosts: &[&str]) -> Rig {
+    let mut rig = Rig::new().await;
+    rig.shop = None;
+    apply(&rig, |spec| {
+        spec.services.get_mut("db").unwrap().placement = Placement::Global;
+        spec.services.get_mut("files").unwrap().reschedule = Reschedule::Always;
+    });
+    let named = VolumeCopy { writers: [].into(), ..rig.view().copy_on(DB, node("b")).unwrap().clone() };
+    for host in hosts {
+        let index = ReplicaIndex::Host(hostname(host));
+        let owner = DataOwner { service: service_name("db"), index, path: "/log".into(), is_file: false };
+        let unnamed = VolumeCopy::unnamed(anonymous(host), node(host), deployment_name("shop"), owner).attached();
+        for copy in [VolumeCopy { node: node(host), ..named.clone() }, VolumeCopy { is_written: true, ..unnamed }] {
+            rig.disk(host).lock().volumes.insert(copy.volume.clone(), host.as_bytes().to_vec());
+            rig.cluster.write(|transaction| _ = transaction.put(copy)).unwrap();
+        }
+    }
+    rig.back_up().await.unwrap();
+    rig
+}
+
+fn to_await(view: &jaco_state::View) -> Vec<&VolumeCopy> {
+    copies_to_await(view, &view.list::<VolumeCopy>().map(|copy| copy.volume.clone()).collect())
+}
+
+/// Does to the records what a restore of the cluster does, and gives the nodes these names.
+fn lose_cluster(rig: &Rig, names: [&str; 3]) {
+    let (view, old_id) = (rig.view(), |id: NodeId| NodeId(id.0 + 10));
+    let lose = |transaction: &mut jaco_state::Transaction| {
+        for copy in to_await(&view) {
+            transaction.delete::<VolumeCopy>(copy.key());
+            transaction.put(VolumeCopy { node: old_id(copy.node), awaits_restore: true, ..copy.clone() });
+        }
+        for (old, name) in view.list::<Node>().zip(names) {
+            let (node, public_keys) = (old_id(old.id), Vec::new());
+            transaction.put(Tombstone { node, hostname: old.hostname.clone(), public_keys, removed_at_ms: 1 });
+            transaction.put(Node { hostname: hostname(name), ..old.clone() });
+        }
+    };
+    rig.cluster.write(lose).unwrap();
+    HOSTS.iter().for_each(|host| rig.disk(host).lock().volumes.clear());
+}
+
+fn awaited(rig: &Rig) -> usize {
+    rig.view().list::<VolumeCopy>().filter(|copy| copy.awaits_restore).count()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_data_of_a_host_stays_together_and_goes_to_its_namesake_before_any_other_node() {
+    let rig = with_global_db(&["b", "c"]).await;
+    lose_cluster(&rig, ["a", "c", "x"]);
+    assert_eq!(awaited(&rig), 5);
+    rig.restore(|_| {}).await.1.unwrap();
+    assert_eq!(awaited(&rig), 0);
+    for (disk, old) in [("b", "c"), ("c", "b")] {
+        assert_eq!([rig.content(disk, DB), rig.content(disk, &anonymous(old))], [old.as_bytes(); 2]);
+    }
+    assert_eq!(rig.view().unnamed_copy(&anonymous("b")).unwrap().name(), "shop/db-x:/log");
+    let files = rig.view().copies_of(FILES).map(|copy| (copy.node.0, copy.writers.len())).collect::<Vec<_>>();
+    assert!(matches!(files[..], [(1..=3, 1)]), "{files:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_data_of_a_host_waits_for_a_node_that_has_none_yet() {
+    let rig = with_global_db(&HOSTS).await;
+    lose_cluster(&rig, ["a", "x", "y"]);
+    rig.set_state("c", NodeState::Joining);
+    let (plan, ended) = rig.restore(|_| {}).await;
+    assert!(ended.is_ok() && plan.notes.iter().all(|note| note.contains("of c waits for another node")), "{plan:?}");
+    let saved = crate::copies::to_save(&rig.view(), crate::settings::settings(&rig.view()).unwrap())
+        .into_values()
+        .flatten()
+        .all(|copy| !copy.awaits_restore);
+    assert!(saved, "it would fail the backups of the other hosts");
+    assert_eq!(awaited(&rig), 2);
+    rig.set_state("c", NodeState::Ready);
+    rig.restore(|_| {}).await.1.unwrap();
+    for host in HOSTS {
+        assert_eq!([rig.content(host, DB), rig.content(host, &anonymous(host))], [host.as_bytes(); 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_that_backups_leave_out_or_lack_is_not_waited_for() {
+    let rig = with_global_db(&["b"]).await;
+    rig.set(|change| change.leave_out = vec!["shop/db".into(), "shop/files".into()]).await.unwrap();
+    assert_eq!(Vec::from_iter(to_await(&rig.view()).into_iter().map(VolumeCopy::name)), ["shop/db-b:/log"]);
+    assert!(copies_to_await(&rig.view(), &[DB.to_owned()].into()).is_empty(), "no backup has it");
+}
