@@ -2,21 +2,29 @@
 //!
 //! The copy is exact after a round during which nothing was written.
 
+mod receivers;
+
 use std::collections::{BTreeMap, HashMap};
-use std::ffi::OsString;
 use std::fs::{File, Metadata};
-use std::io::{self, BufReader, BufWriter, Read, Write};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
 use serde::{Deserialize, Serialize};
 use twox_hash::XxHash3_128;
 
-use crate::directory::{BLOCK, Directory, is_zero, remove, set_metadata};
-use crate::entry::{Entry, EntryKind, if_present, invalid, open, walk};
-use crate::frames::{read_frame, read_json, write_frame, write_json};
+pub(crate) use self::receivers::receive;
+use self::receivers::{Change, Receiver, Stream};
+use crate::directory::{BLOCK, Directory, is_zero};
+use crate::entry::{Entry, EntryKind, at_path, if_present, open, walk};
 
+/// A copy on one machine is bound by the kernel's work for each page, and a file takes one writer at a time. So files of this size are
+/// copied side by side.
+const LARGE_FILE_BYTES: u64 = 8 * BLOCK;
+/// The services need the other processors.
+const MOST_THREADS: usize = 4;
 /// File systems count time in steps. A file that was changed this recently may change again and keep its time.
 const TIME_STEP_SECONDS: u64 = 2;
 
@@ -29,24 +37,19 @@ pub enum Round {
     Last,
 }
 
-#[derive(Serialize, Deserialize)]
-enum Change {
-    /// Creates an entry anew; a file is empty.
-    Put(Entry),
-    /// The next frame belongs into this file.
-    Write {
-        path: OsString,
-        offset: u64,
-    },
-    /// Sets the size and the metadata of a file.
-    Complete(Entry),
-    Remove(OsString),
-}
-
 /// A regular file as the receiver has it.
 struct SentFile {
     inode: u64,
     /// Time of its last change, if an equal time proves equal content.
+    changed: Option<(i64, i64)>,
+    blocks: Vec<u128>,
+}
+
+/// A file that the receiver has, but perhaps with other content.
+struct StaleFile {
+    entry: Entry,
+    inode: u64,
+    /// As [`SentFile::changed`]. It is judged when `entry` is read, which may be long before the content.
     changed: Option<(i64, i64)>,
     blocks: Vec<u128>,
 }
@@ -57,110 +60,165 @@ pub(crate) struct Sender(BTreeMap<PathBuf, Option<SentFile>>);
 
 impl Sender {
     /// Makes one round into a directory of this machine. It does not wait for the disk, so the copy does not survive a power cut.
+    ///
+    /// Before the first round the directory may have anything, such as an earlier copy.
     pub(crate) fn round_into(&mut self, root: &Path, target: &Path, round: Round) -> io::Result<()> {
-        let (changes, pipe) = io::pipe()?;
-        std::thread::scope(|scope| {
-            let applying = scope.spawn(|| apply(target, BufReader::new(changes))?.complete());
-            let mut pipe = BufWriter::new(pipe);
-            let sent = self.send(root, &mut pipe, round).and_then(|()| pipe.flush());
-            drop(pipe);
-            let applied = applying.join().unwrap_or_else(|_| Err(io::Error::other("the copy has broken off")));
-            // Each side fails when the other has ended, and only the first failure has the cause.
-            match sent {
-                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-                sent => applied.and(sent),
-            }
-        })
+        if self.0.is_empty() {
+            self.0 = read_copy(root, target)?;
+        }
+        let mut directory = Directory::new(target);
+        let large = self.send_all_but_large(root, &mut directory, round)?;
+        let copy = |file| send_large_file(root, file, &mut Directory::new(target));
+        self.0.extend(side_by_side(large, |file| file.entry.size, copy)?);
+        directory.complete()
     }
 
     pub(crate) fn round(&mut self, root: &Path, output: &mut impl Write) -> io::Result<()> {
-        self.send(root, output, Round::Live)
+        let mut stream = Stream(output);
+        for file in self.send_all_but_large(root, &mut stream, Round::Live)? {
+            self.0.extend([send_large_file(root, file, &mut stream)?]);
+        }
+        Ok(())
     }
 
-    fn send(&mut self, root: &Path, output: &mut impl Write, round: Round) -> io::Result<()> {
-        let (mut before, mut first_names) = (std::mem::take(&mut self.0), HashMap::new());
+    /// Returns the large files whose content is still to be sent.
+    fn send_all_but_large(
+        &mut self,
+        root: &Path,
+        receiver: &mut impl Receiver,
+        round: Round,
+    ) -> io::Result<Vec<StaleFile>> {
+        let (mut before, mut first_names, mut large) = (std::mem::take(&mut self.0), HashMap::new(), Vec::new());
         walk(root, |path, metadata| {
             let Some(entry) = if_present(Entry::read(root, path, metadata, &mut first_names))?.flatten() else {
                 return Ok(false);
             };
-            let sent = match &entry.kind {
-                EntryKind::File => {
-                    let Some(file) = if_present(open(&root.join(path)))? else { return Ok(false) };
-                    Some(send_file((&file, metadata), entry, before.remove(path).flatten(), round, output)?)
+            // The first name vanished before it was read. The next round sends this one.
+            if matches!(&entry.kind, EntryKind::HardLink(first) if !self.0.contains_key(Path::new(first))) {
+                return Ok(false);
+            }
+            let known = before.remove(path).flatten();
+            self.0.insert(path.to_owned(), None);
+            if entry.kind != EntryKind::File {
+                return receiver.take(Change::Put(entry)).map(|()| true);
+            }
+            let blocks = match known.filter(|known| known.inode == metadata.ino()) {
+                Some(known) if known.changed == Some(change_time(metadata)) => {
+                    self.0.insert(path.to_owned(), Some(known));
+                    return Ok(true);
                 }
-                // The first name vanished before it was read. The next round sends this one.
-                EntryKind::HardLink(first) if !self.0.contains_key(Path::new(first)) => return Ok(false),
-                EntryKind::Directory | EntryKind::Link(_) | EntryKind::HardLink(_) | EntryKind::Fifo => {
-                    before.remove(path);
-                    write_json(output, &Change::Put(entry))?;
-                    None
-                }
+                Some(known) => known.blocks,
+                None => receiver.take(Change::Put(Entry { size: 0, ..entry.clone() })).map(|()| Vec::new())?,
             };
-            self.0.insert(path.to_owned(), sent);
+            let is_settled = round == Round::Live
+                && UNIX_EPOCH
+                    .elapsed()
+                    .is_ok_and(|now| now.as_secs() >= metadata.ctime().unsigned_abs() + TIME_STEP_SECONDS);
+            let file =
+                StaleFile { entry, inode: metadata.ino(), changed: is_settled.then(|| change_time(metadata)), blocks };
+            if file.entry.size >= LARGE_FILE_BYTES {
+                large.push(file);
+            } else {
+                self.0.extend([send_file(root, file, receiver)?]);
+            }
             Ok(true)
         })?;
-        before.into_keys().try_for_each(|gone| write_json(output, &Change::Remove(gone.into())))
+        before.into_keys().try_for_each(|gone| receiver.take(Change::Remove(gone.into())))?;
+        Ok(large)
     }
 }
 
-fn send_file(
-    (file, metadata): (&File, &Metadata),
-    entry: Entry,
-    before: Option<SentFile>,
-    round: Round,
-    output: &mut impl Write,
-) -> io::Result<SentFile> {
-    let changed = Some((metadata.ctime(), metadata.ctime_nsec()));
-    let known = match before.filter(|before| before.inode == metadata.ino()) {
-        Some(before) if before.changed == changed => return Ok(before),
-        Some(before) => before.blocks,
-        None => write_json(output, &Change::Put(Entry { size: 0, ..entry.clone() })).map(|()| Vec::new())?,
+fn change_time(metadata: &Metadata) -> (i64, i64) {
+    (metadata.ctime(), metadata.ctime_nsec())
+}
+
+/// What a directory has already. No time is trusted, so the round compares all content.
+fn read_copy(root: &Path, target: &Path) -> io::Result<BTreeMap<PathBuf, Option<SentFile>>> {
+    let (mut entries, mut files) = (BTreeMap::new(), Vec::new());
+    walk(target, |path, metadata| {
+        entries.insert(path.to_owned(), None);
+        // A file with several names is made anew, as these may be different files by now.
+        if metadata.is_file() && metadata.nlink() == 1 {
+            let source = root.join(path).symlink_metadata().ok().filter(Metadata::is_file);
+            files.extend(source.map(|source| (path.to_owned(), source.ino(), metadata.len())));
+        }
+        Ok(true)
+    })?;
+    let read = |(path, inode, size): (PathBuf, u64, u64)| {
+        let mut blocks = Vec::new();
+        read_blocks(&open(&target.join(&path))?, size, |_, block| {
+            blocks.push(XxHash3_128::oneshot(block));
+            Ok(())
+        })?;
+        Ok((path, Some(SentFile { inode, changed: None, blocks })))
     };
-    let is_settled = round == Round::Live
-        && UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() >= metadata.ctime().unsigned_abs() + TIME_STEP_SECONDS);
-    if is_settled {
+    entries.extend(side_by_side(files, |(_, _, size)| *size, read)?);
+    Ok(entries)
+}
+
+/// Works on several files at a time. The results are in no order.
+fn side_by_side<F: Send, R: Send>(
+    mut files: Vec<F>,
+    size: impl Fn(&F) -> u64,
+    work: impl Fn(F) -> io::Result<R> + Sync,
+) -> io::Result<Vec<R>> {
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MOST_THREADS).min(files.len());
+    // The largest begin first, so that the threads end together.
+    files.sort_by_key(size);
+    let waiting = Mutex::new(files);
+    let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).pop();
+    let work_on_all = || std::iter::from_fn(next).map(&work).collect::<io::Result<Vec<R>>>();
+    std::thread::scope(|scope| {
+        let mut results = Vec::new();
+        for thread in Vec::from_iter((0..threads).map(|_| scope.spawn(work_on_all))) {
+            results.extend(thread.join().unwrap_or_else(|_| Err(io::Error::other("the copy has broken off")))?);
+        }
+        Ok(results)
+    })
+}
+
+/// Gives each block with its offset to `visit`, up to `size` or the end of the file. Returns the bytes that it has read.
+fn read_blocks(file: &File, size: u64, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
+    let (mut block, mut offset) = (Vec::with_capacity(size.min(BLOCK) as usize), 0);
+    while offset % BLOCK == 0 && file.take(BLOCK.min(size - offset)).read_to_end(&mut block)? > 0 {
+        visit(offset, &block)?;
+        offset += block.len() as u64;
+        block.clear();
+    }
+    Ok(offset)
+}
+
+/// Outside of the walk, which names the path in its errors.
+fn send_large_file(
+    root: &Path,
+    file: StaleFile,
+    receiver: &mut impl Receiver,
+) -> io::Result<(PathBuf, Option<SentFile>)> {
+    let path = Path::new(".").join(&file.entry.path);
+    send_file(root, file, receiver).map_err(at_path(path))
+}
+
+/// Returns the path, and what the receiver has there. That is not known of a file that has vanished, which the next round removes.
+fn send_file(
+    root: &Path,
+    StaleFile { entry, inode, changed, blocks: known }: StaleFile,
+    receiver: &mut impl Receiver,
+) -> io::Result<(PathBuf, Option<SentFile>)> {
+    let path = PathBuf::from(&entry.path);
+    let Some(file) = if_present(open(&root.join(&path)))? else { return Ok((path, None)) };
+    if changed.is_some() {
         // A write through mapped memory changes the file's time only if its page was clean.
         file.sync_data()?;
     }
-    let (mut blocks, mut block, mut size) = (Vec::new(), Vec::with_capacity(entry.size.min(BLOCK) as usize), 0);
-    while size % BLOCK == 0 && file.take(BLOCK.min(entry.size - size)).read_to_end(&mut block)? > 0 {
-        let hash = XxHash3_128::oneshot(&block);
-        if known.get(blocks.len()).map_or_else(|| !is_zero(&block), |known| *known != hash) {
-            write_json(output, &Change::Write { path: entry.path.clone(), offset: size })?;
-            write_frame(output, &block)?;
+    let mut blocks = Vec::new();
+    let size = read_blocks(&file, entry.size, |offset, block| {
+        let hash = XxHash3_128::oneshot(block);
+        if known.get(blocks.len()).map_or_else(|| !is_zero(block), |known| *known != hash) {
+            receiver.write(&entry.path, offset, block)?;
         }
         blocks.push(hash);
-        size += block.len() as u64;
-        block.clear();
-    }
-    write_json(output, &Change::Complete(Entry { size, ..entry }))?;
-    Ok(SentFile { inode: metadata.ino(), changed: changed.filter(|_| is_settled), blocks })
-}
-
-/// Applies one round, and waits until it is on the disk.
-pub(crate) fn receive(root: &Path, input: impl Read) -> io::Result<()> {
-    apply(root, input)?.finish()
-}
-
-fn apply(root: &Path, mut input: impl Read) -> io::Result<Directory<'_>> {
-    let mut directory = Directory::new(root);
-    let writable = |path: PathBuf| match path.symlink_metadata()?.is_file() {
-        true => File::options().write(true).open(path),
-        false => Err(invalid("a block belongs to no file")),
-    };
-    while let Some(change) = read_json(&mut input)? {
-        match change {
-            Change::Put(entry) => directory.put(&entry, &mut io::empty())?,
-            Change::Write { path, offset } => {
-                writable(directory.locate(path)?)?.write_all_at(&read_frame(&mut input)?, offset)?
-            }
-            Change::Complete(entry) => {
-                writable(directory.locate(&entry.path)?)?.set_len(entry.size)?;
-                set_metadata(&directory.locate(&entry.path)?, &entry)?;
-            }
-            // A path cannot be located when a file has replaced its directory. Then it is gone already.
-            Change::Remove(path) => directory.locate(path).map_or(Ok(()), |path| remove(&path))?,
-        }
-    }
-    Ok(directory)
+        Ok(())
+    })?;
+    receiver.take(Change::Complete(Entry { size, ..entry }))?;
+    Ok((path, Some(SentFile { inode, changed, blocks })))
 }

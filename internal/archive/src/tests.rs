@@ -154,6 +154,19 @@ fn a_staged_copy_has_the_archive_of_its_source_after_the_last_round() {
 }
 
 #[test]
+fn an_earlier_copy_is_changed_in_place_and_neither_size_nor_time_is_trusted() {
+    let source = tree("head -c 3M /dev/urandom >a; cp a b; echo 1 >c; touch -d 2001-01-01 a b c");
+    let cached = tree("");
+    mirror::Sender::default().round_into(source.path(), cached.path(), mirror::Round::Last).unwrap();
+    let held = std::fs::File::open(cached.path().join("a")).unwrap();
+    shell(&source, "echo x | dd of=a bs=1 seek=300000 conv=notrunc; echo 2 >c; touch -d 2001-01-01 a c");
+    shell(&cached, "echo rot | dd of=b conv=notrunc; touch -d 2001-01-01 b; mkdir left; touch left/over");
+    mirror::Sender::default().round_into(source.path(), cached.path(), mirror::Round::Last).unwrap();
+    assert_eq!(listing(&cached), listing(&source));
+    assert_eq!(std::os::unix::fs::MetadataExt::nlink(&held.metadata().unwrap()), 1, "it was made anew");
+}
+
+#[test]
 fn a_staged_copy_that_cannot_be_written_fails_with_the_cause() {
     let (source, place) = (tree("head -c 4M /dev/urandom >a"), tree("touch file"));
     let error = mirror::Sender::default().round_into(source.path(), &place.path().join("file/x"), mirror::Round::Live);
@@ -173,6 +186,8 @@ fn command() -> impl Strategy<Value = String> {
         "ln -s Y X",
         "truncate -s 600k X",
         "truncate -s 3 X",
+        "truncate -s 2100k X",
+        "echo Y | dd of=X bs=1 seek=2200000 conv=notrunc",
         "chmod 700 X",
     ];
     (prop::sample::select(forms), path(), path())
@@ -184,10 +199,16 @@ proptest! {
     #[test]
     fn the_mirror_is_exact_after_every_round(rounds in prop::collection::vec(prop::collection::vec(command(), 1..8), 4)) {
         let (source, target, mut sender) = (tree(""), tree(""), mirror::Sender::default());
+        let (staged, mut stager, cached) = (tree(""), mirror::Sender::default(), tree(""));
         for commands in rounds {
             shell(&source, &commands.join(";"));
             round(&mut sender, source.path(), target.path());
-            prop_assert_eq!(listing(&target), listing(&source));
+            stager.round_into(source.path(), staged.path(), mirror::Round::Live).unwrap();
+            mirror::Sender::default().round_into(source.path(), cached.path(), mirror::Round::Last).unwrap();
+            let expected = listing(&source);
+            for copy in [&target, &staged, &cached] {
+                prop_assert_eq!(&listing(copy), &expected);
+            }
         }
     }
 }

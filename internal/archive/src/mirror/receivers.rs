@@ -1,0 +1,85 @@
+//! Takes the changes of a round: into a directory, or into a stream to another node, which applies them there.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use crate::directory::{Directory, remove, set_metadata};
+use crate::entry::{Entry, invalid};
+use crate::frames::{read_frame, read_json, write_frame, write_json};
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Change {
+    /// Creates an entry anew; a file is empty.
+    Put(Entry),
+    /// In a stream: the next frame belongs into this file.
+    Write {
+        path: OsString,
+        offset: u64,
+    },
+    /// Sets the size and the metadata of a file.
+    Complete(Entry),
+    Remove(OsString),
+}
+
+pub(super) trait Receiver {
+    fn take(&mut self, change: Change) -> io::Result<()>;
+    fn write(&mut self, path: &OsStr, offset: u64, block: &[u8]) -> io::Result<()>;
+}
+
+/// Writes the input of [`receive`].
+pub(super) struct Stream<W>(pub(super) W);
+
+impl<W: Write> Receiver for Stream<W> {
+    fn take(&mut self, change: Change) -> io::Result<()> {
+        write_json(&mut self.0, &change)
+    }
+
+    fn write(&mut self, path: &OsStr, offset: u64, block: &[u8]) -> io::Result<()> {
+        self.take(Change::Write { path: path.to_owned(), offset })?;
+        write_frame(&mut self.0, block)
+    }
+}
+
+impl Receiver for Directory<'_> {
+    fn take(&mut self, change: Change) -> io::Result<()> {
+        match change {
+            Change::Put(entry) => self.put(&entry, &mut io::empty()),
+            Change::Write { .. } => Err(invalid("a block has no content")),
+            Change::Complete(entry) => {
+                let path = self.locate(&entry.path)?;
+                writable(&path)?.set_len(entry.size)?;
+                set_metadata(&path, &entry)
+            }
+            // A path cannot be located when a file has replaced its directory. Then it is gone already.
+            Change::Remove(path) => self.locate(path).map_or(Ok(()), |path| remove(&path)),
+        }
+    }
+
+    fn write(&mut self, path: &OsStr, offset: u64, block: &[u8]) -> io::Result<()> {
+        writable(&self.locate(path)?)?.write_all_at(block, offset)
+    }
+}
+
+fn writable(path: &Path) -> io::Result<File> {
+    if !path.symlink_metadata()?.is_file() {
+        return Err(invalid("a block belongs to no file"));
+    }
+    File::options().write(true).open(path)
+}
+
+/// Applies one round, and waits until it is on the disk.
+pub(crate) fn receive(root: &Path, mut input: impl Read) -> io::Result<()> {
+    let mut directory = Directory::new(root);
+    while let Some(change) = read_json(&mut input)? {
+        match change {
+            Change::Write { path, offset } => directory.write(&path, offset, &read_frame(&mut input)?)?,
+            Change::Put(_) | Change::Complete(_) | Change::Remove(_) => directory.take(change)?,
+        }
+    }
+    directory.finish()
+}
