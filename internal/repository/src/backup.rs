@@ -10,14 +10,16 @@ use futures_util::future::join_all;
 use jaco_proto::v1::part_answer::Reached;
 use jaco_proto::v1::part_order::{Freeze, Order, Save, Upload};
 use jaco_state::View;
-use jaco_types::{BackupSubject, Deployment, DeploymentName, ErrorCode, NodeId, SavedVolume, UserError, VolumeCopy};
+use jaco_types::{
+    BackupResult, BackupSubject, Deployment, DeploymentName, ErrorCode, NodeId, SavedVolume, UserError, VolumeCopy,
+};
 use tokio::time::Instant;
 
 use crate::catalog::Tags;
 use crate::lockstep::PartCall;
 use crate::part::SETTLED_LIMIT;
 use crate::restic::{Command, Label, failure};
-use crate::{Backups, Report, added_bytes, cluster_key, copies, joined, settings};
+use crate::{Backups, Report, added_bytes, cluster_key, copies, drill, joined, settings};
 
 /// Volumes that no service uses are saved this many at a time. Jobs may have left hundreds.
 const UNUSED_AT_ONCE: usize = 16;
@@ -36,6 +38,16 @@ pub(crate) struct Outcome {
     pub(crate) parts: Vec<u32>,
 }
 
+impl Outcome {
+    /// Notes that it could not be restored. If it is damaged, it does not count as the newest backup of its volumes.
+    fn reject(&mut self, error: UserError) {
+        if failure::is_damage(&error) {
+            self.volumes.clear();
+        }
+        self.errors.insert(0, error);
+    }
+}
+
 /// The copies of one deployment on each node, which are copied together.
 type Moment<'v> = BTreeMap<NodeId, Vec<&'v VolumeCopy>>;
 
@@ -50,7 +62,7 @@ fn moments<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<Moment<'v>> {
     unused.chunks(UNUSED_AT_ONCE).chain([&used[..]]).map(by_node).filter(|moment| !moment.is_empty()).collect()
 }
 
-/// Errors: those that leave nothing of this run in the repository.
+/// Errors: those of the whole run.
 pub(crate) async fn back_up(
     backups: &Backups,
     view: &View,
@@ -99,7 +111,13 @@ pub(crate) async fn back_up(
     store.added_bytes = added_bytes(&printed);
     store.took += began.elapsed();
     let of_volumes = outcomes.into_iter().map(|(name, outcome)| (BackupSubject::Volumes(name.clone()), outcome));
-    Ok(of_volumes.chain([(BackupSubject::Store, store)]).collect())
+    let mut outcomes = BTreeMap::from_iter(of_volumes.chain([(BackupSubject::Store, store)]));
+    if view.list::<BackupResult>().any(|result| result.has_met_damage) {
+        for (subject, error) in drill::try_run(backups, view, &run.tags.run, report).await? {
+            outcomes.entry(subject).and_modify(|outcome| outcome.reject(error));
+        }
+    }
+    Ok(outcomes)
 }
 
 struct Run<'a> {

@@ -11,6 +11,8 @@ use jaco_types::{DeploymentName, ErrorCode, SavedVolume, ServiceName, UserError}
 use serde::Deserialize;
 
 const FORMAT: &str = "jaco-format=1";
+/// Of a new snapshot that could not be restored. It counts as if it were not there, but a store still confirms its other parts.
+pub(crate) const DAMAGED_TAG: &str = "jaco-damaged";
 
 /// An entry of `restic snapshots --json`.
 #[derive(Debug, Clone, Deserialize)]
@@ -24,6 +26,10 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
+    fn is_damaged(&self) -> bool {
+        self.tags.iter().any(|tag| tag == DAMAGED_TAG)
+    }
+
     fn values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.tags.iter().filter_map(move |tag| tag.strip_prefix("jaco-")?.strip_prefix(name)?.strip_prefix('='))
     }
@@ -210,13 +216,14 @@ impl Catalog {
 
 /// Takes the parts that the snapshot of a store confirms out of `parts`.
 fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str), &'a Snapshot>) -> Option<Backup> {
-    let (run, is_whole) = (store.value("backup")?, store.value("store")? == "whole");
+    let (run, is_whole) = (store.value("backup")?, store.value("store")? == "whole" && !store.is_damaged());
     let mut read_deployment = |tag: &'a str| {
         let [name, word, numbers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
         let mut saved = SavedDeployment { is_whole: word == "whole", revision: 0, volumes: Vec::new() };
         for number in numbers.split_terminator('+') {
             // An operator may have forgotten a snapshot with restic itself.
-            let Some(part) = parts.remove(&(run, number)) else {
+            let is_damaged = parts.get(&(run, number)).is_some_and(|part| part.is_damaged());
+            let Some(part) = (if is_damaged { None } else { parts.remove(&(run, number)) }) else {
                 saved.is_whole = false;
                 continue;
             };

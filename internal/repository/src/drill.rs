@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_state::View;
-use jaco_types::{DeploymentName, ErrorCode, Node, SavedVolume, UserError, size_text};
+use jaco_types::{BackupSubject, DeploymentName, ErrorCode, Node, SavedVolume, UserError, size_text};
 
-use crate::catalog::SavedDeployment;
+use crate::catalog::{DAMAGED_TAG, SavedDeployment};
 use crate::lockstep::PartCall;
+use crate::restic::failure::is_damage;
 use crate::restic::{Access, CLUSTER_PATH, Command, STORE_FILE};
 use crate::{Backups, Report, copies, joined, settings, time_text};
 
@@ -58,7 +59,45 @@ pub(crate) async fn drill(
             "the newest backup lacks an image; `jaco backup status` says why",
         ));
     }
+    // The first error gives the reason, and damage is what the next backups must know of.
+    errors.sort_by_key(|error| !is_damage(error));
     joined(errors).map_or(Ok([lines, not_saved].concat()), Err)
+}
+
+/// Restores what a run has just saved, and marks the snapshots that are damaged. Returns the subjects that were not restored, each with the
+/// reason.
+///
+/// restic does not send again what the repository's index lists, so a new backup may name data that is damaged.
+pub(crate) async fn try_run(
+    backups: &Backups,
+    view: &View,
+    run: &str,
+    report: Report<'_>,
+) -> Result<Vec<(BackupSubject, UserError)>, UserError> {
+    let access = backups.access(view)?;
+    let catalog = backups.catalog(view, &access).await?;
+    let backup = catalog.backups.iter().find(|backup| backup.run == run).ok_or_else(|| {
+        UserError::new(ErrorCode::BackupIncompatible, "the repository does not list the backup that it has just taken")
+    })?;
+    let (mut failures, mut damaged) = (Vec::new(), Vec::new());
+    report("store", "restoring it", 0);
+    if let Err(error) = restore_store(backups, &access, &backup.snapshot, None).await {
+        damaged.extend(is_damage(&error).then(|| backup.snapshot.clone()));
+        failures.push((BackupSubject::Store, error));
+    }
+    for (name, saved) in &backup.deployments {
+        if let Err(error) = restore_volumes(backups, view, name, saved, report).await {
+            damaged.extend(saved.snapshots().into_iter().filter(|_| is_damage(&error)).cloned());
+            failures.push((BackupSubject::Volumes(name.clone()), error));
+        }
+    }
+    if !damaged.is_empty() {
+        backups.write(&access, &Command::Tag(damaged, DAMAGED_TAG), &|_| {}).await?;
+    }
+    for (_, error) in &mut failures {
+        error.message.insert_str(0, "it was saved, but cannot be restored: ");
+    }
+    Ok(failures)
 }
 
 /// restic checks each piece that it reads against its digest, so the images need no check of their own.

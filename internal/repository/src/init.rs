@@ -16,7 +16,7 @@ use serde::Deserialize;
 use crate::address::{Address, Secrets};
 use crate::lockstep::PartCall;
 use crate::restic::{Access, Command, failure};
-use crate::{Backups, Report, copies, done, results, status};
+use crate::{Backups, Report, copies, done, results, schedule, status};
 
 /// Errors: `validation_failed` unless it is the recovery key of this cluster.
 pub(crate) fn check_recovery_key(view: &View, text: &str) -> Result<RecoveryKey, UserError> {
@@ -153,7 +153,7 @@ fn record(
             cluster: Default::default(),
             deployments: Default::default(),
             left_out: Default::default(),
-            drill: None,
+            drill: Some(schedule::weekly_drill()),
         },
     };
     if is_another {

@@ -82,6 +82,8 @@ pub enum Command {
     DumpStore(String, PathBuf),
     /// Checks that the repository has all that its snapshots name.
     Check,
+    /// Adds a tag to snapshots, which changes their ids.
+    Tag(Vec<String>, &'static str),
     /// Deletes snapshots.
     Forget(Vec<String>),
     /// Deletes the data that no snapshot has.

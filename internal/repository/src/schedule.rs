@@ -10,6 +10,11 @@ const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// A task may wait for another, and its run takes time. Twice the length of its last run is added.
 const OVERDUE_AFTER_MS: u64 = 30 * MINUTE_MS;
 
+/// The drills of a new repository. No backup reads what is stored already, so nothing else finds data that has rotted.
+pub(crate) fn weekly_drill() -> Schedule {
+    Schedule { cron: "0 5 * * 0".to_owned(), time_zone: "UTC".to_owned() }
+}
+
 /// The times of one subject.
 #[derive(Debug, Clone)]
 pub(crate) struct Timing<'v> {
@@ -18,6 +23,8 @@ pub(crate) struct Timing<'v> {
     pub(crate) result: Option<&'v BackupResult>,
     /// Its schedule counts from here until its first run.
     since_ms: u64,
+    /// Its schedule does not count yet.
+    lacks_backup: bool,
 }
 
 /// The store, the deployments that have data, the drill and the prune.
@@ -27,6 +34,7 @@ pub(crate) fn timings<'v>(view: &'v View, settings: &BackupSettings) -> Vec<Timi
         subject,
         schedule,
         since_ms: since_ms.max(settings.since_ms),
+        lacks_backup: false,
     };
     let mut all = vec![timing(BackupSubject::Store, settings.policy(None).schedule, 0)];
     for name in copies::to_save(view, settings).into_keys() {
@@ -37,7 +45,9 @@ pub(crate) fn timings<'v>(view: &'v View, settings: &BackupSettings) -> Vec<Timi
         let applied_at_ms = revision.map_or(0, |revision| revision.applied_at_ms);
         all.push(timing(BackupSubject::Volumes(name.clone()), settings.policy(Some(name)).schedule, applied_at_ms));
     }
-    all.push(timing(BackupSubject::Drill, settings.drill.clone(), 0));
+    let store = view.get::<BackupResult>(&BackupSubject::Store.key());
+    let lacks_backup = store.is_none_or(|store| store.succeeded_at_ms.is_none());
+    all.push(Timing { lacks_backup, ..timing(BackupSubject::Drill, settings.drill.clone(), 0) });
     all.push(timing(BackupSubject::Prune, None, 0));
     all
 }
@@ -47,7 +57,7 @@ impl Timing<'_> {
         if self.subject == BackupSubject::Prune {
             return Some(time_ms + DAY_MS);
         }
-        self.schedule.as_ref()?.next_after(time_ms).ok()
+        self.schedule.as_ref().filter(|_| !self.lacks_backup)?.next_after(time_ms).ok()
     }
 
     fn last_ms(&self) -> u64 {

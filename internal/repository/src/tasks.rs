@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use crate::backup::{Outcome, back_up};
 use crate::lockstep::PartCall;
 use crate::restic::Command;
+use crate::restic::failure::is_damage;
 use crate::results::{newest_volumes, result_of};
 use crate::{Backups, Report, copies, done, drill, init, joined, reporter, retention, schedule, settings, status};
 
@@ -279,9 +280,12 @@ fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSub
     for (subject, outcome) in outcomes {
         let before = result_of(view, subject);
         let failure = joined(outcome.errors.clone()).map(|error| failure(transaction, subject, &error));
+        let reads_all = matches!(subject, BackupSubject::Drill | BackupSubject::Prune);
+        let meets_damage = reads_all && outcome.errors.iter().any(is_damage);
         transaction.put(BackupResult {
             is_running: false,
             cut_offs: 0,
+            has_met_damage: meets_damage || (before.has_met_damage && failure.is_some()),
             succeeded_at_ms: if failure.is_none() { Some(before.started_at_ms) } else { before.succeeded_at_ms },
             failure,
             took_ms: u64::try_from(outcome.took.as_millis()).unwrap_or(u64::MAX),

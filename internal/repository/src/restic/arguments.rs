@@ -37,6 +37,7 @@ impl Command {
             | Command::AddKey(_)
             | Command::SaveVolumes(..)
             | Command::SaveCluster(..)
+            | Command::Tag(..)
             | Command::Forget(_)
             | Command::Prune
             | Command::Unlock => true,
@@ -131,6 +132,10 @@ fn add_command(order: &mut Order, needs: &mut Needs, command: &Command, version:
         Command::Unpack(snapshot, folder) => order.add(&["restore", snapshot, "--target", &folder.to_string_lossy()]),
         Command::DumpStore(snapshot, _) => order.add(&["dump", snapshot, &format!("{CLUSTER_PATH}/{STORE_FILE}")]),
         Command::Check => order.add(&["check", "--quiet"]),
+        Command::Tag(snapshots, tag) => {
+            order.add(&["tag", "--quiet", "--add", tag]);
+            order.arguments.extend(snapshots.iter().cloned());
+        }
         Command::Forget(snapshots) => {
             order.add(&["forget", "--quiet"]);
             order.arguments.extend(snapshots.iter().cloned());

@@ -29,6 +29,10 @@ pub(crate) fn is(error: &UserError, reason: &str) -> bool {
     error.details.get("reason").is_some_and(|given| given == reason)
 }
 
+pub(crate) fn is_damage(error: &UserError) -> bool {
+    is(error, "damaged")
+}
+
 pub(crate) fn missing(repository: &str) -> UserError {
     let text =
         format!("there is no repository at {repository}; see whether the address is right, and its disk is mounted");
@@ -51,7 +55,7 @@ fn is_full(line: &str) -> bool {
     has_any(line, &FULL) || (line.contains("save(") && line.contains("write") && line.contains("ssh_fx_failure"))
 }
 
-fn is_damage(line: &str) -> bool {
+fn tells_of_damage(line: &str) -> bool {
     has_any(line, &DAMAGED) || (line.contains("<data/") && line.contains("load(") && has_any(line, &ABSENT))
 }
 
@@ -63,7 +67,7 @@ fn is_of_config(line: &str, marks: &[&str]) -> bool {
 /// Whether the run cannot succeed any more. restic would go on: with the other files, or with a minute of attempts for each.
 pub(super) fn is_final(line: &str) -> bool {
     let line = line.to_lowercase();
-    let lacks_pack = is_damage(&line) && has_any(&line, &ABSENT);
+    let lacks_pack = tells_of_damage(&line) && has_any(&line, &ABSENT);
     let is_shut = is_of_config(&line, &REFUSED) || is_of_config(&line, &ABSENT);
     line.contains("ignoring error for") || is_full(&line) || lacks_pack || is_shut
 }
@@ -104,11 +108,11 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
             "unread",
             format!("restic could not read a file ({said}); see whether the node's disk works"),
         )
-    } else if lower.lines().any(is_damage) {
+    } else if lower.lines().any(tells_of_damage) {
         let text = format!(
-            "the repository {repository} is damaged ({said}). An older backup may be whole, but new ones share the \
-             damage. Delete the files that `restic check --read-data` names and run `restic rebuild-index`, or begin \
-             another repository with `jaco backup init`"
+            "the repository {repository} is damaged ({said}). An older backup may be whole. Delete the files that \
+             `restic check --read-data` names, run `restic rebuild-index` and make a new backup; or begin another \
+             repository with `jaco backup init`"
         );
         error(ErrorCode::BackupIncompatible, "damaged", text)
     } else {

@@ -279,3 +279,42 @@ async fn the_backups_of_a_repository_count_again_when_the_cluster_returns_to_it(
     rig.init(|_| {}).await.unwrap();
     assert_eq!(rig.status().volumes, volumes);
 }
+
+#[tokio::test(start_paused = true)]
+async fn once_damage_is_known_a_backup_that_shares_it_fails_until_a_drill_has_passed() {
+    let mut rig = Rig::new().await;
+    rig.shop = None;
+    rig.back_up().await.unwrap();
+    let (volumes, content) = (rig.status().volumes, rig.saved(DB));
+    rig.repository().damaged = Some(content);
+    end_of(rig.start(Task::Drill(Drill::default()))).await.1.unwrap_err();
+
+    rig.repository().fault = Some(|_, command| *command == Command::Check);
+    end_of(rig.start(Task::Drill(Drill::default()))).await.1.unwrap_err();
+    rig.repository().fault = None;
+
+    let error = rig.back_up().await.unwrap_err();
+    assert!(error.code == ErrorCode::BackupIncompatible && error.message.contains("backup of shop"), "{error}");
+    rig.init(|_| {}).await.unwrap();
+    assert_eq!((rig.status().volumes, rig.listed().await), (volumes, vec![true]), "it is not the newest backup");
+    assert!(rig.status().warnings[0].starts_with("the last backup of shop has failed"));
+
+    rig.repository().damaged = None;
+    rig.back_up().await.unwrap();
+    end_of(rig.start(Task::Drill(Drill::default()))).await.1.unwrap();
+    rig.repository().fault = Some(|_, command| matches!(command, Command::Fetch(..)));
+    rig.back_up().await.unwrap();
+    rig.assert_undisturbed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_list_has_the_newest_first() {
+    let rig = Rig::new().await;
+    for _ in 0..2 {
+        rig.back_up().await.unwrap();
+    }
+    let view = rig.view();
+    let catalog = rig.leader.catalog(&view, &rig.leader.access(&view).unwrap()).await.unwrap();
+    let times = Vec::from_iter(crate::status::listed(&catalog, "").iter().map(|row| row.taken_at_ms));
+    assert!(times.len() == 4 && times.is_sorted_by(|newer, older| newer >= older) && times[0] > times[3], "{times:?}");
+}

@@ -27,6 +27,8 @@ pub(super) struct Repository {
     /// A snapshot that fails is stored all the same, as by restic when it cannot read a file.
     pub(super) fault: Option<Fault>,
     pub(super) has_stale_lock: bool,
+    /// The content of a volume that cannot be read, in whichever snapshot.
+    pub(super) damaged: Option<Vec<u8>>,
     made: u32,
 }
 
@@ -61,6 +63,15 @@ impl Restic for MemoryRestic {
             if repository.has_stale_lock && *command == Command::Lock {
                 return Err(refusal("locked"));
             }
+            if let Command::Fetch(id, wanted) = command {
+                let content = |path| repository.snapshots[id].1.get(path);
+                if wanted
+                    .iter()
+                    .any(|(_, path)| content(path).is_some_and(|found| Some(found) == repository.damaged.as_ref()))
+                {
+                    return Err(UserError { code: ErrorCode::BackupIncompatible, ..refusal("damaged") });
+                }
+            }
             let has_fault = repository.fault.is_some_and(|fault| fault(&self.host, command));
             let is_kept = matches!(command, Command::SaveVolumes(..) | Command::SaveCluster(..));
             if has_fault && !is_kept {
@@ -93,6 +104,9 @@ impl MemoryRestic {
             }
             Command::Fetch(id, wanted) => volumes
                 .extend(wanted.iter().map(|(name, path)| (name.clone(), repository.snapshots[id].1[path].clone()))),
+            Command::Tag(ids, tag) => {
+                ids.iter().for_each(|id| repository.snapshots.get_mut(id).unwrap().0.tags.push((*tag).to_owned()))
+            }
             Command::Forget(ids) => repository.snapshots.retain(|id, _| !ids.contains(id)),
             Command::Unlock => repository.has_stale_lock = false,
             Command::Open

@@ -144,3 +144,15 @@ async fn backups_that_are_always_due_leave_a_turn_to_the_prune() {
     }
     assert!(has_run(&rig, "prune") && rig.listed().await.len() == 5);
 }
+
+#[tokio::test(start_paused = true)]
+async fn drills_run_each_week_unasked_once_there_is_a_backup() {
+    let rig = Rig::new().await;
+    rig.set(|change| change.schedule = cron("")).await.unwrap();
+    rig.pass(Duration::from_hours(24 * 8));
+    run_for(&rig, 3).await;
+    assert!(!has_run(&rig, "verify") && rig.status().warnings.is_empty());
+    rig.back_up().await.unwrap();
+    run_for(&rig, 3).await;
+    assert!(has_run(&rig, "verify") && rig.status().warnings.is_empty());
+}

@@ -173,6 +173,9 @@ pub struct BackupResult {
     /// The reason, if it has failed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub failure: Option<BackupFailure>,
+    /// A drill or a prune has met damage in the repository, and has not succeeded since.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub has_met_damage: bool,
     /// When the last run began that has succeeded.
     #[serde(default, skip_serializing_if = "is_default")]
     pub succeeded_at_ms: Option<u64>,
@@ -199,6 +202,7 @@ impl BackupResult {
             is_running: false,
             cut_offs: 0,
             failure: None,
+            has_met_damage: false,
             succeeded_at_ms: None,
             took_ms: 0,
             frozen_ms: 0,
