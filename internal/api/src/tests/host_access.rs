@@ -47,6 +47,15 @@ async fn roll_back(client: &Client, dry_run: bool) -> Result<v1::RollbackRespons
 }
 
 #[tokio::test]
+async fn an_admin_who_may_not_reach_the_host_cannot_name_a_repository() {
+    let server = Secured::cluster().await;
+    let admin = client(&server, "ops", Role::Admin, false).await;
+    let refused = admin.init_repository(v1::InitRepositoryRequest::default(), soon()).await.err().unwrap();
+    assert_eq!(refused.code, ErrorCode::PrivilegeDenied);
+    server.end().await;
+}
+
+#[tokio::test]
 async fn a_deployer_may_not_apply_services_that_reach_the_host() {
     let server = Secured::cluster().await;
     let deployer = client(&server, "ci", Role::Deployer, false).await;

@@ -29,7 +29,9 @@ pub enum RecoveryKeyError {
         found: usize,
     },
     /// A character that no recovery key contains.
-    #[error("character {position} of the recovery key cannot be: it has digits and letters, without U")]
+    #[error(
+        "character {position} of the recovery key cannot be: it has digits and letters, without U; give the key alone, with no other text"
+    )]
     Character {
         /// Its position, counted from 1 without spaces and hyphens.
         position: usize,
