@@ -107,7 +107,9 @@ impl Bench<'_> {
 
     fn fill(&self, scale: usize) -> anyhow::Result<()> {
         self.on_first("until jaco exec shop/db pg_isready --host localhost; do sleep 1; done")?;
-        self.on_first(&format!("jaco exec shop/db pgbench --username postgres --initialize --quiet --scale {scale}"))?;
+        self.on_first(&format!(
+            "jaco exec shop/db pgbench --username postgres --initialize --quiet --scale {scale} postgres"
+        ))?;
         self.on_first(&format!(
             "jaco backup init $S3/jaco --login-file {TESTS}/backups/s3.env --recovery-key-file recovery.key; \
              jaco backup set --off; \
@@ -196,7 +198,7 @@ impl Bench<'_> {
             dead.name()
         );
         let seconds = self.on_first(&restore)?.1;
-        let bar = Some(Bar::AtMost(1.2 * plain + 15.0));
+        let bar = Some(Bar::AtMost((12.0 * plain).floor() / 10.0 + 15.0));
         Ok(comparison(
             "from the command for a dead server to serving",
             "s",
