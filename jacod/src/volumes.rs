@@ -87,6 +87,10 @@ impl Disk for OwnDisk {
         Box::pin(async { Ok(Box::new(OwnStaged(self.0.stage_volume(name).await?)) as Box<dyn Staged>) })
     }
 
+    fn remove_cached_copies(&self) -> Call<'_, bool> {
+        Box::pin(async { Ok(self.0.remove_cached_copies().await) })
+    }
+
     fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>> {
         Box::pin(async { Ok(Box::new(OwnStaged(self.0.scratch_volume(key).await?)) as Box<dyn Staged>) })
     }
@@ -176,6 +180,10 @@ impl Staged for OwnStaged {
 
     fn discard(self: Box<Self>) -> Call<'static, ()> {
         Box::pin(self.0.discard())
+    }
+
+    fn cache(self: Box<Self>) -> Call<'static, ()> {
+        Box::pin(self.0.cache())
     }
 }
 

@@ -3,6 +3,7 @@
 //! [`layout`] names the directories, a [`Ledger`] records what each of them holds, and a [`helper`] container does the writing. Nothing
 //! here needs a leader, except for the first start on a volume whose move was cut off.
 
+pub(crate) mod cached;
 mod changed_files;
 mod copies;
 pub(crate) mod freezer;
@@ -67,6 +68,7 @@ pub(crate) struct Files {
     /// The last look for [`jaco_types::HostPaths::compose_projects`].
     pub(crate) compose_projects: tokio::sync::Mutex<Option<host_paths::ComposeProjects>>,
     pub(crate) running_hours: replaced::RunningHours,
+    pub(crate) cached: cached::CachedCopies,
 }
 
 pub(crate) fn copy_failed(reason: impl Display) -> UserError {

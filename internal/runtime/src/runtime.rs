@@ -188,6 +188,7 @@ impl Runtime {
             has_listed: Default::default(),
             compose_projects: Default::default(),
             running_hours: Default::default(),
+            cached: Default::default(),
         };
         let runner = StepRunner {
             files,
@@ -300,10 +301,11 @@ impl Runtime {
     }
 
     /// Measures the anonymous volumes on which no container runs, and deletes the empty ones that no replica has. Deletes the content that
-    /// restores have replaced, once it has had its time, and the staged copies of backups that were cut off.
+    /// restores have replaced, once it has had its time, and the staged copies that no backup will use.
     pub async fn tend_idle_volumes(&self) -> Result<(), UserError> {
         let Some(holdings) = self.shared.holdings.borrow().clone() else { return Ok(()) };
         let files = &self.shared.runner.files;
+        files.forget_spent_copies(self.shared.clock.monotonic());
         let result = files.remove_left_staged().await.and(files.look_into_idle(&holdings).await);
         result.and(files.remove_expired(self.shared.clock.monotonic()).await)
     }

@@ -46,8 +46,12 @@ pub trait Disk: Send + Sync + 'static {
     fn remove<'a>(&'a self, name: &'a str) -> Call<'a, ()>;
     /// Stops the containers on open volumes. `report` is told what it waits for.
     fn hold<'a>(&'a self, names: &'a [String], report: &'a (dyn Fn(&str) + Sync)) -> Call<'a, Hold>;
-    /// Opens a volume, and begins an empty copy of it on this node's disk.
+    /// Opens a volume, and begins a copy of it on this node's disk.
     fn stage<'a>(&'a self, name: &'a str) -> Call<'a, Box<dyn Staged>>;
+    /// Deletes the copies that [`Staged::cache`] has left. Returns whether there was one.
+    fn remove_cached_copies(&self) -> Call<'_, bool> {
+        Box::pin(async { Ok(false) })
+    }
     /// Makes an empty volume that is thrown away like a staged copy. One with the same key is waited for.
     fn scratch<'a>(&'a self, key: &'a str) -> Call<'a, Box<dyn Staged>>;
     /// Waits for the jobs on open volumes, and then lets no container start or stop on them. `report` is told what it waits for.
@@ -92,6 +96,10 @@ pub trait Staged: Send {
     fn pack(&mut self) -> Call<'_, Pieces<'_>>;
     /// Deletes the copy. If that fails, or the daemon dies before, the node deletes it later.
     fn discard(self: Box<Self>) -> Call<'static, ()>;
+    /// The same, unless the node has ample room to leave the copy for the next backup.
+    fn cache(self: Box<Self>) -> Call<'static, ()> {
+        self.discard()
+    }
 }
 
 /// Volumes on which no container starts or stops until this is dropped.

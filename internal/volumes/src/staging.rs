@@ -42,7 +42,10 @@ impl Staging {
         }
         report("preparing its services");
         disk.run_pre_backup(names).await?;
-        let rooms = try_join_all(self.copies.iter_mut().map(|copy| copy.measure())).await?;
+        let mut rooms = self.measure().await?;
+        if check_room(&rooms).is_err() && disk.remove_cached_copies().await? {
+            rooms = self.measure().await?;
+        }
         check_room(&rooms)?;
         Ok(rooms.iter().map(|room| room.used_bytes).collect())
     }
@@ -99,6 +102,18 @@ impl Staging {
             // The backup is whole without this, and the node tries again by itself.
             drop(copy.discard().await);
         }
+    }
+
+    /// Leaves the copies for the next backup, as far as the node has ample room.
+    pub async fn cache(self) {
+        for copy in self.copies {
+            // The node deletes a copy for which this has failed.
+            drop(copy.cache().await);
+        }
+    }
+
+    async fn measure(&mut self) -> Result<Vec<Room>, UserError> {
+        try_join_all(self.copies.iter_mut().map(|copy| copy.measure())).await
     }
 
     async fn refresh(&mut self, round: Round) -> Result<(), UserError> {

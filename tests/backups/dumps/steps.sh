@@ -4,6 +4,7 @@
 directory=/var/lib/disk/backups
 plain() { restic --repo $directory --password-file ../recovery.key --no-cache "$@"; }
 sql() { jaco exec dumps/postgres psql --host localhost --username postgres --tuples-only --no-align --quiet "$@"; }
+staged_files() { stat --format '%w %n' /var/lib/docker/volumes/jaco-staged-*/_data{,/*}; }
 
 back_up_to_a_directory() {
     apply
@@ -13,12 +14,21 @@ back_up_to_a_directory() {
     says 'host2 has both the repository and dumps/redis' jaco backup init $directory --node host2 --recovery-key-file ../recovery.key
     jaco backup set dumps --every 15m --leave-out dumps/pgdata
     jaco backup set dumps --off
+    # The second backup begins with the copies of the first.
+    jaco backup now dumps
+    local cached
+    cached=$(staged_files)
+    [[ $cached == *all.sql* ]]
+    inside sqlite 'echo late >/data/late'
     says 'Saved dumps: 3 volumes' jaco backup now dumps
+    test "$(staged_files | head -1)" = "$(head -1 <<<"$cached")"
 
     sql --command 'DROP TABLE kept'
     inside redis 'redis-cli flushall'
-    inside sqlite 'rm /data/app.backup'
+    inside sqlite 'rm /data/app.backup /data/late'
     says 'dumps/pgdata is not in that backup' jaco backup restore dumps --discard --yes
+    lacks jaco-staged- docker volume ls
+    soon says late inside sqlite 'cat /data/late'
     soon sql --file /dump/all.sql
     says 'in postgres' sql --command 'TABLE kept'
     soon says 'in redis' inside redis 'redis-cli get kept'
@@ -51,13 +61,24 @@ faults_of_the_directory() {
     exec {input}>&-
     wait $!
 
+    # A file that does not change, so that each new backup names the same data.
+    inside redis 'head -c 5000000 /dev/urandom >/data/still'
+    jaco backup now dumps
     local pack
     pack=$(find $directory/data -type f -printf '%s %p\n' | sort -n | tail -1 | cut -d ' ' -f 2)
-    cp "$pack" whole-pack
     dd if=/dev/zero of="$pack" bs=1 count=20 seek=100 conv=notrunc status=none
     refuses 'backup_incompatible*is damaged' jaco backup verify
-    cp whole-pack "$pack"
-    plain check --read-data
+    refuses 'backup_incompatible*backup of dumps has failed*is damaged' jaco backup now dumps
+
+    # The repair of docs/operations/backup.md.
+    refuses "$(basename "$pack" | cut -c 1-8)" plain check --read-data
+    local snapshots
+    mapfile -t snapshots < <(plain find --json --pack "$(basename "$pack")" | jq -r '.[].snapshot' | sort -u)
+    rm "$pack"
+    plain rebuild-index
+    jaco backup now dumps
+    plain forget "${snapshots[@]}"
+    says 'dumps/redis' jaco backup verify
     says 'in redis' inside redis 'redis-cli get kept'
 }
 

@@ -20,7 +20,11 @@ pub(super) async fn save(
 ) -> Result<Reached, UserError> {
     let mut staging = Staging::default();
     let ended = stage_and_upload(backups, access, order, orders, &mut staging).await;
-    staging.discard().await;
+    if ended.is_ok() {
+        staging.cache().await;
+    } else {
+        staging.discard().await;
+    }
     ended.map_err(with_advice)
 }
 

@@ -2,12 +2,15 @@
 //!
 //! A staged copy is never data: its ledger says that it has no content, so nothing lists, mounts or restores it.
 
+use std::time::Duration;
+
 use bollard::models::VolumeCreateRequest;
 use jaco_archive::helper::Operation;
 use jaco_archive::{Room, Round};
 use jaco_types::{ErrorCode, UserError, label, store_key};
 
 use super::Files;
+use super::cached::{CachedCopy, free_at};
 use super::helper::{Helper, Pieces, nothing, root};
 use super::layout::Location;
 use super::ledger::{Ledger, Phase};
@@ -24,8 +27,14 @@ pub(crate) fn is_staged(volume: &Volume) -> bool {
     volume.labels.contains_key(LABEL)
 }
 
+fn staged_name(volume: &str) -> String {
+    format!("{PREFIX}{}", store_key(volume))
+}
+
 /// A staged copy. After its drop it is deleted by [`Files::remove_left_staged`].
 pub(crate) struct Staged {
+    /// The name of its source.
+    volume: String,
     location: Location,
     has_source: bool,
     helper: Helper,
@@ -33,14 +42,16 @@ pub(crate) struct Staged {
 }
 
 impl Files {
-    /// Makes an empty copy for the volume at `source`, or without one for another program to write to.
-    pub(crate) async fn begin_staged(&self, name: &str, source: Option<Location>) -> Result<Staged, UserError> {
-        let name = format!("{PREFIX}{}", store_key(name));
+    /// Begins a copy of the volume at `source`: with the cached one, or else empty. Without a source it is for another program to write to.
+    pub(crate) async fn begin_staged(&self, volume: &str, source: Option<Location>) -> Result<Staged, UserError> {
+        let (name, has_source) = (staged_name(volume), source.is_some());
         let (_command, location) = (self.volume_commands.lock(&name).await, Location::Volume(name.clone()));
+        let is_cached = self.cached.take(&name) && has_source;
         let view = self.store.view();
         let cluster = view.cluster().map(|cluster| (label::CLUSTER_ID.to_owned(), cluster.cluster_id.clone()));
         let labels = Some(cluster.into_iter().chain([(LABEL.to_owned(), "true".to_owned())]).collect());
         match self.engine.volume(&name).await? {
+            Some(left) if is_staged(&left) && is_cached => {}
             // The helper of a daemon that has died may still write to the last copy.
             Some(left) if is_staged(&left) => self.delete_data(&location).await?,
             Some(_) => {
@@ -51,17 +62,39 @@ impl Files {
         }
         Ledger::in_phase(Phase::New).write(&self.options.layout, &location).await?;
         self.engine.create_volume(VolumeCreateRequest { name: Some(name), labels, ..Default::default() }).await?;
-        let has_source = source.is_some();
         let helper = self.start_helper(std::iter::once(location.clone()).chain(source).collect()).await?;
-        Ok(Staged { location, has_source, helper, _command })
+        Ok(Staged { volume: volume.to_owned(), location, has_source, helper, _command })
     }
 
-    /// Deletes the copies of backups that were cut off.
+    /// Leaves the cached copies that are of no more use to [`Files::remove_left_staged`]. `now` is on the monotonic clock.
+    pub(crate) fn forget_spent_copies(&self, now: Duration) {
+        self.cached.forget_spent(&self.store.view(), self.node, now, free_at);
+    }
+
+    /// Deletes all cached copies, for work that needs room. Returns whether there was one.
+    pub(crate) async fn remove_cached(&self) -> bool {
+        let had_any = self.cached.forget_all();
+        if had_any {
+            // That work checks its room itself, and the node tries again.
+            drop(self.remove_left_staged().await);
+        }
+        had_any
+    }
+
+    /// Deletes the cached copy of one volume.
+    pub(crate) async fn remove_cached_of(&self, volume: &str) -> Result<(), UserError> {
+        if self.cached.take(&staged_name(volume)) {
+            self.remove_left_staged().await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the copies that are neither in use nor cached, such as those of backups that were cut off.
     pub(crate) async fn remove_left_staged(&self) -> Result<(), UserError> {
         for name in self.volumes_with_ledger().filter(|name| name.starts_with(PREFIX)) {
             let location = Location::Volume(name.clone());
             let Some(_no_backup) = self.volume_commands.try_lock(&name) else { continue };
-            if self.engine.volume(&name).await?.as_ref().is_some_and(is_staged) {
+            if !self.cached.has(&name) && self.engine.volume(&name).await?.as_ref().is_some_and(is_staged) {
                 self.delete_data(&location).await?;
             }
         }
@@ -80,7 +113,8 @@ impl Staged {
         if !self.has_source {
             return Ok(of_copy);
         }
-        Ok(Room { free_bytes: of_copy.free_bytes, ..self.helper.measure(SOURCE).await? })
+        // What a cached copy takes is room for this one.
+        Ok(Room { free_bytes: of_copy.free_bytes + of_copy.used_bytes, ..self.helper.measure(SOURCE).await? })
     }
 
     pub(crate) async fn refresh(&mut self, round: Round) -> Result<(), UserError> {
@@ -89,6 +123,19 @@ impl Staged {
 
     pub(crate) async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
         self.helper.read(COPY, Operation::Pack).await
+    }
+
+    /// Leaves it for the next backup if there is ample room, and else deletes it. `now` is on the monotonic clock.
+    pub(crate) async fn cache(mut self, files: &Files, now: Duration) -> Result<(), UserError> {
+        let (name, room) = (self.name(), self.helper.measure(COPY).await?);
+        let mountpoint = files.engine.volume(&name).await?.map(|found| found.mountpoint).unwrap_or_default();
+        // Otherwise the daemon measures another disk than the helper, and would not see this one fill up.
+        let is_watched = free_at(&mountpoint).abs_diff(room.free_bytes) < room.free_bytes / 10;
+        let copy = CachedCopy { volume: self.volume.clone(), mountpoint, bytes: room.used_bytes, since: now };
+        if is_watched && files.cached.add(name, copy, room.free_bytes) {
+            return Ok(());
+        }
+        self.discard(files).await
     }
 
     pub(crate) async fn discard(self, files: &Files) -> Result<(), UserError> {

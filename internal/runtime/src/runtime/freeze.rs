@@ -69,7 +69,7 @@ pub struct Settled {
 }
 
 impl Runtime {
-    /// Opens a volume, and begins an empty copy of it.
+    /// Opens a volume, and begins a copy of it.
     pub async fn stage_volume(&self, name: &str) -> Result<StagedVolume, UserError> {
         let mut volume = self.open_volume(name).await?;
         let staged = volume.begin_staged().await?;
@@ -78,8 +78,14 @@ impl Runtime {
 
     /// Makes an empty volume that is thrown away like a staged copy. One with the same key is waited for.
     pub async fn scratch_volume(&self, key: &str) -> Result<StagedVolume, UserError> {
+        self.remove_cached_copies().await;
         let staged = self.shared.runner.files.begin_staged(key, None).await?;
         Ok(StagedVolume { shared: Arc::clone(&self.shared), staged, _volume: None })
+    }
+
+    /// Deletes the staged copies that wait for the next backup. Returns whether there was one.
+    pub async fn remove_cached_copies(&self) -> bool {
+        self.shared.runner.files.remove_cached().await
     }
 
     /// Waits for the jobs, migrations and one-off containers on these open volumes, and for the steps that are under way. `report` is told
@@ -109,6 +115,11 @@ impl StagedVolume {
     /// The copy as a tar archive.
     pub async fn pack(&mut self) -> Result<Pieces<'_>, UserError> {
         self.staged.pack().await
+    }
+
+    /// Leaves the copy for the next backup if there is ample room, and else deletes it.
+    pub async fn cache(self) -> Result<(), UserError> {
+        self.staged.cache(&self.shared.runner.files, self.shared.clock.monotonic()).await
     }
 
     /// Deletes the copy.

@@ -183,6 +183,7 @@ impl Runtime {
 
     /// Makes an empty volume for a move. Only what an earlier move has left is replaced.
     pub async fn open_for_move(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
+        self.remove_cached_copies().await;
         self.refuse_mounted(name)?;
         let (view, command) = (self.shared.store.view(), self.lock_volume(name)?);
         // A missing image must show before the services are stopped.
@@ -214,6 +215,7 @@ impl Runtime {
 
     /// Opens a volume, and makes it if it is missing. Such a volume counts as missing until a restore has filled it.
     pub async fn open_for_restore(&self, spec: &DeploymentSpec, name: &str) -> Result<OpenVolume, UserError> {
+        self.remove_cached_copies().await;
         let (files, command) = (&self.shared.runner.files, self.lock_volume(name)?);
         let key = spec.volumes.keys().find(|key| spec.engine_volume(key) == name && spec.holds_its_data(key));
         let can_be_made = key.is_some() || self.shared.store.view().unnamed_copy(name).is_some();
@@ -245,6 +247,7 @@ impl Runtime {
     pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
         let (_command, location) = (self.lock_volume(name)?, self.locate(name).await?);
         self.refuse_mounted(name)?;
+        self.shared.runner.files.remove_cached_of(name).await?;
         let _writing = self.shared.runner.files.writing.lock(&location.source()).await;
         self.shared.runner.files.delete_data(&location).await
     }

@@ -1,0 +1,141 @@
+//! Leaves staged copies on the node between backups, so that the next one writes only what has changed (docs/adr/0029).
+//!
+//! They are a cache: the next backup compares each byte, and they give way to anything else that needs the room. Only this daemon's memory
+//! tells of them, so after a restart they are deleted like any staged copy that was left.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use jaco_state::View;
+use jaco_types::{BackupSettings, CLUSTER_KEY, NodeId};
+
+/// They stay while their disk has this many times as much free as they take.
+const FREE_PER_CACHED: u64 = 4;
+/// Long enough for a nightly backup that has failed once.
+const LIFE: Duration = Duration::from_hours(50);
+
+/// A staged copy that waits for the next backup.
+#[derive(Debug, Clone)]
+pub(super) struct CachedCopy {
+    /// The volume that it is a copy of.
+    pub(super) volume: String,
+    /// Where the engine has it.
+    pub(super) mountpoint: String,
+    pub(super) bytes: u64,
+    /// On the monotonic clock.
+    pub(super) since: Duration,
+}
+
+/// By the names of the copies.
+#[derive(Default)]
+pub(crate) struct CachedCopies(Mutex<BTreeMap<String, CachedCopy>>);
+
+impl CachedCopies {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CachedCopy>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns whether there is room for it. `free` is what its disk has left.
+    pub(super) fn add(&self, name: String, copy: CachedCopy, free: u64) -> bool {
+        let mut all = self.lock();
+        let has_room = is_ample(free, all.values().chain([&copy]));
+        all.extend(has_room.then_some((name, copy)));
+        has_room
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.lock().contains_key(name)
+    }
+
+    /// Returns whether it was one.
+    pub(super) fn take(&self, name: &str) -> bool {
+        self.lock().remove(name).is_some()
+    }
+
+    /// Returns whether there were any.
+    pub(super) fn forget_all(&self) -> bool {
+        !std::mem::take(&mut *self.lock()).is_empty()
+    }
+
+    /// Forgets those that no backup will use, and all if their disk fills up. `free_at` measures that.
+    pub(super) fn forget_spent(&self, view: &View, node: NodeId, now: Duration, free_at: impl Fn(&str) -> u64) {
+        let is_backed_up = |volume: &str| {
+            let (settings, record) = (view.get::<BackupSettings>(CLUSTER_KEY), view.copy_on(volume, node));
+            settings
+                .zip(record)
+                .is_some_and(|(settings, record)| !record.is_older && !settings.left_out.contains(&record.name()))
+        };
+        let mut all = self.lock();
+        all.retain(|_, copy| now.saturating_sub(copy.since) < LIFE && is_backed_up(&copy.volume));
+        if all.values().next().is_some_and(|any| !is_ample(free_at(&any.mountpoint), all.values())) {
+            all.clear();
+        }
+    }
+}
+
+fn is_ample<'a>(free: u64, copies: impl Iterator<Item = &'a CachedCopy>) -> bool {
+    free / FREE_PER_CACHED >= copies.map(|copy| copy.bytes).sum()
+}
+
+/// The free bytes of the disk with a volume. The daemon may not enter the engine's folder, so it measures that folder itself.
+pub(super) fn free_at(mountpoint: &str) -> u64 {
+    let disk = Path::new(mountpoint).ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok());
+    disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_state::Store;
+    use jaco_testkit::{cluster_store, deployment_name};
+    use jaco_types::{SealedValue, VolumeCopy};
+
+    use super::*;
+
+    const NODE: NodeId = NodeId(1);
+
+    fn cached(volume: &str) -> CachedCopy {
+        CachedCopy { volume: volume.to_owned(), mountpoint: String::new(), bytes: 100, since: Duration::ZERO }
+    }
+
+    #[test]
+    fn together_they_take_at_most_a_quarter_of_what_is_free() {
+        let copies = CachedCopies::default();
+        assert_eq!(
+            [("a", 400), ("b", 799), ("c", 800)].map(|(name, free)| copies.add(name.into(), cached(name), free)),
+            [true, false, true]
+        );
+        assert!(copies.take("a") && !copies.take("a") && !copies.has("b"));
+    }
+
+    #[test]
+    fn a_copy_goes_with_its_volume_with_time_and_with_the_room() {
+        let cluster = cluster_store(&["a"]);
+        let record = |name: &str| VolumeCopy::new(name.to_owned(), NODE, deployment_name("shop"), name.to_owned());
+        let settings = BackupSettings {
+            repository: "/backups".to_owned(),
+            node: None,
+            secrets: SealedValue { epoch: 1, bytes: String::new() },
+            since_ms: 0,
+            is_paused: false,
+            cluster: Default::default(),
+            deployments: Default::default(),
+            left_out: ["shop/left-out".to_owned()].into(),
+            drill: None,
+        };
+        let records = [record("db"), record("left-out"), record("moved").superseded()];
+        cluster.write(|transaction| records.into_iter().for_each(|record| _ = transaction.put(record))).unwrap();
+        cluster.write(|transaction| _ = transaction.put(settings)).unwrap();
+        let left = |now, free| {
+            let copies = CachedCopies::default();
+            for name in ["db", "left-out", "moved", "removed"] {
+                assert!(copies.add(name.to_owned(), cached(name), u64::MAX));
+            }
+            copies.forget_spent(&cluster.store.view(), NODE, now, |_| free);
+            Vec::from_iter(copies.lock().keys().cloned())
+        };
+        assert_eq!(left(LIFE / 2, 400), ["db"]);
+        assert!(left(LIFE, 400).is_empty() && left(LIFE / 2, 399).is_empty());
+    }
+}
