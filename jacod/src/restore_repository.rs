@@ -54,6 +54,7 @@ pub(crate) enum Outcome {
 #[derive(Debug, Serialize)]
 pub(crate) struct PlannedVolume {
     name: String,
+    node: String,
     saved_at_ms: Option<u64>,
     bytes: u64,
 }
@@ -93,8 +94,9 @@ pub(crate) async fn run(arguments: &Arguments, config: &Config) -> Result<Outcom
     let reader = Reader { version: VERSION, feature_level: config.feature_level };
     let view = read_backup(open_backup(&file)?, reader).map_err(|error| error.user_error())?.machine.view();
     open_with_recovery_key(&view, &key)?;
-    let volumes = lost.needed_volumes(&view, arguments.at_ms).into_iter().map(|(name, saved)| PlannedVolume {
+    let volumes = lost.needed_volumes(&view, arguments.at_ms).into_iter().map(|(name, node, saved)| PlannedVolume {
         name,
+        node,
         saved_at_ms: saved.map(|saved| saved.saved_at_ms),
         bytes: saved.map_or(0, |saved| saved.bytes),
     });

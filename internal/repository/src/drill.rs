@@ -144,7 +144,12 @@ async fn restore_volumes(
         let reached = PartCall::open(backups, view, node, name.as_str()).await?.step(order, report).await?;
         for (_, volume) in entries {
             let size = size_text(reached.bytes.get(&volume.volume).copied().unwrap_or(0));
-            lines.push(format!("Restored {name}/{} of {}: {size}.", volume.source, time_text(volume.saved_at_ms)));
+            lines.push(format!(
+                "Restored {name}/{} of {}, from {}: {size}.",
+                volume.source,
+                volume.host,
+                time_text(volume.saved_at_ms)
+            ));
         }
     }
     Ok(lines)

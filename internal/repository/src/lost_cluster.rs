@@ -72,8 +72,8 @@ impl LostCluster {
         restic(&self.access, &Command::DumpStore(backup.snapshot.clone(), file.to_owned())).await.map(drop)
     }
 
-    /// The volumes for which the replicas of a restored store will wait, each with its newest backup if it has one.
-    pub fn needed_volumes(&self, view: &View, at_ms: Option<u64>) -> Vec<(String, Option<&SavedVolume>)> {
+    /// The volumes for which the replicas of a restored store will wait, each with its node, and with its newest backup if it has one.
+    pub fn needed_volumes(&self, view: &View, at_ms: Option<u64>) -> Vec<(String, String, Option<&SavedVolume>)> {
         let (mut volumes, awaited) = (Vec::new(), copies_to_await(view, &self.repository.volumes));
         for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy) || awaited.contains(copy)) {
             let backups =
@@ -81,7 +81,7 @@ impl LostCluster {
             let mut backups = backups.filter(|saved| at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms));
             let found =
                 backups.find_map(|saved| copies::find_saved(view, copy, saved.volumes.iter(), |(_, volume)| volume));
-            volumes.push((copy.name(), found.map(|(_, volume)| volume)));
+            volumes.push((copy.name(), copies::host_of(view, copy.node), found.map(|(_, volume)| volume)));
         }
         volumes
     }

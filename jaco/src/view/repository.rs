@@ -253,6 +253,7 @@ pub struct ClusterPlan {
 #[derive(Debug, Serialize, Deserialize)]
 struct NeededVolume {
     name: String,
+    node: String,
     saved_at_ms: Option<u64>,
     bytes: u64,
 }
@@ -260,13 +261,19 @@ struct NeededVolume {
 impl ClusterPlan {
     /// The plan, for the question.
     pub fn text(&self, screen: Option<&Screen>, now_ms: u64) -> String {
-        let mut table = Table::new(&["DATA", "BACKUP", "AGE", "SIZE"]);
+        let mut table = Table::new(&["DATA", "WAS_ON", "BACKUP", "AGE", "SIZE"]);
         let when = |time_ms: u64| (timestamp_seconds(time_ms), since(time_ms, now_ms));
         let (time, age) = when(self.ended_at_ms);
-        table.row(["(store and images)".to_owned(), time, age, "-".to_owned()]);
+        table.row(["(store and images)".to_owned(), "-".to_owned(), time, age, "-".to_owned()]);
         for volume in &self.volumes {
             let (time, age) = volume.saved_at_ms.map_or(("NONE".to_owned(), "-".to_owned()), when);
-            table.row([volume.name.clone(), time, age, or_dash(volume.saved_at_ms.map(|_| size_text(volume.bytes)))]);
+            table.row([
+                volume.name.clone(),
+                volume.node.clone(),
+                time,
+                age,
+                or_dash(volume.saved_at_ms.map(|_| size_text(volume.bytes))),
+            ]);
         }
         let ClusterPlan { cluster_name, hostname, .. } = self;
         let mut texts = vec![format!(

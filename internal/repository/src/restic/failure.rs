@@ -110,9 +110,9 @@ pub(super) fn explain(repository: &str, command: &Command, messages: &str) -> Us
         )
     } else if lower.lines().any(tells_of_damage) {
         let text = format!(
-            "the repository {repository} is damaged ({said}). An older backup may be whole. Delete the files that \
-             `restic check --read-data` names, run `restic rebuild-index` and make a new backup; or begin another \
-             repository with `jaco backup init`"
+            "the repository {repository} is damaged ({said}); other backups in it may be whole. Delete the files that \
+             `restic check --read-data` names, run `restic rebuild-index`, make a new backup, and `restic forget` the \
+             snapshots that stay damaged. Or begin another repository with `jaco backup init`"
         );
         error(ErrorCode::BackupIncompatible, "damaged", text)
     } else {

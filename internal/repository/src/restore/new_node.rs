@@ -35,6 +35,21 @@ impl Facts<'_> {
             || others.any(|step| step.copy.volume == lost.volume)
     }
 
+    /// The number of lost hosts whose copy of this data of a global service has no node yet.
+    fn hosts_waiting_like(&self, plan: &Plan, lost: &VolumeCopy) -> usize {
+        let view = self.view;
+        let Some(any) = view.list::<Node>().next().filter(|_| lost.awaits_restore && is_of_host(view, lost)) else {
+            return 0;
+        };
+        let heir = heir_on(view, lost, any.id);
+        let is_waiting =
+            |other: &&VolumeCopy| other.awaits_restore && plan.steps.iter().all(|step| step.copy != **other);
+        copies::with_data(view)
+            .filter(is_waiting)
+            .filter(|other| heir_on(view, other, any.id).is_rival_of(&heir))
+            .count()
+    }
+
     /// Whether it is a global service's data of one host, and each node has or gets that of another. No replica waits for it then.
     pub(super) fn is_one_host_too_many(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
         let Some(spec) = self.view.active_spec(copies::deployment_of(copy)) else { return false };
@@ -83,6 +98,16 @@ impl Facts<'_> {
         }
         if let Some(namesake) = self.namesake(copy).filter(|node| nodes.contains(node) && is_of_host(view, copy)) {
             return Ok(Ok(namesake));
+        }
+        // The host of its name may be one of those that are still to join.
+        let is_chosen = planned.is_some() || !self.request.to.is_empty();
+        if !is_chosen && !nodes.is_empty() && tied.iter().any(|lost| self.hosts_waiting_like(plan, lost) > nodes.len())
+        {
+            let host = copies::host_of(view, copy.node);
+            return Ok(Err(format!(
+                "more hosts had such data than there are nodes for it. Choose one with `jaco backup restore --node {host} --to NODE`, \
+                 or let more nodes join"
+            )));
         }
         let repository = settings::settings(view)?.node.as_ref().map(Hostname::as_str);
         let old_host = copies::host_of(view, copy.node);

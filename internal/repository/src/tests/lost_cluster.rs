@@ -79,18 +79,20 @@ async fn the_data_of_a_host_stays_together_and_goes_to_its_namesake_before_any_o
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_data_of_a_host_waits_for_a_node_that_has_none_yet() {
+async fn the_data_of_hosts_is_not_dealt_out_by_chance_while_nodes_are_missing() {
     let rig = with_global_db(&HOSTS).await;
     lose_cluster(&rig, ["a", "x", "y"]);
-    rig.set_state("c", NodeState::Joining);
+    ["b", "c"].into_iter().for_each(|host| rig.set_state(host, NodeState::Joining));
     let (plan, ended) = rig.restore(|_| {}).await;
-    assert!(ended.is_ok() && plan.notes.iter().all(|note| note.contains("of c waits for another node")), "{plan:?}");
-    let saved = crate::copies::to_save(&rig.view(), crate::settings::settings(&rig.view()).unwrap())
-        .into_values()
-        .flatten()
-        .all(|copy| !copy.awaits_restore);
-    assert!(saved, "it would fail the backups of the other hosts");
-    assert_eq!(awaited(&rig), 2);
+    assert!(ended.is_ok() && plan.notes.concat().matches("waits for another node").count() == 4, "{plan:?}");
+    let view = rig.view();
+    let to_save = crate::copies::to_save(&view, crate::settings::settings(&view).unwrap());
+    assert!(to_save.values().flatten().all(|copy| !copy.awaits_restore), "they would fail the backups of a");
+
+    rig.set_state("b", NodeState::Ready);
+    let error = rig.restore(|_| {}).await.1.unwrap_err();
+    assert!(error.message.contains("--node b --to NODE") && awaited(&rig) == 4, "{error}");
+    rig.restore(|request| (request.node, request.to) = ("b".into(), "x".into())).await.1.unwrap();
     rig.set_state("c", NodeState::Ready);
     rig.restore(|_| {}).await.1.unwrap();
     for host in HOSTS {
