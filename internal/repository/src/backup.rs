@@ -14,6 +14,7 @@ use jaco_types::{
     BackupResult, BackupSubject, Deployment, DeploymentName, ErrorCode, NodeId, SavedVolume, UserError, VolumeCopy,
 };
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::catalog::Tags;
 use crate::lockstep::PartCall;
@@ -25,6 +26,8 @@ use crate::{Backups, Report, added_bytes, cluster_key, copies, drill, joined, se
 const UNUSED_AT_ONCE: usize = 16;
 /// How often the nodes try to be free of jobs at the same time.
 const MOST_ATTEMPTS: usize = 3;
+/// A staged copy that has waited for longer catches up first, so that the freeze stays short.
+const FRESH_FOR: Duration = Duration::from_secs(1);
 
 /// How a run has ended for one subject.
 #[derive(Debug, Clone, Default)]
@@ -73,24 +76,28 @@ pub(crate) async fn back_up(
     let (began, began_ms) = (Instant::now(), backups.now_ms());
     report("store", "copying", 0);
     let folder = backups.clear_work_folder().await?;
-    // No service is frozen for a repository that cannot take the copy.
-    let (_, left_out) =
-        tokio::try_join!(backups.write(&access, &Command::Lock, &|_| {}), backups.parts().files.write(view, folder))?;
+    let left_out = backups.parts().files.write(view, folder).await?;
     let mut store = Outcome { took: began.elapsed(), ..Outcome::default() };
     store
         .errors
         .extend(left_out.into_iter().map(|text| UserError::new(ErrorCode::CopyFailed, format!("it lacks {text}"))));
 
     let tags = Tags { cluster: cluster_key(view), run: format!("{:016x}", rand::random::<u64>()) };
-    let mut run = Run { backups, view, tags, report, next_part: 0 };
+    let opened = CancellationToken::new();
+    let mut run = Run { backups, view, tags, report, next_part: 0, opened: &opened };
     let mut outcomes = BTreeMap::new();
-    for (name, all) in copies::to_save(view, settings).into_iter().filter(|(name, _)| deployments.contains(*name)) {
-        let (began, mut outcome) = (Instant::now(), Outcome::default());
-        for moment in moments(view, &all) {
-            run.save(name, moment, settings.policy(Some(name)).freeze_limit, &mut outcome).await;
+    let open = async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| opened.cancel()) };
+    let save_volumes = async {
+        for (name, all) in copies::to_save(view, settings).into_iter().filter(|(name, _)| deployments.contains(*name)) {
+            let (began, mut outcome) = (Instant::now(), Outcome::default());
+            for moment in moments(view, &all) {
+                run.save(name, moment, settings.policy(Some(name)).freeze_limit, &mut outcome).await;
+            }
+            outcomes.insert(name, Outcome { took: began.elapsed(), ..outcome });
         }
-        outcomes.insert(name, Outcome { took: began.elapsed(), ..outcome });
-    }
+        Ok(())
+    };
+    tokio::try_join!(open, save_volumes)?;
 
     let began = Instant::now();
     report("store", "sending", 0);
@@ -126,6 +133,8 @@ struct Run<'a> {
     tags: Tags,
     report: Report<'a>,
     next_part: u32,
+    /// Ends when the repository has shown that it can be written to. The first copies are staged meanwhile.
+    opened: &'a CancellationToken,
 }
 
 /// One node's share of a moment.
@@ -165,8 +174,12 @@ impl<'a> Run<'a> {
         parts.iter_mut().for_each(|part| self.note_volumes(part, outcome));
         parts.retain(|part| !part.volumes.is_empty());
 
+        // No service is frozen for a repository that cannot take the copy.
+        let staged_at = Instant::now();
+        self.opened.cancelled().await;
         let waits = parts.len() > 1;
-        for _ in 0..if waits { MOST_ATTEMPTS } else { 0 } {
+        let must_catch_up = waits || staged_at.elapsed() > FRESH_FOR;
+        for _ in 0..if must_catch_up { MOST_ATTEMPTS } else { 0 } {
             // The node that was done first has old copies by now, and has let jobs start again.
             self.step(&mut parts, outcome, |_| Order::CatchUp(Default::default())).await;
             let began = Instant::now();
