@@ -121,9 +121,10 @@ restore_its_volumes() {
     soon says data_missing jaco status roamers -o json
     lacks vault-db docker ps --all
     lacks roamers docker ps --all
-    # One host has room for the data of one replica of the global service.
-    says 'of host2 waits for another node*Restored vault/data' jaco backup restore --missing --yes
-    soon says 'state of host1*unnamed of host1' jaco exec roamers-agent-host4 cat /state/a /anonymous/a
+    # One host can take the global service's data of only one of the three.
+    refuses 'data_missing*--to NODE*other volumes of the plan are restored' jaco backup restore --missing --yes
+    says 'Restored roamers/state on host4' jaco backup restore --node host2 --to host4 --yes
+    soon says 'state of host2*unnamed of host2' jaco exec roamers-agent-host4 cat /state/a /anonymous/a
     soon says cached jaco exec roamers/cache cat /cache/a
     lacks 'has failed' jaco backup status
     has_every_row vault
