@@ -2,6 +2,7 @@
 //!
 //! A staged copy is never data: its ledger says that it has no content, so nothing lists, mounts or restores it.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bollard::models::VolumeCreateRequest;
@@ -53,7 +54,7 @@ impl Files {
         match self.engine.volume(&name).await? {
             Some(left) if is_staged(&left) && is_cached => {}
             // The helper of a daemon that has died may still write to the last copy.
-            Some(left) if is_staged(&left) => self.delete_data(&location).await?,
+            Some(left) if is_staged(&left) => self.delete_left(&location).await?,
             Some(_) => {
                 let text = format!("another volume has the name {name}, which the copy of a backup needs; rename it");
                 return Err(UserError::new(ErrorCode::Conflict, text));
@@ -95,10 +96,23 @@ impl Files {
             let location = Location::Volume(name.clone());
             let Some(_no_backup) = self.volume_commands.try_lock(&name) else { continue };
             if !self.cached.has(&name) && self.engine.volume(&name).await?.as_ref().is_some_and(is_staged) {
-                self.delete_data(&location).await?;
+                self.delete_left(&location).await?;
             }
         }
         Ok(())
+    }
+
+    /// Deletes a copy that no backup has any more. One that was cancelled between the creation and the start of a helper has left that
+    /// helper, which would never end.
+    async fn delete_left(&self, location: &Location) -> Result<(), UserError> {
+        for id in self.engine.containers_on(&location.source()).await? {
+            let found = self.engine.inspect(&id).await?;
+            let Some(helper) = found.filter(|found| !found.label(label::HELPER).is_empty()) else { continue };
+            let its_volumes = BTreeSet::from_iter(helper.sources.into_iter().chain(helper.anonymous.into_values()));
+            // The engine may be removing it by itself.
+            drop(self.engine.remove(&id, &its_volumes).await);
+        }
+        self.delete_data(location).await
     }
 }
 

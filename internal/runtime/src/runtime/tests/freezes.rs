@@ -175,7 +175,13 @@ async fn a_staged_copy_that_was_left_is_deleted_and_a_users_volume_of_such_a_nam
         fixture.want("image", 1);
         fixture.running().await;
         assert_eq!(fixture.runtime.volumes().await.unwrap().is_empty(), is_staged);
+        let mut never_started = fixture.engine.state().containers.values().next().unwrap().clone();
+        never_started.id = "helper".to_owned();
+        never_started.labels = [(label::HELPER.to_owned(), "1".to_owned())].into();
+        (never_started.name, never_started.sources) = ("helper".to_owned(), [LEFT.to_owned()].into());
+        fixture.engine.state().containers.insert("helper".to_owned(), never_started);
         fixture.runtime.tend_idle_volumes().await.unwrap();
         assert_eq!(fixture.engine.state().volumes.is_empty(), is_staged);
+        assert_eq!(fixture.engine.state().containers.contains_key("helper"), !is_staged);
     }
 }
