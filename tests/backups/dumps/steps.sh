@@ -66,7 +66,8 @@ faults_of_the_directory() {
     jaco backup now dumps
     local pack
     pack=$(find $directory/data -type f -printf '%s %p\n' | sort -n | tail -1 | cut -d ' ' -f 2)
-    dd if=/dev/zero of="$pack" bs=1 count=20 seek=100 conv=notrunc status=none
+    # Past the small files, which may come first in the pack.
+    dd if=/dev/zero of="$pack" bs=1 count=20 seek=500000 conv=notrunc status=none
     refuses 'backup_incompatible*is damaged' jaco backup verify
     refuses 'backup_incompatible*backup of dumps has failed*is damaged' jaco backup now dumps
 
