@@ -17,9 +17,9 @@ pub use cluster::{
     SeededStore, TokioClock, VolatileLog, target,
 };
 pub use records::{
-    CLUSTER_ID, Deployed, INCARNATION, ReadyNode, claim, cluster_meta, data_key, deployed, deployment_name,
-    deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of, route, service,
-    service_name,
+    CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, claim, cluster_meta, data_key, deployed,
+    deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of, route,
+    service, service_name,
 };
 pub use store::{TestStore, cluster_store, empty_store};
 pub use wait::eventually;

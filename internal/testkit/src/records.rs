@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use jaco_state::Transaction;
 use jaco_types::{
-    Claim, ClaimKind, ClusterMeta, ContainerSpec, DataKey, Deployment, DeploymentName, DeploymentRevision,
-    DeploymentSpec, DeploymentStatus, Domain, Hostname, NetworkAttachment, NetworkName, NetworkSpec, Node, NodeId,
-    NodeSchedulability, NodeState, NodeStatus, Placement, PullPolicy, ReplaceOrder, ReplicaDesired, ReplicaId,
-    ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState, Reschedule, RestartMode, RevisionCounter, RevisionKind,
-    Route, RouteTls, ServiceName, ServiceSpec,
+    BackupSettings, Claim, ClaimKind, ClusterMeta, ContainerSpec, DataKey, Deployment, DeploymentName,
+    DeploymentRevision, DeploymentSpec, DeploymentStatus, Domain, Hostname, NetworkAttachment, NetworkName,
+    NetworkSpec, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Placement, PullPolicy, ReplaceOrder,
+    ReplicaDesired, ReplicaId, ReplicaIndex, ReplicaObserved, ReplicaRole, ReplicaState, Reschedule, RestartMode,
+    RevisionCounter, RevisionKind, Route, RouteTls, SealedValue, ServiceName, ServiceSpec,
 };
 
 /// Id of the cluster of [`cluster_meta`].
@@ -277,4 +277,19 @@ pub fn route(domain: &str, deployment: &str, service: &str, port: u16) -> Route 
 /// A claim of a deployment.
 pub fn claim(kind: ClaimKind, key: &str, owner: &str) -> Claim {
     Claim { kind, key: key.to_owned(), owner: deployment_name(owner), detail: String::new() }
+}
+
+/// The settings of a repository without a login, a node or a drill.
+pub fn backup_settings(repository: &str) -> BackupSettings {
+    BackupSettings {
+        repository: repository.to_owned(),
+        node: None,
+        secrets: SealedValue { epoch: 1, bytes: String::new() },
+        since_ms: 0,
+        is_paused: false,
+        cluster: Default::default(),
+        deployments: Default::default(),
+        left_out: Default::default(),
+        drill: None,
+    }
 }

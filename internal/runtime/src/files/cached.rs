@@ -18,14 +18,14 @@ const LIFE: Duration = Duration::from_hours(50);
 
 /// A staged copy that waits for the next backup.
 #[derive(Debug, Clone)]
-pub(super) struct CachedCopy {
+pub(crate) struct CachedCopy {
     /// The volume that it is a copy of.
-    pub(super) volume: String,
+    pub(crate) volume: String,
     /// Where the engine has it.
-    pub(super) mountpoint: String,
-    pub(super) bytes: u64,
+    pub(crate) mountpoint: String,
+    pub(crate) bytes: u64,
     /// On the monotonic clock.
-    pub(super) since: Duration,
+    pub(crate) since: Duration,
 }
 
 /// By the names of the copies.
@@ -38,7 +38,7 @@ impl CachedCopies {
     }
 
     /// Returns whether there is room for it. `free` is what its disk has left.
-    pub(super) fn add(&self, name: String, copy: CachedCopy, free: u64) -> bool {
+    pub(crate) fn add(&self, name: String, copy: CachedCopy, free: u64) -> bool {
         let mut all = self.lock();
         let has_room = is_ample(free, all.values().chain([&copy]));
         all.extend(has_room.then_some((name, copy)));
@@ -89,7 +89,7 @@ pub(super) fn free_at(mountpoint: &str) -> u64 {
 mod tests {
     use jaco_state::Store;
     use jaco_testkit::{cluster_store, deployment_name};
-    use jaco_types::{SealedValue, VolumeCopy};
+    use jaco_types::VolumeCopy;
 
     use super::*;
 
@@ -114,15 +114,8 @@ mod tests {
         let cluster = cluster_store(&["a"]);
         let record = |name: &str| VolumeCopy::new(name.to_owned(), NODE, deployment_name("shop"), name.to_owned());
         let settings = BackupSettings {
-            repository: "/backups".to_owned(),
-            node: None,
-            secrets: SealedValue { epoch: 1, bytes: String::new() },
-            since_ms: 0,
-            is_paused: false,
-            cluster: Default::default(),
-            deployments: Default::default(),
             left_out: ["shop/left-out".to_owned()].into(),
-            drill: None,
+            ..jaco_testkit::backup_settings("/backups")
         };
         let records = [record("db"), record("left-out"), record("moved").superseded()];
         cluster.write(|transaction| records.into_iter().for_each(|record| _ = transaction.put(record))).unwrap();

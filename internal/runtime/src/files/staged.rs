@@ -28,7 +28,7 @@ pub(crate) fn is_staged(volume: &Volume) -> bool {
     volume.labels.contains_key(LABEL)
 }
 
-fn staged_name(volume: &str) -> String {
+pub(crate) fn staged_name(volume: &str) -> String {
     format!("{PREFIX}{}", store_key(volume))
 }
 
@@ -82,12 +82,12 @@ impl Files {
         had_any
     }
 
-    /// Deletes the cached copy of one volume.
-    pub(crate) async fn remove_cached_of(&self, volume: &str) -> Result<(), UserError> {
+    /// Deletes the cached copy of one volume, now or later.
+    pub(crate) async fn remove_cached_of(&self, volume: &str) {
         if self.cached.take(&staged_name(volume)) {
-            self.remove_left_staged().await?;
+            // The node tries again, and then reports a failure.
+            drop(self.remove_left_staged().await);
         }
-        Ok(())
     }
 
     /// Deletes the copies that are neither in use nor cached, such as those of backups that were cut off.

@@ -247,7 +247,7 @@ impl Runtime {
     pub async fn remove_volume(&self, name: &str) -> Result<(), UserError> {
         let (_command, location) = (self.lock_volume(name)?, self.locate(name).await?);
         self.refuse_mounted(name)?;
-        self.shared.runner.files.remove_cached_of(name).await?;
+        self.shared.runner.files.remove_cached_of(name).await;
         let _writing = self.shared.runner.files.writing.lock(&location.source()).await;
         self.shared.runner.files.delete_data(&location).await
     }

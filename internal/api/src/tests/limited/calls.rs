@@ -2,7 +2,7 @@
 
 use futures_util::{StreamExt, stream};
 use http::uri::PathAndQuery;
-use jaco_types::{BackupSettings, NetworkName, NodeStatus, Scope, SealedValue, Subnet, VolumeCopy, VolumeName};
+use jaco_types::{NetworkName, NodeStatus, Scope, Subnet, VolumeCopy, VolumeName};
 use prost::Message;
 use prost::bytes::{Buf, BufMut};
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
@@ -171,17 +171,7 @@ async fn scene() -> Scene {
         scene.server.fake.volumes.lock().unwrap().extend([volume.clone(), v1::Volume { replaced_at_ms: 1, ..volume }]);
     }
     scene.write(|transaction| {
-        transaction.put(BackupSettings {
-            repository: "s3:https://s3.test/blog".into(),
-            node: None,
-            secrets: SealedValue { epoch: 1, bytes: String::new() },
-            since_ms: 0,
-            is_paused: false,
-            cluster: Default::default(),
-            deployments: Default::default(),
-            left_out: Default::default(),
-            drill: None,
-        });
+        transaction.put(jaco_testkit::backup_settings("s3:https://s3.test/blog"));
     });
     scene
 }

@@ -291,7 +291,7 @@ fn an_anonymous_volume_that_only_the_spec_of_an_old_backup_names_waits_too() {
 
 #[test]
 fn a_restore_from_a_repository_marks_the_data_of_global_services_and_drops_older_marks() {
-    use jaco_types::{BackupSettings, Mount, Placement, SealedValue, VolumeCopy, VolumeName};
+    use jaco_types::{Mount, Placement, VolumeCopy, VolumeName};
     let (mut old, key) = (old_cluster(), VolumeName::new("data").unwrap());
     let mut agent = jaco_types::ServiceSpec { placement: Placement::Global, ..service("agent:1", 0) };
     let (source, target) = (key.clone(), "/data".into());
@@ -301,17 +301,10 @@ fn a_restore_from_a_repository_marks_the_data_of_global_services_and_drops_older
     let copy = |node| VolumeCopy { is_written: true, ..VolumeCopy::of_spec(&spec, &key, NodeId(node)) };
     let mut transaction = Transaction::new("test");
     deployed(spec.clone()).put_into(&mut transaction);
-    transaction.put(copy(2)).put(VolumeCopy { awaits_restore: true, ..copy(9) }).put(BackupSettings {
-        repository: "/backups".into(),
-        node: None,
-        secrets: SealedValue { epoch: 1, bytes: String::new() },
-        since_ms: 0,
-        is_paused: false,
-        cluster: Default::default(),
-        deployments: Default::default(),
-        left_out: Default::default(),
-        drill: None,
-    });
+    transaction
+        .put(copy(2))
+        .put(VolumeCopy { awaits_restore: true, ..copy(9) })
+        .put(jaco_testkit::backup_settings("/backups"));
     old.commit(transaction);
     let (secrets, volumes) = ("{}".to_owned().into(), [copy(2).volume].into());
     let found = FoundRepository { address: "/backups".into(), is_directory: true, secrets, volumes };

@@ -7,8 +7,10 @@ use tokio::time::sleep;
 use super::holds::{VOLUME, with_job};
 use super::*;
 use crate::engine::{OutputStream, ProcessState, StartedExec, Volume};
+use crate::files::cached::CachedCopy;
 use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase};
+use crate::files::staged::staged_name;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -184,4 +186,31 @@ async fn a_staged_copy_that_was_left_is_deleted_and_a_users_volume_of_such_a_nam
         assert_eq!(fixture.engine.state().volumes.is_empty(), is_staged);
         assert_eq!(fixture.engine.state().containers.contains_key("helper"), !is_staged);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_is_removed_although_its_cached_copy_must_wait() {
+    let (folder, staged) = (tempfile::tempdir().unwrap(), staged_name(VOLUME));
+    let layout = crate::files::Layout { files: folder.path().to_owned(), ..Default::default() };
+    Ledger::in_phase(Phase::New).write(&layout, &Location::Volume(staged.clone())).await.unwrap();
+    let fixture = Fixture::with(|options| options.files.layout = layout);
+    for (name, mark) in [(VOLUME, None), (&staged, Some(("jaco.staged", "true")))] {
+        let labels = [(label::CLUSTER_ID, "c1")].into_iter().chain(mark);
+        let labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        let volume = Volume { name: name.to_owned(), mountpoint: String::new(), options: Default::default(), labels };
+        fixture.engine.state().volumes.insert(name.to_owned(), volume);
+    }
+    let copy = CachedCopy { volume: VOLUME.to_owned(), mountpoint: String::new(), bytes: 0, since: Duration::ZERO };
+    assert!(fixture.runtime.shared.runner.files.cached.add(staged.clone(), copy, 1));
+    fixture.want("image", 1);
+    fixture.running().await;
+    let mut foreign = fixture.engine.state().containers.values().next().unwrap().clone();
+    (foreign.labels, foreign.sources) = (Default::default(), [staged.clone()].into());
+    fixture.engine.state().containers.insert("foreign".to_owned(), foreign);
+
+    fixture.runtime.remove_volume(VOLUME).await.unwrap();
+    assert_eq!(Vec::from_iter(fixture.engine.state().volumes.keys()), [&staged]);
+    fixture.engine.state().containers.remove("foreign");
+    fixture.runtime.tend_idle_volumes().await.unwrap();
+    assert!(fixture.engine.state().volumes.is_empty());
 }
