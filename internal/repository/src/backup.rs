@@ -13,8 +13,8 @@ use jaco_state::View;
 use jaco_types::{
     BackupResult, BackupSubject, Deployment, DeploymentName, ErrorCode, NodeId, SavedVolume, UserError, VolumeCopy,
 };
+use tokio::sync::SetOnce;
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use crate::catalog::Tags;
 use crate::lockstep::PartCall;
@@ -65,6 +65,11 @@ fn moments<'v>(view: &View, all: &[&'v VolumeCopy]) -> Vec<Moment<'v>> {
     unused.chunks(UNUSED_AT_ONCE).chain([&used[..]]).map(by_node).filter(|moment| !moment.is_empty()).collect()
 }
 
+fn has_pre_backup(view: &View, name: &DeploymentName) -> bool {
+    let mut services = view.active_spec(name).into_iter().flat_map(|spec| spec.services.values());
+    services.any(|service| !service.container.hooks.pre_backup.is_empty())
+}
+
 /// Errors: those of the whole run.
 pub(crate) async fn back_up(
     backups: &Backups,
@@ -83,10 +88,10 @@ pub(crate) async fn back_up(
         .extend(left_out.into_iter().map(|text| UserError::new(ErrorCode::CopyFailed, format!("it lacks {text}"))));
 
     let tags = Tags { cluster: cluster_key(view), run: format!("{:016x}", rand::random::<u64>()) };
-    let opened = CancellationToken::new();
-    let mut run = Run { backups, view, tags, report, next_part: 0, opened: &opened };
+    let is_writable = SetOnce::new();
+    let mut run = Run { backups, view, tags, report, next_part: 0, is_writable: &is_writable };
     let mut outcomes = BTreeMap::new();
-    let open = async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| opened.cancel()) };
+    let open = async { backups.write(&access, &Command::Lock, &|_| {}).await.map(|_| drop(is_writable.set(()))) };
     let save_volumes = async {
         for (name, all) in copies::to_save(view, settings).into_iter().filter(|(name, _)| deployments.contains(*name)) {
             let (began, mut outcome) = (Instant::now(), Outcome::default());
@@ -133,8 +138,8 @@ struct Run<'a> {
     tags: Tags,
     report: Report<'a>,
     next_part: u32,
-    /// Ends when the repository has shown that it can be written to. The first copies are staged meanwhile.
-    opened: &'a CancellationToken,
+    /// Set when the repository has shown that it can be written to. The first copies are staged meanwhile.
+    is_writable: &'a SetOnce<()>,
 }
 
 /// One node's share of a moment.
@@ -149,6 +154,10 @@ struct Part<'v> {
 
 impl<'a> Run<'a> {
     async fn save(&mut self, name: &DeploymentName, moment: Moment<'a>, freeze_limit: Duration, outcome: &mut Outcome) {
+        if has_pre_backup(self.view, name) {
+            // A repository that refuses ends the run at once, which would cut a dump off.
+            self.is_writable.wait().await;
+        }
         let mut parts = Vec::new();
         for (node, copies) in moment {
             match PartCall::open(self.backups, self.view, node, name.as_str()).await {
@@ -176,7 +185,7 @@ impl<'a> Run<'a> {
 
         // No service is frozen for a repository that cannot take the copy.
         let staged_at = Instant::now();
-        self.opened.cancelled().await;
+        self.is_writable.wait().await;
         let waits = parts.len() > 1;
         let must_catch_up = waits || staged_at.elapsed() > FRESH_FOR;
         for _ in 0..if must_catch_up { MOST_ATTEMPTS } else { 0 } {

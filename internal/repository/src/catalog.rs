@@ -221,8 +221,8 @@ fn read_backup<'a>(store: &'a Snapshot, parts: &mut BTreeMap<(&'a str, &'a str),
         let [name, word, numbers] = *Vec::from_iter(tag.split(';')).first_chunk()?;
         let mut saved = SavedDeployment { is_whole: word == "whole", revision: 0, volumes: Vec::new() };
         for number in numbers.split_terminator('+') {
-            // An operator may have forgotten a snapshot with restic itself.
             let is_damaged = parts.get(&(run, number)).is_some_and(|part| part.is_damaged());
+            // It is missing if an operator has forgotten it with restic itself.
             let Some(part) = (if is_damaged { None } else { parts.remove(&(run, number)) }) else {
                 saved.is_whole = false;
                 continue;

@@ -24,15 +24,10 @@ pub(crate) fn to_save<'v>(
         // The other hosts of a global service have whole data without it.
         let is_left_by_host = copy.awaits_restore && is_of_host(view, copy);
         if !is_lost(view, copy.node) || (is_needed(view, copy) && !is_left_by_host) {
-            found.entry(deployment_of(copy)).or_default().push(copy);
+            found.entry(copy.current_deployment()).or_default().push(copy);
         }
     }
     found
-}
-
-/// Another deployment may have taken a volume over by its name.
-pub(crate) fn deployment_of(copy: &VolumeCopy) -> &DeploymentName {
-    copy.writers.first().map_or(&copy.deployment, |writer| &writer.deployment)
 }
 
 /// Whether a node is down, or has left the cluster.
@@ -51,14 +46,14 @@ pub(crate) fn host_of(view: &View, node: NodeId) -> String {
 
 /// Whether a service of the active revision mounts it.
 pub(crate) fn is_used(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(deployment_of(copy)) else { return false };
+    let Some(spec) = view.active_spec(copy.current_deployment()) else { return false };
     let is_left_by_run = copy.owner.is_some() && copy.writers.is_empty();
     !is_left_by_run && spec.services.keys().any(|service| view.has_data_in(spec, service, &copy.volume))
 }
 
 /// Whether a replica waits while it is missing.
 pub(crate) fn is_needed(view: &View, copy: &VolumeCopy) -> bool {
-    let Some(spec) = view.active_spec(deployment_of(copy)) else { return false };
+    let Some(spec) = view.active_spec(copy.current_deployment()) else { return false };
     spec.services.iter().any(|(name, service)| match &copy.owner {
         Some(_) if copy.awaits_restore => is_awaited_by(view, spec, name, copy),
         Some(owner) => {

@@ -1,11 +1,11 @@
 //! Leads a drill: restores the newest backup of the store and of each deployment to places that are thrown away.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::part_order::{Fetch, Order, fetch};
 use jaco_state::View;
-use jaco_types::{BackupSubject, DeploymentName, ErrorCode, Node, SavedVolume, UserError, size_text};
+use jaco_types::{BackupSubject, DeploymentName, ErrorCode, Node, NodeId, SavedVolume, UserError, size_text};
 
 use crate::catalog::{DAMAGED_TAG, SavedDeployment};
 use crate::lockstep::PartCall;
@@ -43,10 +43,14 @@ pub(crate) async fn drill(
             continue;
         };
         let time = time_text(saved.taken_at_ms());
-        match restore_volumes(backups, view, name, saved, report).await {
-            Ok(restored) => lines.extend(restored),
-            Err(error) => errors
-                .push(UserError { message: format!("{name} of {time} was not restored {}", error.message), ..error }),
+        for (node, volumes) in by_node(backups, view, saved) {
+            match restore_volumes(backups, view, (name, node), &volumes, report).await {
+                Ok(restored) => lines.extend(restored),
+                Err(error) => {
+                    let message = format!("{name} of {time} was not restored {}", error.message);
+                    errors.push(UserError { message, ..error });
+                }
+            }
         }
         if !saved.is_whole {
             let text = format!("the newest backup of {name}, of {time}, lacks a volume; `jaco backup status` says why");
@@ -79,20 +83,23 @@ pub(crate) async fn try_run(
     let backup = catalog.backups.iter().find(|backup| backup.run == run).ok_or_else(|| {
         UserError::new(ErrorCode::BackupIncompatible, "the repository does not list the backup that it has just taken")
     })?;
-    let (mut failures, mut damaged) = (Vec::new(), Vec::new());
+    let (mut failures, mut damaged) = (Vec::new(), BTreeSet::new());
     report("store", "restoring it", 0);
     if let Err(error) = restore_store(backups, &access, &backup.snapshot, None).await {
         damaged.extend(is_damage(&error).then(|| backup.snapshot.clone()));
         failures.push((BackupSubject::Store, error));
     }
     for (name, saved) in &backup.deployments {
-        if let Err(error) = restore_volumes(backups, view, name, saved, report).await {
-            damaged.extend(saved.snapshots().into_iter().filter(|_| is_damage(&error)).cloned());
+        for (node, volumes) in by_node(backups, view, saved) {
+            let Err(error) = restore_volumes(backups, view, (name, node), &volumes, report).await else { continue };
+            if is_damage(&error) {
+                damaged.extend(volumes.iter().map(|(snapshot, _)| snapshot.clone()));
+            }
             failures.push((BackupSubject::Volumes(name.clone()), error));
         }
     }
     if !damaged.is_empty() {
-        backups.write(&access, &Command::Tag(damaged, DAMAGED_TAG), &|_| {}).await?;
+        backups.write(&access, &Command::Tag(Vec::from_iter(damaged), DAMAGED_TAG), &|_| {}).await?;
     }
     for (_, error) in &mut failures {
         error.message.insert_str(0, "it was saved, but cannot be restored: ");
@@ -118,39 +125,38 @@ async fn restore_store(
     backups.parts().files.rehearse(folder, key).await
 }
 
+/// A volume of a backup, with its snapshot.
+type Saved = (String, SavedVolume);
+
 /// Each volume goes to the node that saved it, which had the room then.
-async fn restore_volumes(
-    backups: &Backups,
-    view: &View,
-    name: &DeploymentName,
-    saved: &SavedDeployment,
-    report: Report<'_>,
-) -> Result<Vec<String>, UserError> {
-    let mut by_node: BTreeMap<_, Vec<&(String, SavedVolume)>> = BTreeMap::new();
+fn by_node<'s>(backups: &Backups, view: &View, saved: &'s SavedDeployment) -> BTreeMap<NodeId, Vec<&'s Saved>> {
+    let mut by_node: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for entry in &saved.volumes {
         let node =
             view.list::<Node>().find(|node| node.hostname.as_str() == entry.1.host && !copies::is_lost(view, node.id));
         by_node.entry(node.map_or(backups.parts().node, |node| node.id)).or_default().push(entry);
     }
-    let mut lines = Vec::new();
-    for (node, entries) in by_node {
-        let wanted = |(snapshot, volume): &&(String, SavedVolume)| fetch::Volume {
-            snapshot: snapshot.clone(),
-            saved_name: volume.volume.clone(),
-            engine_name: String::new(),
-            bytes: volume.bytes,
-        };
-        let order = Order::Drill(Fetch { volumes: entries.iter().map(wanted).collect(), discards_content: false });
-        let reached = PartCall::open(backups, view, node, name.as_str()).await?.step(order, report).await?;
-        for (_, volume) in entries {
-            let size = size_text(reached.bytes.get(&volume.volume).copied().unwrap_or(0));
-            lines.push(format!(
-                "Restored {name}/{} of {}, from {}: {size}.",
-                volume.source,
-                volume.host,
-                time_text(volume.saved_at_ms)
-            ));
-        }
-    }
-    Ok(lines)
+    by_node
+}
+
+async fn restore_volumes(
+    backups: &Backups,
+    view: &View,
+    (name, node): (&DeploymentName, NodeId),
+    volumes: &[&Saved],
+    report: Report<'_>,
+) -> Result<Vec<String>, UserError> {
+    let wanted = |(snapshot, volume): &&Saved| fetch::Volume {
+        snapshot: snapshot.clone(),
+        saved_name: volume.volume.clone(),
+        engine_name: String::new(),
+        bytes: volume.bytes,
+    };
+    let order = Order::Drill(Fetch { volumes: volumes.iter().map(wanted).collect(), discards_content: false });
+    let reached = PartCall::open(backups, view, node, name.as_str()).await?.step(order, report).await?;
+    let line = |(_, volume): &&Saved| {
+        let size = size_text(reached.bytes.get(&volume.volume).copied().unwrap_or(0));
+        format!("Restored {name}/{} of {}, from {}: {size}.", volume.source, volume.host, time_text(volume.saved_at_ms))
+    };
+    Ok(volumes.iter().map(line).collect())
 }

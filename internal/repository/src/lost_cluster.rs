@@ -77,7 +77,7 @@ impl LostCluster {
         let (mut volumes, awaited) = (Vec::new(), copies_to_await(view, &self.repository.volumes));
         for copy in copies::with_data(view).filter(|copy| copies::is_needed(view, copy) || awaited.contains(copy)) {
             let backups =
-                self.catalog.backups.iter().filter_map(|backup| backup.deployments.get(copies::deployment_of(copy)));
+                self.catalog.backups.iter().filter_map(|backup| backup.deployments.get(copy.current_deployment()));
             let mut backups = backups.filter(|saved| at_ms.is_none_or(|at_ms| saved.taken_at_ms() <= at_ms));
             let found =
                 backups.find_map(|saved| copies::find_saved(view, copy, saved.volumes.iter(), |(_, volume)| volume));

@@ -122,9 +122,7 @@ impl Restore<'_> {
             second.apply(backups).await?;
         }
         let mut by_deployment: BTreeMap<&DeploymentName, Vec<&Step>> = BTreeMap::new();
-        plan.steps
-            .iter()
-            .for_each(|step| by_deployment.entry(copies::deployment_of(&step.copy)).or_default().push(step));
+        plan.steps.iter().for_each(|step| by_deployment.entry(step.copy.current_deployment()).or_default().push(step));
         let (mut lines, mut errors) = (Vec::new(), Vec::new());
         for (name, steps) in by_deployment {
             match self.restore(&view, name, &steps, &report).await {

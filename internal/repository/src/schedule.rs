@@ -45,8 +45,7 @@ pub(crate) fn timings<'v>(view: &'v View, settings: &BackupSettings) -> Vec<Timi
         let applied_at_ms = revision.map_or(0, |revision| revision.applied_at_ms);
         all.push(timing(BackupSubject::Volumes(name.clone()), settings.policy(Some(name)).schedule, applied_at_ms));
     }
-    let store = view.get::<BackupResult>(&BackupSubject::Store.key());
-    let lacks_backup = store.is_none_or(|store| store.succeeded_at_ms.is_none());
+    let lacks_backup = all.iter().filter_map(|saved| saved.result).all(|result| result.succeeded_at_ms.is_none());
     all.push(Timing { lacks_backup, ..timing(BackupSubject::Drill, settings.drill.clone(), 0) });
     all.push(timing(BackupSubject::Prune, None, 0));
     all

@@ -29,7 +29,7 @@ pub fn status(view: &View, deployment: Option<&str>, is_limited: bool, now_ms: u
     let is_listed = |copy: &&VolumeCopy| {
         let is_of_interest =
             if copies::is_lost(view, copy.node) { copies::is_needed(view, copy) } else { copies::is_used(view, copy) };
-        is_of_interest && deployment.is_none_or(|wanted| wanted == copies::deployment_of(copy).as_str())
+        is_of_interest && deployment.is_none_or(|wanted| wanted == copy.current_deployment().as_str())
     };
     let mut volumes =
         Vec::from_iter(copies::with_data(view).filter(is_listed).map(|copy| volume(view, settings, copy)));
@@ -64,7 +64,7 @@ pub fn status(view: &View, deployment: Option<&str>, is_limited: bool, now_ms: u
 }
 
 fn volume(view: &View, settings: &BackupSettings, copy: &VolumeCopy) -> backup_status::Volume {
-    let deployment = copies::deployment_of(copy);
+    let deployment = copy.current_deployment();
     let result = view.get::<BackupResult>(&BackupSubject::Volumes(deployment.clone()).key());
     let saved = result.and_then(|result| copies::find_saved(view, copy, result.volumes.iter(), |saved| saved));
     backup_status::Volume {

@@ -12,7 +12,7 @@ use jaco_proto::v1::{self, backup_task_request};
 use jaco_state::{Leadership, Retry, Transaction, UpdateError, View, update};
 use jaco_types::{
     Actor, BackupFailure, BackupResult, BackupSettings, BackupSubject, CLUSTER_KEY, DeploymentName, ErrorCode, Node,
-    Stored, UserError, size_text,
+    Stored, UserError, VolumeCopy, size_text,
 };
 use jaco_volumes::Output;
 use tokio::time::Instant;
@@ -299,7 +299,7 @@ fn end(view: &View, transaction: &mut Transaction, outcomes: &BTreeMap<BackupSub
         let names = Vec::from_iter(outcomes.keys().filter_map(BackupSubject::deployment).map(DeploymentName::as_str));
         transaction.audit("backup_taken", [("deployments", names.join(","))]);
     }
-    let with_data = BTreeSet::from_iter(copies::with_data(view).map(copies::deployment_of));
+    let with_data = BTreeSet::from_iter(copies::with_data(view).map(VolumeCopy::current_deployment));
     let is_spent = |result: &&BackupResult| {
         !outcomes.contains_key(&result.subject)
             && result.subject.deployment().is_some_and(|name| !with_data.contains(name))

@@ -52,7 +52,7 @@ impl Facts<'_> {
 
     /// Whether it is a global service's data of one host, and each node has or gets that of another. No replica waits for it then.
     pub(super) fn is_one_host_too_many(&self, plan: &Plan, copy: &VolumeCopy) -> bool {
-        let Some(spec) = self.view.active_spec(copies::deployment_of(copy)) else { return false };
+        let Some(spec) = self.view.active_spec(copy.current_deployment()) else { return false };
         let nodes = new_homes(self.view, spec, &copy.volume).nodes;
         copy.awaits_restore
             && is_of_host(self.view, copy)
@@ -63,7 +63,7 @@ impl Facts<'_> {
     /// The node for a lost copy, or what to do for one.
     pub(super) fn new_node(&self, plan: &Plan, copy: &VolumeCopy) -> Result<Result<NodeId, String>, UserError> {
         let view = self.view;
-        let Some(spec) = view.active_spec(copies::deployment_of(copy)) else {
+        let Some(spec) = view.active_spec(copy.current_deployment()) else {
             return Ok(Err("apply its deployment".to_owned()));
         };
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
@@ -73,34 +73,27 @@ impl Facts<'_> {
             )));
         }
         let homes = new_homes(view, spec, &copy.volume);
-        let mut nodes = homes.nodes;
-        // A node that has just died still counts as ready for a moment.
-        nodes.retain(|node| !self.listed.unanswered.contains_key(&node_name(view, *node)));
-        if let Some(chosen) = self.chosen_node()? {
-            nodes.retain(|node| *node == chosen);
-        }
         let is_tied = |other: &VolumeCopy| {
             other.node == copy.node
                 && homes.services.iter().any(|service| view.has_data_in(spec, service, &other.volume))
         };
-        // Another replica's copy must not be written over, neither by this volume nor by one that must follow it.
+        // The copies that must follow this one to its node, and itself.
         let tied = Vec::from_iter(copies::with_data(view).filter(|other| is_tied(other)).chain([copy]));
-        nodes.retain(|node| !tied.iter().any(|lost| self.is_taken(plan, *node, lost)));
-        // Its services have their other volumes in this plan, or on a living node already.
         let planned = plan.steps.iter().find(|step| is_tied(&step.copy)).map(|step| step.node);
-        // All replicas of a global service have the same number.
-        let is_numbered = copy.owner.as_ref().is_none_or(|owner| owner.index.number().is_some());
-        let arrived = copies::with_data(view).find(|other| {
-            is_numbered && !copies::is_lost(view, other.node) && !other.writers.is_disjoint(&copy.writers)
-        });
-        if let Some(anchor) = planned.or(arrived.map(|other| other.node)) {
-            nodes.retain(|node| *node == anchor);
-        }
+        let (chosen, anchor) = (self.chosen_node()?, planned.or_else(|| self.node_of_its_writers(copy)));
+
+        let mut nodes = homes.nodes;
+        // A node that has just died still counts as ready for a moment.
+        nodes.retain(|node| !self.listed.unanswered.contains_key(&node_name(view, *node)));
+        nodes.retain(|node| [chosen, anchor].iter().flatten().all(|required| node == required));
+        // Another replica's copy must not be written over.
+        nodes.retain(|node| !tied.iter().any(|lost| self.is_taken(plan, *node, lost)));
+
         if let Some(namesake) = self.namesake(copy).filter(|node| nodes.contains(node) && is_of_host(view, copy)) {
             return Ok(Ok(namesake));
         }
         // The host of its name may be one of those that are still to join.
-        let is_chosen = planned.is_some() || !self.request.to.is_empty();
+        let is_chosen = planned.is_some() || chosen.is_some();
         if !is_chosen && !nodes.is_empty() && tied.iter().any(|lost| self.hosts_waiting_like(plan, lost) > nodes.len())
         {
             let host = copies::host_of(view, copy.node);
@@ -109,22 +102,7 @@ impl Facts<'_> {
                  or let more nodes join"
             )));
         }
-        let repository = settings::settings(view)?.node.as_ref().map(Hostname::as_str);
-        let old_host = copies::host_of(view, copy.node);
-        let burden = |node: &NodeId| {
-            let host = copies::host_of(view, *node);
-            let planned_bytes: u64 =
-                plan.steps.iter().filter(|step| step.node == *node).map(|step| step.saved.bytes).sum();
-            let replicas = view.on_node::<ReplicaDesired>(*node).count();
-            (
-                self.has_content(&copy.volume, *node),
-                host != old_host,
-                repository == Some(&host),
-                planned_bytes,
-                replicas,
-            )
-        };
-        Ok(nodes.into_iter().min_by_key(burden).ok_or_else(|| {
+        Ok(self.least_burdened(plan, copy, nodes)?.ok_or_else(|| {
             if homes.pinned_to.is_empty() {
                 return "let a node join that may run its services, and has no other replica's copy".to_owned();
             }
@@ -132,4 +110,46 @@ impl Facts<'_> {
             format!("its `hosts` are {hosts}. Let a node join under such a name, or apply other `hosts`")
         }))
     }
+
+    /// The living node that has another volume of the replicas that write a copy.
+    fn node_of_its_writers(&self, copy: &VolumeCopy) -> Option<NodeId> {
+        // All replicas of a global service have the same number.
+        if copy.owner.as_ref().is_some_and(|owner| owner.index.number().is_none()) {
+            return None;
+        }
+        copies::with_data(self.view)
+            .find(|other| !copies::is_lost(self.view, other.node) && !other.writers.is_disjoint(&copy.writers))
+            .map(|other| other.node)
+    }
+
+    fn least_burdened(
+        &self,
+        plan: &Plan,
+        copy: &VolumeCopy,
+        nodes: impl IntoIterator<Item = NodeId>,
+    ) -> Result<Option<NodeId>, UserError> {
+        let view = self.view;
+        let repository = settings::settings(view)?.node.as_ref().map(Hostname::as_str);
+        let old_host = copies::host_of(view, copy.node);
+        Ok(nodes.into_iter().min_by_key(|node| {
+            let host = copies::host_of(view, *node);
+            Burden {
+                has_other_content: self.has_content(&copy.volume, *node),
+                has_other_name: host != old_host,
+                has_repository: repository == Some(&host),
+                planned_bytes: plan.steps.iter().filter(|step| step.node == *node).map(|step| step.saved.bytes).sum(),
+                replicas: view.on_node::<ReplicaDesired>(*node).count(),
+            }
+        }))
+    }
+}
+
+/// What speaks against a node, the weightiest first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Burden {
+    has_other_content: bool,
+    has_other_name: bool,
+    has_repository: bool,
+    planned_bytes: u64,
+    replicas: usize,
 }

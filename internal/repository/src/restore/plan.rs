@@ -32,7 +32,7 @@ impl<'a> Facts<'a> {
         // Host by host, and no other copy takes the node that has the name of a lost one.
         wanted.sort_by_cached_key(|copy| (self.namesake(copy).is_none(), copies::host_of(self.view, copy.node)));
         for copy in wanted {
-            by_deployment.entry(copies::deployment_of(copy)).or_default().push(copy);
+            by_deployment.entry(copy.current_deployment()).or_default().push(copy);
         }
         let is_deployment = !self.request.name.is_empty() && !self.request.name.contains('/');
         for (name, wanted) in by_deployment {
@@ -57,7 +57,7 @@ impl<'a> Facts<'a> {
                     None => plan.unmet.push(self.no_backup_of(copy)),
                 }
             }
-            let own = Vec::from_iter(plan.steps.iter().filter(|step| copies::deployment_of(&step.copy) == name));
+            let own = Vec::from_iter(plan.steps.iter().filter(|step| step.copy.current_deployment() == name));
             self.check_shares(name, &own)?;
             if own.windows(2).any(|pair| pair[0].saved.saved_at_ms != pair[1].saved.saved_at_ms) {
                 plan.notes.push(format!(
@@ -125,7 +125,7 @@ impl<'a> Facts<'a> {
         } else {
             let deployment = settings::known_deployment(view, settings::settings(view)?, name)?;
             let is_deleted = view.active_spec(&deployment).is_none();
-            let of_deployment = all.filter(|copy| *copies::deployment_of(copy) == deployment);
+            let of_deployment = all.filter(|copy| *copy.current_deployment() == deployment);
             Vec::from_iter(of_deployment.filter(|copy| is_deleted || copies::is_used(view, copy)))
         };
         if named.is_empty() && !name.is_empty() {

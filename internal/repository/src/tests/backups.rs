@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use jaco_identity::RecoveryKey;
 use jaco_proto::v1::backup_task_request::{Drill, Task};
+use jaco_testkit::deployed;
 use jaco_types::{ClusterMeta, ErrorCode, NodeMark, NodeState, VolumeCopy};
 use tokio::time::sleep;
 
 use super::repository::COMMAND_TIME;
-use super::rig::{DB, FILES, Rig, end_of, node};
+use super::rig::{DB, FILES, Rig, end_of, node, shop};
 use crate::Command;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -40,6 +41,20 @@ async fn no_service_is_frozen_while_restic_works_or_for_a_repository_that_is_mis
     rig.set(|change| change.freeze_limit_ms = Some(COMMAND_TIME.as_millis() as u64 / 2)).await.unwrap();
     rig.back_up().await.unwrap();
     assert_eq!(rig.status().warnings, [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_dump_begins_that_a_missing_repository_would_cut_off() {
+    let rig = Rig::new().await;
+    let mut spec = shop();
+    spec.services.values_mut().for_each(|service| service.container.hooks.pre_backup.push(Default::default()));
+    rig.cluster.write(|transaction| deployed(spec).put_into(transaction)).unwrap();
+    let passwords = std::mem::take(&mut rig.repository().passwords);
+    rig.back_up().await.unwrap_err();
+    assert_eq!(rig.disk("b").lock().dumps, 0);
+    rig.repository().passwords = passwords;
+    rig.back_up().await.unwrap();
+    assert_eq!(rig.disk("b").lock().dumps, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -284,6 +299,7 @@ async fn the_backups_of_a_repository_count_again_when_the_cluster_returns_to_it(
 async fn once_damage_is_known_a_backup_that_shares_it_fails_until_a_drill_has_passed() {
     let mut rig = Rig::new().await;
     rig.shop = None;
+    rig.disk("c").lock().volumes.insert(FILES.to_owned(), b"unlike the database".to_vec());
     rig.back_up().await.unwrap();
     let (volumes, content) = (rig.status().volumes, rig.saved(DB));
     rig.repository().damaged = Some(content);
@@ -296,7 +312,11 @@ async fn once_damage_is_known_a_backup_that_shares_it_fails_until_a_drill_has_pa
     let error = rig.back_up().await.unwrap_err();
     assert!(error.code == ErrorCode::BackupIncompatible && error.message.contains("backup of shop"), "{error}");
     rig.init(|_| {}).await.unwrap();
-    assert_eq!((rig.status().volumes, rig.listed().await), (volumes, vec![true]), "it is not the newest backup");
+    assert_eq!(
+        (rig.status().volumes, rig.listed().await),
+        (volumes, vec![false, true]),
+        "only the other node's part counts"
+    );
     assert!(rig.status().warnings[0].starts_with("the last backup of shop has failed"));
 
     rig.repository().damaged = None;

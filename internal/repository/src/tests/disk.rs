@@ -23,6 +23,8 @@ pub(super) struct DiskState {
     pub(super) standstills: u32,
     pub(super) stops: u32,
     pub(super) freezes: u32,
+    /// How often `pre_backup` was asked for.
+    pub(super) dumps: u32,
     /// The length of each round of a staged copy, and the wait before its freeze begins.
     pub(super) slowness: Duration,
     /// The time for which each of the next waits for jobs lasts.
@@ -119,6 +121,7 @@ impl Disk for MemoryDisk {
     }
 
     fn run_pre_backup<'a>(&'a self, _: &'a [String]) -> Call<'a, bool> {
+        self.lock().dumps += 1;
         done(false)
     }
 

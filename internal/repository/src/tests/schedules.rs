@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jaco_proto::v1::BackupSchedule;
 use jaco_state::Leadership;
-use jaco_types::{DeploymentLimit, ErrorCode, NodeState};
+use jaco_types::{BackupResult, BackupSubject, DeploymentLimit, ErrorCode, NodeState};
 
 use super::rig::{NEW_YEAR_2027, Rig};
 use crate::Command;
@@ -155,4 +155,16 @@ async fn drills_run_each_week_unasked_once_there_is_a_backup() {
     rig.back_up().await.unwrap();
     run_for(&rig, 3).await;
     assert!(has_run(&rig, "verify") && rig.status().warnings.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn volumes_are_drilled_although_the_store_always_lacks_an_image() {
+    let rig = Rig::new().await;
+    rig.set(|change| change.schedule = cron("")).await.unwrap();
+    rig.back_up().await.unwrap();
+    let store = rig.view().get::<BackupResult>(&BackupSubject::Store.key()).unwrap().clone();
+    rig.cluster.write(|transaction| _ = transaction.put(BackupResult { succeeded_at_ms: None, ..store })).unwrap();
+    rig.pass(Duration::from_hours(24 * 8));
+    run_for(&rig, 3).await;
+    assert!(has_run(&rig, "verify"));
 }

@@ -22,7 +22,7 @@ pub fn copies_to_await<'v>(view: &'v View, saved: &BTreeSet<String>) -> Vec<&'v 
         copy.is_written && !copy.is_older && saved.contains(&copy.volume) && !settings.left_out.contains(&copy.name())
     };
     let is_wanted = |copy: &&VolumeCopy| {
-        let Some(spec) = spec_of(view, copy) else { return false };
+        let Some(spec) = view.active_spec(copy.current_deployment()) else { return false };
         // A share outlives the cluster.
         if spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume) && !spec.holds_its_data(key)) {
             return false;
@@ -52,7 +52,8 @@ pub fn is_awaited_by(view: &View, spec: &DeploymentSpec, name: &ServiceName, cop
 
 /// Whether it is the data that a global service has had on one host.
 pub fn is_of_host(view: &View, copy: &VolumeCopy) -> bool {
-    spec_of(view, copy).is_some_and(|spec| users(view, spec, copy).any(|(_, service)| is_global(service)))
+    view.active_spec(copy.current_deployment())
+        .is_some_and(|spec| users(view, spec, copy).any(|(_, service)| is_global(service)))
 }
 
 /// The record that takes the place of a marked copy on a node.
@@ -103,10 +104,6 @@ fn marked<'v>(view: &'v View, spec: &DeploymentSpec, name: &ServiceName) -> impl
 }
 
 /// Another deployment may have taken a volume over by its name.
-fn spec_of<'v>(view: &'v View, copy: &VolumeCopy) -> Option<&'v DeploymentSpec> {
-    view.active_spec(copy.writers.first().map_or(&copy.deployment, |writer| &writer.deployment))
-}
-
 /// The services that would mount a copy. Data without a name counts only while a replica of the service's kind has it.
 fn users<'s>(
     view: &View,

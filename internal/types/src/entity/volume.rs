@@ -110,6 +110,11 @@ impl VolumeCopy {
         format!("{volume}/{node}")
     }
 
+    /// The deployment that has it now. Another than the one that made it may have taken the volume over by its name.
+    pub fn current_deployment(&self) -> &DeploymentName {
+        self.writers.first().map_or(&self.deployment, |writer| &writer.deployment)
+    }
+
     /// The generation of a copy from docker compose. An operator has chosen it, so also services that only read it must follow it.
     pub const FROM_COMPOSE: u64 = 1;
 
