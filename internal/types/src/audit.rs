@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 76] = [
+pub const AUDIT_TYPES: [&str; 77] = [
     "apply",
     "delete",
     "rollback",
@@ -78,6 +78,7 @@ pub const AUDIT_TYPES: [&str; 76] = [
     "node_cordon",
     "spare_started",
     "oom_killed",
+    "logs_purge",
 ];
 
 /// The type of that name, letter case ignored.

@@ -9,6 +9,7 @@ mod deployment_limit;
 mod entity;
 mod error;
 mod host_access;
+mod log;
 mod name;
 mod naming;
 mod node_text;
@@ -31,6 +32,7 @@ pub use deployment_limit::DeploymentLimit;
 pub use entity::*;
 pub use error::{ErrorCode, UserError};
 pub use host_access::{HostAccess, HostSettings, MAX_ALLOWED_BINDS, host_access, is_time_zone_path, node_path};
+pub use log::{LogLine, LogStream, LoggedContainer};
 pub use name::{
     BlobId, DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,
     SecretName, ServiceName, VolumeName, is_email_address,

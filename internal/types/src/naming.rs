@@ -39,6 +39,8 @@ pub mod label {
     pub const PROBE: &str = "jaco.probe";
     /// On a volume: the directory of the project that it stands for.
     pub const PROJECT_PATH: &str = "jaco.project-path";
+    /// On a container of `jaco run`. Its output is for its operator alone, and is not stored.
+    pub const ONE_OFF: &str = "jaco.one-off";
     /// On a helper container: the node that made it.
     pub const HELPER: &str = "jaco.helper";
     /// Network key, on networks.

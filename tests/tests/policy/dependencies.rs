@@ -16,6 +16,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("jaco-backup", &["jaco-archive", "jaco-types"]),
     ("jaco-blobs", &["jaco-state", "jaco-task", "jaco-types"]),
     ("jaco-images", &["jaco-origin", "jaco-state", "jaco-types"]),
+    ("jaco-logs", &["jaco-proto", "jaco-state", "jaco-types"]),
     ("jaco-builds", &["jaco-proto", "jaco-types"]),
     // The guard must work even when everything else fails, so it depends on no other crate.
     ("jaco-guard", &[]),
@@ -72,6 +73,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-manifest",
             "jaco-identity",
             "jaco-images",
+            "jaco-logs",
             "jaco-proto",
             "jaco-repository",
             "jaco-types",
@@ -98,6 +100,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-identity",
             "jaco-images",
             "jaco-ingress",
+            "jaco-logs",
             "jaco-manifest",
             "jaco-proto",
             "jaco-repository",

@@ -1,0 +1,406 @@
+//! Writes and reads blocks, of which all files of the logs consist. Pure.
+//!
+//! This is a stored format, and the one in which lines travel to another node's copy:
+//!
+//! | bytes | |
+//! |---|---|
+//! | 4 | [`MAGIC`] |
+//! | 4, 4 | The length and the CRC-32 of the header, little-endian |
+//! | | The [`Header`], in protobuf |
+//! | | The columns, in varints: each line's step in time (zigzag), then each line's source and stream, then each line's step in number, then each gap's length in time |
+//! | | The texts, each with a newline |
+//!
+//! A packed block has one zstd frame for the columns and one for the texts, so a search for a text that it lacks unpacks only the second.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use jaco_types::{LogLine, LogStream};
+use prost::Message;
+use prost::encoding::{decode_varint, encode_varint};
+
+const MAGIC: &[u8; 4] = b"JLB1";
+const PREFIX_BYTES: usize = 12;
+/// No block of ours unpacks to more.
+const MOST_UNPACKED_BYTES: u64 = 16 << 20;
+const ZSTD_LEVEL: i32 = 3;
+/// The low bits of a line's value in the second column are its stream.
+const STREAM_BITS: u32 = 3;
+
+/// What has printed a line. All of it is empty for a gap that concerns the whole service.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct Source {
+    #[prost(string, tag = "1")]
+    pub(crate) replica: String,
+    /// 0 if it is not known.
+    #[prost(uint64, tag = "2")]
+    pub(crate) revision: u64,
+    #[prost(string, tag = "3")]
+    pub(crate) host: String,
+}
+
+/// A stored line.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Entry {
+    /// Its cursor in its series. Numbers rise, and may jump.
+    pub(crate) number: u64,
+    pub(crate) source: Arc<Source>,
+    pub(crate) line: LogLine,
+    /// For a gap, the time at which it begins; the line's time is that of its end. For any other line, its time.
+    pub(crate) since_ns: u64,
+}
+
+impl Entry {
+    pub(crate) fn new(number: u64, source: &Arc<Source>, line: LogLine) -> Entry {
+        Entry { number, source: Arc::clone(source), since_ns: line.time_ns, line }
+    }
+
+    /// The gap for lines of the whole service that are missing. It takes the place of the last.
+    pub(crate) fn lost(span: Span, reason: &str) -> Entry {
+        let line = LogLine { time_ns: span.latest_ns, stream: LogStream::Lost, text: reason.to_owned() };
+        Entry { number: span.next.saturating_sub(1), source: Arc::default(), line, since_ns: span.earliest_ns }
+    }
+
+    pub(crate) fn candidate(&self) -> Candidate<'_> {
+        let Entry { source, line, since_ns, .. } = self;
+        Candidate { source, since_ns: *since_ns, time_ns: line.time_ns, stream: line.stream, text: &line.text }
+    }
+}
+
+/// The numbers and times of some lines.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Span {
+    #[prost(uint64, tag = "1")]
+    pub(crate) first: u64,
+    /// One more than the last number.
+    #[prost(uint64, tag = "2")]
+    pub(crate) next: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) earliest_ns: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) latest_ns: u64,
+}
+
+impl Span {
+    pub(crate) fn of(entry: &Entry) -> Span {
+        let time_ns = entry.line.time_ns;
+        Span {
+            first: entry.number,
+            next: entry.number.saturating_add(1),
+            earliest_ns: entry.since_ns.min(time_ns),
+            latest_ns: time_ns,
+        }
+    }
+
+    pub(crate) fn with(self, other: Span) -> Span {
+        Span {
+            first: self.first.min(other.first),
+            next: self.next.max(other.next),
+            earliest_ns: self.earliest_ns.min(other.earliest_ns),
+            latest_ns: self.latest_ns.max(other.latest_ns),
+        }
+    }
+}
+
+/// How far the engine's log of a container is stored.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Position {
+    /// The time of the last line.
+    #[prost(uint64, tag = "1")]
+    pub(crate) time_ns: u64,
+    /// How many lines in a row had that time.
+    #[prost(uint64, tag = "2")]
+    pub(crate) repeats: u64,
+    /// The latest time of any line so far.
+    #[prost(uint64, tag = "3")]
+    pub(crate) latest_ns: u64,
+    /// The revision of the last line.
+    #[prost(uint64, tag = "4")]
+    pub(crate) revision: u64,
+}
+
+/// Changes to the state of a series. Only the blocks of a journal have them.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(crate) struct State {
+    /// By the engine ids of the containers.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub(crate) positions: BTreeMap<String, Position>,
+    /// All lines below this number were written to segments.
+    #[prost(uint64, tag = "2")]
+    pub(crate) sealed_next: u64,
+    /// The lines that were deleted for room.
+    #[prost(message, optional, tag = "3")]
+    pub(crate) evicted: Option<Span>,
+}
+
+/// What a search needs to know of a block before it reads the rest.
+#[derive(Clone, PartialEq, Message)]
+pub(crate) struct Header {
+    /// `None` without lines.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) span: Option<Span>,
+    #[prost(message, repeated, tag = "2")]
+    pub(crate) sources: Vec<Source>,
+    #[prost(uint64, tag = "3")]
+    lines: u64,
+    /// One bit for each stream that it has lines of.
+    #[prost(uint64, tag = "4")]
+    streams: u64,
+    #[prost(bool, tag = "5")]
+    is_packed: bool,
+    /// As they are stored.
+    #[prost(uint64, tag = "6")]
+    column_bytes: u64,
+    #[prost(uint64, tag = "7")]
+    body_bytes: u64,
+    #[prost(fixed32, tag = "8")]
+    body_crc: u32,
+    #[prost(message, optional, tag = "9")]
+    pub(crate) state: Option<State>,
+}
+
+/// Whether the columns and texts of a block are compressed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Form {
+    Plain,
+    Packed,
+}
+
+/// The numbers of `entries` must rise.
+pub(crate) fn encode(entries: &[Entry], form: Form, state: Option<State>) -> std::io::Result<Vec<u8>> {
+    let span = entries.iter().map(Span::of).reduce(Span::with);
+    let mut sources: Vec<&Arc<Source>> = Vec::new();
+    let (mut times, mut origins, mut steps, mut texts) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let (mut time_ns, mut next) = span.map_or((0, 0), |span| (span.earliest_ns, span.first));
+    for Entry { number, source, line, .. } in entries {
+        let step = line.time_ns.wrapping_sub(time_ns).cast_signed();
+        encode_varint(((step << 1) ^ (step >> 63)).cast_unsigned(), &mut times);
+        let index = sources.iter().rposition(|known| *known == source).unwrap_or_else(|| {
+            sources.push(source);
+            sources.len() - 1
+        });
+        encode_varint(((index as u64) << STREAM_BITS) | number_of(line.stream), &mut origins);
+        encode_varint(number.wrapping_sub(next), &mut steps);
+        (time_ns, next) = (line.time_ns, number.wrapping_add(1));
+        if line.text.contains('\n') {
+            texts.extend_from_slice(line.text.replace('\n', " ").as_bytes());
+        } else {
+            texts.extend_from_slice(line.text.as_bytes());
+        }
+        texts.push(b'\n');
+    }
+    let mut body = [times, origins, steps].concat();
+    for gap in entries.iter().filter(|entry| entry.line.stream == LogStream::Lost) {
+        encode_varint(gap.line.time_ns.saturating_sub(gap.since_ns), &mut body);
+    }
+    if form == Form::Packed {
+        (body, texts) = (zstd::bulk::compress(&body, ZSTD_LEVEL)?, zstd::bulk::compress(&texts, ZSTD_LEVEL)?);
+    }
+    let column_bytes = body.len() as u64;
+    body.append(&mut texts);
+    let header = Header {
+        span,
+        sources: sources.into_iter().map(|source| Source::clone(source)).collect(),
+        lines: entries.len() as u64,
+        streams: entries.iter().fold(0, |bits, entry| bits | (1 << number_of(entry.line.stream))),
+        is_packed: form == Form::Packed,
+        column_bytes,
+        body_bytes: body.len() as u64,
+        body_crc: crc32fast::hash(&body),
+        state,
+    };
+    let header = header.encode_to_vec();
+    let length = u32::try_from(header.len()).map_err(std::io::Error::other)?;
+    Ok([&MAGIC[..], &length.to_le_bytes(), &crc32fast::hash(&header).to_le_bytes(), &header, &body].concat())
+}
+
+fn number_of(stream: LogStream) -> u64 {
+    match stream {
+        LogStream::Stdout => 0,
+        LogStream::Stderr => 1,
+        LogStream::Lost => 2,
+        LogStream::Ingress => 3,
+        LogStream::Build => 4,
+    }
+}
+
+/// A stream that only a later release knows counts as standard output.
+fn stream_of(number: u64) -> LogStream {
+    match number {
+        1 => LogStream::Stderr,
+        2 => LogStream::Lost,
+        3 => LogStream::Ingress,
+        4 => LogStream::Build,
+        _ => LogStream::Stdout,
+    }
+}
+
+/// A block whose header is intact. Its places are offsets into the bytes in which it was found.
+pub(crate) struct Located {
+    pub(crate) header: Header,
+    pub(crate) start: usize,
+    pub(crate) body: Range<usize>,
+}
+
+/// The blocks of a file. Bytes that are no block are passed over, and show as a distance between two blocks.
+pub(crate) fn locate(bytes: &[u8]) -> impl Iterator<Item = Located> {
+    let mut offset = 0;
+    std::iter::from_fn(move || {
+        loop {
+            let start = offset + memchr::memmem::find(bytes.get(offset..)?, MAGIC)?;
+            if let Some(block) = block_at(bytes, start) {
+                offset = block.body.end;
+                return Some(block);
+            }
+            offset = start + 1;
+        }
+    })
+}
+
+fn block_at(bytes: &[u8], start: usize) -> Option<Located> {
+    let word = |at: usize| bytes.get(start + at..)?.first_chunk().copied().map(u32::from_le_bytes);
+    let body_start = (start + PREFIX_BYTES).checked_add(usize::try_from(word(4)?).ok()?)?;
+    let encoded = bytes.get(start + PREFIX_BYTES..body_start)?;
+    if crc32fast::hash(encoded) != word(8)? {
+        return None;
+    }
+    let header = Header::decode(encoded).ok()?;
+    let end = body_start.checked_add(usize::try_from(header.body_bytes).ok()?).filter(|end| *end <= bytes.len())?;
+    Some(Located { header, start, body: body_start..end })
+}
+
+/// A line while a search looks at it.
+pub(crate) struct Candidate<'a> {
+    pub(crate) source: &'a Source,
+    pub(crate) since_ns: u64,
+    pub(crate) time_ns: u64,
+    pub(crate) stream: LogStream,
+    pub(crate) text: &'a str,
+}
+
+impl Header {
+    pub(crate) fn has(&self, stream: LogStream) -> bool {
+        self.streams & (1 << number_of(stream)) != 0
+    }
+
+    pub(crate) fn is_intact(&self, body: &[u8]) -> bool {
+        crc32fast::hash(body) == self.body_crc
+    }
+
+    /// The texts, each with a newline. `None` if the block is damaged.
+    pub(crate) fn texts<'b>(&self, body: &'b [u8]) -> Option<Cow<'b, [u8]>> {
+        if !self.is_intact(body) {
+            return None;
+        }
+        self.unpack(body.get(usize::try_from(self.column_bytes).ok()?..)?)
+    }
+
+    fn unpack<'b>(&self, stored: &'b [u8]) -> Option<Cow<'b, [u8]>> {
+        if !self.is_packed {
+            return Some(Cow::Borrowed(stored));
+        }
+        let size = zstd::zstd_safe::get_frame_content_size(stored).ok()??;
+        let size = usize::try_from(size).ok().filter(|_| size <= MOST_UNPACKED_BYTES)?;
+        zstd::bulk::decompress(stored, size).ok().map(Cow::Owned)
+    }
+
+    /// The lines that are `wanted`. `texts` comes from [`Header::texts`]. `None` if the block is damaged.
+    pub(crate) fn select(
+        &self,
+        body: &[u8],
+        texts: &[u8],
+        mut wanted: impl FnMut(&Candidate<'_>) -> bool,
+    ) -> Option<Vec<Entry>> {
+        let Some(span) = self.span else { return Some(Vec::new()) };
+        let columns = self.unpack(body.get(..usize::try_from(self.column_bytes).ok()?)?)?;
+        let mut rest = &columns[..];
+        let mut column = || (0..self.lines).map(|_| decode_varint(&mut rest).ok()).collect::<Option<Vec<u64>>>();
+        let (times, origins, steps) = (column()?, column()?, column()?);
+        let sources = Vec::from_iter(self.sources.iter().cloned().map(Arc::new));
+        let mut texts = std::str::from_utf8(texts).ok()?.split_terminator('\n');
+        let (mut time_ns, mut next, mut entries) = (span.earliest_ns, span.first, Vec::new());
+        for ((time, origin), step) in times.into_iter().zip(origins).zip(steps) {
+            time_ns = time_ns.wrapping_add((time >> 1) ^ (time & 1).wrapping_neg());
+            let number = next.wrapping_add(step);
+            next = number.wrapping_add(1);
+            let source = sources.get(usize::try_from(origin >> STREAM_BITS).ok()?)?;
+            let (stream, text) = (stream_of(origin % (1 << STREAM_BITS)), texts.next()?);
+            let length_ns = if stream == LogStream::Lost { decode_varint(&mut rest).ok()? } else { 0 };
+            let since_ns = time_ns.saturating_sub(length_ns);
+            if wanted(&Candidate { source, since_ns, time_ns, stream, text }) {
+                let line = LogLine { time_ns, stream, text: text.to_owned() };
+                entries.push(Entry { number, source: Arc::clone(source), line, since_ns });
+            }
+        }
+        Some(entries)
+    }
+
+    /// All lines. `None` if the block is damaged.
+    pub(crate) fn entries(&self, body: &[u8]) -> Option<Vec<Entry>> {
+        self.select(body, &self.texts(body)?, |_| true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn decode(bytes: &[u8]) -> Vec<Option<Vec<Entry>>> {
+        locate(bytes).map(|block| block.header.entries(&bytes[block.body])).collect()
+    }
+
+    fn entries() -> impl Strategy<Value = Vec<Entry>> {
+        let line = (1..5u64, 0..3u64, any::<u64>(), 0..5u64, "[^\n]{0,30}");
+        prop::collection::vec(line, 0..20).prop_map(|lines| {
+            let mut number = 7;
+            let entry = |(step, revision, time_ns, stream, text)| {
+                number += step;
+                let source = Arc::new(Source { replica: "shop-web-0".into(), revision, host: "a".into() });
+                let entry = Entry::new(number, &source, LogLine { time_ns, stream: stream_of(stream), text });
+                if entry.line.stream == LogStream::Lost { Entry { since_ns: time_ns / 2, ..entry } } else { entry }
+            };
+            lines.into_iter().map(entry).collect()
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn lines_come_back_as_they_were(entries in entries()) {
+            let both = [Form::Plain, Form::Packed].map(|form| encode(&entries, form, None).unwrap()).concat();
+            prop_assert_eq!(decode(&both), [Some(entries.clone()), Some(entries)]);
+        }
+
+        #[test]
+        fn a_changed_byte_costs_its_block_and_no_other(entries in entries(), at: prop::sample::Index, bits in 1..=255u8) {
+            let sound = encode(&entries, Form::Packed, None).unwrap();
+            let mut damaged = sound.clone();
+            *at.get_mut(&mut damaged) ^= bits;
+            let read = decode(&[&sound[..], &damaged, &sound].concat());
+            prop_assert_eq!(Vec::from_iter(read.into_iter().flatten()), [entries.clone(), entries]);
+        }
+    }
+
+    #[test]
+    fn the_stored_bytes_stay_as_they_are() {
+        let source = Arc::new(Source { replica: "r".into(), revision: 2, host: "h".into() });
+        let entry = |number, time_ns, stream, text: &str| {
+            Entry::new(number, &source, LogLine { time_ns, stream, text: text.into() })
+        };
+        let entries = [entry(5, 1000, LogStream::Stdout, "one"), entry(7, 999, LogStream::Stderr, "two")];
+        let position = Position { time_ns: 999, repeats: 1, latest_ns: 1000, revision: 2 };
+        let state =
+            State { positions: [("c".into(), position)].into(), sealed_next: 4, evicted: Some(Span::of(&entries[0])) };
+        let stored = encode(&entries, Form::Plain, Some(state)).unwrap();
+        let prefix = b"JLB1\x44\0\0\0\x0c\x51\xfe\x76";
+        let span_and_source = b"\x0a\x0a\x08\x05\x10\x08\x18\xe7\x07\x20\xe8\x07\x12\x08\x0a\x01r\x10\x02\x1a\x01h";
+        let sizes_and_crc = b"\x18\x02\x20\x03\x30\x06\x38\x0e\x45\xe3\x7b\x2e\x4c";
+        let position = b"\x4a\x1f\x0a\x0f\x0a\x01c\x12\x0a\x08\xe7\x07\x10\x01\x18\xe8\x07\x20\x02";
+        let sealed_and_evicted = b"\x10\x04\x1a\x0a\x08\x05\x10\x06\x18\xe8\x07\x20\xe8\x07";
+        let body = b"\x02\x01\x00\x01\x00\x01one\ntwo\n";
+        assert_eq!(stored, [&prefix[..], span_and_source, sizes_and_crc, position, sealed_and_evicted, body].concat());
+    }
+}

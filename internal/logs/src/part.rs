@@ -1,0 +1,156 @@
+//! Reads one file of a series, without the lock of the disk. Blocks.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use crate::block::{self, Entry, Header, Span};
+
+const DAMAGED: &str = "a file of the logs is damaged";
+
+/// The replicas that have lines in a segment, once a search has read it.
+pub(crate) type KnownReplicas = Arc<OnceLock<BTreeSet<String>>>;
+
+/// Where the bytes of a part are.
+pub(crate) enum Place {
+    /// A closed segment keeps its name until it is deleted.
+    Named(PathBuf, KnownReplicas),
+    /// The file is still written, and will be renamed or replaced. These bytes of it stay as they are.
+    Open(Arc<File>, Range<u64>),
+}
+
+/// The lines that a file had at one moment.
+pub(crate) struct Part {
+    pub(crate) place: Place,
+    pub(crate) span: Span,
+}
+
+/// A piece of a part.
+pub(crate) enum Piece {
+    Block(Block),
+    /// Stands for bytes that are no block.
+    Gap(Entry),
+}
+
+/// A block whose body is still in its file. It can be read also after that was deleted.
+pub(crate) struct Block {
+    pub(crate) header: Header,
+    pub(crate) span: Span,
+    file: Arc<File>,
+    body: Range<u64>,
+}
+
+impl Part {
+    /// Its blocks that have lines, in the order of their numbers.
+    pub(crate) fn pieces(&self) -> io::Result<Vec<Piece>> {
+        let (file, range) = match &self.place {
+            Place::Open(file, range) => (Arc::clone(file), range.clone()),
+            Place::Named(path, _) => match File::open(path) {
+                Ok(file) => {
+                    let length = file.metadata()?.len();
+                    (Arc::new(file), 0..length)
+                }
+                Err(error) if error.kind() == ErrorKind::NotFound => {
+                    return Ok(vec![Piece::Gap(Entry::lost(self.span, "their file was deleted"))]);
+                }
+                Err(error) => return Err(error),
+            },
+        };
+        let bytes = read(&file, &range)?;
+        let (mut pieces, mut end) = (Vec::new(), 0);
+        let (mut next, mut lacks_block) = (self.span.first, false);
+        for block in block::locate(&bytes) {
+            lacks_block |= block.start > end;
+            end = block.body.end;
+            let Some(span) = block.header.span else { continue };
+            if std::mem::take(&mut lacks_block) && span.first > next {
+                pieces.push(Piece::Gap(Entry::lost(
+                    Span { next: span.first, latest_ns: span.earliest_ns, ..self.span },
+                    DAMAGED,
+                )));
+            }
+            next = span.next;
+            let body = range.start + block.body.start as u64..range.start + end as u64;
+            pieces.push(Piece::Block(Block { header: block.header, span, file: Arc::clone(&file), body }));
+        }
+        if next < self.span.next {
+            pieces.push(Piece::Gap(Entry::lost(self.span, DAMAGED)));
+        }
+        if let Place::Named(_, known) = &self.place {
+            known.get_or_init(|| pieces.iter().flat_map(Piece::replicas).map(str::to_owned).collect());
+        }
+        Ok(pieces)
+    }
+
+    /// `None` until it was read.
+    pub(crate) fn replicas(&self) -> Option<&BTreeSet<String>> {
+        match &self.place {
+            Place::Named(_, known) => known.get(),
+            Place::Open(..) => None,
+        }
+    }
+
+    /// Its lines from a number on. It ends with the block that brings their texts to `enough_bytes`.
+    pub(crate) fn entries_from(&self, number: u64, enough_bytes: usize) -> io::Result<Vec<Entry>> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for piece in self.pieces()?.into_iter().filter(|piece| piece.span().next > number) {
+            for entry in piece.entries()?.into_iter().filter(|entry| entry.number >= number) {
+                bytes += entry.line.text.len() + 1;
+                entries.push(entry);
+            }
+            if bytes >= enough_bytes {
+                break;
+            }
+        }
+        Ok(entries)
+    }
+}
+
+impl Piece {
+    pub(crate) fn span(&self) -> Span {
+        match self {
+            Piece::Block(block) => block.span,
+            Piece::Gap(gap) => Span::of(gap),
+        }
+    }
+
+    pub(crate) fn replicas(&self) -> impl Iterator<Item = &str> {
+        let sources = match self {
+            Piece::Block(block) => &block.header.sources[..],
+            Piece::Gap(_) => &[],
+        };
+        sources.iter().map(|source| source.replica.as_str())
+    }
+
+    /// A damaged block gives a gap.
+    pub(crate) fn entries(&self) -> io::Result<Vec<Entry>> {
+        Ok(match self {
+            Piece::Block(block) => block.header.entries(&block.body()?).unwrap_or_else(|| vec![block.gap()]),
+            Piece::Gap(gap) => vec![gap.clone()],
+        })
+    }
+}
+
+impl Block {
+    pub(crate) fn body(&self) -> io::Result<Vec<u8>> {
+        read(&self.file, &self.body)
+    }
+
+    /// What stands for it if it is damaged.
+    pub(crate) fn gap(&self) -> Entry {
+        Entry::lost(self.span, DAMAGED)
+    }
+}
+
+/// A file that was cut short reads as zeros from there on, which fail their checksums.
+fn read(file: &File, range: &Range<u64>) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(range.end - range.start).map_err(io::Error::other)?];
+    match file.read_exact_at(&mut bytes, range.start) {
+        Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
+        Ok(()) | Err(_) => Ok(bytes),
+    }
+}
