@@ -18,4 +18,9 @@
 #![allow(dead_code)]
 
 mod block;
+mod disk;
 mod part;
+mod series;
+mod shared_disk;
+
+pub use disk::{Options, Space};

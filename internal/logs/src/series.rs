@@ -1,0 +1,400 @@
+//! Keeps the files of one series: the lines that the containers of one service have printed on one node. Blocks.
+//!
+//! | file | |
+//! |---|---|
+//! | `journal` | The newest lines, as they came, in plain blocks. A line and its container's position are one write, so a crash cannot part them. |
+//! | `current` | Packed blocks. A full journal becomes one of them, and is then replaced by one that has only the state. |
+//! | `FIRST-NEXT-EARLIEST-LATEST` | A closed segment, named after its [`Span`] in hex. Lines are deleted a segment at a time. |
+//!
+//! Only a purge is synced. The engine does not sync its logs either, and each sync would delay those of the store.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::block::{self, Entry, Form, Position, Span, State};
+use crate::part::{KnownReplicas, Part, Place};
+
+const JOURNAL: &str = "journal";
+const CURRENT: &str = "current";
+/// The next content of a file that is replaced.
+const NEW: &str = "new";
+/// Smaller blocks take up to three times the room; larger ones gain next to nothing.
+const FULL_JOURNAL_BYTES: u64 = 256 << 10;
+/// What the folder and the ends of its files take on a usual disk.
+const OVERHEAD_BYTES: u64 = 8 << 10;
+
+struct Segment {
+    span: Span,
+    bytes: u64,
+    replicas: KnownReplicas,
+}
+
+impl Segment {
+    fn name(&self) -> String {
+        let Span { first, next, earliest_ns, latest_ns } = self.span;
+        format!("{first:016x}-{next:016x}-{earliest_ns:016x}-{latest_ns:016x}")
+    }
+
+    fn span_of(name: &str) -> Option<Span> {
+        let numbers: Vec<u64> =
+            name.split('-').map(|digits| u64::from_str_radix(digits, 16).ok()).collect::<Option<_>>()?;
+        let [first, next, earliest_ns, latest_ns] = numbers.try_into().ok()?;
+        Some(Span { first, next, earliest_ns, latest_ns })
+    }
+}
+
+#[derive(Default)]
+struct Journal {
+    bytes: u64,
+    /// The blocks with lines that no segment has yet, each with its offset.
+    blocks: Vec<(Span, u64)>,
+}
+
+impl Journal {
+    fn span(&self) -> Option<Span> {
+        self.blocks.iter().map(|(span, _)| *span).reduce(Span::with)
+    }
+}
+
+pub(crate) struct Series {
+    folder: PathBuf,
+    /// A segment is closed at this size.
+    segment_bytes: u64,
+    /// The oldest first.
+    closed: VecDeque<Segment>,
+    current: Option<Segment>,
+    journal: Journal,
+    state: State,
+    next: u64,
+}
+
+impl Series {
+    /// Makes the folder if there is none, and cuts off what a crash has left half written.
+    pub(crate) fn open(folder: PathBuf, segment_bytes: u64) -> io::Result<Series> {
+        make_folder(&folder)?;
+        let mut closed = Vec::new();
+        for file in fs::read_dir(&folder)? {
+            let file = file?;
+            if let Some(span) = file.file_name().to_str().and_then(Segment::span_of) {
+                closed.push(Segment { span, bytes: file.metadata()?.len(), replicas: Arc::default() });
+            }
+        }
+        closed.sort_by_key(|segment| segment.span.first);
+        let (journal, state) = Default::default();
+        let mut series =
+            Series { folder, segment_bytes, closed: closed.into(), current: None, journal, state, next: 0 };
+        let had_current = series.recover_current()?;
+        series.recover_journal()?;
+        let sealed = series.segments().last().map(|segment| segment.span);
+        let sealed_next = sealed.map_or(0, |span| span.next);
+        if had_current && sealed_next < series.state.sealed_next {
+            let earliest_ns = sealed.map_or(0, |span| span.latest_ns);
+            let latest_ns = series.journal.span().map_or(earliest_ns, |span| span.earliest_ns);
+            let lost = Span { first: sealed_next, next: series.state.sealed_next, earliest_ns, latest_ns };
+            let gap = Entry::lost(lost, "they had not reached the disk when the node stopped");
+            // On a full disk the next start writes the gap.
+            drop(series.write_packed(&[gap]));
+        }
+        series.state.sealed_next = series.state.sealed_next.max(sealed_next);
+        // A crash may have come between the writing of a block and the end of its journal.
+        series.journal.blocks.retain(|(span, _)| span.first >= series.state.sealed_next);
+        series.next = series.journal.span().map_or(series.state.sealed_next, |span| span.next);
+        Ok(series)
+    }
+
+    /// Returns whether there is such a file.
+    fn recover_current(&mut self) -> io::Result<bool> {
+        let path = self.folder.join(CURRENT);
+        let Some(bytes) = if_present(fs::read(&path))? else { return Ok(false) };
+        for block in block::locate(&bytes) {
+            self.extend_current(block.header.span, block.body.end as u64);
+        }
+        cut(&path, bytes.len() as u64, self.current.as_ref().map_or(0, |current| current.bytes))?;
+        Ok(true)
+    }
+
+    /// Ends the journal after its last intact block. Later lines are read from the engine again, as their positions go with them. Damage
+    /// before that block shows as a gap when it is read.
+    fn recover_journal(&mut self) -> io::Result<()> {
+        let path = self.folder.join(JOURNAL);
+        let Some(bytes) = if_present(fs::read(&path))? else { return Ok(()) };
+        for block in block::locate(&bytes) {
+            if bytes.get(block.body.clone()).is_some_and(|body| block.header.is_intact(body)) {
+                self.extend_journal(block.header.span, block.header.state.unwrap_or_default(), block.body.end as u64);
+            }
+        }
+        cut(&path, bytes.len() as u64, self.journal.bytes)
+    }
+
+    fn extend_current(&mut self, span: Option<Span>, end: u64) {
+        let before = self.current.take().map(|current| current.span);
+        let span = before.into_iter().chain(span).reduce(Span::with);
+        self.current = span.map(|span| Segment { span, bytes: end, replicas: Arc::default() });
+    }
+
+    fn extend_journal(&mut self, span: Option<Span>, mut change: State, end: u64) {
+        self.journal.blocks.extend(span.map(|span| (span, self.journal.bytes)));
+        self.journal.bytes = end;
+        self.state.positions.append(&mut change.positions);
+        self.state.sealed_next = self.state.sealed_next.max(change.sealed_next);
+        self.state.evicted = change.evicted.or(self.state.evicted);
+    }
+
+    fn segments(&self) -> impl Iterator<Item = &Segment> {
+        self.closed.iter().chain(&self.current)
+    }
+
+    /// No line has this number or a higher one.
+    pub(crate) fn next(&self) -> u64 {
+        self.next
+    }
+
+    /// The lines from this number on are in the journal.
+    pub(crate) fn sealed_next(&self) -> u64 {
+        self.state.sealed_next
+    }
+
+    /// The room that it takes.
+    pub(crate) fn bytes(&self) -> u64 {
+        OVERHEAD_BYTES + self.journal.bytes + self.segments().map(|segment| segment.bytes).sum::<u64>()
+    }
+
+    /// The lines of its oldest file.
+    pub(crate) fn oldest(&self) -> Option<Span> {
+        self.segments().next().map(|segment| segment.span).or_else(|| self.journal.span())
+    }
+
+    /// The gap for the lines that were deleted for room.
+    pub(crate) fn eviction_gap(&self) -> Option<Entry> {
+        let reason = "they were deleted, as the logs had reached log_quota or the disk was nearly full";
+        self.state.evicted.map(|span| Entry::lost(span, reason))
+    }
+
+    pub(crate) fn positions(&mut self) -> &mut BTreeMap<String, Position> {
+        &mut self.state.positions
+    }
+
+    /// Whether the next lines begin a new journal.
+    pub(crate) fn has_full_journal(&self) -> bool {
+        self.journal.bytes >= FULL_JOURNAL_BYTES
+    }
+
+    /// The numbers must rise, from [`Series::next`] on. After an error neither the lines nor the positions are stored.
+    pub(crate) fn append(&mut self, entries: &[Entry], change: State) -> io::Result<()> {
+        if self.has_full_journal() {
+            self.seal()?;
+        }
+        self.write_plain(entries, change)
+    }
+
+    fn write_plain(&mut self, entries: &[Entry], change: State) -> io::Result<()> {
+        let block = block::encode(entries, Form::Plain, Some(change.clone()))?;
+        let end = write_at(&self.folder.join(JOURNAL), self.journal.bytes, &block)?;
+        let span = entries.iter().map(Span::of).reduce(Span::with);
+        self.next = span.map_or(self.next, |span| span.next);
+        self.extend_journal(span, change, end);
+        Ok(())
+    }
+
+    fn write_packed(&mut self, entries: &[Entry]) -> io::Result<()> {
+        let offset = self.current.as_ref().map_or(0, |current| current.bytes);
+        let end = write_at(&self.folder.join(CURRENT), offset, &block::encode(entries, Form::Packed, None)?)?;
+        self.extend_current(entries.iter().map(Span::of).reduce(Span::with), end);
+        Ok(())
+    }
+
+    /// Moves the lines of the journal into the current segment.
+    fn seal(&mut self) -> io::Result<()> {
+        if let Some(journal) = self.journal_from(0)? {
+            self.write_packed(&journal.entries_from(0, usize::MAX)?)?;
+        }
+        self.begin_journal()?;
+        if self.current.as_ref().is_some_and(|current| current.bytes >= self.segment_bytes) {
+            self.close_current()?;
+        }
+        Ok(())
+    }
+
+    /// The old file is not emptied, as searches may still read it.
+    fn begin_journal(&mut self) -> io::Result<()> {
+        self.journal.blocks.clear();
+        self.state.sealed_next = self.next;
+        let block = block::encode(&[], Form::Plain, Some(self.state.clone()))?;
+        make_folder(&self.folder)?;
+        fs::write(self.folder.join(NEW), &block)?;
+        fs::rename(self.folder.join(NEW), self.folder.join(JOURNAL))?;
+        self.journal.bytes = block.len() as u64;
+        Ok(())
+    }
+
+    fn close_current(&mut self) -> io::Result<()> {
+        if let Some(current) = &self.current {
+            if_present(fs::rename(self.folder.join(CURRENT), self.folder.join(current.name())))?;
+            self.closed.extend(self.current.take());
+        }
+        Ok(())
+    }
+
+    /// Closes the files that have a line from before this time, so that those of a quiet service can be deleted in their time too.
+    pub(crate) fn close_before(&mut self, time_ns: u64) -> io::Result<()> {
+        let is_old = |span: Span| span.earliest_ns < time_ns;
+        if self.journal.span().is_some_and(is_old) {
+            self.seal()?;
+        }
+        if self.current.as_ref().is_some_and(|current| is_old(current.span)) {
+            self.close_current()?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the lines of its oldest file, and notes the gap.
+    pub(crate) fn evict_oldest(&mut self) -> io::Result<()> {
+        let Some(oldest) = self.oldest() else { return Ok(()) };
+        self.state.evicted = Some(self.state.evicted.map_or(oldest, |before| before.with(oldest)));
+        if self.segments().next().is_none() {
+            return self.begin_journal();
+        }
+        self.delete_oldest_segment()?;
+        self.write_plain(&[], State { evicted: self.state.evicted, ..State::default() })
+    }
+
+    fn delete_oldest_segment(&mut self) -> io::Result<()> {
+        let name = self.closed.front().map_or_else(|| CURRENT.to_owned(), Segment::name);
+        if_present(fs::remove_file(self.folder.join(name)))?;
+        if self.closed.pop_front().is_none() {
+            self.current = None;
+        }
+        Ok(())
+    }
+
+    /// The earliest time at which one of its closed segments ends.
+    pub(crate) fn first_end_ns(&self) -> Option<u64> {
+        self.closed.iter().map(|segment| segment.span.latest_ns).min()
+    }
+
+    /// Deletes the closed segments whose lines are all from before this time.
+    pub(crate) fn delete_before(&mut self, time_ns: u64) -> io::Result<()> {
+        let is_due = |segment: &Segment| segment.span.latest_ns < time_ns;
+        while let Some((index, segment)) = self.closed.iter().enumerate().find(|(_, segment)| is_due(segment)) {
+            if_present(fs::remove_file(self.folder.join(segment.name())))?;
+            self.closed.remove(index);
+        }
+        self.state.evicted.take_if(|evicted| evicted.latest_ns < time_ns);
+        Ok(())
+    }
+
+    /// Deletes all lines. The positions stay, so that the engine's lines are not stored again.
+    pub(crate) fn delete_all(&mut self) -> io::Result<()> {
+        self.begin_journal()?;
+        while self.segments().next().is_some() {
+            self.delete_oldest_segment()?;
+        }
+        self.sync()
+    }
+
+    /// Deletes the folder if it has no lines, and no container can print any. Returns whether it has done so.
+    pub(crate) fn delete_if_spent(&self) -> io::Result<bool> {
+        if self.oldest().is_some() || self.state.evicted.is_some() || !self.state.positions.is_empty() {
+            return Ok(false);
+        }
+        if_present(fs::remove_dir_all(&self.folder)).map(|_| true)
+    }
+
+    /// Puts all lines into closed segments, and returns those.
+    pub(crate) fn close_all(&mut self) -> io::Result<Vec<Part>> {
+        self.seal()?;
+        self.close_current()?;
+        self.sync()?;
+        self.parts()
+    }
+
+    /// Gives a closed segment other blocks with the same span, unless it was deleted meanwhile.
+    pub(crate) fn replace_segment(&mut self, span: Span, blocks: &[u8]) -> io::Result<()> {
+        let Some(segment) = self.closed.iter_mut().find(|segment| segment.span == span) else { return Ok(()) };
+        let mut file = File::create(self.folder.join(NEW))?;
+        file.write_all(blocks)?;
+        file.sync_data()?;
+        fs::rename(self.folder.join(NEW), self.folder.join(segment.name()))?;
+        segment.bytes = blocks.len() as u64;
+        File::open(&self.folder)?.sync_all()
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        File::open(self.folder.join(JOURNAL))?.sync_data()?;
+        File::open(&self.folder)?.sync_all()
+    }
+
+    /// All lines that it has now.
+    pub(crate) fn parts(&self) -> io::Result<Vec<Part>> {
+        let closed = self.closed.iter().map(|segment| self.closed_part(segment));
+        Ok(closed.chain(self.current_part()?).chain(self.journal_from(0)?).collect())
+    }
+
+    /// The first file that has a line from this number on, leaving out segments that end before `since_ns`.
+    pub(crate) fn part_from(&self, number: u64, since_ns: u64) -> io::Result<Option<Part>> {
+        let is_wanted = |segment: &&Segment| segment.span.next > number && segment.span.latest_ns >= since_ns;
+        if let Some(segment) = self.closed.iter().find(is_wanted) {
+            return Ok(Some(self.closed_part(segment)));
+        }
+        if self.current.as_ref().filter(is_wanted).is_some()
+            && let Some(current) = self.current_part()?
+        {
+            return Ok(Some(current));
+        }
+        self.journal_from(number)
+    }
+
+    fn closed_part(&self, segment: &Segment) -> Part {
+        Part {
+            place: Place::Named(self.folder.join(segment.name()), Arc::clone(&segment.replicas)),
+            span: segment.span,
+        }
+    }
+
+    fn current_part(&self) -> io::Result<Option<Part>> {
+        let Some(current) = &self.current else { return Ok(None) };
+        let file = if_present(File::open(self.folder.join(CURRENT)))?;
+        Ok(file.map(|file| Part { place: Place::Open(Arc::new(file), 0..current.bytes), span: current.span }))
+    }
+
+    fn journal_from(&self, number: u64) -> io::Result<Option<Part>> {
+        let mut blocks = self.journal.blocks.iter().skip_while(|(span, _)| span.next <= number);
+        let Some((first, offset)) = blocks.next() else { return Ok(None) };
+        let span = blocks.fold(*first, |all, (span, _)| all.with(*span));
+        let file = if_present(File::open(self.folder.join(JOURNAL)))?;
+        Ok(file.map(|file| Part { place: Place::Open(Arc::new(file), *offset..self.journal.bytes), span }))
+    }
+}
+
+/// Returns the new end. After an error the file ends at `offset` again. An operator who needs room may have deleted the folder.
+fn write_at(path: &Path, offset: u64, bytes: &[u8]) -> io::Result<u64> {
+    let open = || File::options().write(true).create(true).truncate(false).open(path);
+    let file = match if_present(open())? {
+        Some(file) => file,
+        None => path.parent().map_or(Ok(()), make_folder).and_then(|()| open())?,
+    };
+    file.write_all_at(bytes, offset).inspect_err(|_| drop(file.set_len(offset)))?;
+    Ok(offset + bytes.len() as u64)
+}
+
+pub(crate) fn make_folder(path: &Path) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+fn cut(path: &Path, length: u64, sound_length: u64) -> io::Result<()> {
+    if sound_length == length {
+        return Ok(());
+    }
+    File::options().write(true).open(path)?.set_len(sound_length)
+}
+
+fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,119 @@
+//! Lets the tasks of a node take turns at its disk, on threads that may block.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use jaco_state::Clock;
+use jaco_types::{ErrorCode, UserError};
+use tokio::sync::watch;
+
+use crate::block::Entry;
+use crate::disk::{Disk, Options, Printed, SeriesName};
+
+/// For each series, the number from which on a reader lacks its lines.
+pub(crate) type Cursor = BTreeMap<String, u64>;
+
+/// A read of new lines takes about this much of each series, so that a noisy one does not hold up the others.
+const READ_OF_SERIES_BYTES: usize = 256 << 10;
+/// And about this much in all.
+const READ_BYTES: usize = 2 << 20;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct SharedDisk(Arc<Inner>);
+
+struct Inner {
+    options: Options,
+    clock: Arc<dyn Clock>,
+    /// `None` until its first use.
+    disk: Mutex<Option<Disk>>,
+    appended: watch::Sender<()>,
+}
+
+impl SharedDisk {
+    pub(crate) fn new(options: Options, clock: Arc<dyn Clock>) -> SharedDisk {
+        SharedDisk(Arc::new(Inner { options, clock, disk: Mutex::default(), appended: watch::Sender::default() }))
+    }
+
+    /// Does work that holds up all other users of the disk. It goes on to its end if the future is dropped.
+    pub(crate) async fn with<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Disk) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, UserError> {
+        let shared = self.clone();
+        blocking(move || shared.locked(work)).await
+    }
+
+    fn locked<T>(&self, work: impl FnOnce(&mut Disk) -> io::Result<T>) -> io::Result<T> {
+        let Inner { options, clock, disk, .. } = &*self.0;
+        match &mut *disk.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(disk) => work(disk),
+            unopened => work(unopened.insert(Disk::open(options.clone(), clock.now_ms())?)),
+        }
+    }
+
+    pub(crate) async fn append(&self, printed: Printed) -> Result<(), UserError> {
+        self.with(|disk| disk.append(printed)).await?;
+        self.0.appended.send_replace(());
+        Ok(())
+    }
+
+    /// Changes whenever lines of this node were stored.
+    pub(crate) fn appended(&self) -> watch::Receiver<()> {
+        self.0.appended.subscribe()
+    }
+
+    /// Reads the next lines of the `wanted` series after a cursor, in the order in which they were stored. It may leave out lines from
+    /// before `since_ns`. The result is empty if there are no more, and has no series without a line.
+    pub(crate) async fn read_after(
+        &self,
+        cursor: Cursor,
+        since_ns: u64,
+        wanted: impl Fn(&SeriesName) -> bool + Send + 'static,
+    ) -> Result<Vec<(SeriesName, Vec<Entry>)>, UserError> {
+        let shared = self.clone();
+        blocking(move || {
+            let mut behind = shared.locked(|disk| {
+                let mut behind = Vec::new();
+                for (name, series) in disk.series.iter().filter(|(name, _)| wanted(name)) {
+                    let number = cursor.get(&name.to_string()).copied().unwrap_or(0);
+                    let gap = series.eviction_gap().filter(|gap| gap.number >= number);
+                    behind.extend(series.part_from(number, since_ns)?.map(|part| (name.clone(), number, gap, part)));
+                }
+                Ok(behind)
+            })?;
+            // Those with few new lines come first.
+            behind.sort_by_key(|(_, number, _, part)| part.span.next.saturating_sub(part.span.first.max(*number)));
+            let (mut read, mut bytes) = (Vec::new(), 0);
+            for (name, number, gap, part) in behind {
+                let entries = Vec::from_iter(gap.into_iter().chain(part.entries_from(number, READ_OF_SERIES_BYTES)?));
+                bytes += entries.iter().map(|entry| entry.line.text.len() + 1).sum::<usize>();
+                if !entries.is_empty() {
+                    read.push((name, entries));
+                }
+                if bytes >= READ_BYTES {
+                    break;
+                }
+            }
+            Ok(read)
+        })
+        .await
+    }
+}
+
+/// Does work with files on a thread that may block.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> Result<T, UserError> {
+    let done = tokio::task::spawn_blocking(work).await.map_err(io::Error::other).and_then(|result| result);
+    done.map_err(|error| match error.kind() {
+        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
+            UserError::new(ErrorCode::DiskFull, "the disk of the data directory has no room for logs; free some")
+        }
+        _ => UserError::new(
+            ErrorCode::Internal,
+            format!("the folder `logs` of the data directory cannot be used: {error}"),
+        ),
+    })
+}
