@@ -49,6 +49,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".jaco.v1.RepositoryLogin",
         ".jaco.v1.InitRepositoryRequest",
         ".jaco.v1.BackupTaskRequest.Drill",
+        ".jaco.v1.PurgeLogsRequest",
     ]);
     let configured = configured.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").bytes(".jaco.v1.RepositoryBytes");
     configured.compile_fds(descriptors)?;

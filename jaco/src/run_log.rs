@@ -89,6 +89,7 @@ impl RunLog {
             ..LogsRequest::default()
         };
         self.printed.expect_repeats();
+        let mut warned = None;
         let problem = match client.logs(request, Deadline::after(PATIENCE)).await {
             Err(error) => error.message,
             Ok(mut stream) => loop {
@@ -97,10 +98,14 @@ impl RunLog {
                     Some(Err(error)) => break error.message,
                     Some(Ok(Some(message))) => match message.event {
                         Some(Event::Line(line)) if self.printed.is_new(&line) => print(line)?,
-                        Some(Event::Warning(warning)) => break warning.message,
-                        Some(Event::Line(_)) | None => {}
+                        // The lines of a node that is down still follow, from their copy.
+                        Some(Event::Warning(warning)) => warned = Some(warning.message),
+                        Some(Event::Line(_) | Event::Lines(_)) | None => {}
                     },
                     Some(Ok(None)) => {
+                        if let Some(warning) = warned {
+                            break warning;
+                        }
                         self.read_at.insert(id.clone(), begun);
                         self.finished.extend(run.ended_at_ms.map(|_| id.clone()));
                         return Ok(None);

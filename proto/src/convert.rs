@@ -53,6 +53,12 @@ impl std::fmt::Debug for v1::backup_task_request::Drill {
     }
 }
 
+impl std::fmt::Debug for v1::PurgeLogsRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("PurgeLogsRequest").field("deployment", &self.deployment).finish_non_exhaustive()
+    }
+}
+
 /// Converts a remark to its wire form.
 pub fn remark_to_wire(severity: v1::remark::Severity, error: jaco_types::UserError) -> v1::Remark {
     v1::Remark {

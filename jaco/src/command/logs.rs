@@ -54,6 +54,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         since_ms: since.map(millis),
         tail: arguments.tail,
         replica_id: String::new(),
+        search: None,
     };
     let mut lines = Lines::new(request, console::colors_enabled());
     let client = invocation.connect().await?;
@@ -242,7 +243,7 @@ impl Resumable for Lines {
                 invocation.warn(&format!("{}: {}", one_line(&warning.host), one_line(&warning.message)));
             }
             // An event that only newer daemons send.
-            None => {}
+            Some(logs_response::Event::Lines(_)) | None => {}
         }
         Ok(())
     }

@@ -441,6 +441,7 @@ fn log_lines() {
         stream: "stderr".into(),
         ts_ms: TIME + 1,
         line: "GET /".into(),
+        ..Default::default()
     });
     assert_eq!(line.table(), "[shop-web-0@n1] GET /\n");
     assert_eq!(

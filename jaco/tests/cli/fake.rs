@@ -376,6 +376,7 @@ pub fn line(text: &str) -> LogsResponse {
         stream: "stdout".into(),
         ts_ms: 1_700_000_000_000,
         line: text.into(),
+        ..LogLine::default()
     };
     LogsResponse { event: Some(logs_response::Event::Line(line)) }
 }

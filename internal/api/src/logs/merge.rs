@@ -77,6 +77,7 @@ mod tests {
         let text = |answer: Answer| match answer.unwrap().event.unwrap() {
             v1::logs_response::Event::Line(line) => line.line,
             v1::logs_response::Event::Warning(warning) => warning.message,
+            v1::logs_response::Event::Lines(lines) => panic!("{lines:?}"),
         };
         taken.map(text).collect().await
     }

@@ -53,5 +53,6 @@ pub(super) fn to_wire(line: ReplicaLogLine, replica_id: &str, host: &str) -> v1:
         stream: line.stream.to_owned(),
         ts_ms: line.ts_ms,
         line: line.line,
+        ..Default::default()
     }
 }

@@ -65,6 +65,7 @@ async fn a_replica_whose_log_cannot_be_read_becomes_a_warning() {
         match answer.event.unwrap() {
             v1::logs_response::Event::Line(line) => lines.push((line.replica_id, line.host, line.line)),
             v1::logs_response::Event::Warning(warning) => warnings.push(warning.message),
+            v1::logs_response::Event::Lines(lines) => panic!("{lines:?}"),
         }
     }
     assert_eq!(lines, [("shop-web-0".to_owned(), "node-a".to_owned(), "from c0".to_owned())]);
