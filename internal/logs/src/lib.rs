@@ -18,9 +18,140 @@
 #![allow(dead_code)]
 
 mod block;
+mod collector;
 mod disk;
 mod part;
 mod series;
 mod shared_disk;
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::BoxStream;
+use jaco_proto::v1;
+use jaco_state::{BoxFuture, Clock, Store, View};
+use jaco_types::{ErrorCode, Hostname, LogLine, Node, NodeId, NodeState, NodeStatus, UserError};
+use tokio::sync::{Mutex, Semaphore};
+
 pub use disk::{Options, Space};
+
+use collector::Collector;
+use shared_disk::SharedDisk;
+
+/// Steps of searches that run at a time. More would take the processors from containers and consensus.
+const SEARCH_STEPS_AT_ONCE: usize = 2;
+/// How often the room is checked while no line comes, as something else may fill the disk.
+const ROOM_TICK: Duration = Duration::from_secs(60);
+const ROOM_TICKS_IN_AN_HOUR: u32 = 60;
+
+/// Messages, or the error that ends them. Dropping them ends their source.
+pub type Answers<T> = BoxStream<'static, Result<T, UserError>>;
+
+/// Selects a part of the engine's log of a container.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Reading {
+    /// Whether to go on with new lines until the container ends.
+    pub follow: bool,
+    /// From the second of this time on, milliseconds since the Unix epoch.
+    pub since_ms: Option<u64>,
+    /// Only this many of the last lines.
+    pub tail: Option<u32>,
+}
+
+/// The container engine of this node.
+pub trait Engine: Send + Sync + 'static {
+    /// The log of a container of this cluster, in the order in which it was written.
+    fn read(&self, container: &str, reading: Reading) -> Answers<LogLine>;
+}
+
+/// The other nodes. A call fails with `unreachable` when the node does not answer, and with `version_incompatible` when it is too old.
+pub trait Peers: Send + Sync + 'static {
+    /// [`Logs::search_node`] on that node.
+    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse>;
+
+    /// [`Logs::read_engine`] on that node.
+    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> Answers<v1::LogsResponse>;
+
+    /// [`Logs::take_copy`] on that node.
+    fn copy<'a>(
+        &'a self,
+        node: &'a Node,
+        request: v1::CopyLogsRequest,
+    ) -> BoxFuture<'a, Result<v1::LogCursor, UserError>>;
+}
+
+/// What [`Logs`] is built from.
+pub struct Parts {
+    /// This node.
+    pub node: NodeId,
+    /// Its name.
+    pub hostname: Hostname,
+    /// Tells which nodes and replicas there are.
+    pub store: Arc<dyn Store>,
+    /// Time.
+    pub clock: Arc<dyn Clock>,
+    /// The engine.
+    pub engine: Arc<dyn Engine>,
+    /// The other nodes.
+    pub peers: Arc<dyn Peers>,
+    /// The place and the limits of the files.
+    pub options: Options,
+}
+
+/// The logs of one node. Cheap to clone.
+#[derive(Clone)]
+pub struct Logs(Arc<Inner>);
+
+struct Inner {
+    parts: Parts,
+    disk: SharedDisk,
+    collector: Collector,
+    /// Held while lines are on their way to another node.
+    copying: Mutex<()>,
+    turns: Arc<Semaphore>,
+}
+
+impl Logs {
+    /// Touches no file yet. [`Logs::collect`], [`Logs::send_copies`] and [`Logs::keep_limits`] must run.
+    pub fn new(parts: Parts) -> Logs {
+        let disk = SharedDisk::new(parts.options.clone(), Arc::clone(&parts.clock));
+        let turns = Arc::new(Semaphore::new(SEARCH_STEPS_AT_ONCE));
+        Logs(Arc::new(Inner { parts, disk, collector: Collector::default(), copying: Mutex::default(), turns }))
+    }
+
+    fn parts(&self) -> &Parts {
+        &self.0.parts
+    }
+
+    fn disk(&self) -> &SharedDisk {
+        &self.0.disk
+    }
+
+    /// Deletes lines that have no room or have had their time. It ends only with an error of the disk.
+    pub async fn keep_limits(&self) -> Result<(), UserError> {
+        loop {
+            for _ in 0..ROOM_TICKS_IN_AN_HOUR {
+                tokio::time::sleep(ROOM_TICK).await;
+                // The node's status tells of a full disk.
+                unless_full(self.disk().with(disk::Disk::check_room).await)?;
+            }
+            let (logs, now_ms) = (self.clone(), self.parts().clock.now_ms());
+            let expire = move |disk: &mut disk::Disk| {
+                // It is asked under the lock, so that no container is new to it that has a position already.
+                if let Some(containers) = logs.0.collector.containers() {
+                    disk.keep_positions(&containers);
+                }
+                disk.expire(now_ms)
+            };
+            unless_full(self.disk().with(expire).await)?;
+        }
+    }
+}
+
+fn unless_full(result: Result<(), UserError>) -> Result<(), UserError> {
+    result.or_else(|error| if error.code == ErrorCode::DiskFull { Ok(()) } else { Err(error) })
+}
+
+fn is_down(view: &View, node: NodeId) -> bool {
+    view.get::<NodeStatus>(&node.to_string()).is_some_and(|status| status.state == NodeState::Down)
+}

@@ -1,0 +1,252 @@
+//! Follows the engine's logs of this node's containers, with one reader for each.
+//!
+//! The engine's own log is the buffer: what is not stored, because the daemon was away or the disk was full, is read from there later.
+
+mod reader;
+mod replay;
+mod resume;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_types::{LoggedContainer, UserError};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout, timeout_at};
+
+use crate::block::{Entry, Source};
+use crate::disk::{Printed, SeriesName};
+use crate::{Logs, Reading};
+use reader::Reader;
+
+/// How long the removal of a container waits for its last lines.
+const LAST_LINES_LIMIT: Duration = Duration::from_secs(10);
+/// How long a search waits for lines that the engine has and the disk does not.
+const CATCH_UP_LIMIT: Duration = Duration::from_secs(2);
+const CONTAINERS_AT_ONCE: usize = 16;
+/// While the disk is full, a search takes at most this many lines of a container from the engine.
+const MOST_UNSTORED_LINES: u32 = 1000;
+const MOST_UNSTORED_BYTES: usize = 1 << 20;
+/// Gaps wait in memory while the disk has no room.
+const MOST_WAITING_GAPS: usize = 1000;
+const GAPS_TICK: Duration = Duration::from_secs(30);
+
+/// By engine id. `None` until the runtime knows the engine's containers.
+#[derive(Default)]
+pub(crate) struct Collector(watch::Sender<Option<BTreeMap<String, Arc<Followed>>>>);
+
+/// What the node and the reader of a container tell each other.
+struct Followed {
+    orders: watch::Sender<Order>,
+    progress: watch::Sender<Progress>,
+}
+
+#[derive(Clone)]
+struct Order {
+    container: LoggedContainer,
+    /// How often a new reading was asked for.
+    asked: u64,
+    is_being_removed: bool,
+    is_gone: bool,
+}
+
+#[derive(Default)]
+struct Progress {
+    /// The latest time of a stored line.
+    latest_ns: u64,
+    /// The order at the beginning of the last reading that has ended.
+    read_for: Option<Order>,
+    /// Why that reading has failed.
+    failure: Option<UserError>,
+}
+
+impl Followed {
+    fn new(container: LoggedContainer) -> Followed {
+        let orders = watch::Sender::new(Order { container, asked: 0, is_being_removed: false, is_gone: false });
+        Followed { orders, progress: watch::Sender::default() }
+    }
+
+    fn id(&self) -> String {
+        self.orders.borrow().container.id.clone()
+    }
+
+    /// Whether the container has ended, and all its lines are stored.
+    fn is_complete(&self) -> bool {
+        let order = self.orders.borrow().clone();
+        let progress = self.progress.borrow();
+        let is_last_reading = |read_for: &Order| {
+            let had_ended = read_for.is_being_removed || !read_for.container.is_up;
+            had_ended && read_for.container.started_at_ms == order.container.started_at_ms
+        };
+        progress.failure.is_none() && progress.read_for.as_ref().is_some_and(is_last_reading)
+    }
+}
+
+impl Collector {
+    fn all(&self) -> BTreeMap<String, Arc<Followed>> {
+        self.0.borrow().clone().unwrap_or_default()
+    }
+
+    /// The engine ids of the containers. `None` while they are not known.
+    pub(crate) fn containers(&self) -> Option<BTreeSet<String>> {
+        self.0.borrow().as_ref().map(|all| all.keys().cloned().collect())
+    }
+}
+
+impl Logs {
+    /// Takes note of all containers that the engine has now.
+    pub fn follow(&self, containers: Vec<LoggedContainer>) {
+        self.0.collector.0.send_if_modified(|known| {
+            let mut has_new = known.is_none();
+            let mut gone = known.take().unwrap_or_default();
+            let all = known.insert(BTreeMap::new());
+            for mut container in containers {
+                let Some((id, followed)) = gone.remove_entry(&container.id) else {
+                    all.insert(container.id.clone(), Arc::new(Followed::new(container)));
+                    has_new = true;
+                    continue;
+                };
+                followed.orders.send_if_modified(|order| {
+                    // A reading need not begin anew for another revision.
+                    order.container.revision = container.revision.or(order.container.revision);
+                    container.revision = order.container.revision;
+                    order.is_being_removed &= container.started_at_ms == order.container.started_at_ms;
+                    std::mem::replace(&mut order.container, container) != order.container
+                });
+                all.insert(id, followed);
+            }
+            gone.values().for_each(|followed| followed.orders.send_modify(|order| order.is_gone = true));
+            has_new
+        });
+    }
+
+    /// Stores the lines of the containers. It ends only if a reader panics, and must not run twice at a time.
+    pub async fn collect(&self) -> Result<(), UserError> {
+        let mut changes = self.0.collector.0.subscribe();
+        let (mut readers, mut being_read) = (JoinSet::new(), BTreeSet::new());
+        let mut gaps: VecDeque<Printed> = VecDeque::new();
+        let mut tick = interval(GAPS_TICK);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            changes.mark_unchanged();
+            for (id, followed) in self.0.collector.all() {
+                if followed.orders.borrow().container.has_log && being_read.insert(id.clone()) {
+                    let reader = Reader::new(self.clone(), followed);
+                    readers.spawn(async move { (id, reader.run().await) });
+                }
+            }
+            tokio::select! {
+                _ = changes.changed() => {}
+                _ = tick.tick(), if !gaps.is_empty() => {}
+                Some(ended) = readers.join_next() => {
+                    let (id, gap) = ended.map_err(|error| UserError::internal("the reader of a log has failed", error))?;
+                    being_read.remove(&id);
+                    gaps.extend(gap);
+                    gaps.truncate(MOST_WAITING_GAPS);
+                }
+            }
+            while let Some(gap) = gaps.front()
+                && self.disk().append(gap.clone()).await.is_ok()
+            {
+                gaps.pop_front();
+            }
+        }
+    }
+
+    /// Waits, for a limited time, until the last lines of a container that has ended are stored. Its removal deletes the engine's log.
+    pub async fn read_to_end(&self, container: &str) {
+        let Some(followed) = self.0.collector.all().remove(container) else { return };
+        if !followed.orders.borrow().container.has_log || followed.is_complete() {
+            return;
+        }
+        followed.orders.send_modify(|order| (order.asked, order.is_being_removed) = (order.asked + 1, true));
+        let (asked, mut progress) = (followed.orders.borrow().asked, followed.progress.subscribe());
+        let is_read = |progress: &Progress| progress.read_for.as_ref().is_some_and(|order| order.asked >= asked);
+        if timeout(LAST_LINES_LIMIT, progress.wait_for(is_read)).await.is_err() {
+            tracing::warn!(container, "the container is removed while its log is still being read");
+        }
+    }
+
+    /// Waits, for a limited time, until all that the `wanted` containers have printed so far is stored. Returns a warning for each of
+    /// which it is not.
+    pub(crate) async fn catch_up(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<String> {
+        let (deadline, mut known) = (Instant::now() + CATCH_UP_LIMIT, self.0.collector.0.subscribe());
+        if timeout_at(deadline, known.wait_for(Option::is_some)).await.is_err() {
+            return vec!["the newest lines may be missing, as the engine does not answer".to_owned()];
+        }
+        let mut waits = Vec::new();
+        for followed in self.0.collector.all().into_values() {
+            let container = followed.orders.borrow().container.clone();
+            if wanted(&container) && !followed.is_complete() {
+                waits.push(self.catch_up_with(followed, container, deadline));
+            }
+        }
+        let warnings: Vec<Option<String>> = stream::iter(waits).buffered(CONTAINERS_AT_ONCE).collect().await;
+        warnings.into_iter().flatten().collect()
+    }
+
+    /// In the place of [`Logs::catch_up`] while the disk is full: the engine's last lines that are not stored. They have no numbers.
+    pub(crate) async fn unstored(&self, wanted: impl Fn(&LoggedContainer) -> bool) -> Vec<(SeriesName, Entry)> {
+        let (parts, deadline, mut unstored) = (self.parts(), Instant::now() + CATCH_UP_LIMIT, Vec::new());
+        for followed in self.0.collector.all().into_values() {
+            let container = followed.orders.borrow().container.clone();
+            if !container.has_log || !wanted(&container) {
+                continue;
+            }
+            let stored_ns = followed.progress.borrow().latest_ns;
+            let mut lines = parts
+                .engine
+                .read(&container.id, Reading { follow: false, since_ms: None, tail: Some(MOST_UNSTORED_LINES) });
+            let (mut last, mut bytes) = (VecDeque::new(), 0);
+            while let Ok(Some(Ok(line))) = timeout_at(deadline, lines.next()).await {
+                bytes += line.text.len();
+                last.push_back(line);
+                while bytes > MOST_UNSTORED_BYTES {
+                    bytes -= last.pop_front().map_or(bytes, |line| line.text.len());
+                }
+            }
+            let (replica, revision) = (container.replica.to_string(), container.revision.unwrap_or(0));
+            let source = Arc::new(Source { replica, revision, host: parts.hostname.to_string() });
+            let series =
+                SeriesName { deployment: container.deployment, service: container.service, origin: parts.node };
+            let new = last.into_iter().filter(|line| line.time_ns > stored_ns);
+            unstored.extend(new.map(|line| (series.clone(), Entry::new(0, &source, line))));
+        }
+        unstored
+    }
+
+    async fn catch_up_with(
+        &self,
+        followed: Arc<Followed>,
+        container: LoggedContainer,
+        deadline: Instant,
+    ) -> Option<String> {
+        let unreadable = |reason: &str| Some(format!("the logs of {} cannot be read: {reason}", container.replica));
+        if !container.has_log {
+            return unreadable("its logging driver is `none`");
+        }
+        if followed.progress.borrow().failure.is_some() {
+            followed.orders.send_modify(|order| order.asked += 1);
+        }
+        let caught_up = async {
+            let last =
+                self.parts().engine.read(&container.id, Reading { follow: false, since_ms: None, tail: Some(1) });
+            let last_ns = last.try_fold(0, async |_, line| Ok(line.time_ns)).await?;
+            drop(followed.progress.subscribe().wait_for(|progress| progress.latest_ns >= last_ns).await);
+            Ok::<(), UserError>(())
+        };
+        let failure = match timeout_at(deadline, caught_up).await {
+            Ok(Ok(())) => return None,
+            // Its removal has waited for its lines.
+            Ok(Err(_)) if followed.is_complete() => return None,
+            Ok(Err(error)) => Some(error),
+            Err(_) => followed.progress.borrow().failure.clone(),
+        };
+        match failure {
+            Some(error) => unreadable(&error.message),
+            None => Some(format!("the newest lines of {} are not stored yet", container.replica)),
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Stores the lines of one container, for as long as it exists.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use jaco_types::{ErrorCode, LogLine, LogStream, UserError};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::Followed;
+use super::replay::{LastLines, Sign, may_follow_a_skip};
+use super::resume::{Resume, Step, advanced};
+use crate::block::{Position, Source};
+use crate::disk::{Disk, Printed, SeriesName};
+use crate::{Answers, Logs, Reading};
+
+/// A reading first looks among this many last lines for the one that was stored last. The engine finds them without reading the rest.
+const FIRST_TAIL: u32 = 1000;
+const LONGEST_TAIL: u32 = 100_000;
+/// Lines that come within this time are stored with one write.
+const LINGER: Duration = Duration::from_millis(10);
+const BATCH_BYTES: usize = 128 << 10;
+/// The pause after a reading that has ended although the container runs. It doubles while readings fail.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// A reading that stays open and silent for this long after its container has ended is given up for a new one.
+const SILENCE_AT_END: Duration = Duration::from_secs(1);
+
+/// Lines that may be a replay are passed over for this long, in search of the last stored one.
+const LONGEST_REPLAY: Duration = Duration::from_secs(1);
+
+const NOT_IN_ENGINE: &str = "the engine's own log did not have them any more";
+
+/// How one reading has ended.
+enum Ended {
+    /// With the container, or with the engine.
+    Closed,
+    /// It began after the last stored line.
+    TooLate,
+    /// The engine cannot read past a place in its file, as after a power cut.
+    Damaged,
+    /// Only a reading that does not follow can tell which lines come next.
+    InDoubt,
+}
+
+/// The part of a log that is asked for.
+#[derive(Clone, Copy)]
+struct Window {
+    tail: Option<u32>,
+    /// Whether the lines before it can be had.
+    can_widen: bool,
+    /// Otherwise it ends with the lines that are there now. The engine skips and repeats none of those.
+    follows: bool,
+}
+
+impl Window {
+    fn at(stored: Option<Position>, follows: bool) -> Window {
+        Window { tail: stored.map(|_| FIRST_TAIL), can_widen: stored.is_some(), follows }
+    }
+
+    fn widened(self) -> Window {
+        let tail = self.tail.map(|tail| tail * 4).filter(|tail| *tail <= LONGEST_TAIL);
+        Window { tail, can_widen: tail.is_some(), ..self }
+    }
+
+    /// To begin behind a damaged place.
+    fn narrowed(self) -> Window {
+        Window { tail: Some(self.tail.map_or(FIRST_TAIL, |tail| tail / 2)), can_widen: false, ..self }
+    }
+}
+
+pub(super) struct Reader {
+    logs: Logs,
+    followed: Arc<Followed>,
+    /// Of the stored lines.
+    position: Option<Position>,
+}
+
+impl Reader {
+    pub(super) fn new(logs: Logs, followed: Arc<Followed>) -> Reader {
+        Reader { logs, followed, position: None }
+    }
+
+    /// Returns a gap if the container has gone before its log was read to the end.
+    pub(super) async fn run(mut self) -> Option<Printed> {
+        let (mut orders, mut pause) = (self.followed.orders.subscribe(), FIRST_PAUSE);
+        let (mut failure, mut read_through_start) = (None, None);
+        loop {
+            let order = orders.borrow_and_update().clone();
+            if order.is_gone {
+                break;
+            }
+            let before = self.position;
+            failure = self.read().await.err();
+            if failure.is_none() {
+                read_through_start = Some(order.container.started_at_ms);
+            }
+            self.followed.progress.send_modify(|progress| {
+                progress.read_for = Some(order.clone());
+                progress.failure.clone_from(&failure);
+            });
+            if failure.is_none() && order.is_being_removed {
+                // Another reading would only meet the removal.
+                drop(orders.wait_for(|new| new.is_gone || !new.is_being_removed).await);
+                continue;
+            }
+            let is_stuck = failure.is_some() && self.position == before;
+            pause = if is_stuck { (pause * 2).min(LONGEST_PAUSE) } else { FIRST_PAUSE };
+            tokio::select! {
+                () = sleep(pause), if failure.is_some() || order.container.is_up => {}
+                _ = orders.changed() => {}
+            }
+        }
+        if read_through_start == Some(orders.borrow().container.started_at_ms) {
+            return None;
+        }
+        let cause = failure.map(|error| format!(": {}", error.message)).unwrap_or_default();
+        let text = format!("the container was removed before its log was read to the end{cause}");
+        let time_ns = self.logs.parts().clock.now_ms().saturating_mul(1_000_000);
+        Some(self.printed(vec![LogLine { time_ns, stream: LogStream::Lost, text }], None))
+    }
+
+    /// Stores all lines that the engine has and sends, until the container ends.
+    async fn read(&mut self) -> Result<(), UserError> {
+        let id = self.followed.id();
+        self.position = self.logs.disk().with(move |disk| Ok(disk.position(&id))).await?;
+        self.report_position();
+        self.logs.disk().with(Disk::check_room).await?;
+        let is_running = {
+            let order = self.followed.orders.borrow();
+            order.container.is_up && !order.is_being_removed
+        };
+        let mut window = Window::at(self.position, is_running);
+        loop {
+            window = match self.read_window(window).await? {
+                Ended::Closed if is_running && !window.follows => Window::at(self.position, true),
+                Ended::Closed => return Ok(()),
+                Ended::InDoubt => Window::at(self.position, false),
+                Ended::TooLate => window.widened(),
+                Ended::Damaged if window.tail == Some(0) => {
+                    return Err(UserError::new(ErrorCode::DockerError, "the engine cannot read its log file"));
+                }
+                Ended::Damaged => window.narrowed(),
+            };
+        }
+    }
+
+    async fn read_window(&mut self, window: Window) -> Result<Ended, UserError> {
+        let reading = Reading { follow: window.follows, since_ms: None, tail: window.tail };
+        let asked = self.followed.orders.borrow().asked;
+        let mut lines = self.logs.parts().engine.read(&self.followed.id(), reading);
+        let mut resume = Resume::new(self.position, window.tail);
+        let (mut batch, mut bytes, mut position) = (Vec::new(), 0, self.position);
+        let mut lacks_beginning = self.position.is_none() && window.tail.is_some();
+        let (mut last_lines, mut store_at) = (LastLines::default(), Instant::now());
+        let ended = loop {
+            let awaited_since_ms = self.logs.parts().clock.now_ms();
+            let next = if batch.is_empty() {
+                let first = self.next_line(&mut lines, asked).await;
+                store_at = Instant::now() + LINGER;
+                Ok(first)
+            } else {
+                timeout_at(store_at, lines.next()).await
+            };
+            let is_due = next.is_err();
+            match next {
+                Ok(None) if resume.is_seeking() && window.can_widen => break Ok(Ended::TooLate),
+                Ok(None) => break Ok(Ended::Closed),
+                Ok(Some(Err(error))) => break Err(error),
+                Ok(Some(Ok(line))) if line.time_ns == 0 => break Ok(Ended::Damaged),
+                Ok(Some(Ok(line))) => {
+                    match resume.judge(line.time_ns) {
+                        Step::Skip => continue,
+                        Step::Missed if window.can_widen => break Ok(Ended::TooLate),
+                        Step::Missed => lacks_beginning = true,
+                        Step::Take => {}
+                    }
+                    let before = position.filter(|_| window.follows && !lacks_beginning);
+                    if before.is_some_and(|before| may_follow_a_skip(before.time_ns, &line, awaited_since_ms)) {
+                        break Ok(Ended::InDoubt);
+                    }
+                    match last_lines.compare(&line) {
+                        Sign::New => {}
+                        Sign::Earlier if skip_replay(&mut lines, position).await => continue,
+                        Sign::Earlier | Sign::Same => break Ok(Ended::InDoubt),
+                    }
+                    if std::mem::take(&mut lacks_beginning) {
+                        batch.push(LogLine {
+                            time_ns: line.time_ns,
+                            stream: LogStream::Lost,
+                            text: NOT_IN_ENGINE.to_owned(),
+                        });
+                    }
+                    position = Some(advanced(position, line.time_ns));
+                    bytes += line.text.len() + 1;
+                    batch.push(line);
+                }
+                Err(_) => {}
+            }
+            if is_due || bytes >= BATCH_BYTES {
+                self.store(std::mem::take(&mut batch), position).await?;
+                bytes = 0;
+            }
+        };
+        self.store(batch, position).await?;
+        ended
+    }
+
+    /// Waits for a line. `None` at the end of the reading, or if that hangs although another was `asked` for since.
+    async fn next_line(&self, lines: &mut Answers<LogLine>, asked: u64) -> Option<Result<LogLine, UserError>> {
+        let mut orders = self.followed.orders.subscribe();
+        tokio::select! {
+            biased;
+            line = lines.next() => return line,
+            _ = orders.wait_for(|order| order.asked > asked || order.is_gone) => {}
+        }
+        timeout(SILENCE_AT_END, lines.next()).await.ok().flatten()
+    }
+
+    async fn store(&mut self, lines: Vec<LogLine>, position: Option<Position>) -> Result<(), UserError> {
+        if lines.is_empty() {
+            return Ok(());
+        }
+        let printed = self.printed(lines, position);
+        let position = printed.position.as_ref().map(|(_, position)| *position);
+        self.logs.disk().append(printed).await?;
+        self.position = position;
+        self.report_position();
+        Ok(())
+    }
+
+    fn report_position(&self) {
+        let latest_ns = self.position.map_or(0, |position| position.latest_ns);
+        self.followed.progress.send_modify(|progress| progress.latest_ns = latest_ns);
+    }
+
+    fn printed(&self, lines: Vec<LogLine>, position: Option<Position>) -> Printed {
+        let (parts, container) = (self.logs.parts(), self.followed.orders.borrow().container.clone());
+        let revision = container.revision.or(self.position.map(|position| position.revision)).unwrap_or(0);
+        let source = Source { replica: container.replica.to_string(), revision, host: parts.hostname.to_string() };
+        Printed {
+            series: SeriesName { deployment: container.deployment, service: container.service, origin: parts.node },
+            source: Arc::new(source),
+            lines,
+            gap_since_ns: self
+                .position
+                .map_or(container.started_at_ms.saturating_mul(1_000_000), |stored| stored.time_ns),
+            position: position.map(|position| (container.id, Position { revision, ..position })),
+        }
+    }
+}
+
+/// Passes over lines up to the one at `position`. Returns whether that has come, which shows that they were a replay.
+async fn skip_replay(lines: &mut Answers<LogLine>, position: Option<Position>) -> bool {
+    let mut resume = Resume::new(position, None);
+    let found = async {
+        while resume.is_seeking() {
+            let Some(Ok(line)) = lines.next().await else { return false };
+            if resume.judge(line.time_ns) == Step::Missed {
+                return false;
+            }
+        }
+        true
+    };
+    timeout(LONGEST_REPLAY, found).await.unwrap_or(false)
+}
