@@ -21,8 +21,12 @@ mod block;
 mod collector;
 mod disk;
 mod part;
+mod query;
+mod scan;
 mod series;
 mod shared_disk;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 use std::time::Duration;

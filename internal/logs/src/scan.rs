@@ -1,0 +1,201 @@
+//! Gives the lines of a node's files that a search wants, in the order of their time. Blocks.
+//!
+//! Lines are stored as they came, so files and blocks overlap in time. A file or block is read when the scan reaches its earliest time.
+
+mod tail;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use jaco_types::LogStream;
+
+use crate::block::{Entry, Span};
+use crate::disk::SeriesName;
+use crate::part::{Block, Part, Piece};
+use crate::query::Query;
+use tail::Tail;
+
+/// A step ends after this time or with this much text, so that searches take turns, and one that is not wanted any more ends.
+const STEP_TIME: Duration = Duration::from_millis(100);
+const STEP_BYTES: usize = 256 << 10;
+/// If more lines wait for their turn, they are given out although a block that is still unread may have earlier ones.
+const MOST_WAITING_BYTES: usize = 32 << 20;
+
+/// Lines that the scan has not read yet.
+pub(crate) struct Unread {
+    series: Arc<SeriesName>,
+    span: Span,
+    content: Content,
+    /// The groups of a tail whose lines are taken from it. `None`: all lines.
+    groups: Option<BTreeSet<String>>,
+}
+
+enum Content {
+    Part(Part),
+    Block(Box<Block>),
+    /// One that no file has.
+    Line(Entry),
+}
+
+impl Unread {
+    pub(crate) fn part(series: &Arc<SeriesName>, part: Part) -> Unread {
+        Unread { series: Arc::clone(series), span: part.span, content: Content::Part(part), groups: None }
+    }
+
+    pub(crate) fn line(series: &Arc<SeriesName>, line: Entry) -> Unread {
+        Unread { series: Arc::clone(series), span: Span::of(&line), content: Content::Line(line), groups: None }
+    }
+}
+
+/// The pieces of a part that may have wanted lines.
+fn pieces(series: &Arc<SeriesName>, part: &Part, query: &Query) -> io::Result<Vec<Unread>> {
+    let unread = |piece: Piece| match piece {
+        Piece::Gap(gap) => Some(Unread::line(series, gap)),
+        Piece::Block(block) if query.wants_block(&block.header) => Some(Unread {
+            series: Arc::clone(series),
+            span: block.span,
+            content: Content::Block(Box::new(block)),
+            groups: None,
+        }),
+        Piece::Block(_) => None,
+    };
+    Ok(part.pieces()?.into_iter().filter(|piece| query.overlaps(piece.span())).filter_map(unread).collect())
+}
+
+/// A damaged block gives a gap.
+fn wanted_entries(block: &Block, query: &Query) -> io::Result<Vec<Entry>> {
+    let body = block.body()?;
+    let selected = block.header.texts(&body).and_then(|texts| {
+        if !block.header.has(LogStream::Lost) && !query.may_match(&texts) {
+            return Some(Vec::new());
+        }
+        block.header.select(&body, &texts, |line| query.wants(line))
+    });
+    Ok(selected.unwrap_or_else(|| vec![block.gap()]))
+}
+
+fn size(entry: &Entry) -> usize {
+    size_of::<Entry>() + entry.line.text.len()
+}
+
+/// The wanted lines of one block, in the order of their time.
+type Sorted = (Arc<SeriesName>, VecDeque<Entry>);
+
+pub(crate) struct Scan {
+    query: Arc<Query>,
+    /// While the scan looks for the blocks of a tail.
+    tail: Option<Tail>,
+    /// How many more lines of each group come before its tail.
+    surplus: BTreeMap<String, u64>,
+    /// By earliest time. The last number of both keys only tells equal ones apart.
+    unread: BTreeMap<(u64, u64), Unread>,
+    /// By the time and number of their first lines.
+    waiting: BTreeMap<(u64, u64, u64), Sorted>,
+    waiting_bytes: usize,
+    serial: u64,
+}
+
+impl Scan {
+    pub(crate) fn new(query: Arc<Query>, unread: Vec<Unread>) -> Scan {
+        let (surplus, waiting) = Default::default();
+        let mut scan =
+            Scan { query, tail: None, surplus, unread: BTreeMap::new(), waiting, waiting_bytes: 0, serial: 0 };
+        match scan.query.tail {
+            Some(lines) => scan.tail = Some(Tail::new(lines, unread)),
+            None => scan.add_unread(unread),
+        }
+        scan
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.tail.is_none() && self.unread.is_empty() && self.waiting.is_empty()
+    }
+
+    /// The next lines, which may be none.
+    pub(crate) fn step(&mut self) -> io::Result<Vec<(Arc<SeriesName>, Entry)>> {
+        let (began, mut found, mut bytes) = (Instant::now(), Vec::new(), 0);
+        while !self.is_done() && bytes < STEP_BYTES {
+            if self.must_read() {
+                self.read_next()?;
+                if began.elapsed() > STEP_TIME {
+                    break;
+                }
+            } else if let Some((series, entry)) =
+                self.take_earliest().filter(|(series, entry)| self.is_in_tail(series, entry))
+            {
+                bytes += size(&entry);
+                found.push((series, entry));
+            }
+        }
+        Ok(found)
+    }
+
+    fn must_read(&self) -> bool {
+        let Some((waiting_ns, ..)) = self.waiting.keys().next() else { return true };
+        let may_have_earlier = self.unread.keys().next().is_some_and(|(earliest_ns, _)| earliest_ns <= waiting_ns);
+        may_have_earlier && self.waiting_bytes < MOST_WAITING_BYTES
+    }
+
+    fn read_next(&mut self) -> io::Result<()> {
+        if let Some(mut tail) = self.tail.take() {
+            if tail.look_further_back(&self.query)? {
+                self.tail = Some(tail);
+            } else {
+                let (chosen, surplus) = tail.finish();
+                self.surplus = surplus;
+                self.add_unread(chosen);
+            }
+            return Ok(());
+        }
+        let Some((_, Unread { series, content, groups, .. })) = self.unread.pop_first() else { return Ok(()) };
+        let mut entries = match content {
+            Content::Part(part) => return pieces(&series, &part, &self.query).map(|pieces| self.add_unread(pieces)),
+            Content::Block(block) => wanted_entries(&block, &self.query)?,
+            Content::Line(line) => vec![line],
+        };
+        if let Some(groups) = groups {
+            entries.retain(|entry| {
+                let group = self.query.tail_group(series.service.as_str(), &entry.source.replica);
+                entry.line.stream == LogStream::Lost || group.is_some_and(|group| groups.contains(group))
+            });
+        }
+        entries.sort_by_key(|entry| entry.line.time_ns);
+        self.waiting_bytes += entries.iter().map(size).sum::<usize>();
+        self.add_waiting(series, entries.into());
+        Ok(())
+    }
+
+    fn add_unread(&mut self, unread: Vec<Unread>) {
+        for unread in unread {
+            self.serial += 1;
+            self.unread.insert((unread.span.earliest_ns, self.serial), unread);
+        }
+    }
+
+    fn add_waiting(&mut self, series: Arc<SeriesName>, entries: VecDeque<Entry>) {
+        if let Some(first) = entries.front() {
+            self.serial += 1;
+            self.waiting.insert((first.line.time_ns, first.number, self.serial), (series, entries));
+        }
+    }
+
+    fn take_earliest(&mut self) -> Option<(Arc<SeriesName>, Entry)> {
+        let (_, (series, mut entries)) = self.waiting.pop_first()?;
+        let entry = entries.pop_front()?;
+        self.waiting_bytes -= size(&entry);
+        self.add_waiting(Arc::clone(&series), entries);
+        Some((series, entry))
+    }
+
+    fn is_in_tail(&mut self, series: &SeriesName, entry: &Entry) -> bool {
+        if self.surplus.is_empty() || entry.line.stream == LogStream::Lost {
+            return true;
+        }
+        let group = self.query.tail_group(series.service.as_str(), &entry.source.replica);
+        let Some(surplus @ 1..) = group.and_then(|group| self.surplus.get_mut(group)) else { return true };
+        *surplus -= 1;
+        false
+    }
+}

@@ -1,0 +1,112 @@
+//! Finds the blocks that have the last lines of each group of a tail, by going back in time. Blocks.
+//!
+//! It only counts the lines. The scan then reads these blocks forwards, so a tail of any length takes little memory.
+
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::io;
+
+use jaco_types::LogStream;
+
+use super::{Content, Unread, pieces, wanted_entries};
+use crate::query::Query;
+
+/// The lines of one group in the chosen blocks.
+#[derive(Default)]
+struct Count {
+    all: u64,
+    /// Those that are later than any line that is still unread.
+    certain: u64,
+    /// The others: for each block, the time of the earliest and their number.
+    uncertain: BinaryHeap<(u64, u64)>,
+}
+
+pub(super) struct Tail {
+    lines: u64,
+    /// By latest time. The second number only tells equal ones apart.
+    unread: BTreeMap<(u64, u64), Unread>,
+    serial: u64,
+    counts: BTreeMap<String, Count>,
+    chosen: Vec<Unread>,
+}
+
+impl Tail {
+    pub(super) fn new(lines: u32, unread: Vec<Unread>) -> Tail {
+        let mut tail = Tail {
+            lines: lines.into(),
+            unread: BTreeMap::new(),
+            serial: 0,
+            counts: BTreeMap::new(),
+            chosen: Vec::new(),
+        };
+        tail.add(unread);
+        tail
+    }
+
+    fn add(&mut self, unread: Vec<Unread>) {
+        for unread in unread {
+            self.serial += 1;
+            self.unread.insert((unread.span.latest_ns, self.serial), unread);
+        }
+    }
+
+    /// Whether a group has enough lines that are later than this time. The times of the calls must not rise.
+    fn is_full(&mut self, group: &str, after_ns: u64) -> bool {
+        let Some(count) = self.counts.get_mut(group) else { return self.lines == 0 };
+        while let Some(&(_, lines)) = count.uncertain.peek().filter(|(earliest_ns, _)| *earliest_ns > after_ns) {
+            count.certain += lines;
+            count.uncertain.pop();
+        }
+        count.certain >= self.lines
+    }
+
+    /// Looks at the latest file or block. Returns whether there was one.
+    pub(super) fn look_further_back(&mut self, query: &Query) -> io::Result<bool> {
+        let Some((_, unread)) = self.unread.pop_last() else { return Ok(false) };
+        let service = unread.series.service.as_str();
+        let group_of = |replica| query.tail_group(service, replica);
+        let present = match &unread.content {
+            Content::Block(block) => {
+                block.header.sources.iter().filter_map(|source| group_of(&source.replica)).collect()
+            }
+            Content::Part(part) => match part.replicas() {
+                Some(replicas) => replicas.iter().filter_map(|replica| group_of(replica)).collect(),
+                None => query.tail_groups(service),
+            },
+            Content::Line(_) => query.tail_groups(service),
+        };
+        let lacking = present.into_iter().filter(|group| !self.is_full(group, unread.span.latest_ns));
+        let lacking = BTreeSet::from_iter(lacking.map(str::to_owned));
+        if lacking.is_empty() {
+            return Ok(true);
+        }
+        let entries = match &unread.content {
+            Content::Part(part) => {
+                return pieces(&unread.series, part, query).map(|pieces| self.add(pieces)).map(|()| true);
+            }
+            Content::Block(block) => wanted_entries(block, query)?,
+            Content::Line(line) => vec![line.clone()],
+        };
+        let mut found: BTreeMap<&String, (u64, u64)> = BTreeMap::new();
+        for entry in entries.iter().filter(|entry| entry.line.stream != LogStream::Lost) {
+            if let Some(group) = query.tail_group(service, &entry.source.replica).and_then(|group| lacking.get(group)) {
+                let (earliest_ns, lines) = found.entry(group).or_insert((u64::MAX, 0));
+                (*earliest_ns, *lines) = ((*earliest_ns).min(entry.line.time_ns), *lines + 1);
+            }
+        }
+        for (group, (earliest_ns, lines)) in found {
+            let count = self.counts.entry(group.clone()).or_default();
+            count.all += lines;
+            count.uncertain.push((earliest_ns, lines));
+        }
+        if !entries.is_empty() {
+            self.chosen.push(Unread { groups: Some(lacking), ..unread });
+        }
+        Ok(true)
+    }
+
+    /// The blocks, and how many lines of each group they have too many.
+    pub(super) fn finish(self) -> (Vec<Unread>, BTreeMap<String, u64>) {
+        let surplus = self.counts.into_iter().map(|(group, count)| (group, count.all.saturating_sub(self.lines)));
+        (self.chosen, surplus.collect())
+    }
+}

@@ -1,0 +1,3 @@
+//! Tests the logs with real files.
+
+mod order;
