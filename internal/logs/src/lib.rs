@@ -17,11 +17,16 @@
 // The search will use the rest.
 #![allow(dead_code)]
 
+mod answers;
 mod block;
 mod collector;
+mod copies;
 mod disk;
+mod node_search;
 mod part;
+mod purge;
 mod query;
+mod record;
 mod scan;
 mod series;
 mod shared_disk;
@@ -38,6 +43,8 @@ use jaco_types::{ErrorCode, Hostname, LogLine, Node, NodeId, NodeState, NodeStat
 use tokio::sync::{Mutex, Semaphore};
 
 pub use disk::{Options, Space};
+pub use purge::check_purge;
+pub use record::Subject;
 
 use collector::Collector;
 use shared_disk::SharedDisk;

@@ -1,0 +1,178 @@
+//! Answers a search with the lines that this node has.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_proto::v1;
+use jaco_types::{ErrorCode, LoggedContainer, UserError};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::answers::{Outbox, answers_of, entry_to_wire, line_to_wire};
+use crate::block::Entry;
+use crate::disk::{Disk, SeriesName};
+use crate::query::Query;
+use crate::scan::{Scan, Unread};
+use crate::shared_disk::{Cursor, blocking};
+use crate::{Answers, Logs, Reading};
+
+/// When no line is stored for this long, a stream that follows looks whether the disk is full.
+const SILENCE: std::time::Duration = std::time::Duration::from_secs(5);
+/// A block may have a hundred thousand short lines, which would not fit into one message.
+const LINES_IN_A_MESSAGE: usize = 4096;
+
+impl Logs {
+    /// The first message has no lines, and comes within a few seconds. Later ones come at least as often while a search is at work.
+    ///
+    /// Without `follow`: this node's lines, and its copies of those nodes that are not `answering`, in the order of their time. The first
+    /// message has the cursor after them. With `follow`: this node's lines after the request's cursor, as they come.
+    ///
+    /// Errors: `internal` if this node cannot use its files; with `follow`, `disk_full` when it cannot store lines.
+    pub fn search_node(&self, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
+        let logs = self.clone();
+        answers_of(|outbox| async move {
+            if request.follow {
+                logs.send_new(request, &outbox).await
+            } else {
+                logs.send_stored(request, &outbox).await
+            }
+        })
+    }
+
+    async fn send_stored(&self, request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {
+        let (query, own, host) = (Arc::new(Query::new(&request)?), self.parts().node, self.parts().hostname.as_str());
+        let is_wanted = |container: &LoggedContainer| {
+            query.wants_containers()
+                && query.wants_service(container.deployment.as_str(), container.service.as_str())
+                && query.wants_replica(container.replica.as_str())
+        };
+        let (mut warnings, mut unstored) = (Vec::new(), Vec::new());
+        match self.disk().with(Disk::check_room).await {
+            Ok(()) => warnings = self.catch_up(is_wanted).await,
+            Err(error) if error.code == ErrorCode::DiskFull => unstored = self.unstored(is_wanted).await,
+            Err(error) => return Err(error),
+        }
+        if !unstored.is_empty() {
+            warnings.push(
+                "its disk is full, so of the lines since then only the last of each container are shown".to_owned(),
+            );
+        }
+        let wanted = Arc::clone(&query);
+        let is_searched = move |name: &SeriesName| name.origin == own || !request.answering.contains(&name.origin.0);
+        let (mut unread, mut cursor) = self.disk().with(move |disk| stored(disk, &wanted, is_searched)).await?;
+        cursor.insert(own.to_string(), 0);
+        unstored.retain(|(_, entry)| query.wants(&entry.candidate()));
+        unread.extend(unstored.into_iter().map(|(series, entry)| Unread::line(&Arc::new(series), entry)));
+        outbox.send_lines(Vec::new(), Some(cursor)).await;
+        for warning in warnings {
+            outbox.warn(host, warning).await;
+        }
+        let mut scan = Scan::new(query, unread);
+        while !scan.is_done() {
+            let host = host.to_owned();
+            let step = move || {
+                let lines =
+                    scan.step()?.into_iter().map(|(series, entry)| entry_to_wire(&series, entry, &host)).collect();
+                Ok((scan, lines))
+            };
+            let lines;
+            (scan, lines) = self.in_turn(step).await?;
+            outbox.send_lines(lines, None).await;
+        }
+        Ok(())
+    }
+
+    /// Does a step of a search, when few others do. It has a task of its own: a stream whose client does not read is not polled, and would
+    /// keep its turn.
+    async fn in_turn<T: Send + 'static>(
+        &self,
+        step: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+    ) -> Result<T, UserError> {
+        let (turns, mut task) = (Arc::clone(&self.0.turns), JoinSet::new());
+        task.spawn(async move {
+            let turn = turns.acquire_owned().await;
+            blocking(move || step().inspect(|_| drop(turn))).await
+        });
+        let done = task.join_next().await.and_then(Result::ok);
+        done.unwrap_or_else(|| Err(UserError::internal("the search has failed", "its task has ended")))
+    }
+
+    async fn send_new(&self, mut request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {
+        let (own, search) = (self.parts().node, request.search.get_or_insert_default());
+        let mut cursor = search.after.take().unwrap_or_default().next;
+        // The cursor knows all series that this node had, so any other is new, whatever this node's clock says.
+        if cursor.contains_key(&own.to_string()) {
+            search.from_ms = None;
+        }
+        let (query, mut appended) = (Arc::new(Query::new(&request)?), self.disk().appended());
+        self.disk().with(Disk::check_room).await?;
+        outbox.send_lines(Vec::new(), None).await;
+        loop {
+            appended.mark_unchanged();
+            let wanted = Arc::clone(&query);
+            let is_wanted = move |name: &SeriesName| {
+                name.origin == own && wanted.wants_service(name.deployment.as_str(), name.service.as_str())
+            };
+            let read = self.disk().read_after(cursor.clone(), query.since_ns, is_wanted).await?;
+            if read.is_empty() && timeout(SILENCE, appended.changed()).await.is_err() {
+                self.disk().with(Disk::check_room).await?;
+            }
+            for (name, mut entries) in read {
+                while !entries.is_empty() {
+                    let later = entries.split_off(entries.len().min(LINES_IN_A_MESSAGE));
+                    let entries = std::mem::replace(&mut entries, later);
+                    let moved = entries.last().map(|last| (name.to_string(), last.number.saturating_add(1)));
+                    cursor.extend(moved.clone());
+                    let lines = self.wanted_lines(name.clone(), entries, Arc::clone(&query)).await?;
+                    outbox.send_lines(lines, Some(Cursor::from_iter(moved))).await;
+                }
+            }
+        }
+    }
+
+    async fn wanted_lines(
+        &self,
+        name: SeriesName,
+        entries: Vec<Entry>,
+        query: Arc<Query>,
+    ) -> Result<Vec<v1::LogLine>, UserError> {
+        let host = self.parts().hostname.to_string();
+        self.in_turn(move || {
+            let wanted = entries.into_iter().filter(|entry| query.wants(&entry.candidate()));
+            Ok(wanted.map(|entry| entry_to_wire(&name, entry, &host)).collect())
+        })
+        .await
+    }
+
+    /// Reads a container's log from the engine, one line a message. Releases without stored logs ask this way.
+    pub fn read_engine(&self, request: &v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
+        let reading = Reading { follow: request.follow, since_ms: request.since_ms, tail: request.tail };
+        let (replica_id, host) = (request.replica_id.clone(), self.parts().hostname.to_string());
+        let message = move |line| {
+            let line = v1::LogLine { replica_id: replica_id.clone(), host: host.clone(), ..line_to_wire(line) };
+            v1::LogsResponse { event: Some(v1::logs_response::Event::Line(line)) }
+        };
+        self.parts().engine.read(&request.container_id, reading).map_ok(message).boxed()
+    }
+}
+
+/// The files that a search must look at, and the cursor after them.
+fn stored(
+    disk: &Disk,
+    query: &Query,
+    is_searched: impl Fn(&SeriesName) -> bool,
+) -> std::io::Result<(Vec<Unread>, Cursor)> {
+    let (mut unread, mut cursor) = (Vec::new(), Cursor::new());
+    for (name, series) in &disk.series {
+        if !is_searched(name) || !query.wants_service(name.deployment.as_str(), name.service.as_str()) {
+            continue;
+        }
+        cursor.insert(name.to_string(), series.next());
+        let name = Arc::new(name.clone());
+        let gap = series.eviction_gap().filter(|gap| query.wants(&gap.candidate()));
+        unread.extend(gap.map(|gap| Unread::line(&name, gap)));
+        let parts = series.parts()?.into_iter().filter(|part| query.overlaps(part.span));
+        unread.extend(parts.map(|part| Unread::part(&name, part)));
+    }
+    Ok((unread, cursor))
+}

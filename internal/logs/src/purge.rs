@@ -1,0 +1,110 @@
+//! Removes a text, or all lines, from the logs that this node has of a deployment.
+
+use std::io;
+use std::sync::Arc;
+
+use jaco_proto::v1;
+use jaco_types::{ErrorCode, LogStream, UserError};
+
+use crate::Logs;
+use crate::block::{self, Form};
+use crate::disk::{Disk, SeriesName};
+use crate::part::Part;
+use crate::series::Series;
+use crate::shared_disk::blocking;
+
+const PURGED: &str = "(purged)";
+/// A shorter text would change many lines by chance, for good.
+const LEAST_TEXT_BYTES: usize = 4;
+const MOST_TEXTS: usize = 200;
+
+/// Refuses a request that would remove more than it means to.
+pub fn check_purge(request: &v1::PurgeLogsRequest) -> Result<(), UserError> {
+    let problem = if request.texts.is_empty() != request.all_lines {
+        "name either a text to remove, or all lines".to_owned()
+    } else if request.texts.len() > MOST_TEXTS {
+        format!("the text has more than {MOST_TEXTS} lines; purge it in parts")
+    } else if request.texts.iter().any(|text| text.len() < LEAST_TEXT_BYTES) {
+        format!("a text of fewer than {LEAST_TEXT_BYTES} bytes would match by chance; give more of the line")
+    } else {
+        return Ok(());
+    };
+    Err(UserError::new(ErrorCode::ValidationFailed, problem))
+}
+
+impl Logs {
+    /// Purges this node's own lines and its copies. The answer counts the own lines that had a text.
+    ///
+    /// A copy may reach a node just after its purge. So all nodes must purge, and when they have, purge again.
+    pub async fn purge(&self, request: v1::PurgeLogsRequest) -> Result<v1::PurgedLogs, UserError> {
+        check_purge(&request)?;
+        let request = Arc::new(request);
+        let is_named = |deployment: &str, service: &str| {
+            deployment == request.deployment && (request.service.is_empty() || service == request.service)
+        };
+        let warnings = self
+            .catch_up(|container| {
+                container.has_log && is_named(container.deployment.as_str(), container.service.as_str())
+            })
+            .await;
+        let mut names = self.disk().with(|disk| Ok(Vec::from_iter(disk.series.keys().cloned()))).await?;
+        names.retain(|name| is_named(name.deployment.as_str(), name.service.as_str()));
+        let mut purged = v1::PurgedLogs { has_logs: !names.is_empty(), warnings, ..Default::default() };
+        for name in names {
+            if request.all_lines {
+                self.with_series(&name, Series::delete_all).await?;
+                continue;
+            }
+            for part in self.with_series(&name, Series::close_all).await? {
+                let (span, request) = (part.span, Arc::clone(&request));
+                let Some((blocks, lines)) = blocking(move || without(&part, &request.texts)).await? else { continue };
+                self.with_series(&name, move |series| series.replace_segment(span, &blocks)).await?;
+                if name.origin == self.parts().node {
+                    purged.lines += lines;
+                }
+            }
+        }
+        // Lines that were read before the purge must have arrived when the next round begins.
+        drop(self.0.copying.lock().await);
+        Ok(purged)
+    }
+
+    async fn with_series<T: Default + Send + 'static>(
+        &self,
+        name: &SeriesName,
+        work: impl FnOnce(&mut Series) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, UserError> {
+        let name = name.clone();
+        self.disk().with(move |disk: &mut Disk| disk.series.get_mut(&name).map_or_else(|| Ok(T::default()), work)).await
+    }
+}
+
+/// The blocks of a segment without the texts, and the number of lines that had one. `None` if nothing must change.
+///
+/// A damaged block may have a text too, so only its gap stays.
+fn without(part: &Part, texts: &[String]) -> io::Result<Option<(Vec<u8>, u64)>> {
+    let pieces = part.pieces()?;
+    let has_text = |line: &str| texts.iter().any(|text| line.contains(text));
+    let mut must_change = false;
+    for piece in &pieces {
+        must_change |=
+            piece.entries()?.iter().any(|entry| entry.line.stream == LogStream::Lost || has_text(&entry.line.text));
+    }
+    if !must_change {
+        return Ok(None);
+    }
+    let (mut blocks, mut lines) = (Vec::new(), 0);
+    for piece in &pieces {
+        let mut entries = piece.entries()?;
+        for entry in entries.iter_mut().filter(|entry| has_text(&entry.line.text)) {
+            // One text may be a part of another.
+            let mut longest_first = Vec::from_iter(texts);
+            longest_first.sort_by_key(|text| std::cmp::Reverse(text.len()));
+            entry.line.text =
+                longest_first.iter().fold(entry.line.text.clone(), |line, text| line.replace(*text, PURGED));
+            lines += 1;
+        }
+        blocks.append(&mut block::encode(&entries, Form::Packed, None)?);
+    }
+    Ok(Some((blocks, lines)))
+}
