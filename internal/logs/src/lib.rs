@@ -14,9 +14,6 @@
 //! - where lines are known to be missing a *gap* is stored in their place, which a search turns into a warning;
 //! - nothing goes through raft, and no container waits for its log to be stored, except before its removal.
 
-// The search will use the rest.
-#![allow(dead_code)]
-
 mod answers;
 mod block;
 mod collector;
@@ -28,6 +25,7 @@ mod purge;
 mod query;
 mod record;
 mod scan;
+mod search;
 mod series;
 mod shared_disk;
 #[cfg(test)]
@@ -45,6 +43,7 @@ use tokio::sync::{Mutex, Semaphore};
 pub use disk::{Options, Space};
 pub use purge::check_purge;
 pub use record::Subject;
+pub use search::Search;
 
 use collector::Collector;
 use shared_disk::SharedDisk;

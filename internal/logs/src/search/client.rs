@@ -1,0 +1,49 @@
+//! Sends lines in the form that a client knows.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use jaco_proto::v1;
+use jaco_proto::v1::logs_response::Event;
+
+use crate::answers::{Outbox, is_gap};
+use crate::shared_disk::Cursor;
+
+pub(super) struct Client {
+    pub(super) outbox: Outbox,
+    /// Otherwise it gets one line a message, and no cursor.
+    pub(super) takes_batches: bool,
+    pub(super) deployment: String,
+}
+
+impl Client {
+    /// Gaps become warnings, so that no program takes them for the output of a container.
+    pub(super) async fn send(&self, lines: Vec<v1::LogLine>, cursor: Option<Cursor>) {
+        let mut batch = Vec::with_capacity(lines.len());
+        for line in lines {
+            if is_gap(&line) {
+                self.send_batch(std::mem::take(&mut batch), None).await;
+                self.outbox.warn(&line.host, self.warning(&line)).await;
+            } else if self.takes_batches {
+                batch.push(line);
+            } else {
+                self.outbox.send(Event::Line(line)).await;
+            }
+        }
+        self.send_batch(batch, cursor).await;
+    }
+
+    async fn send_batch(&self, lines: Vec<v1::LogLine>, cursor: Option<Cursor>) {
+        if self.takes_batches && (!lines.is_empty() || cursor.is_some()) {
+            self.outbox.send_lines(lines, cursor).await;
+        }
+    }
+
+    fn warning(&self, gap: &v1::LogLine) -> String {
+        let subject = match gap.replica_id.as_str() {
+            "" => format!("{}/{}", self.deployment, gap.service),
+            replica => replica.to_owned(),
+        };
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_nanos(gap.ts_ns));
+        format!("lines of {subject} up to {time} are missing: {}", gap.line)
+    }
+}

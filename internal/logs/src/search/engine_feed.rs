@@ -1,0 +1,60 @@
+//! Reads a container's log from the engine of a node that has no stored logs, and applies the search to it.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_proto::v1;
+use jaco_proto::v1::logs_response::Event;
+use jaco_state::View;
+use jaco_types::{LogStream, Node, ReplicaDesired, ReplicaObserved, UserError};
+
+use super::Asked;
+use crate::block::{Candidate, Source};
+use crate::{Answers, Reading};
+
+/// The messages are those of a node's search, without cursors. `None` if the replica has no container.
+pub(super) fn open(
+    asked: &Asked,
+    view: &View,
+    (node, replica): (&Node, &ReplicaObserved),
+    reading: Reading,
+) -> Option<Answers<v1::LogsResponse>> {
+    let request = v1::NodeLogsRequest {
+        container_id: replica.container_id.clone()?,
+        replica_id: replica.id.to_string(),
+        follow: reading.follow,
+        since_ms: reading.since_ms,
+        tail: reading.tail,
+    };
+    let parts = asked.logs.parts();
+    let lines =
+        if node.id == parts.node { asked.logs.read_engine(&request) } else { parts.peers.read_engine(node, request) };
+    let revision = view.get::<ReplicaDesired>(replica.id.as_str()).map_or(0, |desired| desired.revision);
+    let source = Source { replica: replica.id.to_string(), revision, host: node.hostname.to_string() };
+    let (query, service, id) = (Arc::clone(&asked.query), replica.service.to_string(), replica.id.clone());
+    let searched = move |message: v1::LogsResponse| {
+        let mut lines = Vec::new();
+        // The engine counts `since` in whole seconds.
+        if let Some(Event::Line(line)) = message.event
+            && reading.since_ms.is_none_or(|since_ms| line.ts_ms >= since_ms)
+        {
+            let ts_ns = line.ts_ns.max(line.ts_ms.saturating_mul(1_000_000));
+            if query.wants(&Candidate {
+                source: &source,
+                since_ns: ts_ns,
+                time_ns: ts_ns,
+                stream: LogStream::Stdout,
+                text: &line.line,
+            }) {
+                let (replica_id, host) = (source.replica.clone(), source.host.clone());
+                lines.push(v1::LogLine { replica_id, host, service: service.clone(), revision, ts_ns, ..line });
+            }
+        }
+        v1::LogsResponse { event: Some(Event::Lines(v1::LogLines { lines, cursor: None })) }
+    };
+    let named = move |error: UserError| UserError {
+        message: format!("the logs of {id} cannot be read: {}", error.message),
+        ..error
+    };
+    Some(lines.map_ok(searched).map_err(named).boxed())
+}

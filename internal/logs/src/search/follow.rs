@@ -1,0 +1,148 @@
+//! Passes on the new lines of all nodes as they come, and asks a node again from its cursor when its stream has ended.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream, SelectAll};
+use jaco_proto::v1;
+use jaco_proto::v1::logs_response::Event;
+use jaco_state::View;
+use jaco_types::{Deployment, ErrorCode, Node, NodeId, ReplicaObserved, ReplicaState, UserError};
+use tokio::time::{MissedTickBehavior, interval};
+
+use super::client::Client;
+use super::{Asked, engine_feed, has_no_stored_logs};
+use crate::{Answers, Reading, is_down};
+
+/// How often streams are opened: to new nodes and containers, and again after their end.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Where a stream comes from.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Origin {
+    node: NodeId,
+    /// For a node without stored logs.
+    container: Option<String>,
+}
+
+/// A message, or the end of its stream.
+type Arrival = (Origin, Option<Result<v1::LogsResponse, UserError>>);
+
+struct Following {
+    asked: Asked,
+    streams: SelectAll<BoxStream<'static, Arrival>>,
+    open: BTreeSet<Origin>,
+    /// The nodes without stored logs.
+    by_engine: BTreeSet<NodeId>,
+    /// The time after the latest line of each node. Its engine goes on from there.
+    heard_until_ms: BTreeMap<NodeId, u64>,
+    /// For each of their containers that was read, the time from which on its lines are new.
+    containers: BTreeMap<String, Option<u64>>,
+    /// The nodes that have failed, and have sent nothing since the client was told.
+    warned_of: BTreeSet<NodeId>,
+}
+
+/// Ends when the deployment is deleted, and its containers are gone.
+pub(super) async fn send_new(asked: Asked, warned_of: BTreeSet<NodeId>, client: &Client) {
+    let (streams, open, by_engine, heard_until_ms, containers) = Default::default();
+    let mut following = Following { asked, streams, open, by_engine, heard_until_ms, containers, warned_of };
+    let (mut tick, mut was_deleted) = (interval(TICK), false);
+    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            Some(arrival) = following.streams.next() => following.take(arrival, client).await,
+            _ = tick.tick() => {
+                // The last lines have had a tick to arrive.
+                if was_deleted {
+                    return;
+                }
+                let view = following.asked.logs.parts().store.view();
+                was_deleted = is_deleted(&view, &client.deployment);
+                following.open_missing(&view);
+            }
+        }
+    }
+}
+
+fn is_deleted(view: &View, deployment: &str) -> bool {
+    view.get::<Deployment>(deployment).is_none()
+        && view.list::<ReplicaObserved>().all(|replica| replica.deployment.as_str() != deployment)
+}
+
+impl Following {
+    fn open_missing(&mut self, view: &View) {
+        let own = self.asked.logs.parts().node;
+        for node in view.list::<Node>().filter(|node| node.id == own || !is_down(view, node.id)) {
+            let origin = Origin { node: node.id, container: None };
+            if self.by_engine.contains(&node.id) {
+                self.open_containers(view, node);
+            } else if !self.open.contains(&origin) {
+                let request = v1::NodeLogSearch { follow: true, ..self.asked.request.clone() };
+                self.add(origin, self.asked.ask(node, request));
+            }
+        }
+    }
+
+    fn open_containers(&mut self, view: &View, node: &Node) {
+        let from_ms = self.asked.request.search.as_ref().and_then(|search| search.from_ms);
+        let from_ms = from_ms.max(self.heard_until_ms.get(&node.id).copied());
+        for replica in self.asked.replicas_on(view, node) {
+            let Some(container) = &replica.container_id else { continue };
+            let origin = Origin { node: node.id, container: Some(container.clone()) };
+            let may_print = matches!(replica.state, ReplicaState::Running | ReplicaState::Degraded);
+            if self.open.contains(&origin) || (self.containers.contains_key(container) && !may_print) {
+                continue;
+            }
+            let since_ms = *self.containers.entry(container.clone()).or_insert(from_ms);
+            let reading = Reading { follow: true, since_ms, tail: None };
+            if let Some(answers) = engine_feed::open(&self.asked, view, (node, replica), reading) {
+                self.add(origin, answers);
+            }
+        }
+    }
+
+    fn add(&mut self, origin: Origin, answers: Answers<v1::LogsResponse>) {
+        self.open.insert(origin.clone());
+        let arrivals = answers.map(Some).chain(stream::iter([None]));
+        self.streams.push(arrivals.map(move |arrival| (origin.clone(), arrival)).boxed());
+    }
+
+    async fn take(&mut self, (origin, arrival): Arrival, client: &Client) {
+        match arrival.map(|result| result.map(|message| message.event)) {
+            None => drop(self.open.remove(&origin)),
+            Some(Ok(Some(Event::Lines(batch)))) => {
+                self.warned_of.remove(&origin.node);
+                let until_ms = batch.lines.last().map(|last| last.ts_ms.saturating_add(1));
+                match (origin.container, until_ms) {
+                    (Some(container), Some(_)) => drop(self.containers.insert(container, until_ms)),
+                    (None, Some(until_ms)) => drop(self.heard_until_ms.insert(origin.node, until_ms)),
+                    (_, None) => {}
+                }
+                let moved = batch.cursor.map(|cursor| cursor.next);
+                let after = self.asked.request.search.get_or_insert_default().after.get_or_insert_default();
+                after.next.extend(moved.iter().flatten().map(|(series, next)| (series.clone(), *next)));
+                client.send(batch.lines, moved).await;
+            }
+            Some(Ok(Some(Event::Line(_) | Event::Warning(_)) | None)) => {}
+            Some(Err(error)) if origin.container.is_none() && has_no_stored_logs(&error) => {
+                self.by_engine.insert(origin.node);
+            }
+            Some(Err(error)) => self.warn_once(origin.node, error, client).await,
+        }
+    }
+
+    async fn warn_once(&mut self, node: NodeId, error: UserError, client: &Client) {
+        let view = self.asked.logs.parts().store.view();
+        let Some(node) = view.get::<Node>(&node.to_string()) else { return };
+        if self.asked.replicas_on(&view, node).is_empty() || !self.warned_of.insert(node.id) {
+            return;
+        }
+        let warning = if error.code == ErrorCode::Unreachable {
+            "it does not answer; its lines follow when it does".to_owned()
+        } else {
+            error.message
+        };
+        client.outbox.warn(node.hostname.as_str(), warning).await;
+    }
+}

@@ -1,0 +1,157 @@
+//! Merges the stored lines of several nodes in the order of their time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use jaco_proto::v1;
+use jaco_proto::v1::logs_response::Event;
+use jaco_types::Node;
+use tokio::time::timeout;
+
+use super::client::Client;
+use crate::Answers;
+use crate::answers::is_gap;
+use crate::query::Query;
+
+/// A node that is at work says so far more often.
+const LONGEST_SILENCE: Duration = Duration::from_secs(30);
+const BATCH_BYTES: usize = 256 << 10;
+/// Of a longer tail the oldest lines are sent without a wait for the end. Each node has cut its own lines to the tail already.
+const MOST_HELD_BYTES: usize = 8 << 20;
+
+/// Lines in the order of their time.
+pub(super) struct Feed {
+    host: String,
+    answers: Answers<v1::LogsResponse>,
+    lines: VecDeque<v1::LogLine>,
+}
+
+impl Feed {
+    pub(super) fn new(node: &Node, answers: Answers<v1::LogsResponse>) -> Feed {
+        Feed { host: node.hostname.to_string(), answers, lines: VecDeque::new() }
+    }
+
+    /// Waits until it has lines or has ended. A failure ends it with a warning.
+    async fn fill(&mut self, client: &Client) {
+        while self.lines.is_empty() {
+            let problem = match timeout(LONGEST_SILENCE, self.answers.next()).await {
+                Ok(None) => return,
+                Ok(Some(Ok(message))) => {
+                    match message.event {
+                        Some(Event::Lines(batch)) => self.lines = batch.lines.into(),
+                        Some(Event::Warning(warning)) => client.outbox.warn(&warning.host, warning.message).await,
+                        Some(Event::Line(_)) | None => {}
+                    }
+                    continue;
+                }
+                Ok(Some(Err(error))) => error.message,
+                Err(_) => "it has stopped answering".to_owned(),
+            };
+            return client.outbox.warn(&self.host, format!("lines are missing: {problem}")).await;
+        }
+    }
+}
+
+/// Returns the latest time of a line without a cursor, in milliseconds; 0 if there was none.
+pub(super) async fn send_in_order(feeds: Vec<Feed>, query: &Query, client: &Client) -> u64 {
+    let mut by_first_line: BTreeMap<(u64, u64, usize), Feed> = BTreeMap::new();
+    let mut unsorted = Vec::from_iter(feeds.into_iter().enumerate());
+    let (mut held, mut last, mut uncounted_ms) = (Held::default(), None, 0);
+    loop {
+        for (place, mut feed) in unsorted.drain(..) {
+            if feed.lines.is_empty() {
+                held.send_unless_tail(query, client).await;
+                feed.fill(client).await;
+            }
+            if let Some(first) = feed.lines.front() {
+                by_first_line.insert((first.ts_ns, first.number, place), feed);
+            }
+        }
+        let Some(((ts_ns, number, place), mut feed)) = by_first_line.pop_first() else { break };
+        let Some(line) = feed.lines.pop_front() else { continue };
+        unsorted.push((place, feed));
+        if number == 0 {
+            uncounted_ms = uncounted_ms.max(line.ts_ms);
+        } else if is_copy_of_last(&mut last, (ts_ns, number, place), &line) {
+            continue;
+        }
+        held.push(line);
+        if held.bytes >= if query.tail.is_some() { MOST_HELD_BYTES } else { BATCH_BYTES } {
+            client.send(held.take_batch(), None).await;
+        }
+    }
+    held.cut_to_tail(query);
+    while !held.lines.is_empty() {
+        client.send(held.take_batch(), None).await;
+    }
+    uncounted_ms
+}
+
+/// Two nodes may have a copy of the same line. `last` is the time, the number and the feed of the line before, and its replica.
+fn is_copy_of_last(last: &mut Option<((u64, u64, usize), String)>, key: (u64, u64, usize), line: &v1::LogLine) -> bool {
+    let ((ts_ns, number, place), replica) = last.get_or_insert_with(|| ((0, 0, usize::MAX), String::new()));
+    let is_copy = (*ts_ns, *number) == (key.0, key.1) && *place != key.2 && *replica == line.replica_id;
+    (*ts_ns, *number, *place) = key;
+    replica.clone_from(&line.replica_id);
+    is_copy
+}
+
+/// The lines that wait to be sent.
+#[derive(Default)]
+struct Held {
+    lines: VecDeque<v1::LogLine>,
+    bytes: usize,
+}
+
+fn size(line: &v1::LogLine) -> usize {
+    size_of::<v1::LogLine>() + line.line.len()
+}
+
+impl Held {
+    fn push(&mut self, line: v1::LogLine) {
+        self.bytes += size(&line);
+        self.lines.push_back(line);
+    }
+
+    fn take_batch(&mut self) -> Vec<v1::LogLine> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH_BYTES
+            && let Some(line) = self.lines.pop_front()
+        {
+            bytes += size(&line);
+            batch.push(line);
+        }
+        self.bytes = self.bytes.saturating_sub(bytes);
+        batch
+    }
+
+    async fn send_unless_tail(&mut self, query: &Query, client: &Client) {
+        if query.tail.is_none() {
+            client.send(self.take_batch(), None).await;
+        }
+    }
+
+    /// A replica that has moved has a tail on each of its nodes.
+    fn cut_to_tail(&mut self, query: &Query) {
+        let Some(tail) = query.tail else { return };
+        let (mut counts, mut kept) = (BTreeMap::<String, u32>::new(), VecDeque::new());
+        for line in std::mem::take(&mut self.lines).into_iter().rev() {
+            if !is_gap(&line) {
+                let group = query.tail_group(&line.service, &line.replica_id).unwrap_or(&line.replica_id);
+                let count = counts.entry(group.to_owned()).or_default();
+                if *count == tail {
+                    continue;
+                }
+                *count += 1;
+            }
+            kept.push_front(line);
+        }
+        // What is missing from before a full tail was not asked for.
+        let is_full = tail == 0 || counts.values().any(|count| *count == tail);
+        while is_full && kept.front().is_some_and(is_gap) {
+            kept.pop_front();
+        }
+        self.lines = kept;
+    }
+}
