@@ -1,3 +1,8 @@
-//! Tests the logs with real files.
+//! Tests the logs of a small cluster in one process, with real files and engines in memory.
 
+#![allow(dead_code)]
+
+mod collecting;
+mod limits;
 mod order;
+mod rig;

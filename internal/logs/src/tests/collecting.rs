@@ -1,0 +1,226 @@
+//! Tests that each line of the engine is stored once, or that a gap says so.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use jaco_types::{LogLine, LogStream};
+
+use super::rig::{NEW_YEAR_2027_MS, Rig, noise, numbered, settle};
+
+#[tokio::test(start_paused = true)]
+async fn a_search_has_what_was_printed_just_before_it_and_by_containers_that_are_gone() {
+    let rig = Rig::new(&["a"]);
+    for revision in 1..=3 {
+        let container = rig.run("a", "web-0", revision);
+        rig.print(&container, [format!("begin {revision}")]);
+        assert_eq!(rig.all().await.lines.last(), Some(&format!("begin {revision}")));
+        rig.print(&container, [format!("end {revision}")]);
+        rig.retire(&container).await;
+    }
+    settle().await;
+    let seen = rig.search(|_, search| search.revision = Some(2)).await;
+    assert_eq!(seen.lines, ["begin 2", "end 2"]);
+    rig.all().await.assert_warns(&[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_daemon_that_is_killed_loses_and_doubles_nothing() {
+    let (mut rig, mut printed) = (Rig::new(&["a"]), 0);
+    let container = rig.run("a", "web-0", 1);
+    for (before, lived_ms, meanwhile) in
+        [(0, 0, 5), (3, 0, 0), (3, 5, 999), (3, 20, 1000), (40_000, 0, 5000), (1, 20, 1)]
+    {
+        rig.print(&container, numbered(printed..printed + before));
+        tokio::time::sleep(Duration::from_millis(lived_ms)).await;
+        rig.kill("a").await;
+        rig.print(&container, numbered(printed + before..printed + before + meanwhile));
+        printed += before + meanwhile;
+        rig.start("a");
+    }
+    let seen = rig.all().await;
+    assert!(seen.lines == numbered(0..printed), "{} of {printed}", seen.lines.len());
+    seen.assert_warns(&[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_back_loses_and_doubles_nothing() {
+    let mut rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    rig.print(&container, ["ahead"]);
+    rig.cluster.clock.set_wall(NEW_YEAR_2027_MS - 3_600_000);
+    rig.print(&container, ["set back"]);
+    settle().await;
+    rig.kill("a").await;
+    rig.cluster.clock.set_wall(NEW_YEAR_2027_MS - 7_200_000);
+    rig.print(&container, numbered(0..2000));
+    rig.start("a");
+    rig.retire(&container).await;
+    let seen = rig.all().await;
+    assert!(seen.lines == [numbered(0..2000), vec!["set back".into(), "ahead".into()]].concat());
+    seen.assert_warns(&[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_journal_that_is_cut_anywhere_is_filled_up_from_the_engine() {
+    let mut rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    for line in numbered(0..3) {
+        rig.print(&container, [line]);
+        settle().await;
+    }
+    rig.kill("a").await;
+    let journal = rig.series_folder("a", "web").join("journal");
+    let whole = std::fs::read(&journal).unwrap();
+    for length in (0..whole.len()).step_by(7) {
+        std::fs::write(&journal, &whole[..length]).unwrap();
+        rig.start("a");
+        assert_eq!(rig.all().await.lines, numbered(0..3), "{length}");
+        rig.kill("a").await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_between_a_block_and_the_end_of_its_journal_doubles_nothing() {
+    let mut rig = Rig::new(&["a"]);
+    let (container, lines) = (rig.run("a", "web-0", 1), noise(300));
+    rig.print(&container, &lines[..256]);
+    settle().await;
+    let journal = rig.series_folder("a", "web").join("journal");
+    let full = std::fs::read(&journal).unwrap();
+    rig.print(&container, &lines[256..]);
+    settle().await;
+    rig.kill("a").await;
+    assert!(rig.series_folder("a", "web").read_dir().unwrap().count() > 1, "no block was written");
+    std::fs::write(&journal, full).unwrap();
+    rig.start("a");
+    assert!(rig.all().await.lines == lines);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_that_the_engine_has_rotated_away_leave_a_gap_also_for_a_search_of_a_text_inside_it() {
+    let mut rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    rig.print(&container, numbered(0..2));
+    settle().await;
+    rig.kill("a").await;
+    rig.print(&container, numbered(2..6));
+    rig.change(&container, |log| log.rotated = 4);
+    rig.start("a");
+    assert_eq!(rig.all().await.lines, [numbered(0..2), numbered(4..6)].concat());
+    let seen =
+        rig.search(|_, search| (search.text, search.until_ms) = ("line 3".into(), Some(NEW_YEAR_2027_MS + 4))).await;
+    seen.assert_warns(&[(
+        "a: lines of shop-web-0 up to 2027-01-01T00:00:00Z are missing",
+        "did not have them any more",
+    )]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_torn_line_in_the_engines_log_does_not_end_the_reading() {
+    let mut rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    rig.print(&container, ["before"]);
+    settle().await;
+    rig.kill("a").await;
+    rig.change(&container, |log| {
+        log.lines.push(LogLine { time_ns: 0, stream: LogStream::Stdout, text: "Error grabbing logs".into() })
+    });
+    rig.print(&container, numbered(0..7));
+    rig.start("a");
+    settle().await;
+    rig.print(&container, ["after"]);
+    rig.retire(&container).await;
+    let seen = rig.all().await;
+    assert_eq!(seen.lines, [vec!["before".into()], numbered(0..7), vec!["after".into()]].concat());
+    seen.assert_warns(&[("a: lines of shop-web-0", "did not have them any more")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_full_disk_the_engine_gives_the_new_lines_and_they_are_stored_when_there_is_room() {
+    let rig = Rig::new(&["a"]);
+    let stays = rig.run("a", "web-0", 1);
+    let mut followed = rig.open(|request, _| (request.service, request.follow) = ("web".into(), true)).await;
+    rig.print(&stays, ["stored"]);
+    followed.read_for(Duration::from_secs(2)).await;
+    rig.hosts["a"].free_bytes.store(40 << 20, Ordering::Relaxed);
+    let gone = rig.run("a", "db-0", 1);
+    rig.print(&gone, ["lost"]);
+    rig.retire(&gone).await;
+    rig.print(&stays, ["kept"]);
+    let seen = rig.all().await;
+    assert_eq!(seen.lines, ["stored", "kept"]);
+    seen.assert_warns(&[("a: its disk is full", "are shown")]);
+    followed.read_for(Duration::from_secs(10)).await;
+    assert_eq!(followed.lines, seen.lines);
+
+    rig.hosts["a"].free_bytes.store(1 << 40, Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    rig.remove(&stays);
+    let seen = rig.all().await;
+    assert_eq!(seen.lines, ["stored", "kept"]);
+    seen.assert_warns(&[("a: lines of shop-db-0", "no room for logs; free some")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn with_the_driver_none_nothing_is_stored_and_a_search_says_why() {
+    let mut rig = Rig::new(&["a"]);
+    rig.kill("a").await;
+    let container = rig.run("a", "web-0", 1);
+    rig.change(&container, |log| log.container.has_log = false);
+    rig.print(&container, ["private"]);
+    rig.start("a");
+    rig.all().await.assert_warns(&[("a: the logs of shop-web-0 cannot be read", "`none`")]);
+    rig.retire(&container).await;
+    assert_eq!(rig.folder("a").read_dir().unwrap().count(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_that_the_engine_sends_twice_are_stored_once_and_equal_lines_twice() {
+    let rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    settle().await;
+    for (round, replayed) in [1, 2, 10].into_iter().enumerate() {
+        rig.change(&container, |log| log.replays.store(replayed, Ordering::Relaxed));
+        rig.print(&container, numbered(round * 10..round * 10 + 10));
+        settle().await;
+    }
+    rig.change(&container, |log| log.lines.push(log.lines[29].clone()));
+    settle().await;
+    let seen = rig.all().await;
+    assert_eq!(seen.lines, [numbered(0..30), numbered(29..30)].concat());
+    seen.assert_warns(&[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn damage_inside_a_journal_costs_no_later_line() {
+    let mut rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    for line in numbered(0..3) {
+        rig.print(&container, [line]);
+        settle().await;
+    }
+    rig.retire(&container).await;
+    rig.kill("a").await;
+    let journal = rig.series_folder("a", "web").join("journal");
+    let mut bytes = std::fs::read(&journal).unwrap();
+    let at = memchr::memmem::find(&bytes, b"line 1").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(journal, bytes).unwrap();
+    rig.start("a");
+    let seen = rig.all().await;
+    assert_eq!(seen.lines, ["line 0", "line 2"]);
+    seen.assert_warns(&[("a: lines of shop/web", "is damaged")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_file_that_the_engine_skips_for_a_reading_that_is_behind_is_not_lost() {
+    let rig = Rig::new(&["a"]);
+    let container = rig.run("a", "web-0", 1);
+    settle().await;
+    rig.change(&container, |log| log.skipped = 500..1000);
+    rig.print(&container, numbered(0..1500));
+    settle().await;
+    rig.print(&container, numbered(1500..1501));
+    let seen = rig.all().await;
+    assert!(seen.lines == numbered(0..1501) && seen.warnings.is_empty(), "{}", seen.lines.len());
+}
