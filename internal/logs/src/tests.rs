@@ -1,7 +1,6 @@
 //! Tests the logs of a small cluster in one process, with real files and engines in memory.
 
-#![allow(dead_code)]
-
+mod cluster;
 mod collecting;
 mod limits;
 mod order;

@@ -1,0 +1,265 @@
+//! Tests copies, searches, following and purges over several nodes.
+
+use std::time::Duration;
+
+use jaco_proto::v1;
+use jaco_types::{Deployment, NodeState, ReplicaObserved};
+
+use super::rig::{Rig, noise, numbered, settle};
+
+const FROM_COPIES: &str = "its lines come from copies on other nodes, which may lack its last seconds";
+const MOMENT: Duration = Duration::from_secs(3);
+
+#[tokio::test(start_paused = true)]
+async fn the_lines_of_a_dead_node_are_there_up_to_its_last_second_and_in_order_with_the_others() {
+    let mut rig = Rig::new(&["a", "b", "c"]);
+    let containers = [rig.run("a", "web-0", 1), rig.run("b", "web-1", 1), rig.run("c", "db-0", 1)];
+    for (line, container) in numbered(0..30).into_iter().zip(containers.iter().cycle()) {
+        rig.print(container, [line]);
+    }
+    let seen = rig.all().await;
+    assert!(seen.lines == numbered(0..30) && seen.warnings.is_empty());
+    settle().await;
+    rig.print(&containers[1], numbered(30..31));
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    rig.kill("b").await;
+    for reason in ["b: it does not answer", "b: it is down"] {
+        let seen = rig.all().await;
+        assert_eq!(seen.lines, numbered(0..31));
+        seen.assert_warns(&[(reason, FROM_COPIES)]);
+        rig.set_state("b", NodeState::Down);
+    }
+    rig.search(|request, _| request.service = "db".into()).await.assert_warns(&[]);
+    rig.kill("c").await;
+    rig.all().await.assert_warns(&[
+        ("b: it is down", "any lines that it has are missing"),
+        ("c: it does not answer", FROM_COPIES),
+    ]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn copies_that_are_spread_over_two_nodes_and_overlap_give_each_line_once() {
+    let mut rig = Rig::new(&["a", "b", "c"]);
+    let container = rig.run("b", "web-0", 1);
+    rig.print(&container, numbered(0..3));
+    settle().await;
+    rig.kill("c").await;
+    rig.kill("b").await;
+    rig.start("b");
+    rig.print(&container, numbered(3..6));
+    settle().await;
+    rig.start("c");
+    tokio::time::sleep(Duration::from_secs(90)).await;
+    rig.print(&container, numbered(6..9));
+    settle().await;
+    rig.kill("b").await;
+    assert_eq!(rig.all().await.lines, numbered(0..9));
+    assert_eq!(rig.search(|request, _| request.tail = Some(7)).await.lines, numbered(2..9));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tail_counts_a_replica_over_all_its_nodes_and_former_replicas_only_in_a_search() {
+    let rig = Rig::new(&["a", "b"]);
+    let (first, former) = (rig.run("a", "web-0", 1), rig.run("a", "web-1", 1));
+    rig.print(&former, ["former"]);
+    rig.print(&first, numbered(0..5));
+    rig.retire(&first).await;
+    rig.retire(&former).await;
+    rig.cluster.write(|all| _ = all.delete::<ReplicaObserved>("shop-web-1")).unwrap();
+    rig.print(&rig.run("b", "web-0", 2), numbered(5..7));
+    let tail = async |includes_removed| {
+        rig.search(|request, search| (request.tail, search.includes_removed) = (Some(3), includes_removed)).await.lines
+    };
+    assert_eq!(tail(false).await, numbered(4..7));
+    assert_eq!(tail(true).await, [vec!["former".into()], numbered(4..7)].concat());
+}
+
+#[tokio::test(start_paused = true)]
+async fn following_gives_each_line_once_over_restarts_and_from_a_cursor_and_ends_with_the_deployment() {
+    let mut rig = Rig::new(&["a", "b"]);
+    let container = rig.run("b", "web-0", 1);
+    rig.print(&container, numbered(0..2));
+    let mut seen = rig.open(|request, _| (request.follow, request.tail) = (true, Some(1))).await;
+    seen.read_for(MOMENT).await;
+    rig.print(&container, numbered(2..3));
+    seen.read_for(MOMENT).await;
+    rig.kill("b").await;
+    rig.print(&container, numbered(3..4));
+    seen.read_for(MOMENT).await;
+    rig.start("b");
+    seen.read_for(MOMENT).await;
+    assert_eq!(seen.lines, numbered(1..4));
+    seen.assert_warns(&[("b: it does not answer", "when it does")]);
+
+    rig.print(&container, numbered(4..5));
+    rig.cluster.clock.set_wall(1000);
+    rig.print(&rig.run("a", "db-0", 1), ["from a wrong clock"]);
+    rig.cluster.clock.set_wall(super::rig::NEW_YEAR_2027_MS);
+    let cursor = seen.cursor;
+    let mut seen =
+        rig.open(|request, search| (request.follow, request.since_ms, search.after) = (true, None, Some(cursor))).await;
+    assert!(!seen.read_for(MOMENT).await);
+    seen.lines.sort();
+    assert_eq!(seen.lines, ["from a wrong clock", "line 4"]);
+    let delete = |all: &mut jaco_state::Transaction| {
+        all.delete::<Deployment>("shop").delete::<ReplicaObserved>("shop-web-0").delete::<ReplicaObserved>("shop-db-0");
+    };
+    rig.cluster.write(delete).unwrap();
+    assert!(seen.read_for(MOMENT).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_of_an_older_release_gives_the_lines_of_its_engine_and_gets_no_copy() {
+    let mut rig = Rig::new(&["a", "b", "c"]);
+    rig.downgrade("c").await;
+    let (new, old) = (rig.run("b", "web-0", 1), rig.run("c", "web-1", 1));
+    for (line, container) in numbered(0..4).into_iter().zip([&old, &new, &old, &new]) {
+        rig.print(container, [line]);
+    }
+    let mut seen = rig.open(|request, _| request.follow = true).await;
+    seen.read_for(MOMENT).await;
+    rig.print(&old, numbered(4..5));
+    seen.read_for(MOMENT).await;
+    assert!(seen.lines == numbered(0..5) && seen.warnings.is_empty(), "{:?}", seen.lines);
+    rig.kill("b").await;
+    let seen = rig
+        .search(|_, search| (search.text, search.is_expression, search.includes_removed) = ("[23]".into(), true, true))
+        .await;
+    assert_eq!(seen.lines, numbered(2..4));
+    seen.assert_warns(&[
+        ("c: only its present containers", "without stored logs"),
+        ("b: it does not answer", FROM_COPIES),
+    ]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn clients_that_do_not_read_hold_up_no_other() {
+    let rig = Rig::new(&["a"]);
+    rig.print(&rig.run("a", "web-0", 1), noise(3000));
+    let mut stalled = Vec::new();
+    for _ in 0..5 {
+        let mut seen = rig.open(|_, _| {}).await;
+        seen.read_for(Duration::ZERO).await;
+        stalled.push(seen);
+    }
+    assert_eq!(rig.all().await.lines.len(), 3000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purged_text_is_in_no_file_of_any_node_and_does_not_come_back_from_the_engine() {
+    let mut rig = Rig::new(&["a", "b"]);
+    let (web, db) = (rig.run("b", "web-0", 1), rig.run("b", "db-0", 1));
+    let lines = [vec!["key hunter2-long, hunter2".into()], noise(600), vec!["again hunter2".into()]].concat();
+    rig.print(&web, &lines);
+    rig.print(&db, ["of db"]);
+    settle().await;
+    let purge = async |rig: &Rig, service: &str, texts: &[&str]| {
+        let (texts, all_lines) = (Vec::from_iter(texts.iter().map(ToString::to_string)), texts.is_empty());
+        let request = v1::PurgeLogsRequest { deployment: "shop".into(), service: service.into(), texts, all_lines };
+        [rig.logs("a").purge(request.clone()).await.unwrap().lines, rig.logs("b").purge(request).await.unwrap().lines]
+    };
+    assert_eq!(purge(&rig, "", &["hunter2", "hunter2-long"]).await, [0, 2]);
+    purge(&rig, "db", &[]).await;
+    let expected = [vec!["key (purged), (purged)".into()], noise(600), vec!["again (purged)".into()]].concat();
+    rig.kill("b").await;
+    assert!(rig.all().await.lines == expected, "the copy");
+    rig.start("b");
+    settle().await;
+    assert!(rig.all().await.lines == expected);
+    for series in ["a", "b"].into_iter().flat_map(|host| rig.folder(host).read_dir().unwrap()) {
+        for file in series.unwrap().path().read_dir().unwrap() {
+            let bytes = std::fs::read(file.unwrap().path()).unwrap();
+            let unpacked =
+                crate::block::locate(&bytes).map(|block| block.header.texts(&bytes[block.body]).unwrap().into_owned());
+            assert!(unpacked.chain([bytes.clone()]).all(|text| !String::from_utf8_lossy(&text).contains("hunter2")));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_copy_that_is_no_block_or_names_no_series_of_another_node_is_refused() {
+    let rig = Rig::new(&["a", "b"]);
+    let block =
+        crate::block::encode(&[crate::block::Entry::lost(Default::default(), "why")], crate::block::Form::Plain, None)
+            .unwrap();
+    let take = async |series: &str, bytes: &[u8]| {
+        rig.logs("a")
+            .take_copy(v1::CopyLogsRequest { blocks: [(series.to_owned(), bytes.to_vec())].into() })
+            .await
+            .is_ok()
+    };
+    assert!(take("shop@web@2", &block).await);
+    assert!(
+        !take("shop@web@2", &block[1..]).await
+            && !take("shop@web@1", &block).await
+            && !take("shop@../web@2", &block).await
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn builds_and_failed_requests_are_found_only_by_their_source_and_in_order_with_the_containers() {
+    use jaco_state::Clock;
+    use jaco_types::{LogLine, LogStream};
+    use v1::LogSource::{Builds, Containers, Ingress};
+
+    let rig = Rig::new(&["a", "b"]);
+    let record = async |stream, text: &str| {
+        rig.cluster.clock.advance(MOMENT);
+        let (deployment, service) = (jaco_testkit::deployment_name("shop"), jaco_testkit::service_name("web"));
+        let line = LogLine { time_ns: rig.cluster.clock.now_ms() * 1_000_000, stream, text: text.into() };
+        rig.logs("a")
+            .record(crate::Subject { deployment, service, replica: None, revision: 0 }, vec![line])
+            .await
+            .unwrap();
+    };
+    record(LogStream::Build, "step").await;
+    rig.print(&rig.run("b", "web-0", 1), ["traceback"]);
+    record(LogStream::Ingress, "500").await;
+    for (sources, expected) in
+        [(&[][..], &["traceback"][..]), (&[Builds], &["step"]), (&[Ingress, Containers], &["traceback", "500"])]
+    {
+        let seen =
+            rig.search(|_, search| search.sources = sources.iter().map(|source| i32::from(*source)).collect()).await;
+        assert_eq!(seen.lines, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_of_a_run_has_neither_the_lines_of_an_earlier_one_of_its_name_nor_the_gaps_of_others() {
+    use jaco_state::{Clock, Store};
+    use jaco_types::{ReplicaDesired, ReplicaRole};
+
+    let rig = Rig::new(&["a"]);
+    let earlier = rig.run("a", "db-0", 1);
+    rig.print(&earlier, ["earlier"]);
+    rig.retire(&earlier).await;
+    rig.cluster.clock.advance(MOMENT);
+    let (run, started_at_ms) = (rig.run("a", "db-0", 2), Some(rig.cluster.clock.now_ms()));
+    let view = rig.cluster.store.view();
+    let desired = ReplicaDesired { role: ReplicaRole::Run, ..view.get::<ReplicaDesired>("shop-db-0").unwrap().clone() };
+    let observed = ReplicaObserved { started_at_ms, ..view.get::<ReplicaObserved>("shop-db-0").unwrap().clone() };
+    rig.cluster.write(|all| _ = all.put(desired).put(observed)).unwrap();
+    rig.print(&run, ["own"]);
+    rig.print(&rig.run("a", "web-0", 2), noise(40_000));
+    settle().await;
+    let seen = rig.search(|request, _| request.replica_id = "shop-db-0".into()).await;
+    assert_eq!((seen.lines, seen.warnings), (vec!["own".to_owned()], Vec::new()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_service_that_prints_again_after_all_its_lines_have_expired_gets_its_copy() {
+    let mut rig = Rig::new(&["a", "b"]);
+    let first = rig.run("b", "web-0", 1);
+    rig.print(&first, numbered(0..5));
+    rig.retire(&first).await;
+    settle().await;
+    rig.cluster.clock.advance(Duration::from_hours(24 * 15));
+    let limits =
+        async |host| tokio::time::timeout(Duration::from_mins(61), rig.logs(host).keep_limits()).await.unwrap_err();
+    tokio::join!(limits("a"), limits("b"));
+    assert!(!rig.series_folder("b", "web").exists());
+    rig.print(&rig.run("b", "web-0", 2), ["again"]);
+    settle().await;
+    rig.kill("b").await;
+    assert_eq!(rig.all().await.lines, ["again"]);
+}
