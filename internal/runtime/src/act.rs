@@ -32,6 +32,7 @@ use crate::plan::{Problem, Step};
 use crate::port_probe::PortProbe;
 use crate::progress::{ProgressTable, Stats, count};
 use crate::specs::SpecOpener;
+use crate::stored_logs::StoredLogs;
 use crate::traffic::Traffic;
 
 /// Longest time of a whole step, without a container's stop grace. The limits of its single calls add up to far more than a user waits.
@@ -104,6 +105,7 @@ impl Target {
             );
             (container.tty, container.stdin_open) = (run.terminal.is_some(), run.stdin);
             (container.container_name, container.hooks) = Default::default();
+            container.labels.insert(label::ONE_OFF.to_owned(), "true".to_owned());
             container.networks.values_mut().for_each(|network| network.ipv4_address = None);
         }
         spec
@@ -165,6 +167,7 @@ pub(crate) struct StepRunner {
     pub(crate) start_right: StartRight,
     pub(crate) specs: Arc<dyn SpecOpener>,
     pub(crate) traffic: Arc<dyn Traffic>,
+    pub(crate) logs: Arc<dyn StoredLogs>,
     pub(crate) withdraw_limit: Duration,
     pub(crate) probe_port: PortProbe,
     /// Limits how many containers are created or started at a time: more would only compete for the disk.
@@ -332,6 +335,7 @@ impl StepRunner {
                 touched.push(container.clone());
                 self.prepare_stop(job, container).await;
                 self.engine.stop(container, *grace).await.map_err(|error| step_error(job, &error))?;
+                self.logs.read_to_end(container).await;
                 // The container is the last thing that knows whose the data is.
                 self.report_holding(job, false).await.map_err(|error| StepError::Denied(error.message))?;
                 self.engine.remove(container, &job.kept_volumes).await.map_err(|error| step_error(job, &error))?;

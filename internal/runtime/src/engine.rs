@@ -139,6 +139,8 @@ pub struct Container {
     pub left_volumes: BTreeMap<String, String>,
     /// Whether it has the volumes of other containers, so that some of `anonymous` may not be its own.
     pub borrows_volumes: bool,
+    /// False with the logging driver `none`.
+    pub has_log: bool,
     /// Whether its output goes through a terminal.
     pub tty: bool,
     /// What its last health check printed, shortened.
@@ -260,13 +262,14 @@ impl OutputStream {
     }
 }
 
-/// One piece of output as the engine sends it: it begins with an RFC 3339 time and a space.
+/// The engine stores a longer line as several messages.
+pub(crate) const LOG_MESSAGE_BYTES: usize = 16 << 10;
+
+/// One message of a log as the engine has stored it: it begins with an RFC 3339 time and a space.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OutputChunk {
     /// The stream that it was printed to.
     pub stream: OutputStream,
-    /// Whether it comes through a terminal. Then a chunk ends at a newline, and not where the engine's message ends.
-    pub terminal: bool,
     /// Time and text.
     pub bytes: Bytes,
 }

@@ -1,8 +1,20 @@
-//! Reads the replica and the epoch of a container from its labels.
+//! Reads the cluster, the replica and the epoch of a container from its labels.
 
+use jaco_state::Store;
 use jaco_types::{ReplicaId, label};
 
-use crate::engine::Container;
+use crate::engine::{Container, Engine, EngineError};
+
+/// Whether the engine has this container, with the label of this cluster.
+pub(crate) async fn is_of_cluster(
+    engine: &dyn Engine,
+    store: &dyn Store,
+    container: &str,
+) -> Result<bool, EngineError> {
+    let Some(cluster_id) = store.view().cluster().map(|cluster| cluster.cluster_id.clone()) else { return Ok(false) };
+    let found = engine.inspect(container).await?;
+    Ok(found.is_some_and(|found| found.label(label::CLUSTER_ID) == cluster_id))
+}
 
 /// The replica that a container belongs to.
 pub(crate) fn replica_of(container: &Container) -> Option<ReplicaId> {

@@ -3,7 +3,7 @@
 //! They are committed together with the change of state that they explain.
 
 use std::collections::VecDeque;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use jaco_types::secret::hide_secrets;
@@ -42,14 +42,13 @@ pub(crate) async fn read(engine: &dyn Engine, container: &Container) -> String {
     let all = async {
         while let Some(Ok(line)) = lines.next().await {
             // `since` counts whole seconds, so lines of the run before may be among these.
-            let at = humantime::parse_rfc3339(&line.ts).ok().and_then(|at| at.duration_since(UNIX_EPOCH).ok());
-            if at.is_some_and(|at| at.as_millis() < u128::from(started)) {
+            if line.time_ns != 0 && line.time_ns / 1_000_000 < started {
                 continue;
             }
             if last.len() == LOG_LINES {
                 last.pop_front();
             }
-            last.push_back(shown(&line.line, LOG_BYTES));
+            last.push_back(shown(&line.text, LOG_BYTES));
         }
     };
     // After the limit, the lines that have arrived so far are used.

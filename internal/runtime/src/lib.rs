@@ -36,6 +36,7 @@ mod pull;
 mod put_back;
 mod runtime;
 mod specs;
+mod stored_logs;
 #[cfg(test)]
 mod testing;
 mod traffic;
@@ -51,7 +52,7 @@ pub use files::tool::Tool;
 pub use files::{FileOptions, Layout};
 pub use images::ImageOptions;
 pub use lease::{Exclusive, ExclusivePermits, Guard, GuardOrders, Lease, LeaseHandle};
-pub use logs::LogLine;
+pub use logs::read_log;
 pub use network::{Addressing, NetworkError, NetworkProblem, NetworkStatus, Networks, RESOLV_CONF_SUFFIX};
 pub use now::Now;
 pub use plan::{Facts, Memory, Plan, Records, Step, Wanted, World, observe, plan};
@@ -62,6 +63,7 @@ pub use runtime::{
     RuntimeError, Settled, StagedVolume,
 };
 pub use specs::{NothingSealed, SpecOpener};
+pub use stored_logs::{NoStoredLogs, StoredLogs};
 pub use traffic::{NoTraffic, Traffic};
 pub use usage::{Machine, NodeUsage, Usage};
 pub use wipe::{stop_all, wipe};

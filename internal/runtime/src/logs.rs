@@ -1,32 +1,41 @@
-//! Turns a container's output into whole lines, each with its time and its stream.
+//! Reads a container's output as whole lines, each with its time and its stream.
 //!
-//! The engine splits a line longer than 16 KiB into several messages. Each has its own time, and only the last one ends with a newline.
-//! With a terminal the messages arrive joined, so the times inside a long line are found by their position.
+//! The engine splits a line longer than 16 KiB into several messages. Each begins with a time, and only the last one is shorter.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_state::Store;
+use jaco_types::{LogLine, LogStream};
 
-use crate::engine::{EngineError, OutputChunk, OutputStream};
+use crate::engine::{Engine, EngineError, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
+use crate::labels::is_of_cluster;
 
-/// Bytes after which the engine's log drivers split a line.
-const ENGINE_SPLIT: usize = 16 * 1024;
 /// Longest line, bytes; the rest of a longer line follows as further lines.
 const MAX_LINE: usize = 1024 * 1024;
 
-/// One line of output.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LogLine {
-    /// The stream that it was printed to.
-    pub stream: OutputStream,
-    /// The engine's time of the line, RFC 3339 with nanoseconds; empty when the engine gave none.
-    pub ts: String,
-    /// The text without its newline; bytes that are not UTF-8 are replaced.
-    pub line: String,
+/// The log of a container of this cluster, given by its engine id; any other container is not found. With `follow` the stream ends when
+/// the container does.
+pub fn read_log(
+    engine: Arc<dyn Engine>,
+    store: Arc<dyn Store>,
+    container: String,
+    options: LogOptions,
+) -> BoxStream<'static, Result<LogLine, EngineError>> {
+    let opened = async move {
+        if !is_of_cluster(&*engine, &*store, &container).await? {
+            let message = format!("this node has no container {container} of this cluster");
+            return Err(EngineError::NotFound { message });
+        }
+        Ok(lines(engine.logs(&container, options)))
+    };
+    stream::once(opened).try_flatten().boxed()
 }
 
 /// Turns the engine's chunks into lines. On an error it first yields all text that has arrived, then the error, and ends.
@@ -68,8 +77,10 @@ pub(crate) fn lines(
 
 #[derive(Default)]
 struct Partial {
-    ts: String,
+    time_ns: u64,
     text: Vec<u8>,
+    /// The text goes on from a line that was too long.
+    is_rest: bool,
 }
 
 /// Joins the pieces of each stream's lines.
@@ -81,50 +92,52 @@ struct Assembler {
 impl Assembler {
     fn push(&mut self, chunk: &OutputChunk, ready: &mut VecDeque<LogLine>) {
         let partial = self.partial.entry(chunk.stream).or_default();
-        let (ts, mut text) = stamp(&chunk.bytes);
-        if partial.text.is_empty() {
-            partial.ts = ts.to_owned();
-        }
-        if chunk.terminal {
-            // A chunk of a terminal is a whole line, with another time after each 16 KiB.
-            while text.len() > ENGINE_SPLIT {
-                let (head, tail) = text.split_at(ENGINE_SPLIT);
-                let (inner, rest) = stamp(tail);
-                partial.text.extend_from_slice(head);
-                text = if inner.is_empty() { tail } else { rest };
-            }
+        let (time_ns, text) = stamp(&chunk.bytes);
+        if partial.text.is_empty() && !partial.is_rest {
+            partial.time_ns = time_ns.unwrap_or(0);
         }
         partial.text.extend_from_slice(text);
-        let whole = partial.text.last() == Some(&b'\n');
-        if whole || partial.text.len() >= MAX_LINE {
-            ready.push_back(finish(chunk.stream, std::mem::take(partial)));
+        // The driver `local` of engine 20.10 gives the last part of a long line no newline, and neither has the last output of a run.
+        let is_last_part = text.last() == Some(&b'\n') || text.len() < LOG_MESSAGE_BYTES;
+        if is_last_part || partial.text.len() >= MAX_LINE {
+            let next = Partial { time_ns: partial.time_ns, text: Vec::new(), is_rest: !is_last_part };
+            ready.push_back(finish(chunk.stream, &std::mem::replace(partial, next)));
         }
     }
 
     fn flush(&mut self, ready: &mut VecDeque<LogLine>) {
         for (stream, partial) in std::mem::take(&mut self.partial) {
             if !partial.text.is_empty() {
-                ready.push_back(finish(stream, partial));
+                ready.push_back(finish(stream, &partial));
             }
         }
     }
 }
 
-fn finish(stream: OutputStream, partial: Partial) -> LogLine {
+fn finish(stream: OutputStream, partial: &Partial) -> LogLine {
     let text = partial.text.strip_suffix(b"\n").unwrap_or(&partial.text);
     let text = text.strip_suffix(b"\r").unwrap_or(text);
-    LogLine { stream, ts: partial.ts, line: String::from_utf8_lossy(text).into_owned() }
+    let stream = match stream {
+        OutputStream::Stdout => LogStream::Stdout,
+        OutputStream::Stderr => LogStream::Stderr,
+    };
+    LogLine { time_ns: partial.time_ns, stream, text: String::from_utf8_lossy(text).into_owned() }
 }
 
-/// Splits `2026-01-02T03:04:05.000000006Z text` into time and text; the time is empty when there is none.
-fn stamp(bytes: &[u8]) -> (&str, &[u8]) {
-    let head = bytes.get(..40.min(bytes.len())).unwrap_or_default();
-    let Some(space) = head.iter().position(|&byte| byte == b' ') else { return ("", bytes) };
-    let (first, rest) = bytes.split_at(space);
-    match std::str::from_utf8(first) {
-        Ok(text) if text.len() >= 20 && humantime::parse_rfc3339(text).is_ok() => {
-            (text, rest.get(1..).unwrap_or_default())
-        }
-        Ok(_) | Err(_) => ("", bytes),
+/// Splits `2026-01-02T03:04:05.000000006Z text` into time and text.
+fn stamp(bytes: &[u8]) -> (Option<u64>, &[u8]) {
+    let space = bytes.iter().take(40).position(|&byte| byte == b' ');
+    let Some((first, rest)) = space.map(|space| bytes.split_at(space)) else { return (None, bytes) };
+    match std::str::from_utf8(first).ok().and_then(nanoseconds) {
+        Some(time_ns) => (Some(time_ns), rest.get(1..).unwrap_or_default()),
+        None => (None, bytes),
     }
+}
+
+fn nanoseconds(time: &str) -> Option<u64> {
+    if time.ends_with('Z') {
+        return humantime::parse_rfc3339(time).ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos().try_into().ok();
+    }
+    // A driver may give the time in the zone of the host.
+    time.parse::<jiff::Timestamp>().ok()?.as_nanosecond().try_into().ok()
 }

@@ -1,4 +1,4 @@
-//! Offers the runtime to the daemon: its options, its loop, and access to logs, commands, usage and counters.
+//! Offers the runtime to the daemon: its options, its loop, and access to commands, usage and counters.
 
 mod compose;
 mod engine_events;
@@ -22,27 +22,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::{self, BoxStream};
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::{CancellationToken, Pulse};
 use jaco_types::{DeploymentName, ServiceName};
-use jaco_types::{ErrorCode, NodeId, ReplicaObserved, ServiceSpec, UserError, label};
+use jaco_types::{ErrorCode, NodeId, ReplicaObserved, ServiceSpec, UserError};
 use tokio::sync::{Semaphore, watch};
 
 use crate::act::StepRunner;
-use crate::engine::{Engine, EngineError, LogOptions};
+use crate::engine::{Engine, EngineError};
 use crate::files::holding::Holding;
 use crate::files::{FileOptions, Files};
 use crate::images::{ImageOptions, NodeImages};
 use crate::lease::{Exclusive, StartRight};
-use crate::logs::{self, LogLine};
 use crate::network::Networks;
 use crate::port_probe::{self, PortProbe};
 use crate::probe::attempt::{self, Attempt};
 use crate::progress::{ProgressTable, Stats};
 use crate::pull::Pulls;
 use crate::specs::{NothingSealed, SpecOpener};
+use crate::stored_logs::{NoStoredLogs, StoredLogs};
 use crate::traffic::{NoTraffic, Traffic};
 use crate::usage::{Machine, NodeUsage, UsageMeter};
 
@@ -69,6 +67,8 @@ pub struct Options {
     pub specs: Arc<dyn SpecOpener>,
     /// Ends the requests to a container before it is stopped.
     pub traffic: Arc<dyn Traffic>,
+    /// Stores what the containers print.
+    pub logs: Arc<dyn StoredLogs>,
     /// Longest wait for requests in flight before a stop.
     pub withdraw_limit: Duration,
     /// The length of a trial without a health check and without a `monitor`.
@@ -107,6 +107,7 @@ impl Options {
             clock: Arc::new(SystemClock::new()),
             specs: Arc::new(NothingSealed),
             traffic: Arc::new(NoTraffic),
+            logs: Arc::new(NoStoredLogs),
             withdraw_limit: Duration::from_secs(10),
             probe_port: port_probe::by_connecting(),
             attempt: attempt::over_network(),
@@ -162,10 +163,7 @@ pub(crate) struct Shared {
 impl Shared {
     /// Whether the engine has this container, with the label of this cluster.
     async fn is_of_cluster(&self, container: &str) -> Result<bool, EngineError> {
-        let view = self.store.view();
-        let Some(cluster) = view.cluster() else { return Ok(false) };
-        let found = self.runner.engine.inspect(container).await?;
-        Ok(found.is_some_and(|found| found.label(label::CLUSTER_ID) == cluster.cluster_id))
+        crate::labels::is_of_cluster(&*self.runner.engine, &*self.store, container).await
     }
 }
 
@@ -197,6 +195,7 @@ impl Runtime {
             start_right: StartRight::new(Arc::clone(&options.store), options.node, options.exclusive.clone()),
             specs: options.specs,
             traffic: options.traffic,
+            logs: options.logs,
             withdraw_limit: options.withdraw_limit,
             probe_port: options.probe_port,
             starts: Semaphore::new(options.starts_at_once.max(1)),
@@ -328,6 +327,16 @@ impl Runtime {
         self.shared.runner.files.report_host_paths().await
     }
 
+    /// See [`crate::read_log`].
+    pub fn logs(
+        &self,
+        container: &str,
+        options: crate::LogOptions,
+    ) -> futures_util::stream::BoxStream<'static, Result<jaco_types::LogLine, EngineError>> {
+        let shared = &self.shared;
+        crate::read_log(Arc::clone(&shared.runner.engine), Arc::clone(&shared.store), container.to_owned(), options)
+    }
+
     /// Counters for metrics.
     pub fn stats(&self) -> Arc<Stats> {
         Arc::clone(&self.shared.runner.stats)
@@ -340,22 +349,5 @@ impl Runtime {
         let own = view.on_node::<ReplicaObserved>(shared.node);
         let containers = own.filter_map(|replica| Some((replica.id.clone(), replica.container_id.clone()?))).collect();
         shared.usage.measure(&shared.runner.engine, shared.machine, &containers).await
-    }
-
-    /// Output of a container of this cluster, given by its engine id; any other container is not found. With `follow` the stream ends when
-    /// the container does.
-    pub fn logs(&self, container: &str, options: LogOptions) -> BoxStream<'static, Result<LogLine, EngineError>> {
-        let (shared, container) = (Arc::clone(&self.shared), container.to_owned());
-        let opened = async move {
-            match shared.is_of_cluster(&container).await {
-                Ok(true) => logs::lines(shared.runner.engine.logs(&container, options)),
-                Ok(false) => {
-                    let message = format!("this node has no container {container} of this cluster");
-                    stream::iter([Err(EngineError::NotFound { message })]).boxed()
-                }
-                Err(error) => stream::iter([Err(error)]).boxed(),
-            }
-        };
-        stream::once(opened).flatten().boxed()
     }
 }

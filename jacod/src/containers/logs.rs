@@ -2,7 +2,7 @@
 
 use futures_util::StreamExt;
 use jaco_api::{LogOptions, ReplicaLogLine};
-use jaco_runtime::{OutputStream, Runtime};
+use jaco_runtime::Runtime;
 use jaco_types::{ErrorCode, UserError};
 use tokio::sync::mpsc;
 
@@ -29,25 +29,9 @@ pub(super) async fn read(
             Some(Err(error)) => return Err(UserError::new(ErrorCode::DockerError, error.to_string())),
             Some(Ok(line)) => line,
         };
-        let line = ReplicaLogLine {
-            stream: match line.stream {
-                OutputStream::Stdout => "stdout",
-                OutputStream::Stderr => "stderr",
-            },
-            ts_ms: millis_of(&line.ts),
-            line: line.line,
-        };
+        let line = ReplicaLogLine { stream: line.stream.as_str(), ts_ms: line.time_ns / 1_000_000, line: line.text };
         if lines.send(line).await.is_err() {
             return Ok(());
         }
     }
-}
-
-/// The engine's time stamp as milliseconds since the Unix epoch; 0 without one.
-fn millis_of(timestamp: &str) -> u64 {
-    humantime::parse_rfc3339_weak(timestamp)
-        .ok()
-        .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok())
-        .and_then(|since| u64::try_from(since.as_millis()).ok())
-        .unwrap_or_default()
 }

@@ -31,6 +31,7 @@ fn container() -> Container {
         sources: Default::default(),
         anonymous: Default::default(),
         borrows_volumes: false,
+        has_log: true,
         left_volumes: Default::default(),
         tty: false,
         health_output: "PLANTED".into(),

@@ -6,6 +6,7 @@ mod exec;
 mod exec_process;
 mod images;
 mod incomplete_images;
+mod log;
 mod login;
 mod past;
 mod processes;
@@ -13,7 +14,7 @@ mod versioned;
 
 use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
-use std::sync::{Arc, RwLock};
+use std::sync::RwLock;
 use std::time::Duration;
 
 use bollard::models::{
@@ -23,8 +24,8 @@ use bollard::models::{
 use bollard::query_parameters::{
     CreateContainerOptionsBuilder, EventsOptionsBuilder, InspectContainerOptions, InspectNetworkOptions,
     KillContainerOptionsBuilder, ListContainersOptionsBuilder, ListNetworksOptions, ListNetworksOptionsBuilder,
-    LogsOptionsBuilder, RemoveContainerOptionsBuilder, RemoveVolumeOptions, RenameContainerOptionsBuilder,
-    StartContainerOptions, StatsOptionsBuilder, StopContainerOptionsBuilder,
+    RemoveContainerOptionsBuilder, RemoveVolumeOptions, RenameContainerOptionsBuilder, StartContainerOptions,
+    StatsOptionsBuilder, StopContainerOptionsBuilder,
 };
 use bollard::{API_DEFAULT_VERSION, Docker};
 use futures_util::future::BoxFuture;
@@ -422,27 +423,12 @@ impl Engine for DockerEngine {
         container: &'a str,
         options: LogOptions,
     ) -> BoxStream<'static, Result<OutputChunk, EngineError>> {
-        let mut builder = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true).follow(options.follow);
-        if let Some(since) = options.since {
-            builder = builder.since(i32::try_from(since).unwrap_or(i32::MAX));
-        }
-        if let Some(tail) = options.tail {
-            builder = builder.tail(&tail.to_string());
-        }
         let Some(docker) = self.known_client() else {
             let error =
                 EngineError::Unreachable { socket: self.socket.clone(), reason: "not connected yet".to_owned() };
             return stream::iter([Err(error)]).boxed();
         };
-        let socket = self.socket.clone();
-        let docker = Arc::new(docker);
-        docker
-            .logs(container, Some(builder.build()))
-            .map(move |item| match item {
-                Ok(output) => Ok(convert::output(output)),
-                Err(error) => Err(convert::error(&socket, "logs", &error)),
-            })
-            .boxed()
+        log::read(self.socket.clone(), &docker.client_version().to_string(), container, options)
     }
 
     fn counters<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<Option<Counters>, EngineError>> {

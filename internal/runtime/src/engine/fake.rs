@@ -282,6 +282,7 @@ impl State {
             anonymous,
             left_volumes,
             borrows_volumes: !volumes_from.is_empty(),
+            has_log: true,
             tty: body.tty.unwrap_or_default(),
             health_output: String::new(),
             last_log: String::new(),
@@ -583,7 +584,7 @@ impl Engine for FakeEngine {
         // Every container has printed one line: its id.
         let now = UNIX_EPOCH + Duration::from_millis(self.clock.now_ms());
         let bytes = format!("{} {container}\n", humantime::format_rfc3339_nanos(now)).into();
-        stream::iter([Ok(OutputChunk { stream: OutputStream::Stdout, terminal: false, bytes })]).boxed()
+        stream::iter([Ok(OutputChunk { stream: OutputStream::Stdout, bytes })]).boxed()
     }
 
     fn counters<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<Option<Counters>, EngineError>> {

@@ -4,9 +4,10 @@ use super::*;
 
 const T1: &str = "2026-01-02T03:04:05.000000001Z";
 const T2: &str = "2026-01-02T03:04:05.000000002Z";
+const T1_NS: u64 = 1_767_323_045_000_000_001;
 
-fn chunk(stream: OutputStream, terminal: bool, text: String) -> Result<OutputChunk, EngineError> {
-    Ok(OutputChunk { stream, terminal, bytes: Bytes::from(text) })
+fn chunk(stream: OutputStream, text: String) -> Result<OutputChunk, EngineError> {
+    Ok(OutputChunk { stream, bytes: Bytes::from(text) })
 }
 
 async fn read(chunks: Vec<Result<OutputChunk, EngineError>>) -> Vec<Result<LogLine, EngineError>> {
@@ -14,48 +15,55 @@ async fn read(chunks: Vec<Result<OutputChunk, EngineError>>) -> Vec<Result<LogLi
 }
 
 #[tokio::test]
-async fn parts_of_a_line_are_joined_per_stream() {
-    let lines = read(vec![
-        chunk(OutputStream::Stdout, false, format!("{T1} one ")),
-        chunk(OutputStream::Stderr, false, format!("{T1} error\n")),
-        chunk(OutputStream::Stdout, false, format!("{T2} two\n")),
-        chunk(OutputStream::Stdout, false, format!("{T2} no newline")),
-    ])
-    .await;
-    let lines: Vec<_> = lines.into_iter().map(Result::unwrap).collect();
-    let texts: Vec<_> = lines.iter().map(|line| (line.stream, line.ts.as_str(), line.line.as_str())).collect();
-    assert_eq!(
-        texts,
-        [
-            (OutputStream::Stderr, T1, "error"),
-            (OutputStream::Stdout, T1, "one two"),
-            (OutputStream::Stdout, T2, "no newline"),
-        ]
-    );
+async fn parts_of_a_line_are_joined_per_stream_up_to_a_short_one() {
+    let part = "a".repeat(LOG_MESSAGE_BYTES);
+    for newline in ["\n", ""] {
+        let lines = read(vec![
+            chunk(OutputStream::Stdout, format!("{T1} {part}")),
+            chunk(OutputStream::Stderr, format!("{T1} error\n")),
+            chunk(OutputStream::Stdout, format!("{T1} end{newline}")),
+            chunk(OutputStream::Stdout, format!("{T2} next\n")),
+        ])
+        .await;
+        let shown = |line: LogLine| (line.stream, line.time_ns, line.text.replace(&part, "long "));
+        assert_eq!(
+            Vec::from_iter(lines.into_iter().map(Result::unwrap).map(shown)),
+            [
+                (LogStream::Stderr, T1_NS, "error".into()),
+                (LogStream::Stdout, T1_NS, "long end".into()),
+                (LogStream::Stdout, T1_NS + 1, "next".into()),
+            ]
+        );
+    }
 }
 
 #[tokio::test]
-async fn times_inside_a_long_terminal_line_are_taken_out() {
-    let (head, tail) = ("a".repeat(ENGINE_SPLIT), "b".repeat(10));
-    let lines = read(vec![chunk(OutputStream::Stdout, true, format!("{T1} {head}{T2} {tail}\r\n"))]).await;
-    let line = lines.into_iter().next().unwrap().unwrap();
-    assert_eq!(line.ts, T1);
-    assert_eq!(line.line, format!("{head}{tail}"));
+async fn a_line_that_is_too_long_becomes_several_of_one_time() {
+    let part = chunk(OutputStream::Stdout, format!("{T1} {}", "a".repeat(LOG_MESSAGE_BYTES)));
+    let lines = read([vec![part; 128], vec![chunk(OutputStream::Stdout, "end\n".to_owned())]].concat()).await;
+    let lines = lines.into_iter().map(Result::unwrap).map(|line| (line.time_ns, line.text.len()));
+    assert_eq!(Vec::from_iter(lines), [(T1_NS, MAX_LINE), (T1_NS, MAX_LINE), (T1_NS, 3)]);
 }
 
 #[tokio::test]
 async fn an_error_comes_last_and_nothing_is_lost_before_it() {
     let away = EngineError::Unreachable { socket: "s".to_owned(), reason: "gone".to_owned() };
-    let lines = read(vec![chunk(OutputStream::Stdout, false, format!("{T1} half")), Err(away.clone())]).await;
+    let half = "a".repeat(LOG_MESSAGE_BYTES);
+    let lines = read(vec![chunk(OutputStream::Stdout, format!("{T1} {half}")), Err(away.clone())]).await;
     assert_eq!(lines.len(), 2);
-    assert_eq!(lines[0].as_ref().unwrap().line, "half");
+    assert_eq!(lines[0].as_ref().unwrap().text, half);
     assert_eq!(lines[1], Err(away));
 }
 
 #[tokio::test]
 async fn text_without_a_time_and_broken_bytes_are_kept() {
-    let odd = Ok(OutputChunk { stream: OutputStream::Stdout, terminal: false, bytes: Bytes::from_static(b"\xff x\n") });
+    let odd = Ok(OutputChunk { stream: OutputStream::Stdout, bytes: Bytes::from_static(b"\xff x\n") });
     let lines = read(vec![odd]).await;
     let line = lines.into_iter().next().unwrap().unwrap();
-    assert_eq!((line.ts.as_str(), line.line.as_str()), ("", "\u{fffd} x"));
+    assert_eq!((line.time_ns, line.text.as_str()), (0, "\u{fffd} x"));
+}
+
+#[test]
+fn a_time_may_be_in_the_zone_of_the_host() {
+    assert_eq!(stamp(b"2026-01-02T04:04:05.000000001+01:00 text"), (Some(T1_NS), &b"text"[..]));
 }

@@ -252,6 +252,7 @@ impl Sim {
             sources: Default::default(),
             anonymous: self.volumes.clone(),
             borrows_volumes: false,
+            has_log: true,
             left_volumes: Default::default(),
             tty: false,
             health_output: String::new(),

@@ -32,6 +32,7 @@ use crate::now::Now;
 use crate::plan::{Facts, Memory, Records, Run, Signals, Step, World, plan, shutdown};
 use crate::probe::Prober;
 use crate::pull::PullError;
+use crate::stored_logs;
 use activity::{Activity, NEVER};
 use containers::{EngineState, Listing};
 use fencing::GuardState;
@@ -227,6 +228,7 @@ impl Reconciler {
         let mut planned = None;
         if self.engine.is_listed() {
             self.shared.runner.networks.follow(&self.containers);
+            self.shared.runner.logs.follow(stored_logs::logged(&records, &self.containers));
             planned = self.reconcile(&records, cluster, now);
         } else if self.follows_lease() {
             // The engine is away, but its containers may still run: the guard must know the renewed lease.

@@ -17,14 +17,16 @@ mod probes;
 mod put_back;
 mod replaced;
 mod shutdown;
+mod stored_logs;
 mod trials;
 mod unnamed;
 
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
 use jaco_state::MemoryStore;
-use jaco_types::{ErrorCode, ExclusiveSlot, NodeState, NodeStatus, ReplicaState};
+use jaco_types::{ErrorCode, ExclusiveSlot, NodeState, NodeStatus, ReplicaState, label};
 
 use super::*;
 use crate::engine::Health;
@@ -367,8 +369,13 @@ async fn logs_are_read_only_from_containers_of_this_cluster() {
     let other = fixture.engine.create_container("other", None, foreign(Some("c2"))).await.unwrap();
     let plain = fixture.engine.create_container("plain", None, foreign(None)).await.unwrap();
     let read = async |container: &str| {
-        let lines = fixture.runtime.logs(container, crate::engine::LogOptions::default());
-        lines.map(|line| line.map(|line| line.line)).collect::<Vec<_>>().await
+        let lines = crate::read_log(
+            fixture.engine.clone(),
+            fixture.bench.store.clone(),
+            container.to_owned(),
+            Default::default(),
+        );
+        lines.map(|line| line.map(|line| line.text)).collect::<Vec<_>>().await
     };
     assert_eq!(read(&own).await, [Ok(own)]);
     for container in [&other, &plain, "other", "plain", "nowhere"] {

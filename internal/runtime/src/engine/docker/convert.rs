@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::{Duration, UNIX_EPOCH};
 
-use bollard::container::LogOutput;
 use bollard::errors::Error;
 use bollard::models::{
     ContainerInspectResponse, ContainerNetworkStats, ContainerStateStatusEnum, ContainerStatsResponse, CreateImageInfo,
@@ -18,8 +17,7 @@ use jaco_types::secret::hide_secrets;
 use crate::anonymous_volumes;
 use crate::engine::Counters;
 use crate::engine::{
-    Container, ContainerEvent, EngineError, Health, Network, NewNetwork, OutputChunk, OutputStream, ProcessState,
-    PullProgress, SentSignal,
+    Container, ContainerEvent, EngineError, Health, Network, NewNetwork, ProcessState, PullProgress, SentSignal,
 };
 use crate::last_output;
 use crate::network::{RESOLV_CONF, RESOLV_CONF_SUFFIX};
@@ -144,6 +142,7 @@ pub(super) fn container(answer: ContainerInspectResponse) -> Result<Container, E
         networks: addresses(answer.network_settings),
         shares: shares(answer.host_config.as_ref()),
         anonymous: anonymous_volumes::anonymous(&mounts, answer.host_config.as_ref()),
+        has_log: answer.host_config.as_ref().and_then(|host| host.log_config.as_ref()?.typ.as_deref()) != Some("none"),
         borrows_volumes: answer
             .host_config
             .as_ref()
@@ -318,16 +317,6 @@ pub(super) fn counters(answer: ContainerStatsResponse) -> Option<Counters> {
         received_bytes: sum(|network| network.rx_bytes),
         sent_bytes: sum(|network| network.tx_bytes),
     })
-}
-
-pub(super) fn output(output: LogOutput) -> OutputChunk {
-    match output {
-        LogOutput::StdErr { message } => OutputChunk { stream: OutputStream::Stderr, terminal: false, bytes: message },
-        LogOutput::StdOut { message } | LogOutput::StdIn { message } => {
-            OutputChunk { stream: OutputStream::Stdout, terminal: false, bytes: message }
-        }
-        LogOutput::Console { message } => OutputChunk { stream: OutputStream::Stdout, terminal: true, bytes: message },
-    }
 }
 
 /// Adds up the progress of a pull from the engine's messages, each of which is about one layer.

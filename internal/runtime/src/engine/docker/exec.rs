@@ -22,7 +22,7 @@ const PIECE: usize = 32 * 1024;
 /// Longest head of an answer, including the text of a refusal, bytes.
 const LONGEST_HEAD: usize = 64 * 1024;
 /// Bytes before each piece of output when there is no terminal: the first is the number of the stream, the last four are the length.
-const FRAME_HEAD: usize = 8;
+pub(super) const FRAME_HEAD: usize = 8;
 /// First and longest pause between two checks whether a command has ended.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -84,14 +84,19 @@ impl DockerEngine {
 
 /// Sends the request. Returns the connection, which now carries its input and output, and the output that has already been read.
 async fn attach(socket: &str, docker: &Docker, path: &str, body: &str) -> Result<(UnixStream, BytesMut), EngineError> {
-    let lost =
-        |error: std::io::Error| EngineError::Unreachable { socket: socket.to_owned(), reason: error.to_string() };
     let request = format!(
         "POST /v{}/{path} HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\
          Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
         docker.client_version(),
         body.len()
     );
+    send(socket, &request).await
+}
+
+/// Sends a request over a new connection. Returns that after the head of the answer, and what has been read of the rest.
+pub(super) async fn send(socket: &str, request: &str) -> Result<(UnixStream, BytesMut), EngineError> {
+    let lost =
+        |error: std::io::Error| EngineError::Unreachable { socket: socket.to_owned(), reason: error.to_string() };
     let mut connection = UnixStream::connect(socket.trim_start_matches("unix://")).await.map_err(lost)?;
     connection.write_all(request.as_bytes()).await.map_err(lost)?;
     let mut read = BytesMut::new();

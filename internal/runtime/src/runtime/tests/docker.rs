@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use jaco_types::{
-    HealthTest, Healthcheck, Mount, NodeState, NodeStatus, ReplaceOrder, ReplicaDesired, ReplicaState, ServiceSpec,
-    VolumeName, VolumeSpec,
+    HealthTest, Healthcheck, LogStream, Mount, NodeState, NodeStatus, ReplaceOrder, ReplicaDesired, ReplicaState,
+    ServiceSpec, VolumeName, VolumeSpec,
 };
 use tokio::io::copy_bidirectional;
 use tokio::net::{UnixListener, UnixStream};
@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 
 use super::*;
 use crate::engine::EngineImages;
-use crate::engine::{DockerEngine, OutputStream};
+use crate::engine::{DockerEngine, LogOptions};
 use crate::testing::lab::Lab;
 
 const LIMIT: Duration = Duration::from_secs(40);
@@ -70,9 +70,14 @@ async fn settled(bench: &Bench, id: &str, generation: u64) -> jaco_types::Replic
     bench.observed(id).unwrap()
 }
 
-async fn output(runtime: &Runtime, container: &str) -> Vec<(OutputStream, String)> {
-    let lines = runtime.logs(container, LogOptions::default());
-    lines.map(|line| line.map(|line| (line.stream, line.line)).unwrap()).collect().await
+async fn output(runtime: &Runtime, container: &str) -> Vec<(LogStream, String)> {
+    let lines = crate::read_log(
+        Arc::clone(&runtime.shared.runner.engine),
+        Arc::clone(&runtime.shared.store),
+        container.to_owned(),
+        LogOptions::default(),
+    );
+    lines.map(|line| line.map(|line| (line.stream, line.text)).unwrap()).collect().await
 }
 
 #[tokio::test]
@@ -89,8 +94,8 @@ async fn killed_adopted_replaced_and_deleted() {
     let container = first.container_id.clone().unwrap();
 
     let lines = output(&runtime, &container).await;
-    assert!(lines.contains(&(OutputStream::Stdout, "out".to_owned())));
-    assert!(lines.contains(&(OutputStream::Stderr, "err".to_owned())));
+    assert!(lines.contains(&(LogStream::Stdout, "out".to_owned())));
+    assert!(lines.contains(&(LogStream::Stderr, "err".to_owned())));
     assert!(lines.iter().any(|(_, line)| line.len() == 20_000), "a long line comes whole");
 
     // A killed process is started again, once, in the same container.
@@ -172,7 +177,7 @@ async fn stop_first_honours_signal_and_grace_and_keeps_the_volume() {
     want(&lab, &bench, &service, 2, ReplaceOrder::StopFirst);
     let second = settled(&bench, &id, 2).await;
     let lines = output(&runtime, second.container_id.as_deref().unwrap()).await;
-    assert!(lines.contains(&(OutputStream::Stdout, "finished".to_owned())), "{lines:?}");
+    assert!(lines.contains(&(LogStream::Stdout, "finished".to_owned())), "{lines:?}");
 
     bench.drop_replica(&id);
     bench.until(&id, LIMIT, |observed| observed.is_none()).await;
@@ -225,7 +230,7 @@ async fn anonymous_volumes_go_from_container_to_container_and_with_the_replica()
         let observed = settled(&bench, &id, step).await;
         assert!(observed.has_anonymous_volumes, "the cluster knows that something is lost when it moves");
         let container = observed.container_id.unwrap();
-        assert_eq!(output(&runtime, &container).await, [(OutputStream::Stdout, expected.to_owned())]);
+        assert_eq!(output(&runtime, &container).await, [(LogStream::Stdout, expected.to_owned())]);
     }
     let mounts = lab.inspect(&id).await["Mounts"].as_array().unwrap().clone();
     let volumes: Vec<&str> = mounts.iter().map(|mount| mount["Name"].as_str().unwrap()).collect();
@@ -259,7 +264,7 @@ async fn a_rollback_finds_the_volume_that_the_image_between_declared_elsewhere()
         service.container.environment.insert("STEP".to_owned(), step.to_string());
         id = want(&lab, &bench, &service, step, ReplaceOrder::StartFirst);
         let container = settled(&bench, &id, step).await.container_id.unwrap();
-        assert_eq!(output(&runtime, &container).await, [(OutputStream::Stdout, expected.to_owned())]);
+        assert_eq!(output(&runtime, &container).await, [(LogStream::Stdout, expected.to_owned())]);
         let mounts = lab.inspect(&id).await["Mounts"].as_array().unwrap().clone();
         volumes.extend(mounts.iter().map(|mount| mount["Name"].as_str().unwrap().to_owned()));
     }

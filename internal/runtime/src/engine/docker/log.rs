@@ -1,0 +1,134 @@
+//! Reads the log of a container over a connection of its own, as the messages that the engine has stored.
+//!
+//! The engine's client library cannot be used for that: it keeps the output of a terminal in memory until a newline comes, which a progress
+//! bar never prints.
+
+use bytes::{Buf, BytesMut};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use tokio::io::AsyncReadExt;
+use tokio::net::UnixStream;
+
+use super::SHORT;
+use super::exec::{FRAME_HEAD, send};
+use crate::engine::{EngineError, LOG_MESSAGE_BYTES, LogOptions, OutputChunk, OutputStream};
+
+/// Each followed container has a buffer of this size.
+const READ_BYTES: usize = 8 << 10;
+/// No driver stores a message that is nearly this long.
+const LONGEST_FRAME: usize = 1 << 20;
+const LONGEST_TIME: usize = 40;
+
+pub(super) fn read(
+    socket: String,
+    api: &str,
+    container: &str,
+    options: LogOptions,
+) -> BoxStream<'static, Result<OutputChunk, EngineError>> {
+    let LogOptions { follow, since, tail } = options;
+    let (since, tail) = (since.unwrap_or(0), tail.map_or_else(|| "all".to_owned(), |tail| tail.to_string()));
+    let container =
+        String::from_iter(container.chars().filter(|letter| letter.is_ascii_alphanumeric() || "_.-".contains(*letter)));
+    // In HTTP/1.0 the body comes as it is, and ends with the connection.
+    let request = format!(
+        "GET /v{api}/containers/{container}/logs?stdout=1&stderr=1&timestamps=1&follow={follow}&since={since}&tail={tail} HTTP/1.0\r\n\
+         Host: docker\r\n\r\n"
+    );
+    let opened = async move {
+        let sent = tokio::time::timeout(SHORT, send(&socket, &request)).await;
+        let (connection, buffer) =
+            sent.map_err(|_| EngineError::Timeout { operation: "logs".to_owned(), seconds: SHORT.as_secs() })??;
+        let next = async |mut log: Log| Ok(log.next().await?.map(|chunk| (chunk, log)));
+        Ok::<_, EngineError>(stream::try_unfold(Log { connection, buffer, has_frames: None, socket }, next))
+    };
+    stream::once(opened).try_flatten().boxed()
+}
+
+struct Log {
+    connection: UnixStream,
+    buffer: BytesMut,
+    /// The log of a terminal has none. `None` before the first byte.
+    has_frames: Option<bool>,
+    socket: String,
+}
+
+impl Log {
+    async fn next(&mut self) -> Result<Option<OutputChunk>, EngineError> {
+        loop {
+            // A frame begins with the number of its stream, and a message with the digits of a year.
+            self.has_frames = self.has_frames.or(self.buffer.first().map(|byte| *byte < b' '));
+            let has_frames = self.has_frames == Some(true);
+            if let Some(chunk) = if has_frames { take_frame(&mut self.buffer)? } else { take_message(&mut self.buffer) }
+            {
+                return Ok(Some(chunk));
+            }
+            self.buffer.reserve(READ_BYTES);
+            let lost = |reason: String| EngineError::Unreachable { socket: self.socket.clone(), reason };
+            match self.connection.read_buf(&mut self.buffer).await.map_err(|error| lost(error.to_string()))? {
+                0 if self.buffer.is_empty() => return Ok(None),
+                0 if has_frames => return Err(lost("the log has broken off".to_owned())),
+                0 => {
+                    return Ok(Some(OutputChunk { stream: OutputStream::Stdout, bytes: self.buffer.split().freeze() }));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The engine's own complaints come on a third stream, without a time. Pure.
+fn take_frame(buffer: &mut BytesMut) -> Result<Option<OutputChunk>, EngineError> {
+    let Some(&[kind, _, _, _, a, b, c, d]) = buffer.first_chunk::<FRAME_HEAD>() else { return Ok(None) };
+    let length = u32::from_be_bytes([a, b, c, d]) as usize;
+    if length > LONGEST_FRAME {
+        return Err(EngineError::Invalid {
+            operation: "logs".to_owned(),
+            reason: format!("a message has {length} bytes"),
+        });
+    }
+    if buffer.len() < FRAME_HEAD + length {
+        return Ok(None);
+    }
+    buffer.advance(FRAME_HEAD);
+    let stream = if kind == 1 { OutputStream::Stdout } else { OutputStream::Stderr };
+    Ok(Some(OutputChunk { stream, bytes: buffer.split_to(length).freeze() }))
+}
+
+/// The messages of a terminal follow each other without a frame. Each ends with a newline, or at the length at which the engine splits. Pure.
+fn take_message(buffer: &mut BytesMut) -> Option<OutputChunk> {
+    let time_bytes = buffer.iter().take(LONGEST_TIME).position(|byte| *byte == b' ').map_or(0, |space| space + 1);
+    let longest = time_bytes + LOG_MESSAGE_BYTES;
+    let newline = buffer.iter().take(longest).position(|byte| *byte == b'\n');
+    let length = newline.map(|at| at + 1).or((buffer.len() >= longest).then_some(longest))?;
+    Some(OutputChunk { stream: OutputStream::Stdout, bytes: buffer.split_to(length).freeze() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIME: &str = "2026-01-02T03:04:05.000000001Z ";
+
+    #[test]
+    fn the_output_of_a_terminal_is_cut_into_its_messages_also_without_a_newline() {
+        let messages = [format!("{TIME}{}", "\r".repeat(LOG_MESSAGE_BYTES)), format!("{TIME}done\r\n")];
+        let (mut buffer, mut taken) = (BytesMut::new(), Vec::new());
+        for piece in messages.concat().as_bytes().chunks(1000) {
+            buffer.extend_from_slice(piece);
+            taken.extend(std::iter::from_fn(|| take_message(&mut buffer)).map(|chunk| chunk.bytes));
+        }
+        assert_eq!(taken, messages);
+    }
+
+    #[test]
+    fn a_frame_is_taken_when_it_is_whole_unless_it_is_too_long() {
+        let mut buffer = BytesMut::from(&b"\x02\0\0\0\0\0\0\x03ab"[..]);
+        assert_eq!(take_frame(&mut buffer), Ok(None));
+        buffer.extend_from_slice(b"c\x01\0\0\0\xff\0\0\0");
+        assert_eq!(
+            take_frame(&mut buffer),
+            Ok(Some(OutputChunk { stream: OutputStream::Stderr, bytes: "abc".into() }))
+        );
+        assert!(matches!(take_frame(&mut buffer), Err(EngineError::Invalid { .. })));
+    }
+}
