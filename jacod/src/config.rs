@@ -113,6 +113,10 @@ pub(crate) struct Config {
     pub(crate) store_quota: u64,
     /// Bytes of blobs from which on uploads are refused.
     pub(crate) blob_quota: u64,
+    /// Bytes that the stored logs of containers may take.
+    pub(crate) log_quota: u64,
+    /// How long their lines are kept.
+    pub(crate) log_retention: Duration,
     /// The node's name.
     pub(crate) hostname: Hostname,
     /// The ingress's HTTP listener.

@@ -1,18 +1,16 @@
-//! Gives the API the containers of this node: their progress, usage and logs, and commands in them.
+//! Gives the API the containers of this node: their progress and usage, and commands in them.
 
 mod exec;
-mod logs;
 mod session;
 
 use std::sync::Arc;
 
-use jaco_api::{AnswerStream, Containers, ExecMessages, ExecSession, LogOptions, ReplicaLogLine, Subject};
+use jaco_api::{AnswerStream, Containers, ExecMessages, ExecSession, Subject};
 use jaco_controlplane::HostSampler;
 use jaco_proto::v1;
 use jaco_runtime::{ReplicaProgress, Runtime, Usage};
 use jaco_state::BoxFuture;
 use jaco_types::{ImageInfo, ReplicaId, UserError};
-use tokio::sync::mpsc;
 
 #[derive(Clone)]
 pub(crate) struct OwnContainers {
@@ -57,15 +55,6 @@ impl Containers for OwnContainers {
                 replicas: usage.replicas.iter().map(|(id, usage)| (id.to_string(), usage_to_wire(usage))).collect(),
             }
         })
-    }
-
-    fn logs(
-        &self,
-        container_id: String,
-        options: LogOptions,
-        lines: mpsc::Sender<ReplicaLogLine>,
-    ) -> BoxFuture<'_, Result<(), UserError>> {
-        Box::pin(logs::read(&self.runtime, container_id, options, lines))
     }
 
     fn exec(

@@ -111,6 +111,7 @@ struct Built {
     blobs: Arc<jaco_blobs::Blobs>,
     images: Arc<jaco_images::Images>,
     builder: Arc<jaco_builds::Builder>,
+    logs: jaco_logs::Logs,
     /// Absent until the node belongs to a cluster.
     backups: Option<jaco_repository::Backups>,
     discovery: Arc<Discovery>,

@@ -1,6 +1,6 @@
-//! Locks the data directory, and gives advice when that fails.
+//! Locks the data directory, and says how much of its disk stays free.
 //!
-//! Under systemd the unit's own rules are the usual cause.
+//! When the lock fails under systemd, the unit's own rules are the usual cause.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -22,6 +22,11 @@ pub(crate) fn lock(data_dir: &Path) -> anyhow::Result<DataDirLock> {
             None => error.into(),
         }
     })
+}
+
+/// The room that images and logs leave for the snapshots and the log of the store, on a disk of this size.
+pub(crate) fn reserve(disk_bytes: u64) -> u64 {
+    (disk_bytes / 10).min(1 << 30)
 }
 
 fn advice(error: &LockError, data_dir: &Path) -> Option<String> {

@@ -22,8 +22,6 @@ use crate::runtime::StoredSpecs;
 pub(crate) const IMAGE_TASKS: [&str; 6] =
     [crate::builds::CACHE_TASK, "image-copies", "pulled-images", "engine-images", "image-cleanup", "image-transfers"];
 const CLEANUP_TICK: Duration = Duration::from_secs(300);
-/// The room that images leave for the snapshots and the log of the store. On a small disk it is a tenth.
-const RESERVE_BYTES: u64 = 1 << 30;
 /// The share from which Kubernetes removes images too.
 const SHORT_BELOW_PERCENT: u64 = 15;
 /// The engine's settings serve all blobs of a pull: the question starts several programs.
@@ -98,7 +96,7 @@ pub(crate) fn build(
     };
     Images::new(Options {
         data_dir: config.data_dir.clone(),
-        reserve: |size| RESERVE_BYTES.min(size / 10),
+        reserve: crate::data_dir::reserve,
         short_below_percent: SHORT_BELOW_PERCENT,
         certs_d: "/etc/docker/certs.d".into(),
         node: replicated_store.node_id(),

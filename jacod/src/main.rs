@@ -36,6 +36,7 @@ mod sessions;
 mod shutdown;
 mod sockets;
 mod stop_order;
+mod stored_logs;
 mod traffic;
 mod trust;
 mod verify_backup;

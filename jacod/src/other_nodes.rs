@@ -5,12 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_api::{AnswerStream, Answers, ExecMessages, ExecSession, LogOptions, OtherNodes, ReplicaLogLine};
+use jaco_api::{AnswerStream, Answers, ExecMessages, ExecSession, OtherNodes};
 use jaco_client::{NodeCallError, NodeClient};
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{ErrorCode, Node, UserError};
-use tokio::sync::mpsc;
 
 /// The client is absent until this node belongs to a cluster.
 #[derive(Clone)]
@@ -19,6 +18,17 @@ pub(crate) struct OtherDaemons(pub(crate) Option<NodeClient>);
 impl OtherDaemons {
     fn client(&self) -> Result<&NodeClient, UserError> {
         self.0.as_ref().ok_or_else(|| UserError::internal("no other node can be asked", "this node has no certificate"))
+    }
+
+    /// The engine's log of a container on that node.
+    pub(crate) async fn engine_log(
+        &self,
+        node: &Node,
+        request: v1::NodeLogsRequest,
+    ) -> Result<Answers<v1::LogsResponse>, UserError> {
+        let opened = self.client()?.logs(node.id, &node.cluster_address, request).await;
+        let lines = opened.map_err(|error| unreachable(node, error))?;
+        Ok(lines.map_err(|status| jaco_proto::from_status(&status)).boxed())
     }
 }
 
@@ -56,42 +66,6 @@ impl OtherNodes for OtherDaemons {
             let answers = self.client()?.open_encoded(node.id, &node.cluster_address, path, messages).await;
             let (answers, node) = (answers.map_err(|error| unreachable(node, error))?, node.clone());
             Ok(answers.map_err(move |error| unreachable(&node, error)).boxed())
-        })
-    }
-
-    fn logs(
-        &self,
-        node: Node,
-        container_id: String,
-        options: LogOptions,
-        lines: mpsc::Sender<ReplicaLogLine>,
-    ) -> BoxFuture<'_, Result<(), UserError>> {
-        Box::pin(async move {
-            let request = v1::NodeLogsRequest {
-                container_id,
-                replica_id: String::new(),
-                follow: options.follow,
-                since_ms: options.since_ms,
-                tail: options.tail,
-            };
-            let opened = self.client()?.logs(node.id, &node.cluster_address, request).await;
-            let mut stream = opened.map_err(|error| unreachable(&node, error))?;
-            loop {
-                let next = tokio::select! {
-                    () = lines.closed() => return Ok(()),
-                    next = stream.next() => next.transpose(),
-                };
-                let line = match next.map_err(|status| jaco_proto::from_status(&status))? {
-                    None => return Ok(()),
-                    Some(v1::LogsResponse { event: Some(v1::logs_response::Event::Line(line)) }) => line,
-                    Some(_) => continue,
-                };
-                let stream = if line.stream == "stderr" { "stderr" } else { "stdout" };
-                let line = ReplicaLogLine { stream, ts_ms: line.ts_ms, line: line.line };
-                if lines.send(line).await.is_err() {
-                    return Ok(());
-                }
-            }
         })
     }
 

@@ -11,7 +11,15 @@ use jaco_types::secret::SecretText;
 use jaco_types::{DeploymentName, DeploymentRevision, DeploymentSpec, RegistryCredential, Secret};
 
 use crate::config::Config;
+use crate::stored_logs::OwnLogs;
 use crate::traffic::ClusterTraffic;
+
+/// What the runtime keeps in the data directory.
+pub(crate) struct OnDisk {
+    pub(crate) files: jaco_runtime::FileOptions,
+    pub(crate) images: jaco_runtime::ImageOptions,
+    pub(crate) logs: jaco_logs::Logs,
+}
 
 /// Builds the runtime over the engine that the configuration names.
 pub(crate) fn build(
@@ -20,7 +28,7 @@ pub(crate) fn build(
     traffic: ClusterTraffic,
     lease: LeaseHandle,
     sealing: Option<Sealing>,
-    (files, images): (jaco_runtime::FileOptions, jaco_runtime::ImageOptions),
+    OnDisk { files, images, logs }: OnDisk,
 ) -> Runtime {
     let store: Arc<dyn Store> = Arc::new(replicated_store.clone());
     let mut options =
@@ -34,6 +42,7 @@ pub(crate) fn build(
     options.default_monitor = config.default_monitor;
     options.files = files;
     options.images = images;
+    options.logs = Arc::new(OwnLogs(logs));
     options.machine = machine_counters;
     Runtime::new(options)
 }

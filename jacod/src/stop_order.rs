@@ -31,8 +31,9 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     &[BACKUPS, DEMAND, UPGRADES, FREED_MEMORY],
     &crate::files::FILE_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
-    // After the runtime, whose pulls would else fail and be reported.
+    // After the runtime, whose pulls would else fail and be reported, and whose removals wait for the last lines of a log.
     &crate::images::IMAGE_TASKS,
+    &crate::stored_logs::LOG_TASKS,
     // All others need the connections between nodes, and the store.
     &[SESSION, NODE_PORT, STORE],
 ];

@@ -35,6 +35,7 @@ questions! {
     CommandVolume(NodeVolumeRequest) -> VolumeEvent;
     ComposeVolumes(ComposeVolumesRequest) -> ComposeVolumesResponse;
     ConfirmNode(ConfirmNodeRequest) -> ConfirmNodeResponse;
+    CopyLogs(CopyLogsRequest) -> LogCursor;
     Diagnose(DiagnoseRequest) -> DiagnoseResponse;
     Exec(NodeExecRequest) -> ExecResponse;
     FetchBlobs(BlobList) -> ReplicateResponse;
@@ -44,6 +45,7 @@ questions! {
     MeasureUsage(MeasureUsageRequest) -> MeasureUsageResponse;
     NodeStatus(NodeStatusRequest) -> NodeStatusResponse;
     PruneImages(PruneImagesRequest) -> PrunedImages;
+    PurgeLogs(PurgeLogsRequest) -> PurgedLogs;
     ReadBlob(BlobPiece) -> BlobPiece;
     ReadImageBlob(ImageBlobRequest) -> ImagePiece;
     ReceiveVolume(ReceiveVolumeRequest) -> ReceiveVolumeResponse;
@@ -51,6 +53,7 @@ questions! {
     Replicas(NodeReplicasRequest) -> NodeReplicasResponse;
     RoutesApplied(RoutesAppliedRequest) -> RoutesAppliedResponse;
     RunBackupTask(BackupTaskRequest) -> BackupEvent;
+    SearchLogs(NodeLogSearch) -> LogsResponse;
     ServeRepository(RepositoryBytes) -> RepositoryBytes;
     SetLogLevel(NodeLogLevelRequest) -> SetLogLevelResponse;
     SignNodeCert(SignNodeCertRequest) -> SignNodeCertResponse;

@@ -12,7 +12,6 @@ use jaco_consensus::Sighting;
 use jaco_proto::v1;
 use jaco_state::BoxFuture;
 use jaco_types::{ImageInfo, Node, NodeId, StoreUsage, UserError};
-use tokio::sync::mpsc;
 
 use crate::answer_stream::AnswerStream;
 
@@ -119,15 +118,6 @@ pub trait OtherNodes: Send + Sync + 'static {
         messages: BoxStream<'static, Bytes>,
     ) -> BoxFuture<'a, Result<Answers<Bytes>, UserError>>;
 
-    /// [`Containers::logs`] on that node.
-    fn logs(
-        &self,
-        node: Node,
-        container_id: String,
-        options: LogOptions,
-        lines: mpsc::Sender<ReplicaLogLine>,
-    ) -> BoxFuture<'_, Result<(), UserError>>;
-
     /// [`Containers::exec`] on that node.
     fn exec(
         &self,
@@ -156,14 +146,6 @@ pub trait Containers: Send + Sync + 'static {
     /// Removes from the engine the images that JACO has brought and that no kept revision needs, and returns their names.
     fn clean_up_images(&self, cleanup: jaco_images::Cleanup) -> BoxFuture<'_, Result<Vec<String>, UserError>>;
 
-    /// Sends the log of a container of this cluster into `lines`, until it ends or the receiver is dropped.
-    fn logs(
-        &self,
-        container_id: String,
-        options: LogOptions,
-        lines: mpsc::Sender<ReplicaLogLine>,
-    ) -> BoxFuture<'_, Result<(), UserError>>;
-
     /// Starts a command. The answers are its output and, last, its exit code. Dropping them ends the command.
     fn exec(
         &self,
@@ -188,28 +170,6 @@ pub trait NodeNetwork: Send + Sync + 'static {
 
     /// Waits, at most for `limit`, until the ingress has nothing in flight to a container of another node.
     fn withdraw(&self, container_id: String, limit: Duration) -> BoxFuture<'_, ()>;
-}
-
-/// Selects lines of a container's log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogOptions {
-    /// Whether to go on with new lines until the container ends.
-    pub follow: bool,
-    /// Only lines after this time, milliseconds since the Unix epoch.
-    pub since_ms: Option<u64>,
-    /// Only this many lines from the end.
-    pub tail: Option<u32>,
-}
-
-/// A line of a container's log.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ReplicaLogLine {
-    /// `stdout` or `stderr`.
-    pub stream: &'static str,
-    /// The engine's time stamp, milliseconds since the Unix epoch.
-    pub ts_ms: u64,
-    /// The line without its end.
-    pub line: String,
 }
 
 /// The client's messages after the first one, which starts the command. The command's standard input ends with them.

@@ -3,10 +3,8 @@
 //! Reads, logs and commands in containers have modules of their own.
 
 use std::collections::BTreeSet;
-use std::pin::Pin;
 use std::time::Instant;
 
-use futures_util::Stream;
 use jaco_controlplane::{
     Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand, drop_unsupported_restarts, judge_image_names,
     judge_reach, judge_unpinned_images, spare_used_paths,
@@ -160,12 +158,19 @@ impl Deploy for Api {
         self.read_history(&request.into_inner(), &caller).map(Response::new)
     }
 
-    type LogsStream = Pin<Box<dyn Stream<Item = Result<v1::LogsResponse, Status>> + Send>>;
+    type LogsStream = AnswerStream<v1::LogsResponse>;
 
     async fn logs(&self, request: Request<v1::LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
         let caller = operator(&request)?;
-        let answers = self.open_logs(&request.into_inner(), &caller)?;
-        Ok(Response::new(Box::pin(answers)))
+        self.open_logs(request.into_inner(), &caller).await.map(Response::new)
+    }
+
+    async fn purge_logs(
+        &self,
+        request: Request<v1::PurgeLogsRequest>,
+    ) -> Result<Response<v1::PurgeLogsResponse>, Status> {
+        let caller = operator(&request)?;
+        self.purge_on_all_nodes(request.into_inner(), &caller).await.map(Response::new)
     }
 
     type ExecStream = AnswerStream<v1::ExecResponse>;

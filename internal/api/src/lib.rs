@@ -73,8 +73,8 @@ pub use access::authorizer::CUT_OFF_AFTER;
 pub use answer_stream::AnswerStream;
 pub use connections::tls_listener::PortLimits;
 pub use daemon::{
-    Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, LogOptions, NodeNetwork,
-    OtherNodes, ReplicaLogLine, Subject,
+    Answers, Consensus, ConsensusStatus, Containers, Diagnostics, ExecMessages, ExecSession, NodeNetwork, OtherNodes,
+    Subject,
 };
 pub use images::{keep_image, read_image_blob, whole_images};
 pub use limits::{AnonymousLimits, IdentityLimits, Limits};
@@ -113,6 +113,8 @@ pub struct Parts {
     pub other_nodes: Arc<dyn OtherNodes>,
     /// The containers of this node.
     pub containers: Arc<dyn Containers>,
+    /// The stored logs of this node, and the search in those of all nodes.
+    pub logs: jaco_logs::Logs,
     /// Builds images on this node.
     pub builder: Arc<jaco_builds::Builder>,
     /// The volumes of this node.
@@ -155,7 +157,7 @@ struct Inner {
     log_streams: Arc<tokio::sync::Semaphore>,
     exec_sessions: Arc<tokio::sync::Semaphore>,
     backups: Arc<tokio::sync::Semaphore>,
-    /// The tasks of log streams and backups. Each ends when its client goes away.
+    /// The tasks of backups. Each ends when its client goes away.
     sessions: TaskTracker,
     reports: KeptReports,
 }

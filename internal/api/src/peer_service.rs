@@ -245,7 +245,23 @@ impl Internal for InternalApi {
 
     async fn logs(&self, request: Request<v1::NodeLogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
         self.caller(&request)?;
-        Ok(Response::new(self.daemon()?.api.logs_for_node(request.into_inner())))
+        Ok(streamed(self.daemon()?.api.parts().logs.read_engine(request.get_ref())))
+    }
+
+    type SearchLogsStream = AnswerStream<v1::LogsResponse>;
+
+    async fn search_logs(&self, request: Request<Streaming<v1::NodeLogSearch>>) -> Answer<Self::SearchLogsStream> {
+        self.caller(&request)?;
+        let search = request.into_inner().message().await?.unwrap_or_default();
+        Ok(streamed(self.daemon()?.api.parts().logs.search_node(search)))
+    }
+
+    async fn copy_logs(&self, request: Request<v1::CopyLogsRequest>) -> Answer<v1::LogCursor> {
+        self.answer(request).await
+    }
+
+    async fn purge_logs(&self, request: Request<v1::PurgeLogsRequest>) -> Answer<v1::PurgedLogs> {
+        self.answer(request).await
     }
 
     async fn node_status(

@@ -42,6 +42,7 @@ impl Internal for Renewal {
     type PeerStreamStream = AnswerStream<v1::PeerMessage>;
     type SessionStream = AnswerStream<v1::SessionResponse>;
     type LogsStream = AnswerStream<v1::LogsResponse>;
+    type SearchLogsStream = AnswerStream<v1::LogsResponse>;
     type ExecStream = AnswerStream<v1::ExecResponse>;
     type ReadImageBlobStream = AnswerStream<v1::ImagePiece>;
     type CommandVolumeStream = AnswerStream<v1::VolumeEvent>;
@@ -98,6 +99,21 @@ impl Internal for Renewal {
         &self,
         _: Request<Streaming<v1::RepositoryBytes>>,
     ) -> Result<Response<Self::ServeRepositoryStream>, Status> {
+        not_here()
+    }
+
+    async fn search_logs(
+        &self,
+        _: Request<Streaming<v1::NodeLogSearch>>,
+    ) -> Result<Response<Self::SearchLogsStream>, Status> {
+        not_here()
+    }
+
+    async fn copy_logs(&self, _: Request<v1::CopyLogsRequest>) -> Result<Response<v1::LogCursor>, Status> {
+        not_here()
+    }
+
+    async fn purge_logs(&self, _: Request<v1::PurgeLogsRequest>) -> Result<Response<v1::PurgedLogs>, Status> {
         not_here()
     }
 

@@ -31,6 +31,7 @@ mod fake_daemon;
 mod host_access;
 mod limited;
 mod limits;
+mod logs;
 mod marks;
 mod node_gate;
 mod nodes;
@@ -48,6 +49,7 @@ struct Server {
     channel: Channel,
     stop: CancellationToken,
     fake: Arc<FakeDaemon>,
+    logs: jaco_logs::Logs,
     path: std::path::PathBuf,
     _folder: tempfile::TempDir,
     serving: tokio::task::JoinHandle<Result<(), ServeError>>,
@@ -65,6 +67,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         other_nodes: fake.clone(),
         containers: fake.clone(),
         volumes: jaco_volumes::Volumes::new(NodeId(1), store.clone(), fake.clone(), fake.clone()),
+        logs: logs::stored_logs(store, fake),
         builder: builds::builder().into(),
         network: fake.clone(),
         limits,
@@ -86,7 +89,7 @@ impl Server {
         let store: Arc<MemoryStore> = test.store.clone();
         let fake = Arc::new(FakeDaemon::default());
         let api = Api::new(parts(&store, &fake, limits));
-        let stop = CancellationToken::new();
+        let (stop, logs) = (CancellationToken::new(), api.parts().logs.clone());
         #[allow(clippy::disallowed_methods)] // The test owns it, and awaits it in `end`.
         let serving = tokio::spawn(serve_unix(api, listener, stop.clone()));
         let channel = tonic::transport::Endpoint::try_from(format!("unix://{}", path.display()))
@@ -94,7 +97,7 @@ impl Server {
             .connect()
             .await
             .unwrap();
-        Server { store, channel, stop, fake, path, _folder: folder, serving }
+        Server { store, channel, stop, fake, logs, path, _folder: folder, serving }
     }
 
     async fn cluster() -> Server {

@@ -106,7 +106,7 @@ enum Purpose {
     Control,
     /// Logs, whose readers may pause for any time.
     Logs,
-    /// Blobs, which would fill the connection of consensus.
+    /// Blobs and copies of logs, which would fill the connection of consensus.
     Blobs,
 }
 

@@ -121,6 +121,8 @@ calls! {
     pub registry_list = RegistryClient.list(ListRequest) -> ListLoginsResponse, Read;
     /// The images that revisions name by digest.
     pub image_list = ImagesClient.list(ListImagesRequest) -> ListImagesResponse, Read;
+    /// Removes a text, or all lines, from the stored logs.
+    pub purge_logs = DeployClient.purge_logs(PurgeLogsRequest) -> PurgeLogsResponse, NotIdempotent;
     /// Removes the images that no kept revision needs.
     pub image_prune = ImagesClient.prune(PruneImagesRequest) -> PruneImagesResponse, NotIdempotent;
     /// Forgets the images that were pushed under a tag.

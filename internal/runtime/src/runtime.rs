@@ -327,16 +327,6 @@ impl Runtime {
         self.shared.runner.files.report_host_paths().await
     }
 
-    /// See [`crate::read_log`].
-    pub fn logs(
-        &self,
-        container: &str,
-        options: crate::LogOptions,
-    ) -> futures_util::stream::BoxStream<'static, Result<jaco_types::LogLine, EngineError>> {
-        let shared = &self.shared;
-        crate::read_log(Arc::clone(&shared.runner.engine), Arc::clone(&shared.store), container.to_owned(), options)
-    }
-
     /// Counters for metrics.
     pub fn stats(&self) -> Arc<Stats> {
         Arc::clone(&self.shared.runner.stats)

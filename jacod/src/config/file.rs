@@ -38,6 +38,8 @@ pub(super) struct File {
     node_down_after: String,
     store_quota: String,
     blob_quota: String,
+    log_quota: String,
+    log_retention: String,
     mesh_cidr: String,
     hostname: Option<String>,
     http_addr: String,
@@ -86,6 +88,8 @@ impl Default for File {
             node_down_after: "10s".into(),
             store_quota: "256MiB".into(),
             blob_quota: "8GiB".into(),
+            log_quota: "1GiB".into(),
+            log_retention: "14d".into(),
             mesh_cidr: "10.243.0.0/16".into(),
             hostname: None,
             http_addr: "0.0.0.0:80".into(),
@@ -145,6 +149,8 @@ pub(super) fn write(config: &Config) -> String {
         node_down_after: humantime::format_duration(config.node_down_after).to_string(),
         store_quota: format!("{}MiB", config.store_quota >> 20),
         blob_quota: format!("{}MiB", config.blob_quota >> 20),
+        log_quota: format!("{}MiB", config.log_quota >> 20),
+        log_retention: humantime::format_duration(config.log_retention).to_string(),
         mesh_cidr: config.mesh_cidr.to_string(),
         hostname: Some(config.hostname.to_string()),
         http_addr: config.http_addr.to_string(),
@@ -235,6 +241,9 @@ impl File {
         );
         let store_quota = problems.keep("store_quota", quota(&self.store_quota, 16));
         let blob_quota = problems.keep("blob_quota", quota(&self.blob_quota, 4096));
+        let log_quota = problems.keep("log_quota", quota(&self.log_quota, 64));
+        let log_retention = duration(&self.log_retention, Duration::from_hours(24), Duration::from_hours(24 * 1000));
+        let log_retention = problems.keep("log_retention", log_retention);
         let forwarder_timeout = problems.keep(
             "dns.forwarder_timeout",
             duration_or_default(
@@ -280,6 +289,8 @@ impl File {
             Some(node_down_after),
             Some(store_quota),
             Some(blob_quota),
+            Some(log_quota),
+            Some(log_retention),
             Some(dns_forwarder_timeout),
             Some(hostname),
             Some((listen_addr, cluster_addr)),
@@ -297,6 +308,8 @@ impl File {
             node_down_after,
             store_quota,
             blob_quota,
+            log_quota,
+            log_retention,
             forwarder_timeout,
             hostname,
             addresses,
@@ -331,6 +344,8 @@ impl File {
             node_down_after,
             store_quota,
             blob_quota,
+            log_quota,
+            log_retention,
             hostname,
             http_addr,
             https_addr,

@@ -78,7 +78,12 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     ));
     let builder = Arc::new(crate::builds::builder(&config));
     let images = crate::images::build(&config, &replicated_store, &clock, others.clone(), sealing.clone());
-    let disk = (crate::files::options(&config, Arc::clone(&blobs))?, crate::images::options(&config, &images));
+    let logs = crate::stored_logs::build(&config, node, &store, &clock, others.clone());
+    let disk = crate::runtime::OnDisk {
+        files: crate::files::options(&config, Arc::clone(&blobs))?,
+        images: crate::images::options(&config, &images),
+        logs: logs.clone(),
+    };
     let runtime =
         Arc::new(crate::runtime::build(&config, &replicated_store, traffic, lease.clone(), sealing.clone(), disk));
     let sessions = SessionTable::new(SessionTableOptions {
@@ -158,6 +163,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         containers: Arc::new(OwnContainers { runtime: Arc::clone(&runtime) }),
         volumes,
         backups: backups.clone(),
+        logs: logs.clone(),
         builder: Arc::clone(&builder),
         blobs: trust.as_ref().map(|_| Arc::clone(&blobs)),
         images: trust.as_ref().map(|_| Arc::clone(&images)),
@@ -182,6 +188,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         blobs,
         images,
         builder,
+        logs,
         backups,
         discovery,
         ingress,

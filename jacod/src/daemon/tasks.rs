@@ -63,6 +63,7 @@ impl Built {
         crate::files::spawn(&self.supervisor, &store, &self.runtime, &self.blobs);
         crate::images::spawn(&self.supervisor, &store, &self.runtime, &self.images);
         crate::builds::spawn(&self.supervisor, &self.builder);
+        crate::stored_logs::spawn(&self.supervisor, &self.logs);
         if let Some(backups) = &self.backups {
             crate::backups::spawn(&self.supervisor, backups);
         }

@@ -64,6 +64,7 @@ Deploy/GetRoute         yes    yes    yes      yes   -    -        yes
 Deploy/GetRoutes        yes    yes    yes      yes   -    -        yes
 Deploy/History          yes    yes    yes      yes   -    -        yes
 Deploy/Logs             yes    yes    yes      yes   -    -        -
+Deploy/PurgeLogs        yes    -      -        yes   -    -        -
 Deploy/Rollback         yes    -      yes      yes   -    -        -
 Deploy/Status           yes    yes    yes      yes   -    -        yes
 Deploy/WatchStatus      yes    yes    yes      yes   -    -        yes
@@ -80,6 +81,7 @@ Internal/BuiltImage     -      -      -        -     -    -        -
 Internal/CommandVolume  -      -      -        -     -    -        -
 Internal/ComposeVolumes -      -      -        -     -    -        -
 Internal/ConfirmNode    -      -      -        -     -    -        -
+Internal/CopyLogs       -      -      -        -     -    -        -
 Internal/Diagnose       -      -      -        -     -    -        -
 Internal/Exec           -      -      -        -     -    -        -
 Internal/FetchBlobs     -      -      -        -     -    -        -
@@ -92,6 +94,7 @@ Internal/NodeStatus     -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
 Internal/PruneImages    -      -      -        -     -    -        -
+Internal/PurgeLogs      -      -      -        -     -    -        -
 Internal/ReadBlob       -      -      -        -     -    -        -
 Internal/ReadImageBlob  -      -      -        -     -    -        -
 Internal/ReceiveVolume  -      -      -        -     -    -        -
@@ -99,6 +102,7 @@ Internal/Relocate       -      -      -        -     -    -        -
 Internal/Replicas       -      -      -        -     -    -        -
 Internal/RoutesApplied  -      -      -        -     -    -        -
 Internal/RunBackupTask  -      -      -        -     -    -        -
+Internal/SearchLogs     -      -      -        -     -    -        -
 Internal/ServeRepository -      -      -        -     -    -        -
 Internal/Session        -      -      -        -     -    -        -
 Internal/SetLogLevel    -      -      -        -     -    -        -
@@ -361,6 +365,7 @@ fn every_call_that_writes_needs_a_majority() {
         "Deploy/ChangeServices",
         "Deploy/Delete",
         "Deploy/Exec",
+        "Deploy/PurgeLogs",
         "Deploy/Rollback",
         "Images/Export",
         "Images/Prune",

@@ -25,7 +25,7 @@ impl FakeDaemon {
             return Box::pin(std::future::ready(Err(error)));
         }
         self.requests.lock().unwrap().push(format!("{} in {}", command.start.command.join(" "), container));
-        let running = Running(self.readings.clone());
+        let running = Running(self.running.clone());
         running.0.fetch_add(1, Ordering::Relaxed);
         let echo = messages.filter_map(|message| async move {
             let Some(v1::exec_request::Message::Input(bytes)) = message.message else { return None };
@@ -237,7 +237,7 @@ async fn the_command_of_a_revoked_caller_ends_although_the_caller_reads_nothing(
     while let Ok(sent) = tokio::time::timeout(Duration::from_millis(300), sender.send(input(vec![7; 32 << 10]))).await {
         sent.unwrap();
     }
-    let running = || server.fake.readings.load(Ordering::Relaxed);
+    let running = || server.fake.running.load(Ordering::Relaxed);
     assert_eq!(running(), 1);
     server.revoke("eve");
     jaco_testkit::eventually("the command ends", async || running() == 0).await;

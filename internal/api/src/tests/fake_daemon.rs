@@ -13,8 +13,8 @@ pub(super) struct FakeDaemon {
     pub(super) store: Option<Arc<MemoryStore>>,
     pub(super) level: Mutex<String>,
     pub(super) applies: AtomicU64,
-    /// Readings of the log `twice`; in tests of commands, how many of these run.
-    pub(super) readings: Arc<AtomicU64>,
+    /// How many commands run.
+    pub(super) running: Arc<AtomicU64>,
     /// Time since the node was in contact with a majority.
     pub(super) silence_ms: AtomicU64,
     /// The address of the node that this machine is a copy of.
@@ -28,6 +28,8 @@ pub(super) struct FakeDaemon {
     pub(super) of_compose: Mutex<Vec<v1::ComposeVolume>>,
     /// The projects that have containers from each folder.
     pub(super) compose_folders: Mutex<std::collections::BTreeMap<String, std::collections::BTreeSet<String>>>,
+    /// Has the stored logs.
+    pub(super) folder: std::sync::OnceLock<tempfile::TempDir>,
     /// The requests to other nodes with their names; in tests of commands, the commands.
     pub(super) requests: Mutex<Vec<String>>,
 }
@@ -86,16 +88,6 @@ impl OtherNodes for FakeDaemon {
         Box::pin(async move {
             self.reply(path, node, &()).map(|_| Box::pin(futures_util::stream::empty()) as Answers<Bytes>)
         })
-    }
-
-    fn logs(
-        &self,
-        _: Node,
-        container_id: String,
-        options: LogOptions,
-        lines: mpsc::Sender<ReplicaLogLine>,
-    ) -> BoxFuture<'_, Result<(), UserError>> {
-        Containers::logs(self, container_id, options, lines)
     }
 
     fn exec(
@@ -245,41 +237,6 @@ impl Containers for FakeDaemon {
         messages: ExecMessages,
     ) -> BoxFuture<'_, Result<AnswerStream<v1::ExecResponse>, UserError>> {
         self.echo(&command, messages)
-    }
-
-    fn logs(
-        &self,
-        container_id: String,
-        options: LogOptions,
-        lines: mpsc::Sender<ReplicaLogLine>,
-    ) -> BoxFuture<'_, Result<(), UserError>> {
-        let readings = self.readings.clone();
-        Box::pin(async move {
-            if container_id.starts_with("broken") {
-                return Err(UserError::new(ErrorCode::DockerError, "no such container"));
-            }
-            if container_id == "endless" {
-                let line = ReplicaLogLine { stream: "stdout", ts_ms: 9, line: "again".to_owned() };
-                while lines.send(line.clone()).await.is_ok() {}
-                return Ok(());
-            }
-            if container_id == "twice" {
-                // Acts like a container that is started again and again: each reading has one more line than the last.
-                let starts = readings.fetch_add(1, Ordering::Relaxed) + 1;
-                for start in 1..=starts {
-                    let line = ReplicaLogLine { stream: "stdout", ts_ms: start, line: format!("life {start}") };
-                    let _ = lines.send(line).await;
-                }
-                return Ok(());
-            }
-            let line = ReplicaLogLine { stream: "stdout", ts_ms: 9, line: format!("from {container_id}") };
-            // A receiver that is gone ends the reading, as in the real source.
-            let _ = lines.send(line).await;
-            if options.follow {
-                lines.closed().await;
-            }
-            Ok(())
-        })
     }
 }
 

@@ -187,7 +187,7 @@ async fn a_command_for_another_node_ends_when_its_answers_are_dropped() {
     let port = NodePort::start().await;
     super::exec::deploy(&port.store, "shop", &["web"], ReplicaState::Running);
     let members = jaco_client::NodeClient::new(port.connector(2));
-    let running = || port.fake.readings.load(Ordering::Relaxed);
+    let running = || port.fake.running.load(Ordering::Relaxed);
     // More commands than the connections that one node may have here.
     for number in 0..PortLimits::default().per_identity + 1 {
         let start = v1::NodeExecStart {

@@ -38,8 +38,8 @@ impl NodeClient {
         question: Bytes,
         deadline: Duration,
     ) -> Result<Bytes, NodeCallError> {
-        let purpose =
-            if [v1::BlobPiece::PATH, v1::BlobList::PATH].contains(&path) { Purpose::Blobs } else { Purpose::Control };
+        let is_bulk = [v1::BlobPiece::PATH, v1::BlobList::PATH, v1::CopyLogsRequest::PATH].contains(&path);
+        let purpose = if is_bulk { Purpose::Blobs } else { Purpose::Control };
         let channel = self.shared(node, address, purpose)?.channel;
         let call = async {
             ready(channel).await?.unary(Request::new(question), PathAndQuery::from_static(path), Encoded).await

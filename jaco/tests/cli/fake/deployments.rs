@@ -109,6 +109,15 @@ impl Deploy for Service {
         crate::exec::answer(&self.0, request.into_inner()).await.map(Response::new)
     }
 
+    /// The node n2 is away for the deployment `blog`.
+    async fn purge_logs(&self, request: Request<PurgeLogsRequest>) -> Result<Response<PurgeLogsResponse>, Status> {
+        let request = request.into_inner();
+        let purged = PurgedLogs { hostname: "n1".into(), lines: request.texts.len() as u64, ..Default::default() };
+        let away = PurgedLogs { hostname: "n2".into(), error: "n2 does not answer".into(), ..Default::default() };
+        let nodes = [purged].into_iter().chain((request.deployment == "blog").then_some(away)).collect();
+        Ok(Response::new(PurgeLogsResponse { nodes }))
+    }
+
     async fn logs(&self, request: Request<LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
         let request = request.into_inner();
         let (follow, deployment) = (request.follow, request.deployment.clone());

@@ -1,0 +1,125 @@
+//! Connects the stored logs with the engine, the runtime and the other nodes, and runs their tasks.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_logs::{Answers, Logs, Options, Parts, Peers, Reading, Space};
+use jaco_proto::v1;
+use jaco_runtime::{DockerEngine, LogOptions, StoredLogs};
+use jaco_state::{BoxFuture, Clock, Store};
+use jaco_task::{Backoff, OnExit, Supervisor, TaskContext};
+use jaco_types::{ErrorCode, LogLine, LoggedContainer, Node, NodeId, UserError};
+
+use crate::config::Config;
+use crate::other_nodes::OtherDaemons;
+
+pub(crate) const LOG_TASKS: [&str; 3] = ["logs", "log-copies", "log-limits"];
+const COPY_DEADLINE: Duration = Duration::from_secs(5);
+
+pub(crate) fn build(
+    config: &Config,
+    node: NodeId,
+    store: &Arc<dyn Store>,
+    clock: &Arc<dyn Clock>,
+    others: OtherDaemons,
+) -> Logs {
+    let folder = config.data_dir.join("logs");
+    let options = Options {
+        folder: folder.clone(),
+        quota_bytes: config.log_quota,
+        retention: config.log_retention,
+        space: Arc::new(move || space_at(&folder)),
+    };
+    Logs::new(Parts {
+        node,
+        hostname: config.hostname.clone(),
+        store: Arc::clone(store),
+        clock: Arc::clone(clock),
+        engine: Arc::new(OwnEngine { engine: config.engine(), store: Arc::clone(store) }),
+        peers: Arc::new(others),
+        options,
+    })
+}
+
+/// A disk that cannot be measured is no reason to delete lines.
+fn space_at(folder: &Path) -> Space {
+    let Some(disk) = folder.ancestors().find_map(|folder| rustix::fs::statvfs(folder).ok()) else {
+        return Space { free: u64::MAX, reserve: 0 };
+    };
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
+    Space { free: bytes(disk.f_bavail), reserve: crate::data_dir::reserve(bytes(disk.f_blocks)) }
+}
+
+pub(crate) fn spawn(supervisor: &Supervisor, logs: &Logs) {
+    type Task = fn(&Logs) -> BoxFuture<'_, Result<(), UserError>>;
+    let tasks: [Task; 3] = [
+        |logs| Box::pin(logs.collect()),
+        |logs| {
+            Box::pin(async {
+                logs.send_copies().await;
+                Ok(())
+            })
+        },
+        |logs| Box::pin(logs.keep_limits()),
+    ];
+    for (name, task) in LOG_TASKS.into_iter().zip(tasks) {
+        let logs = logs.clone();
+        supervisor.spawn_service(name, OnExit::Restart(Backoff::default()), move |context: TaskContext| {
+            let logs = logs.clone();
+            async move { context.shutdown.run_until_cancelled(task(&logs)).await.unwrap_or(Ok(())) }
+        });
+    }
+}
+
+/// The logs as the runtime needs them.
+pub(crate) struct OwnLogs(pub(crate) Logs);
+
+impl StoredLogs for OwnLogs {
+    fn follow(&self, containers: Vec<LoggedContainer>) {
+        self.0.follow(containers);
+    }
+
+    fn read_to_end<'a>(&'a self, container: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(self.0.read_to_end(container))
+    }
+}
+
+struct OwnEngine {
+    engine: Arc<DockerEngine>,
+    store: Arc<dyn Store>,
+}
+
+impl jaco_logs::Engine for OwnEngine {
+    fn read(&self, container: &str, reading: Reading) -> Answers<LogLine> {
+        let options = LogOptions {
+            follow: reading.follow,
+            since: reading.since_ms.map(|since_ms| since_ms / 1000),
+            tail: reading.tail.map(u64::from),
+        };
+        let lines = jaco_runtime::read_log(self.engine.clone(), Arc::clone(&self.store), container.to_owned(), options);
+        lines.map_err(|error| UserError::new(ErrorCode::DockerError, error.to_string())).boxed()
+    }
+}
+
+impl Peers for OtherDaemons {
+    fn search(&self, node: &Node, request: v1::NodeLogSearch) -> Answers<v1::LogsResponse> {
+        let (others, node) = (self.clone(), node.clone());
+        let opened = async move { jaco_api::open(&others, &node, stream::iter([request]).boxed()).await };
+        stream::once(opened).try_flatten().boxed()
+    }
+
+    fn read_engine(&self, node: &Node, request: v1::NodeLogsRequest) -> Answers<v1::LogsResponse> {
+        let (others, node) = (self.clone(), node.clone());
+        stream::once(async move { others.engine_log(&node, request).await }).try_flatten().boxed()
+    }
+
+    fn copy<'a>(
+        &'a self,
+        node: &'a Node,
+        request: v1::CopyLogsRequest,
+    ) -> BoxFuture<'a, Result<v1::LogCursor, UserError>> {
+        Box::pin(jaco_api::ask(self, node, request, COPY_DEADLINE))
+    }
+}
