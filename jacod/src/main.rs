@@ -13,6 +13,7 @@ mod daemon;
 mod data_dir;
 mod demand;
 mod diagnostics;
+mod failed_requests;
 mod fencing;
 mod files;
 mod images;

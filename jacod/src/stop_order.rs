@@ -18,6 +18,7 @@ pub(crate) const API_TLS: &str = "api-tls";
 pub(crate) const AUTHORITY: &str = "certificate-authority";
 pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DEMAND: &str = "demand";
+pub(crate) const FAILED_REQUESTS: &str = "failed-requests";
 pub(crate) const FREED_MEMORY: &str = "freed-memory";
 pub(crate) const SESSION: &str = "session";
 pub(crate) const STORE: &str = "store";
@@ -28,7 +29,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     LEADER_LOOPS,
     // Tasks that take requests stop before those that carry them out.
     &[API, API_TLS],
-    &[BACKUPS, DEMAND, UPGRADES, FREED_MEMORY],
+    &[BACKUPS, DEMAND, UPGRADES, FREED_MEMORY, FAILED_REQUESTS],
     &crate::files::FILE_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
     // After the runtime, whose pulls would else fail and be reported, and whose removals wait for the last lines of a log.

@@ -3,6 +3,7 @@
 //! The node that builds checks the rights again, as the first node's copy of the store may be old.
 
 pub(crate) mod images;
+mod output;
 
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream};
@@ -12,7 +13,7 @@ use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{self, builds_server};
 use jaco_proto::{from_status, to_status};
 use jaco_state::{Transaction, View};
-use jaco_types::{BuildNetwork, DeploymentName, ErrorCode, Node, RegistryCredential, UserError};
+use jaco_types::{BuildNetwork, DeploymentName, ErrorCode, Node, RegistryCredential, ServiceName, UserError};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Streaming};
@@ -58,7 +59,7 @@ impl Api {
         audit.audit("build", [("deployment", start.deployment.as_str()), ("service", &start.service), ("host", host)]);
         self.parts().store.propose(audit).await.map_err(|error| error.user_error())?;
         let events = if node.id == self.parts().node {
-            self.start_build(&view, job, messages)?
+            self.start_build(&view, job, &start.service, messages)?
         } else {
             let request = Some(v1::BuildRequest { message: Some(Message::Start(start)) });
             let first = v1::NodeBuildRequest { identity: caller.name.to_string(), request };
@@ -78,8 +79,10 @@ impl Api {
     ) -> Result<AnswerStream<v1::BuildEvent>, UserError> {
         let mut requests = tokio_stream::StreamExt::map_while(requests, Result::ok).boxed();
         let first = requests.next().await.unwrap_or_default();
-        let (view, job) = self.permit_build(&first.identity, &start_of(first.request)?).await?;
-        self.start_build(&view, job, requests.map(|message| message.request.unwrap_or_default()).boxed()).map(to_wire)
+        let start = start_of(first.request)?;
+        let (view, job) = self.permit_build(&first.identity, &start).await?;
+        let messages = requests.map(|message| message.request.unwrap_or_default()).boxed();
+        self.start_build(&view, job, &start.service, messages).map(to_wire)
     }
 
     /// Returns the job without logins, and the view by which the operator may have it built.
@@ -138,7 +141,14 @@ impl Api {
         choose(&join_all(answers).await, &job.architecture)
     }
 
-    fn start_build(&self, view: &View, mut job: Job, messages: Messages) -> Result<Answers<v1::BuildEvent>, UserError> {
+    fn start_build(
+        &self,
+        view: &View,
+        mut job: Job,
+        service: &str,
+        messages: Messages,
+    ) -> Result<Answers<v1::BuildEvent>, UserError> {
+        let (deployment, service) = (job.deployment.clone(), ServiceName::new(service)?);
         for login in view.list::<RegistryCredential>() {
             let password = self.parts().deployments.open_password(view, login)?;
             job.logins.push(Login { registry: login.registry.clone(), username: login.username.clone(), password });
@@ -158,7 +168,7 @@ impl Api {
             // The client may have gone.
             drop(events.send(built.map_err(|error| error.with("host", &parts.hostname))).await);
         });
-        Ok(ReceiverStream::new(answers).boxed())
+        Ok(self.storing_output(deployment, service, ReceiverStream::new(answers).boxed()))
     }
 }
 

@@ -26,6 +26,7 @@
 mod access_log;
 mod client;
 mod clock;
+mod failed_requests;
 mod limits;
 mod listen;
 mod options;
@@ -41,6 +42,7 @@ mod upstream;
 mod worker;
 
 pub use access_log::AccessLogOptions;
+pub use failed_requests::FailedRequest;
 pub use limits::Limits;
 pub use listen::{HttpListener, Scheme};
 pub use options::Options;

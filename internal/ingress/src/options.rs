@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use jaco_identity::SealSecretKey;
 
 use crate::access_log::AccessLogOptions;
+use crate::failed_requests::FailedRequest;
 use crate::limits::Limits;
 use crate::listen::HttpListener;
 use crate::ports::{NoKeeper, PortKeeper, PortSocket};
@@ -24,6 +25,8 @@ pub struct Options {
     pub trusted_proxies: Vec<IpNet>,
     /// `None`: requests are not logged.
     pub access_log: Option<AccessLogOptions>,
+    /// Gets the requests that have failed. No request waits for it.
+    pub failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
     /// Opens the secrets in the store; `None` while the node belongs to no cluster.
     pub unseal: Option<Arc<dyn Unseal>>,
     /// Seals the secrets in `cache_file`; `None`: they are not cached.
@@ -51,6 +54,7 @@ impl Options {
             https: Vec::new(),
             trusted_proxies: Vec::new(),
             access_log: None,
+            failed_requests: None,
             unseal: None,
             cache_key: None,
             workers: 2,

@@ -18,6 +18,7 @@ use crate::upstream::body::RequestBody;
 use attempt::Answer;
 use compress::Encoder;
 use exchange::Exchange;
+use failure::Failure;
 use origin::Origin;
 use outbound::{Outbound, Recipient};
 use reply::Refusal;
@@ -30,6 +31,7 @@ mod attempt;
 mod basic_auth;
 mod compress;
 pub(crate) mod exchange;
+mod failure;
 mod forward_auth;
 mod headers;
 mod origin;
@@ -91,19 +93,25 @@ async fn route(
         }
         destination.route(&table)?
     };
-    let routed = Routed { client, origin, destination, route: tally.set_route(route) };
+    let (began, method) = (tally.began, request.method().clone());
+    let routed =
+        Routed { client, origin, destination, route: tally.set_route(route), last_upstream: Default::default() };
     let outcome = match answer_without_replica(&routed, &path) {
         Some(outcome) => outcome,
         None => forward(&routed, path, request, upload, exchange).await,
     };
+    let is_refused = outcome.is_err();
     let mut response = outcome.unwrap_or_else(Refusal::response);
+    if response.status().is_server_error() {
+        failure::tell(&routed, Failure { method: &method, began, status: response.status(), is_refused });
+    }
     routed.route.response_headers.apply(response.headers_mut());
     Ok(response)
 }
 
 /// The redirects and refusals that depend on neither the request's fields nor its body.
 fn answer_without_replica(routed: &Routed<'_>, path: &PathAndQuery) -> Option<Outcome> {
-    let Routed { client, origin, destination, route } = routed;
+    let Routed { client, origin, destination, route, .. } = routed;
     let shared = &client.worker.shared;
     if destination.needs_https(route, origin.scheme) {
         return Some(reply::redirect(StatusCode::PERMANENT_REDIRECT, destination.https_url(shared.https_port)));
@@ -192,7 +200,7 @@ fn check_size(
 
 /// Turns the client's header fields into those for a replica. Returns the client's side of an upgrade, if it asks for one.
 fn prepare_head(routed: &Routed<'_>, request: &mut Request<RequestBody>) -> Option<OnUpgrade> {
-    let Routed { client, origin, destination, route } = routed;
+    let Routed { client, origin, destination, route, .. } = routed;
     let upgradable = request.version() == Version::HTTP_11 && request.body().is_end_stream();
     let switch = headers::clean_request(request.headers_mut(), upgradable);
     if !route.controlled_fields.is_empty() {

@@ -265,6 +265,11 @@ impl UpstreamSet {
         InFlightGuard::take(self.upstreams.iter().find(|upstream| upstream.id == id && upstream.is_usable(now_ms))?)
     }
 
+    /// The engine id of the container of an upstream.
+    pub(crate) fn container_of(&self, id: u64) -> Option<String> {
+        self.upstreams.iter().find(|upstream| upstream.id == id).map(|upstream| upstream.key.container.clone())
+    }
+
     pub(crate) fn contains(&self, upstream: &Arc<Upstream>) -> bool {
         self.upstreams.iter().any(|own| Arc::ptr_eq(own, upstream))
     }

@@ -41,7 +41,8 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let node = jaco_identity::load_or_create_node_id(&config.data_dir, rand::random())?;
     let trust = Trust::load(&config.data_dir)?;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-    let ingress = Arc::new(build_ingress(process, node, trust.as_ref())?);
+    let (failures, failed_requests) = crate::failed_requests::queue();
+    let ingress = Arc::new(build_ingress(process, node, trust.as_ref(), failures)?);
     let commits = CommitLatency::new();
     let applies = ApplyDuration::new();
     let revocations = Revocations::new();
@@ -189,6 +190,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         images,
         builder,
         logs,
+        failed_requests,
         backups,
         discovery,
         ingress,
@@ -245,7 +247,12 @@ fn reserved_ports(config: &Config) -> Vec<u16> {
         .collect()
 }
 
-fn build_ingress(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> anyhow::Result<Ingress> {
+fn build_ingress(
+    process: &mut Process,
+    node: NodeId,
+    trust: Option<&Trust>,
+    failures: tokio::sync::mpsc::Sender<jaco_ingress::FailedRequest>,
+) -> anyhow::Result<Ingress> {
     let config = &process.config;
     if trust.is_none() && process.http.is_empty() {
         crate::listeners::check_ingress_ports(config)?;
@@ -270,6 +277,7 @@ fn build_ingress(process: &mut Process, node: NodeId, trust: Option<&Trust>) -> 
         https: listeners(&mut process.https, config.https_addr),
         trusted_proxies: config.trusted_proxies.clone(),
         access_log: config.access_log.clone(),
+        failed_requests: Some(failures),
         unseal: trust.map(|trust| Arc::new(NodeKey(Sealing::new(node, trust.seal_key.clone()))) as _),
         cache_key: trust.map(|trust| trust.seal_key.clone()),
         cache_file: Some(config.data_dir.join("ingress/cache/routes.json")),

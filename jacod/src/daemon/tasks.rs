@@ -64,6 +64,7 @@ impl Built {
         crate::images::spawn(&self.supervisor, &store, &self.runtime, &self.images);
         crate::builds::spawn(&self.supervisor, &self.builder);
         crate::stored_logs::spawn(&self.supervisor, &self.logs);
+        crate::failed_requests::spawn(&self.supervisor, &store, &self.logs, &self.failed_requests);
         if let Some(backups) = &self.backups {
             crate::backups::spawn(&self.supervisor, backups);
         }

@@ -92,6 +92,9 @@ impl<'a> Outbound<'a> {
                 Some(target) => target,
                 None => Box::pin(self.hold()).await?,
             };
+            if matches!(self.recipient, Recipient::Service { .. }) {
+                self.routed.last_upstream.store(target.upstream().id, Relaxed);
+            }
             // HTTP/2 has no upgrades. Most servers with h2c take them over HTTP/1.1 on the same port.
             let tries_upgrade =
                 target.upstream().key.protocol == UpstreamProtocol::H2c && request.headers().contains_key(UPGRADE);

@@ -24,6 +24,8 @@ pub(super) struct Routed<'a> {
     pub(super) origin: Origin,
     pub(super) destination: Destination,
     pub(super) route: &'a LiveRoute,
+    /// The id of the upstream of the route's service that was tried last; 0 before the first.
+    pub(super) last_upstream: std::sync::atomic::AtomicU64,
 }
 
 /// What a request asks for.

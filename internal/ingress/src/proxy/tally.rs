@@ -10,7 +10,8 @@ use crate::routes::live_route::LiveRoute;
 /// Counts a request when this is dropped.
 pub(crate) struct Tally {
     client: Arc<ClientConnection>,
-    began: u64,
+    /// Microseconds of the ingress' clock.
+    pub(super) began: u64,
     line: Option<Box<Line>>,
     route: Option<Arc<LiveRoute>>,
     pub(crate) status: u16,

@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use jaco_types::secret::SecretText;
-use jaco_types::{HeaderChanges, RouteOptions, RouteTls};
+use jaco_types::{DeploymentName, HeaderChanges, RouteOptions, RouteTls, ServiceName};
 
+use crate::failed_requests::Throttle;
 use crate::routes::table::{RouteRule, Table};
 use crate::short_hash::short_hash;
 use crate::stats::RouteCounters;
@@ -15,6 +16,8 @@ use crate::upstream::UpstreamSet;
 
 pub(crate) struct LiveRoute {
     pub(crate) state: Arc<RouteState>,
+    pub(crate) deployment: DeploymentName,
+    pub(crate) service: ServiceName,
     pub(crate) tls: RouteTls,
     pub(crate) https_only: bool,
     pub(crate) options: RouteOptions,
@@ -41,6 +44,7 @@ pub(crate) struct RouteState {
     pub(crate) logins: Mutex<HashMap<String, [u8; 32]>>,
     /// Held while a password of this route waits for its check, so that a flood on one route delays the others by one check at most.
     pub(crate) password_queue: tokio::sync::Mutex<()>,
+    pub(crate) failures: Throttle,
 }
 
 impl RouteState {
@@ -52,6 +56,7 @@ impl RouteState {
             counters,
             logins: Mutex::default(),
             password_queue: tokio::sync::Mutex::default(),
+            failures: Throttle::default(),
         }
     }
 }
@@ -68,8 +73,11 @@ impl LiveRoute {
         let options = opened.unwrap_or(&rule.options).clone();
         let copied = options.forward_auth.iter().flat_map(|auth| &auth.copy_headers);
         let controlled = options.request_headers.set.keys().chain(&options.request_headers.remove).chain(copied);
+        let backend = table.backends.get(rule.backend)?;
         Some(LiveRoute {
             state,
+            deployment: backend.deployment.clone(),
+            service: backend.service.clone(),
             tls: rule.tls,
             https_only: rule.https_only,
             lacks_secrets: options.has_secrets() && opened.is_none(),

@@ -249,3 +249,27 @@ async fn fields_with_underscores_arrive_unless_they_spell_one_that_the_route_con
     let seen = reply.text();
     assert!(seen.contains("api_key: k\n") && seen.contains("x-tenant: a\n") && !seen.contains("forged"), "{seen}");
 }
+
+#[tokio::test]
+async fn a_failed_request_is_told_with_its_container_and_without_its_query() {
+    let status = |request: http::Request<_>| {
+        let status = if request.uri().path() == "/bad" { 500 } else { 404 };
+        async move { Response::builder().status(status).body(empty()).unwrap() }
+    };
+    let (replica, dead, (sender, mut failed)) =
+        (Replica::start(status).await, dead_address().await, tokio::sync::mpsc::channel(9));
+    let ingress = Ingress::start(Options { failed_requests: Some(sender), ..options() }).unwrap();
+    for (replicas, status, is_from_container) in
+        [(&[replica.address][..], 500, true), (&[dead], 502, false), (&[], 503, false)]
+    {
+        ingress.apply(&table(replicas));
+        if is_from_container {
+            assert_eq!(ask(ingress.addresses()[0], "/missing", &[]).await.status, 404);
+        }
+        assert_eq!(ask(ingress.addresses()[0], "/bad?token", &[]).await.status, status);
+        let told = failed.try_recv().unwrap();
+        assert_eq!((told.route.as_str(), told.method.as_str(), told.path.as_str()), ("a.example", "GET", "/bad"));
+        let tried = replicas.first().copied().map(container);
+        assert_eq!((told.status, told.is_from_container, told.container), (status, is_from_container, tried));
+    }
+}

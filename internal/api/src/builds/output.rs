@@ -1,0 +1,49 @@
+//! Stores the output of a build among the logs of its service.
+
+use futures_util::{StreamExt, stream};
+use jaco_logs::Subject;
+use jaco_proto::v1;
+use jaco_proto::v1::build_event::Event;
+use jaco_types::{DeploymentName, LogLine, LogStream, ServiceName, UserError};
+
+use crate::Api;
+use crate::daemon::Answers;
+
+const LINES_AT_ONCE: usize = 16;
+
+impl Api {
+    /// The same events. Each line is stored before it is passed on.
+    pub(super) fn storing_output(
+        &self,
+        deployment: DeploymentName,
+        service: ServiceName,
+        events: Answers<v1::BuildEvent>,
+    ) -> Answers<v1::BuildEvent> {
+        let api = self.clone();
+        let store = move |events: Vec<Result<v1::BuildEvent, UserError>>| {
+            let subject =
+                Subject { deployment: deployment.clone(), service: service.clone(), replica: None, revision: 0 };
+            let (logs, time_ns) = (api.parts().logs.clone(), api.now_ms().saturating_mul(1_000_000));
+            let lines = events
+                .iter()
+                .filter_map(text_of)
+                .map(|text| LogLine { time_ns, stream: LogStream::Build, text })
+                .collect();
+            async move {
+                if let Err(error) = logs.record(subject, lines).await {
+                    tracing::debug!(%error, "the output of a build is not stored");
+                }
+                stream::iter(events)
+            }
+        };
+        events.ready_chunks(LINES_AT_ONCE).then(store).flatten().boxed()
+    }
+}
+
+fn text_of(event: &Result<v1::BuildEvent, UserError>) -> Option<String> {
+    match event.as_ref().map(|event| event.event.as_ref()) {
+        Ok(Some(Event::Output(line))) => Some(line.clone()),
+        Ok(Some(Event::Waiting(_) | Event::Ready(_) | Event::Wanted(_) | Event::Built(_)) | None) => None,
+        Err(error) => Some(format!("Error: {}", error.message)),
+    }
+}
