@@ -89,7 +89,7 @@ pub enum Command {
     /// Delete a deployment; its volumes stay.
     #[command(alias = "down")]
     Delete(delete::Arguments),
-    /// What a deployment, a service or a replica prints.
+    /// What a deployment, a service or a replica has printed.
     Logs(logs::Arguments),
     /// Run a command in a container, wherever it is.
     Exec(exec::Arguments),
@@ -176,7 +176,11 @@ pub fn write_manual(directory: &std::path::Path) -> std::io::Result<()> {
 
 /// Parses a whole command line. Its first word is the program's name.
 pub fn parse(arguments: &[OsString]) -> Result<Cli, ParseEnd> {
-    let parsed = definition().try_get_matches_from(backup::destination_as_file(&brief_help(arguments)));
+    let words = backup::destination_as_file(&brief_help(arguments));
+    let parsed = definition().try_get_matches_from(&words).or_else(|error| {
+        let other_reading = logs::purge_as_deployment(&words).filter(|_| error.kind() != ErrorKind::DisplayHelp);
+        other_reading.and_then(|words| definition().try_get_matches_from(words).ok()).ok_or(error)
+    });
     parsed.and_then(|matches| Cli::from_arg_matches(&matches)).map_err(|error| match error.kind() {
         ErrorKind::DisplayHelp => ParseEnd::Print(error.render().to_string()),
         ErrorKind::DisplayVersion => ParseEnd::Print(format!("{VERSION}\n")),

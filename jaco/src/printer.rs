@@ -98,13 +98,21 @@ impl<W: Write> Printer<W> {
 
     /// Prints one item of an endless list. Each item is a line of text or JSON; YAML documents are separated by `---`.
     pub fn item<V: Printable>(&mut self, view: &V) -> Result<(), Failure> {
+        self.items(std::slice::from_ref(view))
+    }
+
+    /// Prints several items with one write.
+    pub fn items<V: Printable>(&mut self, views: &[V]) -> Result<(), Failure> {
         self.is_stale();
-        let text = match self.format {
-            Format::Table => self.screen.as_ref().map_or_else(|| view.table(), |screen| view.on_screen(screen)),
-            Format::Json => json_line(view, false)?,
-            Format::Yaml => self.separated(&yaml(view, false)?),
-        };
-        self.items += 1;
+        let mut text = String::new();
+        for view in views {
+            text += &match self.format {
+                Format::Table => self.screen.as_ref().map_or_else(|| view.table(), |screen| view.on_screen(screen)),
+                Format::Json => json_line(view, false)?,
+                Format::Yaml => self.separated(&yaml(view, false)?),
+            };
+            self.items += 1;
+        }
         self.write(&text)
     }
 

@@ -56,7 +56,7 @@ pub async fn read_value(file: Option<std::path::PathBuf>, prompt: &'static str) 
     };
     match crate::blocking::in_thread(read).await? {
         Ok(value) if value.is_empty() => {
-            Err(UserError::new(ErrorCode::Usage, "the value is empty, so nothing was stored"))
+            Err(UserError::new(ErrorCode::Usage, "the value is empty, so nothing was changed"))
         }
         read => read.map_err(|error| {
             UserError::new(

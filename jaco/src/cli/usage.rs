@@ -49,6 +49,10 @@ pub fn explain(error: &clap::Error, arguments: &[OsString], deployment_here: &dy
                 one_word_too_many(&command, &word, arguments, &usage)
             }
         }),
+        // A command with both an argument and subcommands takes a further word for one of those.
+        ErrorKind::ArgumentConflict if usage.contains("/SERVICE") => {
+            first(ContextKind::InvalidSubcommand).map(|word| one_word_too_many(&command, &word, arguments, &usage))
+        }
         ErrorKind::MissingRequiredArgument => {
             error.get(ContextKind::InvalidArg).map(|missing| missing_words(&command, &values(missing), deployment_here))
         }
@@ -103,6 +107,10 @@ fn unknown_option(command: &str, word: &str, suggestion: Option<String>) -> Stri
 /// Explains a word that the command has no argument for. Often it is a service, which must
 /// follow its deployment after a slash.
 fn one_word_too_many(command: &str, word: &str, arguments: &[OsString], usage: &str) -> String {
+    // The word may be the secret.
+    if command == "jaco logs purge" {
+        return format!("`{command}` takes its text from a prompt, a pipe or --file, never from an argument");
+    }
     let place = arguments.iter().position(|argument| argument == word).unwrap_or_default();
     let before = place.checked_sub(1).and_then(|before| arguments[before].to_str()).unwrap_or_default();
     let way_out = if usage.contains("/SERVICE") && !before.is_empty() && !before.contains(['/', '-']) {

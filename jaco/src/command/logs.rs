@@ -1,103 +1,202 @@
-//! `logs`: prints what containers print, and follows it with `-f`.
+//! `logs`: prints and searches what containers have printed, and follows it with `-f`.
 
-use std::collections::BTreeMap;
-use std::io::IsTerminal;
+mod lines;
+mod purge;
+
+use std::ffi::OsString;
 use std::time::Duration;
 
-use clap::Args;
-use jaco_client::{Client, Deadline, Events};
-use jaco_proto::v1::{GetReplicasRequest, LogsRequest, LogsResponse, Replica, logs_response};
+use clap::{Args, Subcommand, ValueEnum};
+use jaco_proto::v1::{GetReplicasRequest, LogField, LogSearch, LogSource, LogsRequest, Replica};
 use jaco_types::{ErrorCode, UserError};
-use tokio::time::Instant;
 
 use super::{NORMAL, ServiceReference, parse_deployment_or_service};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::printer::StdoutPrinter;
-use crate::resumable_stream::{Resumable, follow_on, is_lost};
-use crate::run_log::{OVERLAP, Printed};
-use crate::text::{duration, one_line, only_colours, parse_duration};
-use crate::view::log::Line;
+use crate::text::{duration, parse_duration, parse_time};
+use lines::{DEFAULT_SINCE, Lines, millis};
 
 /// Arguments of `logs`.
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true, disable_help_subcommand = true)]
 #[command(after_help = "\
 Examples:
-  jaco logs shop -f               all services, and what they print from now on
-  jaco logs shop/web --tail 100   the last 100 lines of each replica
-  jaco logs shop-web-0            one replica")]
+  jaco logs shop -f                 all services, and what they print next
+  jaco logs shop/web --tail 100     the last 100 lines of each replica
+  jaco logs shop --grep Error -t    also of containers and nodes that are gone
+  jaco logs shop --source ingress   the requests that have failed
+  jaco logs shop --since 2h --until 1h --field level=error")]
 pub struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
     /// A deployment, one of its services, or the id of a replica.
-    #[arg(value_name = "DEPLOYMENT[/SERVICE]|REPLICA", value_parser = parse_deployment_or_service)]
-    target: ServiceReference,
+    #[arg(required = true, value_name = "DEPLOYMENT[/SERVICE]|REPLICA", value_parser = parse_deployment_or_service)]
+    target: Option<ServiceReference>,
     /// Go on with new lines.
     #[arg(short, long)]
     follow: bool,
-    /// How far back, for example 30s or 1h30m [default: 5m, with --tail everything].
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
-    since: Option<Duration>,
+    /// From an age such as 1h30m, or a time such as "2026-12-29 14:05" (UTC) [default: 5m; everything with --tail or a search].
+    #[arg(long, value_name = "TIME", value_parser = parse_since)]
+    since: Option<Since>,
+    /// Before an age or a time.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "follow")]
+    until: Option<u64>,
     /// At most this many lines of each replica, from the end.
     #[arg(short = 'n', long, value_name = "N")]
     tail: Option<u32>,
+    /// Only what this revision has printed.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    revision: Option<u64>,
+    /// Only lines with this text.
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+    grep: Option<String>,
+    /// The text is a regular expression.
+    #[arg(short = 'E', long, requires = "grep")]
+    regex: bool,
+    /// The text may be in any case.
+    #[arg(short, long, requires = "grep")]
+    ignore_case: bool,
+    /// Only lines of JSON with this value, such as http.status=500.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_field)]
+    field: Vec<LogField>,
+    /// Whose lines, with commas; ingress has the answers with 5xx [default: containers].
+    #[arg(long, value_enum, value_delimiter = ',')]
+    source: Vec<Source>,
+    /// Begin each line with its time.
+    #[arg(short, long)]
+    timestamps: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Remove a leaked secret, or all lines, from the stored logs.
+    Purge(purge::Arguments),
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Source {
+    Containers,
+    Ingress,
+    Builds,
+}
+
+impl Source {
+    fn to_wire(self) -> LogSource {
+        match self {
+            Source::Containers => LogSource::Containers,
+            Source::Ingress => LogSource::Ingress,
+            Source::Builds => LogSource::Builds,
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Since {
+    /// It is counted on the daemon's clock.
+    Age(Duration),
+    /// Milliseconds since the Unix epoch.
+    Time(u64),
+}
+
+fn parse_since(text: &str) -> Result<Since, String> {
+    parse_duration(text).map(Since::Age).or_else(|_| parse_time(text).map(Since::Time))
+}
+
+fn parse_field(text: &str) -> Result<LogField, String> {
+    let (path, value) = text.split_once('=').filter(|(path, _)| !path.is_empty()).ok_or("write it like level=error")?;
+    Ok(LogField { path: path.to_owned(), value: value.to_owned() })
+}
+
+/// The words of `logs purge …` as a call for the logs of a deployment of that name. It counts if they are no purge.
+pub fn purge_as_deployment(words: &[OsString]) -> Option<Vec<OsString>> {
+    let at = words.windows(2).position(|pair| pair == ["logs", "purge"])? + 1;
+    let mut words = words.to_vec();
+    let name = words.remove(at);
+    words.extend(["--".into(), name]);
+    Some(words)
 }
 
 /// Default deadline without `--follow`.
 const WHOLE: Duration = Duration::from_secs(60);
+/// The same for a search, which may read all that is stored.
+const SEARCH: Duration = Duration::from_secs(600);
+
+impl Arguments {
+    /// Whether it chooses lines in a way that a release without stored logs would ignore.
+    fn is_search(&self) -> bool {
+        let has_time = self.until.is_some() || matches!(self.since, Some(Since::Time(_)));
+        has_time || self.revision.is_some() || self.grep.is_some() || !self.field.is_empty() || !self.source.is_empty()
+    }
+
+    fn request(&self, target: &ServiceReference) -> Result<LogsRequest, UserError> {
+        let (age, from_ms) = match self.since {
+            Some(Since::Age(age)) => (Some(age), None),
+            Some(Since::Time(from_ms)) => (Some(Duration::MAX), Some(from_ms)),
+            None => ((self.tail.is_some() || self.is_search()).then_some(Duration::MAX), None),
+        };
+        let begins_ms = from_ms.or_else(|| age.map(|age| crate::text::now_ms().saturating_sub(millis(age))));
+        if begins_ms.zip(self.until).is_some_and(|(begins_ms, until_ms)| until_ms <= begins_ms) {
+            return Err(UserError::new(
+                ErrorCode::Usage,
+                "--until must be later than --since, as in --since 2h --until 1h",
+            ));
+        }
+        let search = LogSearch {
+            from_ms,
+            until_ms: self.until,
+            revision: self.revision,
+            text: self.grep.clone().unwrap_or_default(),
+            is_expression: self.regex,
+            ignores_case: self.ignore_case,
+            fields: self.field.clone(),
+            includes_removed: self.is_search() || (self.since.is_some() && !self.follow),
+            after: None,
+            sources: self.source.iter().map(|source| source.to_wire().into()).collect(),
+        };
+        Ok(LogsRequest {
+            deployment: target.deployment.clone(),
+            service: target.service.clone(),
+            follow: false,
+            since_ms: age.map(millis),
+            tail: self.tail,
+            replica_id: String::new(),
+            search: Some(search),
+        })
+    }
+}
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    // `--tail` looks back as far as needed, unless `--since` is given, too.
-    let since = arguments.since.or(arguments.tail.map(|_| Duration::MAX));
-    let request = LogsRequest {
-        deployment: arguments.target.deployment.clone(),
-        service: arguments.target.service.clone(),
-        follow: false,
-        since_ms: since.map(millis),
-        tail: arguments.tail,
-        replica_id: String::new(),
-        search: None,
+    let target = match (&arguments.command, &arguments.target) {
+        (Some(Command::Purge(purge)), _) => return purge::run(purge, invocation).await,
+        (None, Some(target)) => target,
+        (None, None) => return Err(UserError::new(ErrorCode::Usage, "name a deployment").into()),
     };
-    let mut lines = Lines::new(request, console::colors_enabled());
+    let mut lines = Lines::new(arguments.request(target)?, console::colors_enabled());
+    (lines.is_search, lines.shows_time) = (arguments.is_search(), arguments.timestamps);
     let client = invocation.connect().await?;
-    let deadline = if arguments.follow { invocation.deadline_if_given() } else { invocation.deadline(WHOLE) };
+    let usual = if arguments.is_search() { SEARCH } else { WHOLE };
+    let deadline = if arguments.follow { invocation.deadline_if_given() } else { invocation.deadline(usual) };
     let mut read = lines.read_whole(&client, deadline, invocation).await;
     if let Err(Failure::Errors(errors)) = &read
         && let [error] = errors.as_slice()
         && error.code == ErrorCode::DeploymentNotFound
-        && arguments.target.service.is_empty()
+        && target.service.is_empty()
     {
         let replicas = client.get_replicas(GetReplicasRequest::default(), invocation.deadline(NORMAL)).await?.replicas;
         lines.request = of_replica(&lines.request, &replicas)?;
         read = lines.read_whole(&client, deadline, invocation).await;
     }
     if arguments.follow {
-        return follow_after(read, lines, &client, invocation, deadline).await;
+        return lines.follow_after(read, &client, invocation, deadline).await;
     }
     read?;
-    if lines.printed.is_empty() && !lines.warned && arguments.tail.is_none() {
-        let since = duration(arguments.since.unwrap_or(DEFAULT_SINCE));
+    if lines.has_said_nothing() && arguments.is_search() {
+        invocation.note("Note: no stored line matches");
+    } else if lines.has_said_nothing() && arguments.tail.is_none() {
+        let since = duration(lines.request.since_ms.map_or(DEFAULT_SINCE, Duration::from_millis));
         invocation.note(&format!("Note: nothing was printed in the last {since}; --tail 100 looks back further"));
     }
     Ok(())
-}
-
-/// Follows the logs after the existing lines were read. If the connection was lost meanwhile,
-/// those lines are requested again.
-async fn follow_after(
-    read: Result<(), Failure>,
-    mut lines: Lines,
-    client: &Client,
-    invocation: &Invocation<'_>,
-    deadline: Deadline,
-) -> Result<(), Failure> {
-    match read {
-        // With `--tail 0` the original request is repeated: a resumed one would also print lines of the last seconds.
-        Ok(()) if lines.request.tail != Some(0) => lines.complete = lines.opened,
-        Ok(()) => {}
-        Err(Failure::Errors(errors)) if errors.iter().all(is_lost) && lines.opened.is_some() => {}
-        Err(failure) => return Err(failure),
-    }
-    lines.request.follow = true;
-    follow_on(&mut lines, client, invocation, deadline).await
 }
 
 /// The request for a single replica, when no deployment has the given name but a replica has.
@@ -117,6 +216,7 @@ fn of_replica(request: &LogsRequest, replicas: &[Replica]) -> Result<LogsRequest
     commands.sort();
     commands.dedup();
     let way_out = match commands.as_slice() {
+        [] if name == "purge" => "a purge needs one, as in `jaco logs purge shop`".to_owned(),
         [] => "`jaco get deployments` lists the deployments".to_owned(),
         commands => format!("for the service: {}", commands.join(", ")),
     };
@@ -124,184 +224,9 @@ fn of_replica(request: &LogsRequest, replicas: &[Replica]) -> Result<LogsRequest
     Err(UserError::new(ErrorCode::DeploymentNotFound, text).with("deployment", name))
 }
 
-fn millis(length: Duration) -> u64 {
-    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Requests log lines, and remembers which ones were printed.
-struct Lines {
-    request: LogsRequest,
-    /// All lines up to this time were printed. A resumed stream begins a little earlier.
-    complete: Option<Instant>,
-    opened: Option<Instant>,
-    printed: Printed,
-    /// Whether the log of a replica could not be read.
-    warned: bool,
-    on_terminal: bool,
-    /// The colour of each replica, on a terminal that shows colours.
-    colours: Option<BTreeMap<String, u8>>,
-}
-
-/// How far back the daemon looks for a request without `since_ms`.
-const DEFAULT_SINCE: Duration = Duration::from_secs(300);
-
-/// Cyan, yellow, green, magenta, blue, and the bright ones; red is for errors.
-const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
-
-impl Lines {
-    fn new(request: LogsRequest, coloured: bool) -> Self {
-        Lines {
-            request,
-            complete: None,
-            opened: None,
-            printed: Printed::default(),
-            warned: false,
-            on_terminal: std::io::stdout().is_terminal(),
-            colours: coloured.then(BTreeMap::new),
-        }
-    }
-
-    /// Prints the existing lines, in the order of time.
-    async fn read_whole(
-        &mut self,
-        client: &Client,
-        deadline: Deadline,
-        invocation: &Invocation<'_>,
-    ) -> Result<(), Failure> {
-        let mut printer = invocation.printer();
-        let mut stream = self.open(client, deadline).await?;
-        loop {
-            let Some(message) = deadline.limit(stream.next()).await else {
-                let length = duration(deadline.length());
-                let text = format!("the logs did not end within {length}; --timeout sets a longer deadline");
-                return Err(UserError::new(ErrorCode::WaitTimeout, text).into());
-            };
-            match message? {
-                None => return Ok(()),
-                Some(message) => self.take(message, &mut printer, invocation)?,
-            }
-        }
-    }
-
-    /// The request for the next stream. After a lost connection it begins where the last stream ended.
-    fn resumed(&self, now: Instant) -> LogsRequest {
-        let mut request = self.request.clone();
-        if let Some(complete) = self.complete {
-            request.since_ms = Some(millis(now.duration_since(complete) + OVERLAP));
-            request.tail = None;
-        } else if let Some(opened) = self.opened {
-            let since = request.since_ms.map_or(DEFAULT_SINCE, Duration::from_millis);
-            request.since_ms = Some(millis(since.saturating_add(now.duration_since(opened))));
-        }
-        request
-    }
-
-    /// The colour of a replica. A replica without one gets the next colour.
-    fn colour(&mut self, replica: &str) -> Option<u8> {
-        let colours = self.colours.as_mut()?;
-        let next = COLOURS[colours.len() % COLOURS.len()];
-        Some(*colours.entry(replica.to_owned()).or_insert(next))
-    }
-}
-
-impl Resumable for Lines {
-    type Message = LogsResponse;
-
-    const NAME: &'static str = "the logs";
-
-    async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
-        let stream = client.logs(self.resumed(Instant::now()), deadline).await?;
-        self.opened.get_or_insert_with(Instant::now);
-        self.printed.expect_repeats();
-        Ok(stream)
-    }
-
-    fn take(
-        &mut self,
-        message: LogsResponse,
-        printer: &mut StdoutPrinter,
-        invocation: &Invocation<'_>,
-    ) -> Result<(), Failure> {
-        match message.event {
-            Some(logs_response::Event::Line(line)) => {
-                if self.request.follow {
-                    self.complete = Some(Instant::now());
-                }
-                // An older daemon ignores `replica_id`, and sends the lines of all replicas of the service.
-                let wanted = self.request.replica_id.is_empty() || self.request.replica_id == line.replica_id;
-                if wanted && self.printed.is_new(&line) {
-                    let colour = self.colour(&line.replica_id);
-                    let mut line = Line { colour, ..Line::from(line) };
-                    if self.on_terminal {
-                        line.line = only_colours(&line.line);
-                    }
-                    printer.item(&line)?;
-                }
-            }
-            Some(logs_response::Event::Warning(warning)) => {
-                self.warned = true;
-                invocation.warn(&format!("{}: {}", one_line(&warning.host), one_line(&warning.message)));
-            }
-            // An event that only newer daemons send.
-            Some(logs_response::Event::Lines(_)) | None => {}
-        }
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use jaco_proto::v1::LogLine;
-
     use super::*;
-
-    fn line(replica: &str, ts_ms: u64) -> LogLine {
-        LogLine { replica_id: replica.into(), ts_ms, ..LogLine::default() }
-    }
-
-    #[test]
-    fn lines_that_a_resumed_stream_repeats_are_printed_once() {
-        let mut lines = Lines::new(LogsRequest::default(), false);
-        for line in [line("a", 1), line("a", 2), line("a", 2), line("b", 9)] {
-            assert!(lines.printed.is_new(&line));
-        }
-        lines.printed.expect_repeats();
-        // New are the third line of the same millisecond, and the line of a replica without printed lines.
-        let repeated = [(line("a", 1), false), (line("a", 2), false), (line("a", 2), false), (line("a", 2), true)];
-        for (line, new) in
-            repeated.into_iter().chain([(line("c", 1), true), (line("b", 9), false), (line("b", 9), true)])
-        {
-            assert_eq!(lines.printed.is_new(&line), new, "{line:?}");
-        }
-        lines.printed.expect_repeats();
-        let third = [false, false, false, true].map(|new| (line("a", 2), new));
-        for (line, new) in third {
-            assert_eq!(lines.printed.is_new(&line), new, "after a second break");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_broken_stream_begins_again_before_its_last_line_and_forgets_the_tail() {
-        let request = LogsRequest { since_ms: Some(1_000), tail: Some(3), ..LogsRequest::default() };
-        let mut lines = Lines::new(request.clone(), false);
-        let now = Instant::now();
-        assert_eq!(lines.resumed(now), request, "the first time");
-        lines.opened = Some(now);
-        let later = now + Duration::from_secs(60);
-        let resumed = lines.resumed(later);
-        assert_eq!((resumed.since_ms, resumed.tail), (Some(61_000), Some(3)), "nothing was printed yet");
-        lines.complete = Some(now + Duration::from_secs(50));
-        let resumed = lines.resumed(later);
-        assert_eq!((resumed.since_ms, resumed.tail), (Some(15_000), None));
-    }
-
-    #[test]
-    fn each_replica_keeps_a_colour_of_its_own() {
-        let mut lines = Lines::new(LogsRequest::default(), true);
-        let seen = ["a", "b", "a", "c"].map(|replica| lines.colour(replica));
-        assert_eq!(seen, [Some(36), Some(33), Some(36), Some(32)]);
-        assert_eq!(Lines::new(LogsRequest::default(), false).colour("a"), None);
-    }
 
     #[test]
     fn a_name_that_is_no_deployment_may_be_a_replica_or_leads_to_the_service() {

@@ -100,6 +100,14 @@ pub struct StartedRun {
     pub run: u32,
 }
 
+/// Of `logs purge`.
+#[derive(Serialize)]
+pub struct PurgedLogs {
+    /// Those that had the text. Absent if all lines were deleted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lines: Option<u64>,
+}
+
 /// Of `node cordon`.
 #[derive(Serialize)]
 pub struct Cordoned {

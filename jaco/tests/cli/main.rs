@@ -17,6 +17,7 @@ mod operators;
 mod readings;
 mod reads;
 mod run;
+mod searches;
 mod stale;
 mod streams;
 mod terminal;

@@ -52,6 +52,7 @@ const MISTAKES: &[(&str, i32, &[&str])] = &[
     ("logs", 2, &["needs <DEPLOYMENT", "`jaco logs myshop`"]),
     ("down", 2, &["project here is myshop", "`jaco delete myshop`"]),
     ("logs shop web", 2, &["`jaco logs shop/web`"]),
+    ("logs purge shop hunter2", 2, &["never from an argument"]),
     ("status shop web", 2, &["`jaco status shop/web`"]),
     ("logs shop/", 2, &["deployment/service"]),
     ("get replica", 2, &["needs <REPLICA>", "`jaco get replicas`"]),

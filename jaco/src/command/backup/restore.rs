@@ -12,7 +12,7 @@ use crate::failure::{Failure, write_stderr};
 use crate::invocation::Invocation;
 use crate::question::confirm;
 use crate::terminal::stderr_screen;
-use crate::text::{now_ms, parse_duration};
+use crate::text::{now_ms, parse_time};
 use crate::view::repository::RestorePlan;
 
 /// Arguments of `backup restore`.
@@ -47,18 +47,6 @@ pub(super) struct Arguments {
     /// Do not ask.
     #[arg(long)]
     yes: bool,
-}
-
-/// Milliseconds since the Unix epoch.
-pub fn parse_time(text: &str) -> Result<u64, String> {
-    let wrong =
-        || "write a time like \"2026-12-29 14:05\" (UTC) or 2026-12-29T15:05+01:00, or an age like 2h".to_owned();
-    if let Ok(age) = parse_duration(text.trim_end_matches(" ago")) {
-        return Ok(now_ms().saturating_sub(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)));
-    }
-    let in_utc = |_| jiff::tz::TimeZone::UTC.to_timestamp(text.parse()?);
-    let time = text.parse::<jiff::Timestamp>().or_else(in_utc).map_err(|_| wrong())?;
-    time.as_millisecond().try_into().map_err(|_| wrong())
 }
 
 pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
@@ -117,18 +105,4 @@ pub async fn call(
     };
     let lines = follow(events, "restore", invocation, keep_plan).await?.lines;
     Ok(RestorePlan { lines, ..plan })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_in_utc_unless_it_says_otherwise() {
-        for text in ["2027-01-01 00:05", "2027-01-01T00:05:00Z", "2027-01-01T01:05+01:00", "2027-01-01 00:05:00"] {
-            assert_eq!(parse_time(text), Ok(1_798_761_900_000), "{text}");
-        }
-        assert!((now_ms() - 7_200_000).abs_diff(parse_time("2h ago").unwrap()) < 60_000);
-        assert!(["14:05", "yesterday", "1960-01-01", ""].iter().all(|text| parse_time(text).is_err()));
-    }
 }

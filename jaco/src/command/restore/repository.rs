@@ -12,13 +12,14 @@ use prost::Message;
 use super::ask_with_input;
 use crate::command::NORMAL;
 use crate::command::backup::login::Login;
-use crate::command::backup::restore::{call, parse_time};
+use crate::command::backup::restore::call;
 use crate::failure::{Failure, write_stderr};
 use crate::invocation::Invocation;
 use crate::question::confirm;
 use crate::systemd::{self, UNIT, systemctl};
 use crate::terminal::stderr_screen;
 use crate::text::now_ms;
+use crate::text::parse_time;
 use crate::view::backup::Restored;
 use crate::view::repository::{ClusterPlan, RestoredCluster};
 

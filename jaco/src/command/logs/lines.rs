@@ -1,0 +1,249 @@
+//! Reads the stream of `logs`, prints its lines, and resumes it so that none is printed twice.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use jaco_client::{Client, Deadline, Events};
+use jaco_proto::v1::{LogCursor, LogLine, LogsRequest, LogsResponse, logs_response};
+use jaco_types::{ErrorCode, UserError};
+use tokio::time::Instant;
+
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::printer::StdoutPrinter;
+use crate::resumable_stream::{Resumable, follow_on, is_lost};
+use crate::run_log::{OVERLAP, Printed};
+use crate::text::{duration, one_line, only_colours};
+use crate::view::log::Line;
+
+pub(super) fn millis(length: Duration) -> u64 {
+    u64::try_from(length.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn cannot_search() -> Failure {
+    let text =
+        "this node runs a release without stored logs, and cannot search; upgrade it, or ask another with --server";
+    UserError::new(ErrorCode::VersionIncompatible, text).into()
+}
+
+/// Requests log lines, and remembers which ones were printed.
+pub(super) struct Lines {
+    pub(super) request: LogsRequest,
+    /// The lines of a daemon that does not know the search must not be printed.
+    pub(super) is_search: bool,
+    pub(super) shows_time: bool,
+    /// After the stored lines that were printed. A daemon without stored logs gives none; then the times of the lines serve.
+    cursor: Option<LogCursor>,
+    /// All lines up to this time were printed. A resumed stream begins a little earlier.
+    complete: Option<Instant>,
+    opened: Option<Instant>,
+    printed: Printed,
+    /// Whether the daemon has said that lines are missing.
+    warned: bool,
+    on_terminal: bool,
+    /// The colour of each replica, on a terminal that shows colours.
+    colours: Option<BTreeMap<String, u8>>,
+}
+
+/// How far back the daemon looks for a request without `since_ms`.
+pub(super) const DEFAULT_SINCE: Duration = Duration::from_secs(300);
+
+/// Cyan, yellow, green, magenta, blue, and the bright ones; red is for errors.
+const COLOURS: [u8; 10] = [36, 33, 32, 35, 34, 96, 93, 92, 95, 94];
+
+impl Lines {
+    pub(super) fn new(request: LogsRequest, coloured: bool) -> Self {
+        Lines {
+            request,
+            is_search: false,
+            shows_time: false,
+            cursor: None,
+            complete: None,
+            opened: None,
+            printed: Printed::default(),
+            warned: false,
+            on_terminal: std::io::stdout().is_terminal(),
+            colours: coloured.then(BTreeMap::new),
+        }
+    }
+
+    /// Prints the existing lines, in the order of time.
+    pub(super) async fn read_whole(
+        &mut self,
+        client: &Client,
+        deadline: Deadline,
+        invocation: &Invocation<'_>,
+    ) -> Result<(), Failure> {
+        let mut printer = invocation.printer();
+        let mut stream = self.open(client, deadline).await?;
+        loop {
+            let Some(message) = deadline.limit(stream.next()).await else {
+                let length = duration(deadline.length());
+                let text = format!("the logs did not end within {length}; --timeout sets a longer deadline");
+                return Err(UserError::new(ErrorCode::WaitTimeout, text).into());
+            };
+            match message? {
+                None if self.is_search && self.cursor.is_none() => return Err(cannot_search()),
+                None => return Ok(()),
+                Some(message) => self.take(message, &mut printer, invocation)?,
+            }
+        }
+    }
+
+    /// Follows the logs after the existing lines were read. If the connection was lost meanwhile, those lines are requested again.
+    pub(super) async fn follow_after(
+        mut self,
+        read: Result<(), Failure>,
+        client: &Client,
+        invocation: &Invocation<'_>,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        match read {
+            // Without a cursor `--tail 0` repeats its request: a resumed one would also print lines of the last seconds.
+            Ok(()) if self.cursor.is_some() || self.request.tail != Some(0) => self.complete = self.opened,
+            Ok(()) => {}
+            Err(Failure::Errors(errors)) if errors.iter().all(is_lost) && self.opened.is_some() => {}
+            Err(failure) => return Err(failure),
+        }
+        self.request.follow = true;
+        Box::pin(follow_on(&mut self, client, invocation, deadline)).await
+    }
+
+    pub(super) fn has_said_nothing(&self) -> bool {
+        self.printed.is_empty() && !self.warned
+    }
+
+    fn print(&mut self, lines: Vec<LogLine>, printer: &mut StdoutPrinter) -> Result<(), Failure> {
+        if self.request.follow && !lines.is_empty() {
+            self.complete = Some(Instant::now());
+        }
+        let mut shown = Vec::with_capacity(lines.len());
+        for line in lines {
+            // An older daemon ignores `replica_id`, and sends the lines of all replicas of the service.
+            let is_wanted = self.request.replica_id.is_empty() || self.request.replica_id == line.replica_id;
+            let is_after_cursor = self.cursor.is_some() && line.number != 0;
+            if is_wanted && (self.printed.is_new(&line) || is_after_cursor) {
+                let (colour, shows_time) = (self.colour(&line.replica_id), self.shows_time);
+                let mut line = Line { colour, shows_time, ..Line::from(line) };
+                if self.on_terminal {
+                    line.line = only_colours(&line.line);
+                }
+                shown.push(line);
+            }
+        }
+        printer.items(&shown)
+    }
+
+    /// The request for the next stream. After a lost connection it begins where the last stream ended.
+    fn resumed(&self, now: Instant) -> LogsRequest {
+        let mut request = self.request.clone();
+        request.search.iter_mut().for_each(|search| search.after.clone_from(&self.cursor));
+        if let Some(complete) = self.complete {
+            request.since_ms = Some(millis(now.duration_since(complete) + OVERLAP));
+            request.tail = None;
+        } else if let Some(opened) = self.opened {
+            let since = request.since_ms.map_or(DEFAULT_SINCE, Duration::from_millis);
+            request.since_ms = Some(millis(since.saturating_add(now.duration_since(opened))));
+        }
+        request
+    }
+
+    /// The colour of a replica. A replica without one gets the next colour.
+    fn colour(&mut self, replica: &str) -> Option<u8> {
+        let colours = self.colours.as_mut()?;
+        let next = COLOURS[colours.len() % COLOURS.len()];
+        Some(*colours.entry(replica.to_owned()).or_insert(next))
+    }
+}
+
+impl Resumable for Lines {
+    type Message = LogsResponse;
+
+    const NAME: &'static str = "the logs";
+
+    async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
+        let stream = client.logs(self.resumed(Instant::now()), deadline).await?;
+        self.opened.get_or_insert_with(Instant::now);
+        self.printed.expect_repeats();
+        Ok(stream)
+    }
+
+    fn take(
+        &mut self,
+        message: LogsResponse,
+        printer: &mut StdoutPrinter,
+        invocation: &Invocation<'_>,
+    ) -> Result<(), Failure> {
+        match message.event {
+            Some(logs_response::Event::Line(_)) if self.is_search => return Err(cannot_search()),
+            Some(logs_response::Event::Line(line)) => self.print(vec![line], printer)?,
+            Some(logs_response::Event::Lines(batch)) => {
+                self.print(batch.lines, printer)?;
+                if let Some(mut moved) = batch.cursor {
+                    self.cursor.get_or_insert_default().next.append(&mut moved.next);
+                }
+            }
+            Some(logs_response::Event::Warning(warning)) => {
+                self.warned = true;
+                invocation.warn(&format!("{}: {}", one_line(&warning.host), one_line(&warning.message)));
+            }
+            // An event that only newer daemons send.
+            None => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(replica: &str, ts_ms: u64) -> LogLine {
+        LogLine { replica_id: replica.into(), ts_ms, ..LogLine::default() }
+    }
+
+    #[test]
+    fn lines_that_a_resumed_stream_repeats_are_printed_once() {
+        let mut lines = Lines::new(LogsRequest::default(), false);
+        for line in [line("a", 1), line("a", 2), line("a", 2), line("b", 9)] {
+            assert!(lines.printed.is_new(&line));
+        }
+        lines.printed.expect_repeats();
+        // New are the third line of the same millisecond, and the line of a replica without printed lines.
+        let repeated = [(line("a", 1), false), (line("a", 2), false), (line("a", 2), false), (line("a", 2), true)];
+        for (line, new) in
+            repeated.into_iter().chain([(line("c", 1), true), (line("b", 9), false), (line("b", 9), true)])
+        {
+            assert_eq!(lines.printed.is_new(&line), new, "{line:?}");
+        }
+        lines.printed.expect_repeats();
+        let third = [false, false, false, true].map(|new| (line("a", 2), new));
+        for (line, new) in third {
+            assert_eq!(lines.printed.is_new(&line), new, "after a second break");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_broken_stream_begins_again_before_its_last_line_and_forgets_the_tail() {
+        let request = LogsRequest { since_ms: Some(1_000), tail: Some(3), ..LogsRequest::default() };
+        let mut lines = Lines::new(request.clone(), false);
+        let now = Instant::now();
+        assert_eq!(lines.resumed(now), request, "the first time");
+        lines.opened = Some(now);
+        let later = now + Duration::from_secs(60);
+        let resumed = lines.resumed(later);
+        assert_eq!((resumed.since_ms, resumed.tail), (Some(61_000), Some(3)), "nothing was printed yet");
+        lines.complete = Some(now + Duration::from_secs(50));
+        let resumed = lines.resumed(later);
+        assert_eq!((resumed.since_ms, resumed.tail), (Some(15_000), None));
+    }
+
+    #[test]
+    fn each_replica_keeps_a_colour_of_its_own() {
+        let mut lines = Lines::new(LogsRequest::default(), true);
+        let seen = ["a", "b", "a", "c"].map(|replica| lines.colour(replica));
+        assert_eq!(seen, [Some(36), Some(33), Some(36), Some(32)]);
+        assert_eq!(Lines::new(LogsRequest::default(), false).colour("a"), None);
+    }
+}

@@ -1,0 +1,82 @@
+//! `logs purge`: removes a text, or all lines, from the stored logs on all nodes.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use jaco_proto::v1::PurgeLogsRequest;
+use jaco_types::{ErrorCode, UserError};
+
+use crate::command::{ServiceReference, parse_deployment_or_service};
+use crate::failure::Failure;
+use crate::invocation::Invocation;
+use crate::text::one_line;
+use crate::view::facts::PurgedLogs;
+use crate::view::simple::Sentence;
+
+/// Each node unpacks all lines of the deployment, twice.
+const DEADLINE: Duration = Duration::from_secs(3600);
+const LEAST_LINE_BYTES: usize = 4;
+
+/// Arguments of `logs purge`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  jaco logs purge shop                     asks for the text, and hides it
+  jaco logs purge shop --file leaked.key   each line of the file
+  jaco logs purge shop/web --all")]
+pub struct Arguments {
+    /// A deployment or one of its services. It may have been deleted.
+    #[arg(value_name = "DEPLOYMENT[/SERVICE]", value_parser = parse_deployment_or_service)]
+    target: ServiceReference,
+    /// Has the text [default: standard input].
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Delete all lines.
+    #[arg(long, conflicts_with = "file")]
+    all: bool,
+}
+
+pub(super) async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    let mut texts = Vec::new();
+    if !arguments.all {
+        let text = crate::secret::read_value(arguments.file.clone(), "Text to purge: ").await?;
+        if text.len() > jaco_types::MAX_SECRET_BYTES {
+            return Err(UserError::new(ErrorCode::Usage, "the text is too long; purge it in parts").into());
+        }
+        let text = String::from_utf8_lossy(&text);
+        texts.extend(text.lines().map(str::trim).map(str::to_owned));
+        // Brackets and blank lines of a file are no secret. The daemon refuses a text that has nothing else.
+        if texts.iter().any(|line| line.len() >= LEAST_LINE_BYTES) {
+            texts.retain(|line| line.len() >= LEAST_LINE_BYTES);
+        }
+    }
+    let ServiceReference { deployment, service, .. } = arguments.target.clone();
+    let name = if service.is_empty() { deployment.clone() } else { format!("{deployment}/{service}") };
+    let request = PurgeLogsRequest { deployment, service, texts, all_lines: arguments.all };
+    let nodes = invocation.connect().await?.purge_logs(request, invocation.deadline(DEADLINE)).await?.nodes;
+    for node in &nodes {
+        for warning in &node.warnings {
+            invocation.warn(&one_line(&format!("{}: {warning}; purge again later", node.hostname)));
+        }
+    }
+    let failed = Vec::from_iter(nodes.iter().filter(|node| !node.error.is_empty()));
+    if let Some(first) = failed.first() {
+        let hosts = Vec::from_iter(failed.iter().map(|node| node.hostname.as_str())).join(", ");
+        let text = format!(
+            "the logs on {hosts} are not purged ({}); those on all other nodes are. Purge again later",
+            first.error
+        );
+        return Err(UserError::new(ErrorCode::Unreachable, one_line(&text)).with("hostname", &first.hostname).into());
+    }
+    let lines = (!arguments.all).then(|| nodes.iter().map(|node| node.lines).sum());
+    let text = match lines {
+        None => format!("Deleted the stored lines of {name}."),
+        Some(0) => format!("No stored line of {name} has that text."),
+        Some(1) => format!("Purged the text from 1 line of {name}."),
+        Some(lines) => format!("Purged the text from {lines} lines of {name}."),
+    };
+    invocation.printer().show(&Sentence::new(text, &name, &PurgedLogs { lines }))?;
+    invocation.note("Note: the engine has its own log of a container until that is replaced.");
+    Ok(())
+}
