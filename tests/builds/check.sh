@@ -22,6 +22,7 @@ test "$(container)" = "$before"
 # shellcheck disable=SC2016 # The step expands it.
 echo 'echo "no $((6 * 7))"; exit 3' >app/step
 exits 9 'files to send: 1,*no 42*build_failed*nothing was applied' jaco apply
+says "build@$builder*no 42*Error: " jaco logs "$name/web" --source builds
 echo true >app/step
 says 'No changes' jaco apply --dry-run
 

@@ -13,6 +13,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     self::a_probe_and_the_share_of_errors_judge_a_release,
     self::a_project_moves_in_from_compose_and_keeps_all_its_data,
     self::a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon,
+    self::a_traceback_of_the_first_revision_is_found_after_five_deploys_and_the_death_of_its_node,
     // It removes a node, so it comes last.
     self::a_database_never_starts_empty_by_surprise,
 ];
@@ -61,6 +62,36 @@ fn a_database_never_starts_empty_by_surprise(fixture: &mut Fixture) -> anyhow::R
 
 fn a_project_moves_in_from_compose_and_keeps_all_its_data(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.check("moving-in")
+}
+
+fn a_traceback_of_the_first_revision_is_found_after_five_deploys_and_the_death_of_its_node(
+    fixture: &mut Fixture,
+) -> anyhow::Result<()> {
+    let lab = &fixture.0.lab;
+    let steps =
+        |steps: &str| fixture.0.script(1, "diary", &format!("cp -r '{SOURCES}/diary/.' .; . ./steps.sh; {steps}"));
+    steps("deploy_five_times")?;
+    for number in [1, 2] {
+        lab.host(number).jacod().pause()?;
+        let counted = fixture.0.script(number, "diary", ". ./steps.sh; count_quickly");
+        lab.host(number).jacod().resume()?;
+        counted?;
+    }
+    fixture.0.settled()?;
+    steps("count_on")?;
+    for host in [lab.host(1), lab.host(2)] {
+        host.jacod().kill9()?;
+        host.start_jacod(&options())?;
+    }
+    fixture.0.settled()?;
+    steps("each_number_is_there_once")?;
+
+    lab.host(3).kill()?;
+    let found = steps("soon jaco logs diary/app; the_first_traceback_is_found");
+    fixture.0.boot(3)?;
+    found?;
+    fixture.0.settled()?;
+    steps("the_secret_is_purged")
 }
 
 fn a_backup_stops_no_service_and_its_freeze_ends_without_the_daemon(fixture: &mut Fixture) -> anyhow::Result<()> {
