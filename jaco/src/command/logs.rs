@@ -149,7 +149,8 @@ impl Arguments {
             is_expression: self.regex,
             ignores_case: self.ignore_case,
             fields: self.field.clone(),
-            includes_removed: self.is_search() || (self.since.is_some() && !self.follow),
+            // The flags of earlier releases alone must still fail for a deployment that is gone.
+            includes_removed: self.is_search(),
             after: None,
             sources: self.source.iter().map(|source| source.to_wire().into()).collect(),
         };

@@ -87,3 +87,10 @@ fn a_deployment_may_be_named_purge() {
         assert_eq!(fake.script.log_requests.lock().unwrap().pop().unwrap().deployment, "purge", "{arguments:?}");
     }
 }
+
+#[test]
+fn the_flags_of_earlier_releases_ask_for_nothing_that_was_deleted() {
+    let fake = Fake::start();
+    run(&mut jaco_at(&fake.socket(), &["logs", "shop", "--since", "1h", "--tail", "3"]));
+    assert!(!fake.script.log_requests.lock().unwrap().pop().unwrap().search.unwrap().includes_removed);
+}
