@@ -60,6 +60,7 @@ impl Shared for Rig {
 pub(crate) const CASES: &[Case<Rig>] = cases![
     hosts::hosts_are_machines_of_their_own,
     hosts::a_command_has_a_deadline_and_an_exit_code,
+    hosts::no_client_gets_the_port_of_a_server,
     network::a_cut_stalls_connections_and_healing_lets_them_go_on,
     network::a_cut_one_way_leaves_the_way_back,
     network::an_isolated_host_reaches_nobody,

@@ -156,7 +156,7 @@ fn make_switch(record: &Record) -> anyhow::Result<()> {
         // The hosts' name server is this address, where nothing listens: every look-up must be refused at once.
         ("ipv4/icmp_ratelimit", "0"),
         ("ipv4/tcp_tw_reuse", "1"),
-        ("ipv4/ip_local_port_range", "1024 65535"),
+        ("ipv4/ip_local_port_range", "32768 65535"),
     ]);
     nft(&table(record.options.hosts))
 }

@@ -112,7 +112,8 @@ fn plug(spec: &HostSpec, own: PidRecord) -> anyhow::Result<()> {
         ("ipv4/ip_forward", "1"),
         // Clients that open a connection for each request would use up the ports otherwise.
         ("ipv4/tcp_tw_reuse", "1"),
-        ("ipv4/ip_local_port_range", "1024 65535"),
+        // Not lower: a client's port may be one that a server binds later.
+        ("ipv4/ip_local_port_range", "32768 65535"),
     ]);
     Ok(())
 }

@@ -50,3 +50,11 @@ pub(crate) fn a_command_has_a_deadline_and_an_exit_code(rig: &mut Rig) -> anyhow
     ensure!(process.wait(Duration::from_secs(5))? == Some(143));
     Ok(())
 }
+
+/// A client that had port 7000 by chance would keep `jacod` from starting on its host.
+pub(crate) fn no_client_gets_the_port_of_a_server(rig: &mut Rig) -> anyhow::Result<()> {
+    let range = rig.lab()?.host(1).run(&["cat", "/proc/sys/net/ipv4/ip_local_port_range"])?.ok()?;
+    let lowest: u16 = range.split_whitespace().next().unwrap_or_default().parse()?;
+    ensure!(lowest >= 32_768, "clients get the ports {range}");
+    Ok(())
+}
