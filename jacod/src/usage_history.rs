@@ -115,8 +115,11 @@ impl Sampler {
     async fn ask_engine(&self, sizes: &watch::Sender<Sizes>, engine_folder: &watch::Sender<Option<PathBuf>>) {
         let (mut seen, mut asked_for, mut due_at) = (Vec::new(), Vec::new(), Instant::now());
         loop {
+            // An engine that does not answer still has its disk.
+            if let Some(folder) = self.engine.data_folder().await {
+                engine_folder.send_replace(Some(folder.into()));
+            }
             sleep(NEW_VOLUME_TICK).await;
-            engine_folder.send_replace(self.engine.data_folder().await.map(PathBuf::from));
             let view = self.store.view();
             let copies = view.on_node::<VolumeCopy>(self.node).filter(|copy| is_measured(copy));
             // A volume counts as written before its container starts. Its first size should not be that of this moment.

@@ -70,6 +70,8 @@ fn of_subject<'a>(subject: &'a Subject, points: &'a [Row], of_node: &'a [Row]) -
             let value = own.values.get(index).copied().unwrap_or_default();
             match samples_that_count(subject.kind, own.samples, node.samples) {
                 0 => (f32::NAN, f32::NAN),
+                // A sample has a zero while the engine's disk is not known, or is no other one.
+                _ if *quantity == ENGINE_DISK && value.peak <= 0.0 => (f32::NAN, f32::NAN),
                 samples => (value.sum / samples as f32, value.peak),
             }
         };

@@ -189,6 +189,15 @@ fn a_damaged_row_has_no_value_and_a_damaged_head_heals() {
 }
 
 #[test]
+fn a_time_in_which_the_engine_has_not_named_its_disk_is_no_empty_disk() {
+    let node = Node::new();
+    for (time, engine_disk) in [(0, None), (10_000, Some(9))] {
+        node.history.record(Sample::new(START + time, Used::default(), (5, engine_disk)), false);
+    }
+    assert_eq!(shown(&[&node], &question(0, 20_000, 2), "a", "engine_disk_bytes"), "- 9/9 | 9/9");
+}
+
+#[test]
 fn a_full_disk_is_not_written_and_the_last_minutes_stay_in_memory() {
     let node = Node::new();
     for time in between(0, 20 * MINUTE) {
