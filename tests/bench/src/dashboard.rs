@@ -8,7 +8,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use jaco_e2e::{Engine, build_web_image, eventually, program};
+use jaco_e2e::{Engine, WEB_IMAGE, build_web_image, eventually, program};
 
 use crate::Settings;
 use crate::apply::manifests;
@@ -77,7 +77,9 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
 fn with_many_replicas(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
     let engine = Engine::start(false)?;
     let node = Node::start(&engine.socket())?;
-    let (jaco_yaml, compose_yaml) = manifests("large", MANY_REPLICAS);
+    // A status says of each replica how its dependencies are.
+    let (jaco_yaml, of_web) = manifests("large", MANY_REPLICAS - 1);
+    let compose_yaml = format!("{of_web}    depends_on: [db]\n  db: {{image: {WEB_IMAGE}, pull_policy: never}}\n");
     node.cli().run(&["apply", &node.project(&jaco_yaml, &compose_yaml)?])?;
     eventually(Duration::from_secs(120), "all replicas are placed", || {
         let status = node.cli().json(&["status"]).map_err(|error| error.to_string())?;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentName, DeploymentRevision, ErrorCode, LastEnding, Node, NodeId, Protocol, PublishedPort,
-    ReplicaDesired, ReplicaId, ReplicaObserved, ReplicaState, ServiceName, ServiceSpec, StateChange,
+    Deployment, DeploymentName, ErrorCode, LastEnding, Node, NodeId, Protocol, PublishedPort, ReplicaDesired,
+    ReplicaId, ReplicaObserved, ReplicaRole, ReplicaState, ServiceName, ServiceSpec, SpecHash, StateChange,
 };
 
 use crate::replica_reports::{Reports, is_lost};
@@ -41,14 +41,16 @@ pub(crate) fn nodes_of(view: &View, filter: ReplicaFilter<'_>) -> BTreeSet<NodeI
 /// Every selected replica that is desired or still reported by its node, sorted by id.
 pub(crate) fn replicas(view: &View, filter: ReplicaFilter<'_>, reports: &Reports) -> Vec<v1::Replica> {
     let mut list = Vec::new();
-    let mut desired_ids = BTreeSet::new();
+    let mut services = BTreeMap::new();
     for desired in view.list::<ReplicaDesired>() {
         // The runs of jobs are listed with their jobs.
         if filter.accepts(&desired.id, &desired.deployment, &desired.service)
             && (!desired.is_run() || filter.id.is_some())
         {
-            desired_ids.insert(&desired.id);
-            list.push(desired_replica(view, desired, &reports.of(desired.node, desired.id.as_str())));
+            let service = services
+                .entry((&desired.deployment, desired.revision, &desired.service))
+                .or_insert_with(|| ServiceFacts::of(view, desired));
+            list.push(desired_replica(view, desired, service, &reports.of(desired.node, desired.id.as_str())));
         }
     }
     for observed in view.list::<ReplicaObserved>() {
@@ -61,12 +63,22 @@ pub(crate) fn replicas(view: &View, filter: ReplicaFilter<'_>, reports: &Reports
     list
 }
 
-/// The spec that a replica must run.
-fn spec_of<'a>(view: &'a View, desired: &ReplicaDesired) -> Option<&'a ServiceSpec> {
-    view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&desired.deployment, desired.revision))?
-        .spec
-        .services
-        .get(&desired.service)
+/// What the replicas of one service and revision have in common. It is found once, as a dependency's state takes a look at all replicas.
+struct ServiceFacts<'a> {
+    /// The spec that they must run.
+    spec: Option<&'a ServiceSpec>,
+    /// Of the service's spec in the active revision.
+    active_hash: Option<SpecHash>,
+    depends_on: Vec<v1::DependsOn>,
+}
+
+impl<'a> ServiceFacts<'a> {
+    fn of(view: &'a View, desired: &ReplicaDesired) -> ServiceFacts<'a> {
+        let spec = view.spec(&desired.deployment, desired.revision).and_then(|all| all.services.get(&desired.service));
+        let active = view.active_spec(&desired.deployment).and_then(|all| all.services.get(&desired.service));
+        let depends_on = spec.map(|spec| depends_on(view, desired, spec)).unwrap_or_default();
+        ServiceFacts { spec, active_hash: active.map(ServiceSpec::hash), depends_on }
+    }
 }
 
 /// Whether the observation describes the container that is desired now.
@@ -74,14 +86,13 @@ pub(super) fn is_current(desired: &ReplicaDesired, observed: &ReplicaObserved) -
     observed.generation == desired.generation && observed.node == desired.node
 }
 
-fn desired_replica(view: &View, desired: &ReplicaDesired, report: &v1::ReplicaReport) -> v1::Replica {
+fn desired_replica(
+    view: &View,
+    desired: &ReplicaDesired,
+    service: &ServiceFacts<'_>,
+    report: &v1::ReplicaReport,
+) -> v1::Replica {
     let observed = view.get::<ReplicaObserved>(desired.id.as_str());
-    let spec = spec_of(view, desired);
-    let active_hash = view
-        .get::<Deployment>(desired.deployment.as_str())
-        .and_then(|d| view.get::<DeploymentRevision>(&DeploymentRevision::key_of(&d.name, d.active_revision)))
-        .and_then(|revision| revision.spec.services.get(&desired.service))
-        .map(ServiceSpec::hash);
     let current = observed.filter(|observed| is_current(desired, observed));
     let mut replica = v1::Replica {
         id: desired.id.to_string(),
@@ -89,16 +100,17 @@ fn desired_replica(view: &View, desired: &ReplicaDesired, report: &v1::ReplicaRe
         service: desired.service.to_string(),
         index: desired.index.to_string(),
         host: desired.hostname.to_string(),
-        image: spec.map(|spec| spec.container.image.clone()).unwrap_or_default(),
+        image: service.spec.map(|spec| spec.container.image.clone()).unwrap_or_default(),
         revision: desired.revision,
         on_trial: current.is_some_and(|observed| observed.trial.is_some()),
         has_permanent_problem: !is_lost(view, desired.node)
             && current.is_some_and(ReplicaObserved::has_permanent_problem),
-        spec_current: current.is_some() && active_hash.as_ref() == Some(&desired.spec_hash),
-        depends_on: spec.map(|spec| depends_on(view, desired, spec)).unwrap_or_default(),
+        spec_current: current.is_some() && service.active_hash.as_ref() == Some(&desired.spec_hash),
+        depends_on: service.depends_on.clone(),
+        is_extra: matches!(desired.role, ReplicaRole::Spare | ReplicaRole::OldCopy),
         // Until the node reports again, the reported state belongs to an earlier attempt.
         attempt: current.map_or(desired.attempt, |observed| observed.attempt),
-        ports: spec.map(|spec| spec.ports.iter().map(port).collect()).unwrap_or_default(),
+        ports: service.spec.map(|spec| spec.ports.iter().map(port).collect()).unwrap_or_default(),
         ..v1::Replica::default()
     };
     match (current, observed) {
@@ -228,8 +240,8 @@ fn awaits_health(view: &View, deployment: &DeploymentName, service: &ServiceName
 
 /// The state nearest to `running` among a service's current observations.
 fn best_state(view: &View, deployment: &DeploymentName, service: &ServiceName) -> Option<ReplicaState> {
-    view.list::<ReplicaDesired>()
-        .filter(|desired| desired.deployment == *deployment && desired.service == *service)
+    view.replicas_of(deployment)
+        .filter(|desired| desired.service == *service)
         .filter_map(|desired| {
             let observed = view.get::<ReplicaObserved>(desired.id.as_str())?;
             Some(if is_lost(view, desired.node) {

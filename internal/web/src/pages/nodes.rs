@@ -54,7 +54,7 @@ pub(super) fn list(visitor: &Visitor, status: &v1::StatusResponse, with_buttons:
             } else {
                 state(tone, condition.as_str())
             },
-            text(Tally::of(replicas.remove(node.hostname.as_str()).unwrap_or_default(), 0)),
+            text(Tally::with_extras(replicas.remove(node.hostname.as_str()).unwrap_or_default())),
             text(role),
             text(&node.address),
             text(&node.version),

@@ -28,7 +28,13 @@ pub(super) struct Tally {
 
 impl Tally {
     pub(super) fn of<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>, unplaced: u32) -> Tally {
-        let mut tally = Tally { wanted: unplaced as usize, ..Tally::default() };
+        let tally = Tally::with_extras(replicas.into_iter().filter(|replica| !replica.is_extra));
+        Tally { wanted: tally.wanted + unplaced as usize, ..tally }
+    }
+
+    /// A node must run its spares and old copies too.
+    pub(super) fn with_extras<'a>(replicas: impl IntoIterator<Item = &'a v1::Replica>) -> Tally {
+        let mut tally = Tally::default();
         for urgency in replicas.into_iter().map(urgency).filter(|urgency| *urgency != Urgency::Going) {
             tally.wanted += 1;
             tally.running += usize::from(urgency == Urgency::Running);
@@ -88,7 +94,7 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
 fn remark(replica: &v1::Replica, with_outputs: bool, now_ms: u64) -> Option<Markup> {
     if let Some(reason) = replica.message.as_ref().or(replica.details.get("reason")).or(replica.code.as_ref()) {
         return Some(html! {
-            p { (prose(reason)) @if let Some(code) = replica.details.get("exit_code") { " (exit code " (code) ")" } }
+            p { strong { "Why: " } (prose(reason)) @if let Some(code) = replica.details.get("exit_code") { " (exit code " (code) ")" } }
             @if with_outputs { (outputs(&replica.details)) }
         });
     }
