@@ -35,7 +35,7 @@ impl Scheduler for Api {
             let command = match request.command() {
                 v1::RolloutCommand::Pause => RolloutCommand::Pause,
                 v1::RolloutCommand::Resume => RolloutCommand::Resume,
-                v1::RolloutCommand::Abort => RolloutCommand::Abort,
+                v1::RolloutCommand::Abort => RolloutCommand::Abort { revision: request.revision },
                 v1::RolloutCommand::Unspecified => {
                     return Err(UserError::new(
                         ErrorCode::ValidationFailed,

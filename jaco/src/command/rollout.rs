@@ -48,8 +48,12 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Abort(which) => (which, RolloutCommand::Abort, "Aborted", "aborted"),
     };
     let ServiceReference { deployment, service } = which.target.clone();
-    let request =
-        CommandRolloutRequest { deployment: deployment.clone(), service, command: command.into(), request_id: None };
+    let request = CommandRolloutRequest {
+        deployment: deployment.clone(),
+        service,
+        command: command.into(),
+        ..Default::default()
+    };
     invocation.connect().await?.command_rollout(request, invocation.deadline(NORMAL)).await?;
     let text = format!("{done} the rollout; see `jaco rollout status {deployment}`.");
     let facts = RolloutChanged { deployment, state };

@@ -18,7 +18,10 @@ pub enum RolloutCommand {
     /// The rollouts go on, and failed replicas get a new trial.
     Resume,
     /// The whole deployment returns to its baseline.
-    Abort,
+    Abort {
+        /// The abort is refused unless this revision is the active one.
+        revision: Option<u64>,
+    },
 }
 
 pub(super) fn check_level(view: &View) -> Result<(), UserError> {
@@ -69,6 +72,10 @@ pub fn command_rollouts(
     by: &Requester,
 ) -> Result<Transaction, UserError> {
     let deployment = find_deployment(view, name)?;
+    let active = deployment.active_revision;
+    if matches!(command, RolloutCommand::Abort { revision: Some(meant) } if meant != active) {
+        return Err(conflict(format!("revision {active} has become the active one meanwhile, so nothing was aborted")));
+    }
     let is_meant = |rollout: &&Rollout| rollout.is_open() && service.is_none_or(|service| rollout.service == *service);
     let open: Vec<&Rollout> = view.of_deployment::<Rollout>(name).filter(is_meant).collect();
     let first = *open.first().ok_or_else(|| {
@@ -82,7 +89,7 @@ pub fn command_rollouts(
             0,
         ),
         RolloutCommand::Resume => ("rollout_resumed", RolloutState::InProgress, String::new(), 1),
-        RolloutCommand::Abort => {
+        RolloutCommand::Abort { .. } => {
             let transaction = begin(view, name, deployment.outcomes.baseline.unwrap_or_default(), by)?;
             return abort(
                 transaction,

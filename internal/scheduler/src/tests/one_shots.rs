@@ -110,7 +110,7 @@ fn an_abort_lets_a_running_migration_end() {
         release(&world, 2);
         let seen = observation(&world.replica("shop-migrate-0"), state, None);
         world.put(ReplicaObserved { container_id: Some("c1".to_owned()), trial: Some(TrialState::Open), ..seen });
-        let abort = intent::RolloutCommand::Abort;
+        let abort = intent::RolloutCommand::Abort { revision: Some(2) };
         let aborted = intent::command_rollouts(&world.view(), &deployment("shop"), None, abort, &Requester::local());
         world.commit(aborted.unwrap()).unwrap();
         world.wait(60);

@@ -100,7 +100,7 @@ fn the_way_back_and_the_repair_of_a_broken_service_are_never_aborted() {
     world.fail("shop-web-0");
     world.fail("shop-web-0");
     assert_eq!(world.audited("rollback").len(), 1);
-    assert_eq!(command(&world, RolloutCommand::Abort), Err(ErrorCode::NoPreviousRevision));
+    assert_eq!(command(&world, RolloutCommand::Abort { revision: None }), Err(ErrorCode::NoPreviousRevision));
 
     let world = World::current(&["a"]);
     for image in ["bad:1", "bad:2"] {

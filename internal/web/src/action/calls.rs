@@ -2,7 +2,7 @@
 
 use jaco_client::Client;
 use jaco_proto::v1::{self, Remark, RequestId, RolloutCommand, ServiceChange};
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 
 use super::{Action, Verb};
 use crate::visit::deadline;
@@ -31,10 +31,7 @@ impl Action {
             }
             Verb::Pause => self.command_rollout(client, RolloutCommand::Pause, request_id).await?,
             Verb::Resume => self.command_rollout(client, RolloutCommand::Resume, request_id).await?,
-            Verb::Abort { revision } => {
-                check_active(client, deployment, revision).await?;
-                self.command_rollout(client, RolloutCommand::Abort, request_id).await?;
-            }
+            Verb::Abort { .. } => self.command_rollout(client, RolloutCommand::Abort, request_id).await?,
             Verb::RunJob => {
                 client.run_job(v1::RunJobRequest { deployment, job: service, request_id }, deadline()).await?;
             }
@@ -72,7 +69,8 @@ impl Action {
         request_id: Option<RequestId>,
     ) -> Result<(), UserError> {
         let (deployment, service) = self.deployment_and_service();
-        let request = v1::CommandRolloutRequest { deployment, service, command: command.into(), request_id };
+        let revision = if let Verb::Abort { revision } = self.verb { Some(revision) } else { None };
+        let request = v1::CommandRolloutRequest { deployment, service, command: command.into(), request_id, revision };
         client.command_rollout(request, deadline()).await.map(drop)
     }
 
@@ -81,14 +79,4 @@ impl Action {
         let request = v1::SilenceAlertsRequest { subject: self.target.clone(), length_ms, request_id };
         client.alert_silence(request, deadline()).await.map(drop)
     }
-}
-
-async fn check_active(client: &Client, name: String, revision: u64) -> Result<(), UserError> {
-    let request = v1::GetDeploymentRequest { name, ..Default::default() };
-    let active = client.get_deployment(request, deadline()).await?.revision;
-    if active != revision {
-        let text = format!("revision {active} has become the active one meanwhile, so nothing was aborted");
-        return Err(UserError::new(ErrorCode::Conflict, text));
-    }
-    Ok(())
 }
