@@ -39,7 +39,10 @@ pub(crate) fn domain(view: &View) -> Result<&Domain, UserError> {
 ///
 /// Errors: `token_revoked`.
 pub(crate) fn token_of<'a>(view: &'a View, login: &DashboardLogin) -> Result<Option<&'a Token>, UserError> {
-    let Some(hash) = &login.token_hash else { return if login.identity == LOCAL { Ok(None) } else { Err(ended()) } };
+    if login.token_hash.is_none() && login.identity == LOCAL {
+        return Ok(None);
+    }
+    let hash = login.token_hash.as_ref().ok_or_else(ended)?;
     let token = view.get::<Token>(&login.identity).filter(|token| token.hash == *hash && token.revoked_at_ms.is_none());
     token.map(Some).ok_or_else(|| UserError::new(ErrorCode::TokenRevoked, format!("{} was revoked", login.identity)))
 }
@@ -83,7 +86,10 @@ pub(crate) fn issue_link(
     }
     let mut transaction = Transaction::new(identity);
     keep_domain(&mut transaction, view);
-    for login in ended {
+    // This node's clock may be ahead. The cluster's time is the leader's, and may only lag.
+    let has_surely_ended =
+        |login: &&DashboardLogin| login.expires_at_ms <= view.now_ms() || token_of(view, login).is_err();
+    for login in ended.into_iter().filter(has_surely_ended) {
         transaction.delete::<DashboardLogin>(login.hash.clone());
     }
     transaction.check_absent::<DashboardLogin>(hash.clone()).audit("dashboard_link", [("domain", domain.as_str())]);
@@ -138,11 +144,7 @@ pub(crate) fn log_in(
 /// Deletes these logins and links, which are of one identity. `None` if there is none.
 pub(crate) fn log_out(view: &View, logins: &[&DashboardLogin]) -> Option<Transaction> {
     let mut transaction = Transaction::new(logins.first()?.identity.as_str());
-    for login in logins {
-        // A link that is used at this moment would leave its login.
-        transaction.check_unchanged::<DashboardLogin>(login.hash.as_str(), view.version::<DashboardLogin>(&login.hash));
-        transaction.delete::<DashboardLogin>(login.hash.clone());
-    }
+    jaco_certificates::end_logins(&mut transaction, view, logins.iter().copied());
     transaction.audit("dashboard_logout", [("logins", logins.len().to_string())]);
     Some(transaction)
 }

@@ -66,15 +66,23 @@ pub(crate) fn write(transaction: &mut Transaction, view: &View, site: DashboardS
     if site.domain != before.domain {
         check_no_route(transaction, view, &site)?;
         // Browsers would send their cookies to whatever gets the old domain.
-        for login in view.list::<DashboardLogin>() {
-            // A link that is used at this moment would leave its login.
-            transaction
-                .check_unchanged::<DashboardLogin>(login.hash.as_str(), view.version::<DashboardLogin>(&login.hash));
-            transaction.delete::<DashboardLogin>(login.hash.clone());
-        }
+        end_logins(transaction, view, view.list());
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY)).put(site);
     Ok(())
+}
+
+/// Deletes these logins and links of browsers.
+pub fn end_logins<'a>(
+    transaction: &mut Transaction,
+    view: &View,
+    logins: impl IntoIterator<Item = &'a DashboardLogin>,
+) {
+    for DashboardLogin { hash, .. } in logins {
+        // A link that is used at this moment would leave its login.
+        transaction.check_unchanged::<DashboardLogin>(hash, view.version::<DashboardLogin>(hash));
+        transaction.delete::<DashboardLogin>(hash);
+    }
 }
 
 fn check_no_route(transaction: &mut Transaction, view: &View, site: &DashboardSite) -> Result<(), UserError> {

@@ -8,6 +8,17 @@ use tower::ServiceExt;
 
 use crate::Client;
 
+/// Whether a browser's request is one of a page at the request's own host, or a visit. `scheme` is as in `https://`.
+///
+/// A browser names the origin of every request but a GET, and of a GET that a script of another origin makes.
+pub fn is_from_own_page(request: &http::request::Parts, scheme: &str) -> bool {
+    let text = |name| request.headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    match text(header::ORIGIN) {
+        Some(origin) => origin.strip_prefix(scheme).is_some_and(|host| Some(host) == text(header::HOST)),
+        None => request.method == http::Method::GET,
+    }
+}
+
 impl Client {
     /// The answer of the dashboard, whatever its status. The request is sent once.
     ///

@@ -36,7 +36,7 @@ mod volumes;
 pub use activation::FAILED_STATUS;
 pub use call::Events;
 pub use connect::Client;
-pub use dashboard::Body;
+pub use dashboard::{Body, is_from_own_page};
 pub use deadline::Deadline;
 pub use endpoint::{Choice, DEFAULT_CA_CERT, DEFAULT_SOCKET, Endpoint, Remote, RemoteChoice, Server};
 pub use join::join;

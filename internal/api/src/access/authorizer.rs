@@ -381,10 +381,10 @@ where
             tracing::info_span!(target: TRACE_TARGET, "call", otel.name = request.uri().path(), otel.kind = "server");
         let streams_answer = access::STREAMS.contains(&request.uri().path());
         let streams_request = access::UPLOADS.contains(&request.uri().path());
-        let is_form = jaco_web::serves(request.uri().path());
+        let is_grpc = !jaco_web::serves(request.uri().path());
         let request = request.map(|body| {
-            if is_form {
-                // These limits are for the frames of gRPC. The dashboard has its own.
+            if !is_grpc {
+                // These limits are for the frames of gRPC. The dashboard and the HTTP API have their own.
                 body
             } else if streams_request {
                 self.authorizer.call_limits.limit_stream(body)

@@ -37,8 +37,37 @@ async fn a_link_lasts_a_minute_and_its_login_a_week() {
     assert!(plan_login(&store, &cookie, 61_000).is_err(), "a cookie is no link");
     let end_ms = 60_999 + 7 * 24 * 3_600_000;
     assert!(find(&store.view(), &cookie, end_ms - 1).is_ok() && find(&store.view(), &cookie, end_ms).is_err());
+    store.clock.set_wall(end_ms);
+    store.write(|transaction| _ = transaction.audit("any", [("of", "the cluster")])).unwrap();
     link(&store, end_ms).await;
     assert_eq!(store.view().count::<DashboardLogin>(), 1, "the next link deletes it");
+}
+
+#[tokio::test]
+async fn a_node_whose_clock_is_ahead_logs_nobody_out() {
+    let store = cluster();
+    let now_ms = store.view().now_ms();
+    let (cookie, transaction) = plan_login(&store, &link(&store, now_ms).await, now_ms).unwrap();
+    store.propose(transaction).await.unwrap();
+    link(&store, end_of(2 * LOGIN_LIFE, now_ms)).await;
+    assert!(find(&store.view(), &cookie, now_ms).is_ok());
+}
+
+#[test]
+fn a_cluster_has_a_limit_of_logins_and_those_that_have_ended_make_room() {
+    let store = cluster();
+    let (now_ms, code) = (store.view().now_ms(), LoginCode::generate().unwrap().hash());
+    let login = |number: usize| DashboardLogin {
+        hash: number.to_string(),
+        is_link: false,
+        identity: LOCAL.to_owned(),
+        token_hash: None,
+        expires_at_ms: now_ms + 1000,
+    };
+    store.write(|transaction| (0..MOST_OF_CLUSTER).for_each(|number| _ = transaction.put(login(number)))).unwrap();
+    let one_more = |now_ms| issue_link(&store.view(), &identity_of_socket(), &code, now_ms);
+    assert_eq!(one_more(now_ms).unwrap_err().details["limit"], "2000");
+    assert!(one_more(now_ms + 1000).is_ok());
 }
 
 #[tokio::test]

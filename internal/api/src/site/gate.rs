@@ -29,12 +29,7 @@ pub(super) fn decide(request: &Parts, serves_api: bool) -> Result<Wish, UserErro
         let text = "the HTTP API is not offered here; an admin offers it with `jaco cluster set dashboard_api=true`";
         return if serves_api { Ok(Wish::HttpApi) } else { Err(UserError::new(ErrorCode::RouteNotFound, text)) };
     }
-    let text = |name| request.headers.get(name).map(|value| value.to_str().unwrap_or_default());
-    let is_from_own_page = match text(header::ORIGIN) {
-        Some(origin) => origin.strip_prefix("https://").is_some_and(|host| Some(host) == text(header::HOST)),
-        None => request.method == Method::GET,
-    };
-    if !is_from_own_page {
+    if !jaco_client::is_from_own_page(request, "https://") {
         return Err(UserError::new(ErrorCode::PermissionDenied, "this request comes from no page of the dashboard"));
     }
     Ok(match (request.method == Method::POST, path) {

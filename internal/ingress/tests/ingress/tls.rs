@@ -135,6 +135,23 @@ async fn the_domain_of_the_dashboard_is_answered_by_the_daemon_and_only_over_htt
 }
 
 #[tokio::test]
+async fn a_trusted_proxy_may_end_tls_for_the_dashboard() {
+    let table = Table { dashboard: Some("a.example".into()), ..Table::default() };
+    let (sender, mut requests) = tokio::sync::mpsc::channel(1);
+    let trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
+    let (_ingress, http, _) = serve(&table, Options { dashboard: Some(sender), trusted_proxies, ..options() });
+    let ca = Ca::new();
+    assert!(ca.curl(http, "http://a.example").await.contains("location: https://a.example"));
+    let daemon = async {
+        let greet = async |_, client| ::http::Response::new(format!("hello, {client}"));
+        requests.recv().await.unwrap().answer_by(greet).await;
+    };
+    let client = ca.curl(http, "-H 'X-Forwarded-Proto: https' -H 'X-Forwarded-For: 192.0.2.7' http://a.example");
+    let (answer, ()) = tokio::join!(client, daemon);
+    assert!(answer.contains("hello, 192.0.2.7"), "{answer}");
+}
+
+#[tokio::test]
 async fn one_client_takes_only_its_share_of_the_dashboard() {
     let (ca, replica) = (Ca::new(), Replica::describing().await);
     let table = Table { dashboard: Some("a.example".into()), ..ca.table(&replica, &["a.example"]) };

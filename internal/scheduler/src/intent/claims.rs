@@ -105,9 +105,9 @@ fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, 
     if !view.cluster().is_some_and(ClusterMeta::has_dashboard_site) {
         return Ok(());
     }
-    let is_taken =
-        view.get::<Claim>(&Claim::key_of(ClaimKind::Domain, domain)).is_some_and(|claim| claim.detail == tls);
-    if is_taken {
+    // The dashboard has had to keep off a domain that is claimed already. So most applies need no check of its record.
+    let claim = view.get::<Claim>(&Claim::key_of(ClaimKind::Domain, domain));
+    if claim.is_some_and(|claim| claim.detail == tls) {
         return Ok(());
     }
     transaction.check_unchanged::<DashboardSite>(CLUSTER_KEY, view.version::<DashboardSite>(CLUSTER_KEY));

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use http::request::Parts;
-use http::{Method, StatusCode, header};
+use http::{StatusCode, header};
 use sha2::{Digest, Sha256};
 
 const COOKIE: &str = "jaco_login";
@@ -64,8 +64,7 @@ impl Gate {
         if host.split(':').next() != Some(&self.host) {
             return Decision::Refuse(StatusCode::MISDIRECTED_REQUEST, "Use the link that `jaco ui` has printed.");
         }
-        let is_own_origin = text(header::ORIGIN).map(|origin| origin.strip_prefix("http://") == Some(host));
-        if !is_own_origin.unwrap_or(request.method == Method::GET) {
+        if !jaco_client::is_from_own_page(request, "http://") {
             return Decision::Refuse(StatusCode::FORBIDDEN, "This request comes from no page of the dashboard.");
         }
         let is_link = request.uri.path() == "/login";

@@ -88,10 +88,11 @@ pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::R
     let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();
     let before = containers()?;
     for host in &hosts {
-        // The records of backups and alerts wait for the last node.
+        // The records of backups, alerts and the dashboard wait for the last node.
         let init = ["backup", "init", "/var/lib/backups", "--node", "host1", "--recovery-key-file", "/etc/hostname"];
         refused(cluster.host(1), &init, 7, &["version_incompatible"])?;
         refused(cluster.host(1), &["alert", "silence"], 7, &["version_incompatible"])?;
+        refused(cluster.host(1), &["cluster", "set", "dashboard_domain=jaco.lan"], 7, &["version_incompatible"])?;
         host.jacod().stop()?;
         host.start_jacod(&options())?;
         cluster.settled(&[1, 2, 3])?;
@@ -102,6 +103,8 @@ pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::R
         if list["used_blocks"] == 2 && tried["result"] == "answered" { Ok(()) } else { Err(format!("{list} {tried}")) }
     })?;
     cluster.host(2).jaco_json(&["alert", "silence"])?;
+    cluster.host(2).jaco_json(&["cluster", "set", "dashboard_domain=jaco.lan", "dashboard_tls=off"])?;
+    cluster.host(2).jaco_json(&["ui", "--link"])?;
     hosts.iter().try_for_each(|host| answers(rig.lab(), host, "old", Duration::from_secs(20)))?;
     ensure!(containers()? == before, "containers were replaced");
     Ok(())
