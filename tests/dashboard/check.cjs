@@ -172,6 +172,16 @@ async function aPhoneAndAScriptUseTheDomain() {
   await Promise.all([phone.close(), plain.close()]);
 }
 
+async function imagesAndCertificatesAreListed() {
+  await jaco("push", "jaco.test/web:1");
+  await page.goto("/images");
+  await sees(page, /jaco.test\/web:1.*unused/s);
+  await judge(page, "an-image");
+  await page.goto("/routes");
+  await sees(page, /jaco.lan\s*issued/);
+  await judge(page, "a-certificate");
+}
+
 async function anAlertIsSilenced() {
   await page.goto("/alerts");
   // Its service has had to fail three times, and then the alert waits: together more than a minute.
@@ -226,6 +236,7 @@ run([
   aRolloutIsPausedAndAborted,
   aChartLeadsToTheLogsOfItsMinute,
   aPhoneAndAScriptUseTheDomain,
+  imagesAndCertificatesAreListed,
   anAlertIsSilenced,
   aNodeIsDrained,
   aViewerIsRefusedAndThenRevoked,

@@ -40,7 +40,7 @@ impl Replica<'_> {
         let code = seen.code.filter(|code| *code != ErrorCode::DependsOnUnmet);
         let is_bad = matches!(seen.state, ReplicaState::Failed | ReplicaState::Degraded);
         // The message may have the time of the next attempt.
-        code.map(|code| code.to_string()).or_else(|| is_bad.then(|| seen.state.to_string()))
+        code.map(in_words).or_else(|| is_bad.then(|| seen.state.to_string()))
     }
 
     /// When it has stopped to run, or has first been reported.
@@ -212,8 +212,7 @@ impl<'a> Service<'a> {
         }
         let idle = Vec::from_iter(self.replicas.iter().filter(|replica| !replica.works()));
         let is_unplaced = self.replicas.len() < self.wanted;
-        let failure =
-            idle.iter().find_map(|replica| replica.failure()).or(self.obstacle().map(|code| code.to_string()));
+        let failure = idle.iter().find_map(|replica| replica.failure()).or(self.obstacle().map(in_words));
         let is_where_it_lacks = |problem: &&Problem| {
             let has_replica = idle.iter().any(|replica| replica.desired.hostname.as_str() == problem.subject);
             problem.is_critical && (has_replica || (is_unplaced && problem.kind == Kind::NodeDown))
@@ -246,6 +245,10 @@ impl<'a> Service<'a> {
             ..Problem::new(Kind::ReplicasMissing, subject, &what, &format!("`jaco {command} {subject}` says why"))
         })
     }
+}
+
+fn in_words(code: ErrorCode) -> String {
+    code.as_str().replace('_', " ")
 }
 
 fn replicas_text(count: usize) -> String {

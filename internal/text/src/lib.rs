@@ -15,3 +15,12 @@ pub fn number(value: f32) -> String {
         _ => format!("{value:.0}"),
     }
 }
+
+/// The path and the value of a search for a field of JSON, such as `http.status=500`. An error says what to write.
+pub fn parse_field(text: &str) -> Result<(&str, &str), &'static str> {
+    let (path, value) = text.split_once('=').filter(|(path, _)| !path.is_empty()).ok_or("write it like level=error")?;
+    if path.ends_with(['!', '<', '>']) {
+        return Err("a field can only be equal to a value, as in level=error");
+    }
+    Ok((path, value))
+}

@@ -29,6 +29,7 @@ pub mod node_list;
 pub mod placement;
 pub mod printable;
 pub mod problem;
+pub mod quantity;
 pub mod remark;
 pub mod replica;
 pub mod replica_detail;

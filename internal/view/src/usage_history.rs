@@ -5,11 +5,10 @@ mod chart;
 use std::time::Duration;
 
 use jaco_proto::v1;
-use jaco_text::number;
-use jaco_types::size_text;
 use serde::Serialize;
 
 use crate::printable::Printable;
+use crate::quantity::QUANTITIES;
 use crate::screen::{Screen, Tone};
 use crate::text::{duration, one_line, timestamp, timestamp_seconds};
 
@@ -63,36 +62,6 @@ pub struct DeploymentChange {
     point: usize,
 }
 
-/// How a quantity is shown.
-struct Look {
-    label: &'static str,
-    is_in_overview: bool,
-    figure: fn(f32) -> String,
-    /// The least value of a full bar, so that the noise of an idle subject is not drawn as a storm.
-    least_top: f32,
-}
-
-fn look(quantity: &str) -> Option<Look> {
-    let size: fn(f32) -> String = |bytes| size_text(bytes as u64);
-    let flow: fn(f32) -> String = |bytes| format!("{}/s", size_text(bytes as u64));
-    let rate: fn(f32) -> String = |count| format!("{}/s", number(count));
-    let (label, is_in_overview, figure, least_top): (_, _, fn(f32) -> String, _) = match quantity {
-        "processors" => ("cpu", true, |processors| format!("{processors:.2}"), 0.05),
-        "memory_bytes" => ("memory", true, size, 0.0),
-        "received_per_second" => ("net in", false, flow, 1024.0),
-        "sent_per_second" => ("net out", false, flow, 1024.0),
-        "read_per_second" => ("read", false, flow, 1024.0),
-        "written_per_second" => ("written", false, flow, 1024.0),
-        "disk_bytes" => ("disk", true, size, 0.0),
-        "engine_disk_bytes" => ("engine", true, size, 0.0),
-        "requests_per_second" => ("answers", true, rate, 0.0),
-        "errors_per_second" => ("5xx", true, rate, 0.0),
-        "latency_seconds" => ("latency", true, |seconds| format!("{} ms", number(seconds * 1000.0)), 0.0),
-        _ => return None,
-    };
-    Some(Look { label, is_in_overview, figure, least_top })
-}
-
 impl UsageHistory {
     pub fn new(wire: v1::UsageHistory, is_overview: bool) -> UsageHistory {
         let known = |value: f32| Some(value).filter(|value| value.is_finite());
@@ -139,11 +108,10 @@ impl UsageHistory {
             let Some(first) = curves.first() else { continue };
             text += &(paint(Tone::Heading, &one_line(&format!("{} {}", first.kind, first.name))) + "\n");
             for curve in curves {
-                let Some(look) = look(&curve.quantity).filter(|look| look.is_in_overview || !self.is_overview) else {
-                    continue;
-                };
-                let [mean, peak] = [curve.mean, curve.peak].map(|value| value.map_or("-".to_owned(), look.figure));
-                text += &line(look.label, &chart::bars(&curve.means, look.least_top), [&mean, &peak]);
+                let known = QUANTITIES.iter().find(|quantity| quantity.name == curve.quantity);
+                let Some(quantity) = known.filter(|quantity| quantity.is_main || !self.is_overview) else { continue };
+                let [mean, peak] = [curve.mean, curve.peak].map(|value| value.map_or("-".to_owned(), quantity.figure));
+                text += &line(quantity.label, &chart::bars(&curve.means, quantity.least_top), [&mean, &peak]);
             }
             let changes =
                 self.changes.iter().filter(|change| change.deployment == first.deployment && first.kind != "volume");

@@ -13,6 +13,9 @@ use jaco_types::{ErrorCode, UserError};
 use maud::Markup;
 
 pub(crate) const EVENTS: &str = "text/event-stream";
+pub(crate) const HTML: &str = "text/html; charset=utf-8";
+/// The detail of an error whose request has had another method.
+pub(crate) const ALLOWED_METHODS: &str = "allowed_methods";
 
 const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                               connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
@@ -55,7 +58,7 @@ pub fn asset(path: &str) -> Option<Response<Body>> {
 }
 
 pub(crate) fn page(status: StatusCode, document: Markup) -> Response<Body> {
-    confined(status, "text/html; charset=utf-8", Body::new(Full::new(Bytes::from(document.into_string()))))
+    confined(status, HTML, Body::new(Full::new(Bytes::from(document.into_string()))))
 }
 
 pub(crate) fn events(events: impl Stream<Item = String> + Send + 'static) -> Response<Body> {
@@ -86,6 +89,16 @@ pub(crate) fn confined(status: StatusCode, content_type: &'static str, body: Bod
         (DASHBOARD_HEADER, "1"),
     ] {
         answer.headers_mut().insert(name, HeaderValue::from_static(value));
+    }
+    answer
+}
+
+/// The answer with the status of an error.
+pub(crate) fn refusal(error: &UserError, content_type: &'static str, text: String) -> Response<Body> {
+    let mut answer = confined(status_of(error), content_type, Body::new(text));
+    if let Some(methods) = error.details.get(ALLOWED_METHODS).and_then(|text| HeaderValue::from_str(text).ok()) {
+        *answer.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
+        answer.headers_mut().insert(header::ALLOW, methods);
     }
     answer
 }

@@ -5,8 +5,7 @@
 use std::fmt::Write;
 
 use jaco_proto::v1;
-use jaco_text::number;
-use jaco_types::size_text;
+use jaco_view::quantity::Quantity;
 use maud::{Markup, html};
 
 use crate::address::link;
@@ -15,58 +14,28 @@ use crate::parts::exact_time;
 const HEIGHT: f32 = 100.0;
 const MINUTE_MS: u64 = 60_000;
 
-/// How a quantity is shown.
-pub(crate) struct Look {
-    pub(crate) quantity: &'static str,
-    label: &'static str,
-    figure: fn(f32) -> String,
-    /// The least value at the top, so that the noise of an idle subject is not drawn as a storm.
-    least_top: f32,
+/// A round number with room above the highest value: a curve along the top would read as a limit that is reached.
+fn top_of_axis(highest: f32) -> f32 {
+    if highest <= 0.0 {
+        return 1.0;
+    }
+    let least = highest * 1.25;
+    let power = 10_f32.powf(least.log10().floor());
+    [1.0, 2.0, 4.0, 6.0].map(|factor| factor * power).into_iter().find(|top| *top >= least).unwrap_or(10.0 * power)
 }
 
-const fn look(quantity: &'static str, label: &'static str, figure: fn(f32) -> String, least_top: f32) -> Look {
-    Look { quantity, label, figure, least_top }
-}
-
-/// In the order of a page.
-pub(crate) const LOOKS: [Look; 11] = [
-    look("requests_per_second", "Requests", rate, 0.1),
-    look("errors_per_second", "Answers with 5xx", rate, 0.1),
-    look("latency_seconds", "Latency", |seconds| format!("{} ms", number(seconds * 1000.0)), 0.001),
-    look("processors", "Processors", number, 0.05),
-    look("memory_bytes", "Memory", size, 1.0),
-    look("disk_bytes", "Disk", size, 1.0),
-    look("engine_disk_bytes", "Disk of the engine", size, 1.0),
-    look("received_per_second", "Received", flow, 1024.0),
-    look("sent_per_second", "Sent", flow, 1024.0),
-    look("read_per_second", "Read", flow, 1024.0),
-    look("written_per_second", "Written", flow, 1024.0),
-];
-
-fn size(bytes: f32) -> String {
-    size_text(bytes as u64)
-}
-
-fn flow(bytes: f32) -> String {
-    format!("{}/s", size(bytes))
-}
-
-fn rate(count: f32) -> String {
-    format!("{}/s", number(count))
-}
-
-pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, look: &Look) -> Markup {
+pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Quantity) -> Markup {
     let highest = curve.peaks.iter().chain(&curve.means).copied().filter(|value| value.is_finite()).fold(0.0, f32::max);
-    let top = highest.max(look.least_top) * 1.1;
-    let figure = |value: f32| if value.is_finite() { (look.figure)(value) } else { "–".to_owned() };
+    let top = top_of_axis(highest.max(quantity.least_top));
+    let figure = |value: f32| if value.is_finite() { (quantity.figure)(value) } else { "–".to_owned() };
     let time_ms = |point: usize| history.start_ms + point as u64 * history.step_ms;
     let has_logs = matches!(curve.kind.as_str(), "service" | "route");
     let peak_point = curve.peaks.iter().position(|peak| *peak >= highest).filter(|_| has_logs);
     let changes = history.changes.iter().filter(|change| change.deployment == curve.deployment);
     html! {
-        figure.chart.errors[look.quantity == "errors_per_second"] {
+        figure.chart.errors[quantity.name == "errors_per_second"] {
             figcaption {
-                strong { (look.label) }
+                strong { (quantity.title) }
                 span.faint {
                     "mean " (figure(curve.mean)) " · "
                     @if let Some(point) = peak_point {
@@ -76,8 +45,10 @@ pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, look: &Look) 
                     }
                 }
             }
+            div.scale aria-hidden="true" { span { (figure(top)) } span { (figure(top / 2.0)) } span { "0" } }
             // The caption says the same, and its link serves the keyboard.
             svg viewBox={ "0 0 " (history.points) " " (HEIGHT) } preserveAspectRatio="none" aria-hidden="true" {
+                path.grid d=(format!("M0 0H{0}M0 {1}H{0}", history.points, HEIGHT / 2.0)) {}
                 path.peaks d=(outline(&curve.peaks, top, Shape::Area)) {}
                 path.means d=(outline(&curve.means, top, Shape::Line)) {}
                 @for (point, mean) in curve.means.iter().enumerate() {
@@ -150,6 +121,11 @@ mod tests {
         let values = [1.0, f32::NAN, 2.0, 0.0];
         assert_eq!(outline(&values, 2.0, Shape::Line), "M0 50.0L0.5 50.0H1M2 0.0L2.5 0.0L3.5 100.0H4");
         assert_eq!(outline(&values[..2], 2.0, Shape::Area), "M0 50.0L0.5 50.0H1V100H0Z");
+    }
+
+    #[test]
+    fn an_axis_ends_at_a_round_number_above_the_curve() {
+        assert_eq!([0.0, 0.7, 1.0, 17.0, 45.0, 52.0].map(top_of_axis), [1.0, 1.0, 2.0, 40.0, 60.0, 100.0]);
     }
 
     #[test]

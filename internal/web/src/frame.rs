@@ -29,12 +29,13 @@ pub(crate) struct Heading {
 }
 
 pub(crate) fn document(visitor: &Visitor, heading: &Heading, content: &Markup) -> Markup {
-    let cluster = &visitor.cluster.cluster_name;
+    // A cluster that was given no name has its id as one, which tells a reader nothing.
+    let cluster = Some(visitor.cluster.cluster_name.as_str()).filter(|name| *name != visitor.cluster.cluster_id);
     let is_offered = |(_, address): &(&str, &str)| *address != "/alerts" || !visitor.is_limited;
     let body = html! {
         a.skip href="#page" { "Skip to the content" }
         header.side {
-            a.brand href="/" { img src=(ICON.address()) alt="" width="26" height="26"; span { "JACO" small title=(cluster) { (cluster) } } }
+            a.brand href="/" { img src=(ICON.address()) alt="" width="26" height="26"; span { "JACO" @if let Some(name) = cluster { small title=(name) { (name) } } } }
             nav aria-label="Sections" {
                 @for (name, address) in SECTIONS.into_iter().filter(is_offered) {
                     a href=(address) aria-current=[(address == heading.section).then_some("page")] { (name) }
@@ -50,7 +51,7 @@ pub(crate) fn document(visitor: &Visitor, heading: &Heading, content: &Markup) -
             div #page tabindex="-1" data-live[heading.is_live] { (with_notice(visitor, content)) }
         }
     };
-    with_head(&format!("{} · {cluster}", heading.title), &body)
+    with_head(&format!("{} · {}", heading.title, cluster.unwrap_or("JACO")), &body)
 }
 
 /// The part of a page that its event stream replaces.

@@ -15,7 +15,7 @@ use jaco_view::report::json_error;
 use jaco_view::status::Status;
 use serde::Serialize;
 
-use crate::answers::{confined, status_of};
+use crate::answers::{self, confined};
 use crate::form::read_form;
 use crate::visit::deadline;
 use command::Command;
@@ -71,7 +71,7 @@ fn json(view: &impl Serialize, staleness: &Staleness) -> Result<Response<Body>, 
 }
 
 pub(crate) fn refusal(error: &UserError) -> Response<Body> {
-    let mut answer = confined(status_of(error), JSON, Body::new(json_error(error, error.code.exit_code()) + "\n"));
+    let mut answer = answers::refusal(error, JSON, json_error(error, error.code.exit_code()) + "\n");
     if answer.status() == StatusCode::UNAUTHORIZED {
         answer.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }

@@ -65,9 +65,10 @@ pub async fn answer(request: Request<Body>, services: OwnServices) -> Response<B
     let answered = match *request.method() {
         Method::GET => show(visit, &path, &request).await,
         Method::POST => act(&visit, &path, request.into_body()).await,
-        _ => Err(UserError::new(ErrorCode::Usage, "the dashboard answers GET and POST")),
+        _ => Err(UserError::new(ErrorCode::Usage, "the dashboard answers GET and POST")
+            .with(answers::ALLOWED_METHODS, "GET, POST")),
     };
-    answered.unwrap_or_else(|error| answers::page(answers::status_of(&error), frame::failure(Some(&visitor), &error)))
+    answered.unwrap_or_else(|error| answers::refusal(&error, answers::HTML, frame::failure(Some(&visitor), &error).0))
 }
 
 /// The answer at this path for a caller who may see nothing.
@@ -75,7 +76,7 @@ pub fn refusal(path: &str, error: &UserError) -> Response<Body> {
     if path.starts_with(HTTP_API_PREFIX) {
         return http_api::refusal(error);
     }
-    answers::page(answers::status_of(error), frame::failure(None, error))
+    answers::refusal(error, answers::HTML, frame::failure(None, error).0)
 }
 
 fn show(

@@ -123,7 +123,11 @@ pub(crate) fn left_out(count: usize, shown: usize, command: &str) -> Markup {
 }
 
 pub(crate) fn pairs<'a>(pairs: impl IntoIterator<Item = (&'a String, &'a String)>) -> Markup {
-    html! { @for (key, value) in pairs { span.pair { span.faint { (key.replace('_', " ")) } " " (prose(value)) } " " } }
+    let readable = |(key, value): (&'a String, &'a String)| match key.strip_suffix("_at_ms").zip(value.parse().ok()) {
+        Some((event, time_ms)) => (event, format!("{} UTC", exact_time(time_ms))),
+        None => (key.as_str(), value.clone()),
+    };
+    html! { @for (key, value) in pairs.into_iter().map(readable) { span.pair { span.faint { (key.replace('_', " ")) } " " (prose(&value)) } " " } }
 }
 
 /// What a failed container and its health check have printed last.
@@ -152,6 +156,12 @@ mod tests {
     #[test]
     fn output_loses_its_colours_and_keeps_its_text() {
         assert_eq!(printable("\x1b[1;31mred\x1b[0m\tü\r\n\x07\x1b[2Jend\x1b["), "red\tü\nend");
+    }
+
+    #[test]
+    fn a_time_among_facts_is_a_date() {
+        let facts = BTreeMap::from([("expires_at_ms".to_owned(), "1700000000000".to_owned())]);
+        assert!(pairs(&facts).0.contains("expires</span> 2023-11-14 22:13:20 UTC"));
     }
 
     #[test]

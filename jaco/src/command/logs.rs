@@ -116,11 +116,8 @@ fn parse_revision(text: &str) -> Result<u64, &'static str> {
     text.parse().ok().filter(|revision| *revision > 0).ok_or("revisions count from 1, and `jaco history` lists them")
 }
 
-fn parse_field(text: &str) -> Result<LogField, String> {
-    let (path, value) = text.split_once('=').filter(|(path, _)| !path.is_empty()).ok_or("write it like level=error")?;
-    if path.ends_with(['!', '<', '>']) {
-        return Err("a field can only be equal to a value, as in level=error".to_owned());
-    }
+fn parse_field(text: &str) -> Result<LogField, &'static str> {
+    let (path, value) = jaco_text::parse_field(text)?;
     Ok(LogField { path: path.to_owned(), value: value.to_owned() })
 }
 

@@ -3,7 +3,7 @@
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use jaco_client::{Body, Client, Deadline};
-use jaco_types::{DeploymentLimit, Role, Token};
+use jaco_types::{DeploymentLimit, ReplicaRole, Role, Token};
 
 use super::secured::Secured;
 use super::*;
@@ -202,11 +202,61 @@ async fn a_live_page_shows_a_change_and_ends_with_its_identity() {
 }
 
 #[tokio::test]
+async fn the_question_before_a_scale_names_the_present_number() {
+    let (server, admin) = cluster().await;
+    for (replicas, text) in [(3, "It has 1 replica now."), (1, "It has this number already.")] {
+        let (_, page) = admin.get(&format!("/actions/scale?target=shop%2Fweb&replicas={replicas}")).await;
+        assert!(page.contains(text), "{page}");
+    }
+    server.end().await;
+}
+
+#[tokio::test]
 async fn an_abort_of_an_earlier_revision_is_refused() {
     let (server, admin) = cluster().await;
     let (status, page) = admin.post("abort", "target=shop%2Fweb&revision=1").await;
     assert!(status == StatusCode::CONFLICT && page.contains("revision 2 has become the active one"), "{page}");
     server.end().await;
+}
+
+/// A cluster whose `shop` has the services `api` and `web`, and a browser at its socket.
+async fn with_replicas(states: &[(&str, ReplicaRole, ReplicaState)]) -> (Server, Browser) {
+    let server = Server::cluster().await;
+    server.apply("deployment: shop\n", "services: {api: {image: 'a:1'}, web: {image: 'w:1'}}").await.unwrap();
+    let view = server.store.view();
+    let (revision, node) = (view.list().last().unwrap(), view.list().next().unwrap());
+    for (service, role, state) in states {
+        let index = u32::from(*role == ReplicaRole::Spare);
+        let desired = ReplicaDesired { role: *role, ..jaco_testkit::replica_desired(revision, service, index, node) };
+        server.write(|transaction| _ = transaction.put(jaco_testkit::replica_observed(&desired, *state)).put(desired));
+    }
+    let local = Browser(Client::connect(jaco_client::Endpoint::Socket(server.path.clone())).await.unwrap());
+    (server, local)
+}
+
+#[tokio::test]
+async fn a_spare_is_listed_but_is_not_wanted() {
+    let running = |service, role| (service, role, ReplicaState::Running);
+    let replicas = [
+        running("api", ReplicaRole::Current),
+        running("web", ReplicaRole::Current),
+        running("web", ReplicaRole::Spare),
+    ];
+    let (server, local) = with_replicas(&replicas).await;
+    let (_, page) = local.get("/deployments/shop").await;
+    assert!(page.contains("2 of 2 replicas") && page.contains("shop-web-1"), "{page}");
+    assert!(local.get("/nodes").await.1.contains("3 of 3"));
+    server.end().await;
+}
+
+#[tokio::test]
+async fn a_service_that_fails_comes_first() {
+    for (state, expected) in [(ReplicaState::Running, "api"), (ReplicaState::Failed, "web")] {
+        let (server, local) = with_replicas(&[("web", ReplicaRole::Current, state)]).await;
+        let (_, page) = local.get("/deployments/shop").await;
+        assert!(page.split("<h3>").nth(1).unwrap().starts_with(expected), "{page}");
+        server.end().await;
+    }
 }
 
 #[tokio::test]

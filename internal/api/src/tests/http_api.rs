@@ -71,6 +71,14 @@ async fn scale_restart_and_rollback_are_audited_and_a_dry_run_changes_nothing() 
 }
 
 #[tokio::test]
+async fn a_wrong_method_is_answered_with_the_right_one() {
+    let server = cluster().await;
+    let answer = Script::new(&server, "ci", Role::Deployer).await.send("GET restart/shop").await;
+    assert_eq!((answer.status().as_u16(), answer.headers()["allow"].to_str().unwrap()), (405, "POST"));
+    server.end().await;
+}
+
+#[tokio::test]
 async fn a_script_has_the_role_and_the_deployments_of_its_token() {
     let server = cluster().await;
     let mut script = Script::new(&server, "team", Role::Viewer).await;

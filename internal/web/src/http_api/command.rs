@@ -2,10 +2,11 @@
 
 use http::Method;
 use jaco_proto::v1::{self, LogSource, ServiceChange};
-use jaco_text::parse_time;
+use jaco_text::{parse_field, parse_time};
 use jaco_types::{ErrorCode, UserError};
 
 use super::options::{Options, usage};
+use crate::answers::ALLOWED_METHODS;
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Command {
@@ -37,8 +38,11 @@ impl Command {
             return Err(UserError::new(ErrorCode::RouteNotFound, format!("{PREFIX} is followed by one of {verbs}")));
         };
         let misuse = || usage(format!("write it as {expected} {PREFIX}{verb}{form}"));
+        if *method != expected {
+            return Err(misuse().with(ALLOWED_METHODS, &expected));
+        }
         // An empty name, as from a variable that is not set, must not stand for all services.
-        if *method != expected || names.contains(&"") {
+        if names.contains(&"") {
             return Err(misuse());
         }
         let name = |position: usize| names.get(position).copied().unwrap_or_default().to_owned();
@@ -108,12 +112,8 @@ fn logs(options: &mut Options) -> Result<v1::LogsRequest, UserError> {
 }
 
 fn field(text: &str) -> Result<v1::LogField, UserError> {
-    match text.split_once('=') {
-        Some((path, value)) if !path.is_empty() && !path.ends_with(['!', '<', '>']) => {
-            Ok(v1::LogField { path: path.to_owned(), value: value.to_owned() })
-        }
-        Some(_) | None => Err(usage("field: write it like field=level=error")),
-    }
+    let (path, value) = parse_field(text).map_err(|advice| usage(format!("field: {advice}")))?;
+    Ok(v1::LogField { path: path.to_owned(), value: value.to_owned() })
 }
 
 fn source(text: &str) -> Result<i32, UserError> {
@@ -164,11 +164,18 @@ mod tests {
             ("GET logs/shop?since=soon", "", "an age like 2h"),
             ("GET logs/shop?since=1h&until=2h", "", "later than since"),
             ("GET logs/shop?follow&until=2h", "", "either"),
-            ("GET logs/shop?field=a!=b", "", "field=level=error"),
+            ("GET logs/shop?field=a!=b", "", "field: a field can only be equal"),
             ("GET logs/shop?source=all", "", "containers, ingress"),
         ] {
             let message = read(line, body).unwrap_err().message;
             assert!(message.contains(advice), "{line} {body}: {message}");
+        }
+    }
+
+    #[test]
+    fn each_released_request_is_still_taken() {
+        for line in include_str!("../../../../tests/released/interface/http-api.txt").lines() {
+            assert!(read(line, "").is_ok(), "{line}");
         }
     }
 

@@ -2,10 +2,11 @@
 
 use jaco_proto::v1;
 use jaco_types::UserError;
+use jaco_view::quantity::QUANTITIES;
 use maud::{Markup, html};
 
 use crate::address::{Query, link};
-use crate::chart::{LOOKS, chart};
+use crate::chart::chart;
 use crate::parts::{empty, left_out, prose};
 use crate::visit::{Visit, deadline};
 
@@ -85,8 +86,8 @@ fn render(choice: &Choice, deployments: &[v1::Deployment], history: &v1::UsageHi
             section {
                 @if let Some(first) = curves.first() { h2 { span.faint { (first.kind) } " " (first.name) } }
                 div.charts {
-                    @for look in &LOOKS {
-                        @for curve in curves.iter().filter(|curve| curve.quantity == look.quantity) { (chart(history, curve, look)) }
+                    @for quantity in &QUANTITIES {
+                        @for curve in curves.iter().filter(|curve| curve.quantity == quantity.name) { (chart(history, curve, quantity)) }
                     }
                 }
             }

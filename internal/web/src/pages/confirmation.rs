@@ -7,20 +7,38 @@ use maud::{Markup, html};
 use super::revisions;
 use crate::action::{Action, Verb};
 use crate::form;
-use crate::parts::{prose, section};
+use crate::parts::{counted, prose, section};
 use crate::visit::{Visit, deadline};
 
 const MOST_NAMED: usize = 20;
 
-pub(super) async fn load(visit: &Visit, action: &Action) -> Result<Markup, UserError> {
-    let id = visit.client.new_request_id(deadline()).await?;
-    let Verb::Rollback { to } = action.verb else { return Ok(render(action, &id, None)) };
-    let request =
-        v1::RollbackRequest { deployment: action.target.clone(), to: Some(to), dry_run: true, request_id: None };
-    Ok(render(action, &id, Some(&visit.client.rollback(request, deadline()).await?)))
+/// What the cluster has said about an action.
+#[derive(Default)]
+struct Outlook {
+    /// Of a rollback.
+    dry_run: Option<v1::RollbackResponse>,
+    /// Of the service that is to be scaled.
+    present_replicas: Option<u32>,
 }
 
-fn render(action: &Action, id: &v1::RequestId, dry_run: Option<&v1::RollbackResponse>) -> Markup {
+pub(super) async fn load(visit: &Visit, action: &Action) -> Result<Markup, UserError> {
+    let id = visit.client.new_request_id(deadline()).await?;
+    let mut outlook = Outlook::default();
+    if let Verb::Rollback { to } = action.verb {
+        let request =
+            v1::RollbackRequest { deployment: action.target.clone(), to: Some(to), dry_run: true, request_id: None };
+        outlook.dry_run = Some(visit.client.rollback(request, deadline()).await?);
+    } else if let Verb::Scale { .. } = action.verb {
+        let (name, service) = action.deployment_and_service();
+        let request = v1::GetDeploymentRequest { name, ..Default::default() };
+        let services = visit.client.get_deployment(request, deadline()).await?.services;
+        outlook.present_replicas = services.iter().find(|one| one.name == service).map(|one| one.replicas);
+    }
+    Ok(render(action, &id, &outlook))
+}
+
+fn render(action: &Action, id: &v1::RequestId, outlook: &Outlook) -> Markup {
+    let dry_run = outlook.dry_run.as_ref();
     let is_disruptive =
         matches!(action.verb, Verb::Stop | Verb::Abort { .. } | Verb::Drain | Verb::Scale { replicas: 0 });
     html! {
@@ -29,6 +47,11 @@ fn render(action: &Action, id: &v1::RequestId, dry_run: Option<&v1::RollbackResp
             @for (name, value) in action.fields() { input type="hidden" name=(name) value=(value); }
             input type="hidden" name=(form::ID_FIELD) value=(form::write_id(id));
             p { (action.effect()) }
+            @match outlook.present_replicas {
+                Some(replicas) if action.verb == (Verb::Scale { replicas }) => p.notice { "It has this number already." },
+                Some(replicas) => p { "It has " (counted(replicas as usize, "replica")) " now." },
+                None => {},
+            }
             @for remark in dry_run.iter().flat_map(|dry_run| &dry_run.remarks) { p.notice { (prose(&remark.message)) } }
             p.faint { "The same as a command:" }
             pre.command { (action.command()) }
@@ -77,7 +100,8 @@ mod tests {
         let diff =
             v1::Diff { restarts: (0..22).map(|index| format!("shop-web-{index}")).collect(), ..Default::default() };
         let dry_run = v1::RollbackResponse { diff: Some(diff), ..Default::default() };
-        let page = render(&Verb::Rollback { to: 1 }.on("shop"), &v1::RequestId::default(), Some(&dry_run)).0;
+        let outlook = Outlook { dry_run: Some(dry_run), present_replicas: None };
+        let page = render(&Verb::Rollback { to: 1 }.on("shop"), &v1::RequestId::default(), &outlook).0;
         assert!(page.contains("new container: shop-web-0, ") && page.contains("shop-web-19, and 2 more"), "{page}");
     }
 }

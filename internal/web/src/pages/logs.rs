@@ -237,3 +237,15 @@ fn lines(found: &Found) -> Markup {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_live_page_repeats_a_search_only_if_its_error_may_pass() {
+        let is_repeated = |code| matches!(Sequel::after(&UserError::new(code, "")), Sequel::AnotherTry);
+        assert!(is_repeated(ErrorCode::Unreachable) && is_repeated(ErrorCode::DeploymentNotFound));
+        assert!(!is_repeated(ErrorCode::WaitTimeout) && !is_repeated(ErrorCode::ValidationFailed));
+    }
+}

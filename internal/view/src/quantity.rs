@@ -1,0 +1,59 @@
+//! Lists the quantities of the usage history, and how each is shown in a terminal and on the dashboard.
+
+use jaco_text::number;
+use jaco_types::size_text;
+
+pub struct Quantity {
+    /// As a curve names it.
+    pub name: &'static str,
+    /// For a narrow column.
+    pub label: &'static str,
+    pub title: &'static str,
+    /// A terminal draws it also when it shows all subjects.
+    pub is_main: bool,
+    pub figure: fn(f32) -> String,
+    /// The least value at the top of a chart, so that the noise of an idle subject is not drawn as a storm.
+    pub least_top: f32,
+}
+
+const fn rate(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
+    Quantity { name, label, title, is_main: true, figure: |count| format!("{}/s", number(count)), least_top: 0.0 }
+}
+
+const fn size(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
+    Quantity { name, label, title, is_main: true, figure: |bytes| size_text(bytes as u64), least_top: 0.0 }
+}
+
+const fn flow(name: &'static str, label: &'static str, title: &'static str) -> Quantity {
+    let figure = |bytes| format!("{}/s", size_text(bytes as u64));
+    Quantity { name, label, title, is_main: false, figure, least_top: 1000.0 }
+}
+
+/// In the order of the dashboard.
+pub static QUANTITIES: [Quantity; 11] = [
+    rate("requests_per_second", "answers", "Requests"),
+    rate("errors_per_second", "5xx", "Answers with 5xx"),
+    Quantity {
+        name: "latency_seconds",
+        label: "latency",
+        title: "Latency",
+        is_main: true,
+        figure: |seconds| format!("{} ms", number(seconds * 1000.0)),
+        least_top: 0.0,
+    },
+    Quantity {
+        name: "processors",
+        label: "cpu",
+        title: "Processors",
+        is_main: true,
+        figure: |processors| format!("{processors:.2}"),
+        least_top: 0.05,
+    },
+    size("memory_bytes", "memory", "Memory"),
+    size("disk_bytes", "disk", "Disk"),
+    size("engine_disk_bytes", "engine", "Engine's disk"),
+    flow("received_per_second", "net in", "Received"),
+    flow("sent_per_second", "net out", "Sent"),
+    flow("read_per_second", "read", "Read"),
+    flow("written_per_second", "written", "Written"),
+];
