@@ -39,12 +39,12 @@ impl Deploy for Api {
         let (deployments, by) = (&self.parts().deployments, caller.requester());
         // After a restore the history is whole, but only the last revisions have their images. The rollback reports its own refusals.
         if !request.dry_run
-            && let Ok(planned) = deployments.preview_rollback(&view, &request.deployment, request.to, &by)
+            && let Ok(planned) = deployments.rehearse_rollback(&view, &request.deployment, request.to, &by)
         {
             self.replicate_images(&view, &planned.after).await.map_err(|error| to_status(&error))?;
         }
         let applied: Applied = if request.dry_run {
-            deployments.preview_rollback(&view, &request.deployment, request.to, &by)
+            deployments.rehearse_rollback(&view, &request.deployment, request.to, &by)
         } else {
             deployments.rollback(&request.deployment, request.to, &by, id).await
         }
@@ -242,7 +242,7 @@ impl Api {
         };
         let deployments = &self.parts().deployments;
         let applied = if request.dry_run {
-            deployments.preview_apply(of_compose.after_copies.as_ref().unwrap_or(&view), &command)
+            deployments.rehearse_apply(of_compose.after_copies.as_ref().unwrap_or(&view), &command)
         } else {
             deployments.apply(command).await
         };

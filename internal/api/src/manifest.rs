@@ -108,16 +108,16 @@ pub(crate) fn diff(view: &View, applied: &Applied) -> v1::Diff {
         .filter(|replica| replica.deployment == *after && !replica.is_run() && diff.restarts.contains(&replica.service))
         .map(|replica| replica.id.to_string())
         .collect();
-    let preview = applied.preview.clone().unwrap_or_default();
+    let rehearsal = applied.rehearsal.clone().unwrap_or_default();
     v1::Diff {
-        restarts: if applied.preview.is_some() {
-            preview.restarted.into_iter().map(String::from).collect()
+        restarts: if applied.rehearsal.is_some() {
+            rehearsal.restarted.into_iter().map(String::from).collect()
         } else {
             restarts
         },
-        placements: preview.placed.into_iter().map(|(id, host)| (id.into(), host.into())).collect(),
-        unplaced: preview.unplaced.into_iter().map(|(service, reason)| (service.into(), reason)).collect(),
-        jobs: preview.jobs.into_iter().map(String::from).collect(),
+        placements: rehearsal.placed.into_iter().map(|(id, host)| (id.into(), host.into())).collect(),
+        unplaced: rehearsal.unplaced.into_iter().map(|(service, reason)| (service.into(), reason)).collect(),
+        jobs: rehearsal.jobs.into_iter().map(String::from).collect(),
         ..changed_objects(&diff)
     }
 }

@@ -7,7 +7,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use jaco_scheduler::Preview;
+use jaco_scheduler::Rehearsal;
 pub use jaco_scheduler::intent::ServiceChange;
 use jaco_scheduler::intent::{self, ApplyRequest};
 use jaco_state::{Clock, Commit, RequestId, Store, Transaction, View, Write};
@@ -63,7 +63,7 @@ pub struct ServicesCommand {
     pub request_id: Option<RequestId>,
 }
 
-/// The result of an apply, a change or a rollback, or of its preview.
+/// The result of an apply, a change or a rollback, or of its dry run.
 #[derive(Debug, Clone)]
 pub struct Applied {
     /// The spec that was active before.
@@ -80,10 +80,10 @@ pub struct Applied {
     pub previous_revision: Option<u64>,
     /// The deployment's attempt.
     pub attempt: u64,
-    /// Log index of the commit; 0 for a preview.
+    /// Log index of the commit; 0 for a dry run.
     pub index: u64,
-    /// For a preview: the replicas that would be placed and replaced.
-    pub preview: Option<Preview>,
+    /// For a dry run: the replicas that would be placed and replaced.
+    pub rehearsal: Option<Rehearsal>,
 }
 
 /// The result that is stored with the commit, so that a repeated request gets the same answer.
@@ -143,11 +143,11 @@ impl Deployments {
     }
 
     /// The result that an apply would have on this view. Nothing is written.
-    pub fn preview_apply(&self, view: &View, command: &ApplyCommand) -> Result<Applied, UserError> {
+    pub fn rehearse_apply(&self, view: &View, command: &ApplyCommand) -> Result<Applied, UserError> {
         let prepared = prepare_apply(view, &self.request(command))?;
         let before = self.stored(view, &command.spec.name, prepared.reply.previous_revision)?;
         let after = (Arc::new(command.spec.clone()), command.compose_yaml.clone());
-        with_preview(view, prepared.transaction, applied(prepared.reply, before, after, 0))
+        with_rehearsal(view, prepared.transaction, applied(prepared.reply, before, after, 0))
     }
 
     /// Makes the spec the next revision of its deployment.
@@ -163,7 +163,7 @@ impl Deployments {
     }
 
     /// The result that a rollback would have on this view. Nothing is written.
-    pub fn preview_rollback(
+    pub fn rehearse_rollback(
         &self,
         view: &View,
         deployment: &str,
@@ -172,7 +172,7 @@ impl Deployments {
     ) -> Result<Applied, UserError> {
         let name = deployment_name(deployment)?;
         let prepared = prepare_rollback(view, &name, to, by, self.clock.now_ms())?;
-        with_preview(view, prepared.transaction, self.stored_change(view, &name, prepared.reply, 0)?)
+        with_rehearsal(view, prepared.transaction, self.stored_change(view, &name, prepared.reply, 0)?)
     }
 
     /// Makes a stored revision the active one again: `to`, or the one active before.
@@ -345,7 +345,7 @@ impl Deployments {
     }
 }
 
-fn with_preview(view: &View, mut transaction: Transaction, applied: Applied) -> Result<Applied, UserError> {
+fn with_rehearsal(view: &View, mut transaction: Transaction, applied: Applied) -> Result<Applied, UserError> {
     // A real apply compresses these texts. In clear they might exceed the size of a transaction.
     for write in &mut transaction.writes {
         if let Write::Put(Entity::DeploymentRevision(revision)) = write {
@@ -353,7 +353,7 @@ fn with_preview(view: &View, mut transaction: Transaction, applied: Applied) -> 
         }
     }
     let after = view.with(transaction).map_err(|error| error.user_error())?;
-    Ok(Applied { preview: jaco_scheduler::preview(&after, &applied.after.name), ..applied })
+    Ok(Applied { rehearsal: jaco_scheduler::rehearse(&after, &applied.after.name), ..applied })
 }
 
 fn missing(name: &DeploymentName, revision: u64) -> UserError {
@@ -414,7 +414,7 @@ fn applied(
         revision: reply.revision,
         previous_revision: reply.previous_revision,
         attempt: reply.attempt,
-        preview: None,
+        rehearsal: None,
         index,
     }
 }

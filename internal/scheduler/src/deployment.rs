@@ -35,9 +35,9 @@ pub(crate) struct Planned {
     pub(crate) again_at: Option<Duration>,
     /// The earliest timer, on the clock of [`crate::Facts::wall_ms`].
     pub(crate) wake_at_ms: Option<u64>,
-    /// For a preview: why the nodes refuse replicas, by service.
+    /// For a dry run: why the nodes refuse replicas, by service.
     pub(crate) unplaced: BTreeMap<ServiceName, String>,
-    /// For a preview: the `pre_deploy` jobs that must still succeed.
+    /// For a dry run: the `pre_deploy` jobs that must still succeed.
     pub(crate) awaited_jobs: Vec<ServiceName>,
 }
 

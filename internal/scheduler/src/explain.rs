@@ -176,7 +176,7 @@ fn last_move(view: &View, record: &ReplicaDesired) -> Option<String> {
 
 /// The first effects of a change.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Preview {
+pub struct Rehearsal {
     /// New and moving replicas, with their nodes.
     pub placed: BTreeMap<ReplicaId, Hostname>,
     /// Replicas that get a new container.
@@ -188,7 +188,7 @@ pub struct Preview {
 }
 
 /// Makes one planning pass over a view that has a change which is not committed.
-pub fn preview(view: &View, name: &DeploymentName) -> Option<Preview> {
+pub fn rehearse(view: &View, name: &DeploymentName) -> Option<Rehearsal> {
     let (deployment, spec) = view.get::<Deployment>(name.as_str()).zip(view.active_spec(name))?;
     let existing: Vec<_> = view.replicas_of(name).collect();
     let pass = Pass { view, term: 0, facts: &Facts { wall_ms: view.now_ms(), ..Facts::default() } };
@@ -207,7 +207,7 @@ pub fn preview(view: &View, name: &DeploymentName) -> Option<Preview> {
         })
     };
     let restarted = existing.iter().filter(restarts).map(|replica| replica.id.clone()).collect();
-    Some(Preview { placed: placed.collect(), restarted, unplaced: planned.unplaced, jobs: planned.awaited_jobs })
+    Some(Rehearsal { placed: placed.collect(), restarted, unplaced: planned.unplaced, jobs: planned.awaited_jobs })
 }
 
 /// The replicas that cannot leave a node which is being drained, each with the reason.

@@ -4,7 +4,7 @@
 //!   with deployments, nodes and observations. They cover placement, scaling, rolling changes, dependencies, the status
 //!   of deployments, and old revisions.
 //! - [`Autoscaler`] and [`Rebalancer`]: the decisions that follow from measurements.
-//! - [`explain()`], [`preview`] and [`staying`]: the reasons for placements.
+//! - [`explain()`], [`rehearse`] and [`staying`]: the reasons for placements.
 //! - [`intent`]: a user's request as a transaction, or the reason why it is refused.
 //! - [`NodeOperations`], [`judge`] and [`membership_step`]: drains and removals of nodes, their liveness, and raft's
 //!   membership.
@@ -76,7 +76,7 @@ mod voters;
 
 pub use autoscaler::Autoscaler;
 pub use data::{is_kept_by_data, lost_data, namesake_on, node_name, question_about_copies};
-pub use explain::{Explanation, Preview, explain, preview, staying};
+pub use explain::{Explanation, Rehearsal, explain, rehearse, staying};
 pub use facts::{Capacity, Facts, LeaseTerms, Leases};
 pub use liveness::{RECONNECT, Sessions, UNREACHABLE_AFTER, judge};
 pub use more_errors::note_more_errors;

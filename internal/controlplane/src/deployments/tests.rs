@@ -77,8 +77,8 @@ async fn a_refusal_writes_nothing() {
 async fn a_preview_writes_nothing() {
     let f = fixture();
     let before = f.store.view().index();
-    let preview = f.deployments.preview_apply(&f.store.view(), &command("a:1", None)).unwrap();
-    assert_eq!((preview.revision, preview.index), (1, 0));
+    let rehearsal = f.deployments.rehearse_apply(&f.store.view(), &command("a:1", None)).unwrap();
+    assert_eq!((rehearsal.revision, rehearsal.index), (1, 0));
     assert_eq!(f.store.view().index(), before);
 }
 
@@ -161,7 +161,7 @@ async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
     let rights = Rights { role: Role::Deployer, allows_privileged: false };
     let deployer = Requester::unlimited("ci", rights);
     let view = f.store.view();
-    assert_eq!(f.deployments.preview_rollback(&view, "shop", None, &deployer).unwrap().revision, 1);
+    assert_eq!(f.deployments.rehearse_rollback(&view, "shop", None, &deployer).unwrap().revision, 1);
 
     // Meanwhile two applies make revision 3 the previous one. That one reaches the host.
     let change: Change = Box::new(|store| {

@@ -65,7 +65,7 @@ impl Second {
         ));
         let (jaco_yaml, compose_yaml) = (format!("deployment: {name}\n"), revision.compose_yaml.clone());
         let command = ApplyCommand { spec, jaco_yaml, compose_yaml, by: by.clone(), request_id: None };
-        backups.parts().deployments.preview_apply(view, &command)?;
+        backups.parts().deployments.rehearse_apply(view, &command)?;
         Ok(Second { plan, command })
     }
 

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::{explain, preview, staying};
+use crate::{explain, rehearse, staying};
 
 const NODES: [&str; 4] = ["a", "b", "c", "d"];
 
@@ -62,7 +62,7 @@ proptest! {
             let (name, mut web) = (format!("app{number}"), with_gpus(service(replicas), need));
             web.node_rules.constraints.push(Constraint { label: None, equals: false, value: NODES[avoided].into() });
             world.apply(spec(&name, [("web", web)]));
-            let promised = preview(&world.view(), &deployment(&name)).unwrap().placed;
+            let promised = rehearse(&world.view(), &deployment(&name)).unwrap().placed;
             world.settle();
             prop_assert_eq!(&promised, &world.replicas(&name).into_iter().map(|replica| (replica.id, replica.hostname)).collect());
             for node in promised.values().map(|host| NODES.iter().position(|name| *name == host.as_str()).unwrap()) {

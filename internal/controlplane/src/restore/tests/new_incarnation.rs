@@ -270,7 +270,7 @@ fn a_replica_of_which_an_old_backup_knows_only_that_it_had_anonymous_volumes_wai
     old.commit(Transaction::new("test").put(ReplicaObserved { has_anonymous_volumes: true, ..seen }).clone());
     assert!(!old.view().records_volumes());
     let view = restored(&old, true).view;
-    let waits = &jaco_scheduler::preview(&view, &jaco_testkit::deployment_name("shop")).unwrap().unplaced["web"];
+    let waits = &jaco_scheduler::rehearse(&view, &jaco_testkit::deployment_name("shop")).unwrap().unplaced["web"];
     assert!(waits.contains("was on b") && waits.contains("`jaco volume start-empty shop/web-1:unknown`"), "{waits}");
     assert_eq!((view.records_volumes(), view.count::<jaco_types::VolumeCopy>()), (true, 1));
 }
