@@ -49,7 +49,8 @@ impl Api {
 
     /// Whether a caller may use a blob: one of its deployments has it, or it has sent the content to this node.
     pub(crate) fn may_use_blob(&self, view: &View, caller: &Identity, blob: &BlobId) -> bool {
-        let mut revisions = caller.deployments.names().flat_map(|name| view.of_deployment::<DeploymentRevision>(name));
+        let mut revisions =
+            view.list::<DeploymentRevision>().filter(|revision| caller.deployments.allows(&revision.deployment));
         !caller.deployments.is_limited()
             || self.parts().blobs().is_ok_and(|blobs| blobs.was_sent_by(&caller.deployments.to_string(), blob))
             || revisions.any(|revision| revision.spec.blobs().contains(blob))

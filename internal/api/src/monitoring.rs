@@ -57,7 +57,10 @@ impl Api {
         caller: &Identity,
     ) -> Result<v1::UsageHistory, UserError> {
         let deployments = if request.deployment.is_empty() {
-            caller.deployments.names().map(ToString::to_string).collect()
+            // An empty list would stand for all deployments, so an entry for previews stays although no curve has that name.
+            let previews = view.list::<jaco_types::Preview>().map(|preview| &preview.name);
+            let previews = previews.filter(|name| caller.deployments.original_of(name).is_some());
+            caller.deployments.entries().into_iter().chain(previews.map(ToString::to_string)).collect()
         } else {
             vec![request.deployment.clone()]
         };

@@ -106,7 +106,7 @@ fn wire(token: &Token) -> v1::OperatorToken {
         issued_at_ms: token.issued_at_ms,
         revoked_at_ms: token.revoked_at_ms,
         allows_privileged: token.allows_privileged,
-        deployments: token.deployments.names().map(ToString::to_string).collect(),
+        deployments: token.deployments.entries(),
     }
 }
 
@@ -140,7 +140,7 @@ impl Tokens for Api {
             issued_at_ms: self.view()?.get::<Token>(&caller.name).map_or(0, |token| token.issued_at_ms),
             revoked_at_ms: None,
             allows_privileged: caller.allows_privileged,
-            deployments: caller.deployments.names().map(ToString::to_string).collect(),
+            deployments: caller.deployments.entries(),
         }))
     }
 

@@ -16,8 +16,8 @@ use jaco_scheduler::intent::{AllowedBinds, judge_host_access};
 use jaco_state::{Check, Command, View};
 use jaco_types::{
     Actor, AddressBlock, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind,
-    LatePin, MeshPeer, Node, NodeId, NodeMark, PushedImage, ReplicaDesired, ReplicaObserved, Requester, Rights, Role,
-    Stored, Subnet, Token, VolumeCopy,
+    LatePin, MeshPeer, Node, NodeId, NodeMark, Preview, PushedImage, ReplicaDesired, ReplicaObserved, Requester,
+    Rights, Role, Stored, Subnet, Token, VolumeCopy,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -228,6 +228,11 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         }
         Kind::Claim => is_own_range(view, from, change, all),
         Kind::VolumeCopy => is_own_copy(view, from, change),
+        Kind::Preview => {
+            let cleared = |ended: &Preview| Preview { cleared_by: &ended.cleared_by | &[from].into(), ..ended.clone() };
+            let ended = view.get::<Preview>(change.key).filter(|preview| preview.has_ended);
+            ended.is_some_and(|ended| change.put::<Preview>() == Some(&cleared(ended)))
+        }
         // The time of the view stands still in an idle cluster, so the node's clock decides about the age.
         Kind::PushedImage => {
             change.is_delete && view.get::<PushedImage>(change.key).is_none_or(|push| !view.uses_tag_of(push))
@@ -311,7 +316,9 @@ fn is_in_own_range(view: &View, subnet: &Subnet, all: &[Change<'_>]) -> bool {
 fn is_own_copy(view: &View, from: NodeId, change: &Change<'_>) -> bool {
     let before = view.get::<VolumeCopy>(change.key);
     let Some(put) = change.put::<VolumeCopy>() else {
-        let is_spent = |copy: &VolumeCopy| copy.is_older || (copy.owner.is_some() && !copy.is_written);
+        let is_spent = |copy: &VolumeCopy| {
+            copy.is_older || (copy.owner.is_some() && !copy.is_written) || view.is_left_by_preview(copy)
+        };
         return change.is_delete && before.is_some_and(|before| before.node == from && is_spent(before));
     };
     if put.node != from {

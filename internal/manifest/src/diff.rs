@@ -136,6 +136,9 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
     if let Some(email) = &spec.acme_email {
         deployment.insert("acme_email".to_owned(), visible(email.clone()));
     }
+    if let Some(rules) = &spec.preview_rules {
+        deployment.insert("previews".to_owned(), visible(serde_json::to_string(rules).unwrap_or_default()));
+    }
     objects.insert(("deployment", spec.name.to_string()), deployment);
     for (name, service) in &spec.services {
         let secrets = Secrets {

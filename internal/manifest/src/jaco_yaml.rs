@@ -4,6 +4,7 @@
 
 mod autoscale;
 mod jobs;
+mod previews;
 mod probe;
 mod route_options;
 mod route_target;
@@ -44,6 +45,8 @@ pub struct JacoFile {
     pub seeds: BTreeMap<String, SeedChoice>,
     /// Jobs in the order written.
     pub(crate) jobs: Vec<JobEntry>,
+    /// What its previews get.
+    pub(crate) previews: Option<jaco_types::PreviewRules>,
 }
 
 const fn key(name: &'static str) -> Key {
@@ -61,6 +64,7 @@ static FILE: Table = Table {
         key("services"),
         key("jobs"),
         key("seeds"),
+        key("previews"),
         key("reading"),
         key("shell_variables"),
     ],
@@ -91,6 +95,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "acme_email" => email = Some(value),
             "jobs" => file.jobs = jobs::read(&mut report, &value),
             "seeds" => file.seeds = seeds(&mut report, &value),
+            "previews" => file.previews = Some(previews::read(&mut report, &value)),
             // The client has followed these two already.
             "reading" => _ = read::variant(&mut report, &value, Reading::ALL, Reading::as_str),
             "shell_variables" => _ = switch(&mut report, &value),

@@ -109,6 +109,8 @@ pub fn build(
         acme_email: jaco.acme_email.clone(),
         secrets,
         paths_to_make,
+        preview_rules: jaco.previews.clone().map(Box::new),
+        preview: None,
     })
 }
 

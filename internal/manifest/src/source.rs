@@ -31,5 +31,5 @@ pub(crate) use project::read;
 pub use project::{COMPOSE_NAMES, MAX_TEXT_BYTES, Project, read_project};
 pub use reading::{Reading, client_comments, empty_comment, with_reading_mark};
 pub(crate) use render::{finish_received, marked_service_keys};
-pub use request::{PROJECT_VARIABLE, ProjectRequest};
+pub use request::{PREVIEW_ENDING, PROJECT_VARIABLE, ProjectRequest};
 pub use variables::COMPOSE_VARIABLES;

@@ -78,6 +78,8 @@ pub(crate) fn deployment<const N: usize>(name: &str, services: [(&str, ServiceSp
         acme_email: None,
         secrets: Default::default(),
         paths_to_make: Default::default(),
+        preview_rules: None,
+        preview: None,
     }
 }
 

@@ -174,6 +174,7 @@ impl Planner {
                 | Kind::AlertState
                 | Kind::DashboardSite
                 | Kind::DashboardLogin
+                | Kind::Preview
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock

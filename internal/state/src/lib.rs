@@ -23,6 +23,7 @@ mod images;
 mod limited_view;
 mod machine;
 mod memory_store;
+mod previews;
 mod propose;
 mod record;
 mod request;

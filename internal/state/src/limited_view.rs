@@ -15,7 +15,8 @@ impl View {
         if !limit.is_limited() {
             return self.clone();
         }
-        let specs = || limit.names().filter_map(|name| self.active_spec(name));
+        let names = || self.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
+        let specs = || names().filter(|name| limit.allows(name)).filter_map(|name| self.active_spec(name));
         let secrets: BTreeSet<&SecretName> = specs().flat_map(|spec| spec.external_secrets()).collect();
         let networks: BTreeSet<&NetworkName> =
             specs().flat_map(|spec| spec.networks.values()).filter_map(|network| network.external.as_ref()).collect();

@@ -147,6 +147,8 @@ pub fn deployment_spec<'a>(name: &str, services: impl IntoIterator<Item = (&'a s
         acme_email: None,
         secrets: Default::default(),
         paths_to_make: Default::default(),
+        preview_rules: None,
+        preview: None,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Lists the types of events in the audit log.
 
 /// Every type that an event of the audit log may have. A new type must be added here, because queries refuse all others.
-pub const AUDIT_TYPES: [&str; 83] = [
+pub const AUDIT_TYPES: [&str; 84] = [
     "apply",
     "delete",
     "rollback",
@@ -84,6 +84,7 @@ pub const AUDIT_TYPES: [&str; 83] = [
     "alert_silence",
     "dashboard_link",
     "dashboard_login",
+    "preview_expired",
     "dashboard_logout",
 ];
 

@@ -5,44 +5,82 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{DeploymentName, ErrorCode, UserError};
+use crate::spec::BEFORE_LABEL;
+use crate::{DeploymentName, ErrorCode, UserError, split_preview_name};
 
-/// The deployments that an identity may reach. They need not exist. Without names there is no limit.
+/// The deployments that an identity may reach. They need not exist. Without entries there is no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct DeploymentLimit(BTreeSet<DeploymentName>);
+#[serde(try_from = "Vec<String>", into = "Vec<String>")]
+pub struct DeploymentLimit {
+    names: BTreeSet<DeploymentName>,
+    /// The deployments whose previews it reaches. They are out of reach themselves, unless they are among the names.
+    originals: BTreeSet<DeploymentName>,
+}
 
 impl DeploymentLimit {
     /// No limit: every deployment.
-    pub const NONE: DeploymentLimit = DeploymentLimit(BTreeSet::new());
-    /// Maximum number of names.
+    pub const NONE: DeploymentLimit = DeploymentLimit { names: BTreeSet::new(), originals: BTreeSet::new() };
+    /// Maximum number of entries.
     pub const MAX_NAMES: usize = 64;
 
-    /// A limit to these deployments.
+    /// A limit to these entries: names of deployments, and those of [`Self::entry_for_previews`].
     ///
     /// Errors: `validation_failed` for an invalid name, too many names, or none: an empty list must not turn into all deployments.
-    pub fn to<T: AsRef<str>>(names: &[T]) -> Result<DeploymentLimit, UserError> {
-        if !(1..=Self::MAX_NAMES).contains(&names.len()) {
-            let text = format!("a token is limited to 1 to {} deployments, not {}", Self::MAX_NAMES, names.len());
+    pub fn to<T: AsRef<str>>(entries: &[T]) -> Result<DeploymentLimit, UserError> {
+        if !(1..=Self::MAX_NAMES).contains(&entries.len()) {
+            let text = format!("a token is limited to 1 to {} deployments, not {}", Self::MAX_NAMES, entries.len());
             return Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "deployments"));
         }
-        let names = names.iter().map(|name| DeploymentName::new(name.as_ref()));
-        Ok(DeploymentLimit(names.collect::<Result<_, _>>()?))
+        let (mut limit, any_label) = (DeploymentLimit::NONE, Self::entry_for_previews(""));
+        for entry in entries.iter().map(AsRef::as_ref) {
+            match entry.strip_suffix(&any_label) {
+                Some(original) => limit.originals.insert(DeploymentName::new(original)?),
+                None => limit.names.insert(DeploymentName::new(entry)?),
+            };
+        }
+        Ok(limit)
+    }
+
+    /// The entry for all previews of a deployment, such as `shop--*`.
+    pub fn entry_for_previews(original: &str) -> String {
+        format!("{original}{BEFORE_LABEL}*")
     }
 
     /// Whether any deployment is out of reach.
     pub fn is_limited(&self) -> bool {
-        !self.0.is_empty()
+        *self != DeploymentLimit::NONE
     }
 
     /// Whether the deployment of this name is within reach.
     pub fn allows(&self, deployment: impl AsRef<str>) -> bool {
-        !self.is_limited() || self.0.contains(deployment.as_ref())
+        !self.is_limited() || self.names.contains(deployment.as_ref()) || self.original_of(deployment).is_some()
     }
 
-    /// The names in their order; none without a limit.
+    /// Whether the previews of this deployment are within reach.
+    pub fn allows_previews_of(&self, original: &DeploymentName) -> bool {
+        !self.is_limited() || self.originals.contains(original)
+    }
+
+    /// The original of a deployment that is within reach as a preview.
+    pub fn original_of(&self, deployment: impl AsRef<str>) -> Option<&DeploymentName> {
+        self.originals.get(split_preview_name(deployment.as_ref())?.0)
+    }
+
+    /// Whether it reaches all that another limit reaches.
+    pub fn includes(&self, other: &DeploymentLimit) -> bool {
+        let has_all_entries = other.names().all(|name| self.allows(name)) && other.originals.is_subset(&self.originals);
+        !self.is_limited() || (other.is_limited() && has_all_entries)
+    }
+
+    /// The deployments that it names, which leaves out previews; none without a limit.
     pub fn names(&self) -> impl Iterator<Item = &DeploymentName> {
-        self.0.iter()
+        self.names.iter()
+    }
+
+    /// As [`Self::to`] takes them; none without a limit.
+    pub fn entries(&self) -> Vec<String> {
+        let for_previews = self.originals.iter().map(|original| Self::entry_for_previews(original.as_str()));
+        self.names().map(ToString::to_string).chain(for_previews).collect()
     }
 
     /// Refuses a deployment that is out of reach of `identity`. The refusal is the same whether that deployment exists or not.
@@ -69,16 +107,43 @@ impl DeploymentLimit {
     }
 }
 
+impl TryFrom<Vec<String>> for DeploymentLimit {
+    type Error = UserError;
+
+    fn try_from(entries: Vec<String>) -> Result<Self, UserError> {
+        if entries.is_empty() { Ok(DeploymentLimit::NONE) } else { DeploymentLimit::to(&entries) }
+    }
+}
+
+impl From<DeploymentLimit> for Vec<String> {
+    fn from(limit: DeploymentLimit) -> Self {
+        limit.entries()
+    }
+}
+
 /// The names with commas between them.
 impl fmt::Display for DeploymentLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Vec::from_iter(self.names().map(DeploymentName::as_str)).join(","))
+        f.write_str(&self.entries().join(","))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_to_previews_reaches_neither_their_original_nor_those_of_another() {
+        let limit = DeploymentLimit::to(&["shop--*"]).unwrap();
+        assert!(limit.is_limited() && limit.allows("shop--pr-1"));
+        for name in ["shop", "shop--", "shop--*", "shop--eu--pr-1", "shop---x", "shop-pr-1", "blog--pr-1"] {
+            assert!(!limit.allows(name), "{name}");
+        }
+        let of_original = DeploymentLimit::to(&["shop"]).unwrap();
+        assert!(!of_original.allows("shop--pr-1") && !of_original.includes(&limit) && !limit.includes(&of_original));
+        assert_eq!(serde_json::to_string(&limit).unwrap(), r#"["shop--*"]"#);
+        assert_eq!(serde_json::from_str::<DeploymentLimit>(r#"["shop--*"]"#).unwrap(), limit);
+    }
 
     #[test]
     fn a_limit_allows_whole_names_only_and_is_never_empty() {

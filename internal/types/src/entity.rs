@@ -20,6 +20,7 @@ mod key;
 mod mark;
 mod membership;
 mod network;
+mod preview;
 mod replica;
 mod rollout;
 mod rules;
@@ -49,6 +50,7 @@ pub use key::{CLUSTER_KEY, Entity, Kind, Stored};
 pub use mark::{Mark, NodeMark};
 pub use membership::{ExclusiveSlot, JoinToken, Joiner, MigratedReplica, NodeOperation, NodeOperationKind, Tombstone};
 pub use network::{AddressBlock, ExternalNetwork, MeshPeer, Subnet};
+pub use preview::Preview;
 pub use replica::{
     Endpoint, LastEnding, Mishaps, Outgoing, ReplaceOrder, ReplicaDesired, ReplicaIndex, ReplicaObserved, ReplicaRole,
     StateChange,

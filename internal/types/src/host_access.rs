@@ -317,8 +317,18 @@ pub fn host_access(
     deployment: &DeploymentSpec,
     allowed_binds: impl Fn(&ServiceSpec) -> BTreeSet<String>,
 ) -> BTreeMap<&ServiceName, HostAccess> {
-    let DeploymentSpec { name: _, services, networks, volumes, routes, acme_email: _, secrets: _, paths_to_make: _ } =
-        deployment;
+    let DeploymentSpec {
+        name: _,
+        services,
+        networks,
+        volumes,
+        routes,
+        acme_email: _,
+        secrets: _,
+        paths_to_make: _,
+        preview_rules: _,
+        preview: _,
+    } = deployment;
     // A network is a bridge of its own scope, and a route leads through the ingress. Only a fixed subnet changes the routes of hosts.
     networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
     routes

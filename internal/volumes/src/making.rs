@@ -78,6 +78,8 @@ fn before_first_apply(view: &View, volume: &str, deployment: &DeploymentName) ->
         acme_email: None,
         secrets: Default::default(),
         paths_to_make: Default::default(),
+        preview_rules: None,
+        preview: None,
     })
 }
 

@@ -1,12 +1,12 @@
 //! Reads the documents of a project, and keeps their common diagnostics and limits.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use jaco_types::ErrorCode;
 
 use super::files::{Files, ReadError};
 use super::reading::Reading;
-use super::request::{PROJECT_VARIABLE, ProjectRequest};
+use super::request::{PREVIEW_ENDING, PROJECT_VARIABLE, ProjectRequest};
 use super::{folder, paths};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::{Interpolator, Variables};
@@ -29,6 +29,8 @@ pub(super) struct ProjectReader<'a> {
     /// The absolute path of that directory, if `${PWD}` stands for it.
     pub(super) folder: Option<String>,
     pub(super) interpolator: Interpolator,
+    /// For a preview: the original's files of variables.
+    pub(super) withheld: Option<BTreeSet<String>>,
     files_left: usize,
     /// The diagnostics of [`Self::push_once`].
     reported: HashSet<String>,
@@ -56,6 +58,7 @@ impl<'a> ProjectReader<'a> {
             folder: None,
             diagnostics: Diagnostics::default(),
             interpolator,
+            withheld: None,
             files_left: FILES,
             reported: HashSet::new(),
             values_left: Budget::default().nodes,
@@ -107,6 +110,23 @@ impl<'a> ProjectReader<'a> {
                 None
             }
         }
+    }
+
+    /// The file to read for one of the project's files of variables. `None` if a preview has none in its place.
+    pub(super) fn variables_file(&mut self, path: &str) -> Option<String> {
+        let Some(withheld) = self.withheld.as_mut().filter(|_| !path.ends_with(PREVIEW_ENDING)) else {
+            return Some(path.to_owned());
+        };
+        withheld.insert(path.to_owned());
+        let own = format!("{path}{PREVIEW_ENDING}");
+        if self.files.exists(&own) {
+            return Some(own);
+        }
+        if self.files.exists(path) && !self.files.is_directory(path) {
+            let message = format!("a preview does not read {}; write its variables into {}", quote(path), quote(&own));
+            self.push_once(Diagnostic::new(Severity::Warning, ErrorCode::ValidationFailed, message));
+        }
+        None
     }
 
     fn unreadable(&mut self, path: &str, what: &str, error: &ReadError, at: Option<(&Position, &str)>) {

@@ -150,6 +150,8 @@ fn fold(
             return copied;
         }
         let path = reader.real_path("", &reference.path);
+        let chosen = if from == "env_file" { reader.variables_file(&path) } else { Some(path) };
+        let Some(path) = chosen else { continue };
         if !reference.required && !reader.files.exists(&path) {
             continue;
         }

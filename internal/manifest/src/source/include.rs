@@ -187,15 +187,13 @@ fn included_variables(
         None => {
             let default = reader.real_path(base, ".env");
             let own = paths::normal(base) == paths::normal(&from.base);
-            if !own && reader.files.exists(&default) && !reader.files.is_directory(&default) {
-                vec![default]
-            } else {
-                Vec::new()
-            }
+            let exists = reader.files.exists(&default) && !reader.files.is_directory(&default);
+            if !own && (exists || reader.withheld.is_some()) { vec![default] } else { Vec::new() }
         }
     };
     let mut result = Variables::new();
     for file in files {
+        let Some(file) = reader.variables_file(&file) else { continue };
         let outer = |name: &str| variables.get(name).cloned();
         if let Some(read) = environment::read_variables(reader, &file, Some(&reference.at), &outer) {
             result.extend(read);

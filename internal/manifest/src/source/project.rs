@@ -42,6 +42,8 @@ pub struct Project {
     pub variables: Variables,
     /// The names of the variables that the files have asked for.
     pub used_variables: BTreeSet<String>,
+    /// For a preview: the paths of the original's files of variables, which it must not get in another way either.
+    pub withheld: Option<BTreeSet<String>>,
     /// Notes and warnings.
     pub diagnostics: Diagnostics,
 }
@@ -66,6 +68,7 @@ pub fn read_project(files: &dyn Files, request: &ProjectRequest) -> Result<Proje
 pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Project, Box<Failure>> {
     let jaco_path = request.jaco_path.clone().unwrap_or_default();
     let mut reader = ProjectReader::new(files, request.reading);
+    reader.withheld = request.is_preview.then(BTreeSet::new);
     let jaco = request.jaco_path.as_ref().and_then(|path| read_jaco(&mut reader, path));
     let jaco_tree = jaco.as_ref().map(|(_, node)| node);
     let (found, mut variables) = files_and_variables(&mut reader, jaco_tree, request);
@@ -82,6 +85,7 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
             compose_yaml: compose_yaml.unwrap_or_default(),
             compose,
             used_variables: reader.interpolator.used,
+            withheld: reader.withheld,
             directory: reader.project_directory,
             variables,
             diagnostics: reader.diagnostics,

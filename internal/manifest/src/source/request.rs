@@ -6,6 +6,9 @@ use crate::interpolate::Variables;
 /// The variable that names a project.
 pub const PROJECT_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 
+/// A preview reads the file with this ending in place of a file of variables or of a secret.
+pub const PREVIEW_ENDING: &str = ".preview";
+
 /// The files of a project, and the settings to read them with.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProjectRequest {
@@ -27,4 +30,6 @@ pub struct ProjectRequest {
     pub project_name: Option<String>,
     /// The absolute path at which relative ones begin, for `${PWD}`.
     pub current_folder: Option<String>,
+    /// The files are read for a preview, which gets none of the original's files of variables.
+    pub is_preview: bool,
 }

@@ -38,6 +38,8 @@ pub(super) fn collect(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, reque
     }
     let mut variables = Variables::new();
     for (path, at) in files(reader, jaco, request, &given) {
+        let chosen = if request.env_files.contains(&path) { Some(path) } else { reader.variables_file(&path) };
+        let Some(path) = chosen else { continue };
         let outer = |name: &str| given.get(name).or_else(|| variables.get(name)).cloned();
         let read = environment::read_variables(reader, &path, at.as_ref(), &outer);
         variables.extend(read.unwrap_or_default());
@@ -54,6 +56,10 @@ fn files(
     given: &Variables,
 ) -> Vec<(String, Option<Position>)> {
     let unplaced = |paths: Vec<String>| paths.into_iter().map(|path| (path, None)).collect();
+    let default = paths::join(&reader.project_directory, ".env");
+    if let Some(withheld) = &mut reader.withheld {
+        withheld.insert(default.clone());
+    }
     if !request.env_files.is_empty() {
         return unplaced(request.env_files.clone());
     }
@@ -71,7 +77,9 @@ fn files(
     {
         return unplaced(named);
     }
-    let default = paths::join(&reader.project_directory, ".env");
+    if request.is_preview {
+        return unplaced(vec![default]);
+    }
     // A Python environment often has this name.
     if !reader.files.exists(&default) || reader.files.is_directory(&default) {
         return Vec::new();

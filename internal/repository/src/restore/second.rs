@@ -115,8 +115,13 @@ fn check_is_free(facts: &Facts<'_>, name: &DeploymentName) -> Result<(), UserErr
 ///
 /// Errors: `conflict` for a service that cannot be kept from the first.
 fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpec, UserError> {
-    let mut spec =
-        DeploymentSpec { name: name.clone(), routes: Vec::new(), paths_to_make: Default::default(), ..first.clone() };
+    let mut spec = DeploymentSpec {
+        name: name.clone(),
+        routes: Vec::new(),
+        paths_to_make: Default::default(),
+        preview: None,
+        ..first.clone()
+    };
     spec.services.retain(|_, service| service.job.is_none());
     for network in spec.networks.values_mut() {
         (network.external, network.fixed) = (None, None);

@@ -64,6 +64,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::AlertState
         | Kind::DashboardSite
         | Kind::DashboardLogin
+        | Kind::Preview
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken

@@ -79,10 +79,17 @@ impl ClusterMeta {
     pub const ALERTS_LEVEL: u32 = 7;
     /// First feature level with the dashboard at the ingress. A node of a lower level would give its domain to a route.
     pub const DASHBOARD_LEVEL: u32 = 7;
+    /// First feature level with previews.
+    pub const PREVIEWS_LEVEL: u32 = 7;
 
     /// Whether every node supports [`Self::DASHBOARD_LEVEL`].
     pub fn has_dashboard_site(&self) -> bool {
         self.feature_level >= Self::DASHBOARD_LEVEL
+    }
+
+    /// Whether every node supports [`Self::PREVIEWS_LEVEL`].
+    pub fn has_previews(&self) -> bool {
+        self.feature_level >= Self::PREVIEWS_LEVEL
     }
 
     /// Whether every node supports [`Self::PROBES_LEVEL`].

@@ -76,7 +76,6 @@ impl PushedImage {
 
     /// Whether an identity with this limit may know of the image, and remove it.
     pub fn is_within(&self, limit: &DeploymentLimit) -> bool {
-        !limit.is_limited()
-            || (self.deployments.is_limited() && self.deployments.names().all(|name| limit.allows(name)))
+        limit.includes(&self.deployments)
     }
 }

@@ -103,6 +103,8 @@ pub enum Kind {
     DashboardSite = 46,
     /// [`DashboardLogin`].
     DashboardLogin = 47,
+    /// [`Preview`].
+    Preview = 48,
 }
 
 /// A record type of the store.
@@ -236,6 +238,7 @@ entities! {
     AlertState, |_record| CLUSTER_KEY.to_owned();
     DashboardSite, |_record| CLUSTER_KEY.to_owned();
     DashboardLogin, |record| record.hash.clone();
+    Preview, |record| Preview::key_of(&record.original, record.slot);
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

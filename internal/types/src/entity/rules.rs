@@ -27,6 +27,8 @@ pub enum Part {
     Files,
     /// The loop of each node that follows upgrades.
     Upgrade,
+    /// The loop of each node that ends previews, and deletes their data.
+    Previews,
 }
 
 /// The clients that may read records of a kind as they are.
@@ -99,6 +101,7 @@ impl Kind {
             Kind::BackupResult | Kind::AlertSilence | Kind::AlertState => (Admin, Hidden, &[]),
             Kind::DashboardSite => (Admin, Hidden, &[Ingress, Issuer]),
             Kind::DashboardLogin => (Viewer, Hidden, &[Access]),
+            Kind::Preview => (Deployer, Hidden, &[Part::Previews]),
         };
         KindRules { changed_by, visibility, wakes }
     }
@@ -158,6 +161,7 @@ impl Entity {
             | Entity::AlertState(_)
             | Entity::DashboardSite(_)
             | Entity::DashboardLogin(_)
+            | Entity::Preview(_)
             | Entity::BackupResult(_)
             | Entity::RecoveryRecipient(_) => None,
         }
@@ -179,6 +183,7 @@ impl Entity {
             Entity::Claim(record) => Some(&record.owner),
             Entity::VolumeCopy(record) => Some(&record.deployment),
             Entity::LatePin(record) => Some(&record.deployment),
+            Entity::Preview(record) => Some(&record.name),
             Entity::BackupResult(record) => record.subject.deployment(),
             Entity::ClusterMeta(_)
             | Entity::Node(_)

@@ -138,7 +138,7 @@ macro_rules! nothing_sealed {
 nothing_sealed! {
     ClusterMeta Node NodeStatus NodeSchedulability Deployment RevisionCounter Route PortRoute ReplicaDesired ReplicaObserved Subnet
     Claim Token JoinToken Tombstone DataKey RecoveryRecipient NodeOperation ExclusiveSlot MeshPeer AddressBlock ExternalNetwork HostPaths Rollout Job
-    Upgrade VolumeCopy NodeMark BackupResult AlertSilence AlertState DashboardSite DashboardLogin
+    Upgrade VolumeCopy NodeMark BackupResult AlertSilence AlertState DashboardSite DashboardLogin Preview
 }
 
 /// The texts that a stored revision keeps sealed: both manifests, and the settings in which users write secrets. `Debug` hides them.

@@ -38,6 +38,12 @@ pub struct DeploymentSpec {
     /// The directories of the node that are made if they are missing at their first use. They are not in the mounts, whose hashes must stay.
     #[serde(default, skip_serializing_if = "is_default")]
     pub paths_to_make: std::collections::BTreeSet<String>,
+    /// What its previews get, if `jaco.yaml` says so. Since feature level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub preview_rules: Option<Box<super::PreviewRules>>,
+    /// Present if it is a preview itself. Since feature level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub preview: Option<super::PreviewMark>,
 }
 
 impl DeploymentSpec {

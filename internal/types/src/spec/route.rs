@@ -38,6 +38,11 @@ impl RouteTls {
         }
     }
 
+    /// Of the route's URLs.
+    pub fn scheme(self) -> &'static str {
+        if self == RouteTls::Off { "http" } else { "https" }
+    }
+
     /// Whether the ingress ends TLS.
     pub fn needs_certificate(self) -> bool {
         matches!(self, RouteTls::Auto | RouteTls::Internal)

@@ -1,0 +1,56 @@
+//! Reads `previews` of `jaco.yaml`.
+
+use jaco_types::{Domain, PreviewRules, SecretName, node_path};
+
+use super::{key, switch};
+use crate::reading::keys::Table;
+use crate::reading::read;
+use crate::reading::report::{Field, Report};
+
+static PREVIEWS: Table = Table {
+    scope: "jaco.previews",
+    keys: &[key("domain"), key("max"), key("max_ttl"), key("secrets"), key("paths"), key("schedules")],
+};
+
+pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
+    let mut rules = PreviewRules::default();
+    for (key, value) in report.keyed(field, &PREVIEWS) {
+        match key {
+            "domain" => rules.domain = domain(report, &value),
+            "max" => rules.max = read::integer(report, &value, 0, PreviewRules::MOST.into()).unwrap_or(0) as u32,
+            "max_ttl" => {
+                rules.max_ttl_ms = read::long_duration(report, &value).map_or(0, |time| time.as_millis() as u64);
+            }
+            "secrets" => {
+                for entry in report.entries(&value) {
+                    let child = value.child(entry);
+                    let given = read::text(report, &child).and_then(|name| secret(report, &child, &name));
+                    rules.secrets.extend(secret(report, &child, &entry.key).zip(given));
+                }
+            }
+            "paths" => {
+                for (item, path) in read::texts(report, &value, false) {
+                    match node_path(&path) {
+                        Some(path) => _ = rules.paths.insert(path),
+                        None => report.wrong_type(&item, "an absolute path such as /srv/models"),
+                    }
+                }
+            }
+            _ => rules.schedules = switch(report, &value).unwrap_or(false),
+        }
+    }
+    rules
+}
+
+fn domain(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {
+    let text = read::text(report, field)?.to_ascii_lowercase();
+    let domain = Domain::new(&text).ok().filter(|domain| domain.wildcard_base().is_none());
+    if domain.is_none() {
+        report.wrong_type(field, "one name such as previews.example.org");
+    }
+    domain
+}
+
+fn secret(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> Option<SecretName> {
+    SecretName::new(name).map_err(|problem| report.invalid(field, problem.to_string())).ok()
+}

@@ -1,0 +1,39 @@
+//! Finds previews and their data in a view.
+
+use jaco_types::{Deployment, DeploymentName, NodeId, Preview, VolumeCopy, split_preview_name};
+
+use crate::View;
+
+impl View {
+    /// The record of the preview with this name, also if it has ended.
+    pub fn preview(&self, name: &DeploymentName) -> Option<&Preview> {
+        split_preview_name(name.as_str())?;
+        self.list::<Preview>().find(|preview| preview.name == *name)
+    }
+
+    /// Whether a preview has made this volume, and no other deployment has taken it over or mounts it.
+    pub fn is_data_of(&self, preview: &Preview, copy: &VolumeCopy) -> bool {
+        let is_made_by_it = copy.deployment == preview.name && !copy.is_external;
+        let has_other_writer = copy.writers.iter().any(|writer| writer.deployment != preview.name);
+        is_made_by_it && !has_other_writer && !self.is_mounted_beside(preview, &copy.volume)
+    }
+
+    /// Whether another deployment has this volume in its active revision.
+    pub fn is_mounted_beside(&self, preview: &Preview, volume: &str) -> bool {
+        let others = self.list::<Deployment>().filter(|other| other.name != preview.name);
+        let mut specs = others.filter_map(|other| self.active_spec(&other.name));
+        specs.any(|spec| spec.volumes.keys().any(|key| spec.is_volume_of(key, volume)))
+    }
+
+    /// Whether this copy must go, as its preview has ended.
+    pub fn is_left_by_preview(&self, copy: &VolumeCopy) -> bool {
+        self.preview(&copy.deployment).is_some_and(|preview| preview.has_ended && self.is_data_of(preview, copy))
+    }
+
+    /// The nodes that run a container of this preview, or still must.
+    pub fn nodes_of_preview<'a>(&'a self, preview: &'a Preview) -> impl Iterator<Item = NodeId> + 'a {
+        let desired = self.replicas_of(&preview.name).map(|replica| replica.node);
+        let observed = self.list::<jaco_types::ReplicaObserved>().filter(|replica| replica.deployment == preview.name);
+        desired.chain(observed.map(|replica| replica.node))
+    }
+}
