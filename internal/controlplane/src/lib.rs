@@ -46,6 +46,7 @@ pub use jaco_scheduler::intent::{
     is_awaited_by, judge_exec, judge_host_access, judge_image_names, judge_push, judge_reach, judge_unpinned_images,
     needs_copy, one_off_node, push_image, remove_image, spare_used_paths,
 };
+pub use jaco_scheduler::previews::{confine as confine_preview, end_previews};
 pub use jaco_scheduler::{
     Explanation, explain, is_kept_by_data, lost_data, namesake_on, node_name, question_about_copies,
     shared_data_warnings, staying,

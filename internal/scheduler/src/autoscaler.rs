@@ -8,7 +8,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Autoscale, Deployment, ReplicaRole, ReplicaState, Rollout, ServiceName, ServiceSpec, service_key};
+use jaco_types::{
+    Autoscale, Deployment, DeploymentStatus, Job, ReplicaRole, ReplicaState, Rollout, ServiceName, ServiceSpec,
+    service_key,
+};
 
 use crate::service::observed;
 use crate::usage::Usage;
@@ -59,12 +62,12 @@ impl Autoscaler {
     pub fn pass(&mut self, view: &View, term: u64, now: Duration, usage: &Usage) -> Vec<Transaction> {
         let (before, mut transactions) = (std::mem::take(&mut self.trends), Vec::new());
         for deployment in view.list::<Deployment>() {
-            let mut due = Vec::new();
+            let (mut due, of_preview) = (Vec::new(), Demand::of_preview(view, deployment, usage));
             for (name, service) in view.active_spec(&deployment.name).into_iter().flat_map(|spec| &spec.services) {
                 let Some(settings) = service.autoscaling() else { continue };
                 let (key, current) = (service_key(&deployment.name, name), deployment.replicas_of(name, service));
-                let (wanted, reason) =
-                    Demand::of(view, deployment, name, usage).recommendation(service, settings, current);
+                let demand = of_preview.unwrap_or_else(|| Demand::of(view, deployment, name, usage));
+                let (wanted, reason) = demand.recommendation(service, settings, current);
                 let trend = Trend::continued(before.get(&key), current, wanted, now);
                 due.extend(trend.is_due(settings, now).then_some((name, trend, reason)));
                 self.trends.insert(key, trend);
@@ -90,7 +93,7 @@ fn scale(view: &View, term: u64, deployment: &Deployment, due: Vec<(&ServiceName
 }
 
 /// The load of a whole service.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Demand {
     nano_cpus: f64,
     memory: f64,
@@ -129,6 +132,17 @@ impl Demand {
             }
         }
         Demand { floor: if is_uncertain { u32::MAX } else { demand.floor }, ..demand }
+    }
+
+    /// The services of a preview sleep and wake together, as one without a route could not be woken alone. `None` for another deployment.
+    fn of_preview(view: &View, deployment: &Deployment, usage: &Usage) -> Option<Self> {
+        let spec = view.active_spec(&deployment.name).filter(|spec| spec.preview.is_some())?;
+        let mut requests = spec.services.keys().filter_map(|name| usage.requests.get(&service_key(&spec.name, name)));
+        let has_requests = requests.any(|requests| requests.per_second > 0.0 || requests.in_flight > 0);
+        // A run may wait for a service that sleeps.
+        let has_run = view.of_deployment::<Job>(&spec.name).flat_map(|job| &job.runs).any(|run| run.is_active());
+        let is_changing = deployment.status != DeploymentStatus::Active;
+        Some(Demand { has_requests: has_requests || has_run, floor: u32::from(is_changing), ..Demand::default() })
     }
 
     /// The number of replicas for this load, and the reason.

@@ -57,6 +57,7 @@ mod one_shots;
 mod pass;
 mod placement;
 mod plan;
+pub mod previews;
 mod rebalancer;
 mod refusal;
 mod release;

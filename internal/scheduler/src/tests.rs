@@ -22,6 +22,7 @@ mod path_histories;
 mod pins;
 mod placeholders;
 mod placement;
+mod previews;
 mod projects;
 mod property;
 mod reasons;

@@ -86,6 +86,7 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
     }
     if token.deployments.is_limited() {
         check_limited(view, wanted)?;
+        check_no_namesake(view, &token.deployments)?;
     }
     if view.get::<Token>(&key).is_some_and(|known| known.revoked_at_ms.is_none()) {
         return Err(UserError::new(
@@ -103,6 +104,16 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
     audit_issue(&mut transaction, &token);
     transaction.put(token.record(now_ms));
     Ok(transaction)
+}
+
+/// A token for previews goes by their names, and must not reach a deployment that only has such a name.
+fn check_no_namesake(view: &View, limit: &DeploymentLimit) -> Result<(), UserError> {
+    let mut names = view.list::<jaco_types::Deployment>().map(|deployment| &deployment.name);
+    let Some(name) = names.find(|name| limit.original_of(name).is_some() && view.preview(name).is_none()) else {
+        return Ok(());
+    };
+    let text = format!("{name} is no preview but is named like one, so this token would reach it; delete it first");
+    Err(UserError::new(ErrorCode::Conflict, text))
 }
 
 fn check_limited(view: &View, wanted: Rights) -> Result<(), UserError> {

@@ -67,6 +67,9 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     transaction.check_unchanged::<RevisionCounter>(name.as_str(), view.version::<RevisionCounter>(name.as_str()));
     super::projects::check(&mut transaction, view, spec)?;
     networks::check(&mut transaction, view, spec)?;
+    if request.kind == RevisionKind::Apply {
+        crate::previews::record_apply(&mut transaction, view, spec, request.now_ms)?;
+    }
     claims::exchange(&mut transaction, view, name, &claims::wanted(spec))?;
     routes::replace(&mut transaction, view, name, Some(spec));
     transaction.put(RevisionCounter { deployment: name.clone(), highest: revision, deleted_at_ms: None, data_nodes });

@@ -1,7 +1,9 @@
 //! Deletes a deployment with everything that belongs to it, except its volumes.
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Deployment, DeploymentName, DeploymentRevision, Job, ReplicaDesired, Rollout, Stored, UserError};
+use jaco_types::{
+    Deployment, DeploymentName, DeploymentRevision, Job, Preview, ReplicaDesired, Rollout, Stored, UserError,
+};
 
 use super::{claims, find_deployment, routes};
 
@@ -17,7 +19,7 @@ pub struct Deleted {
     pub revision: u64,
 }
 
-/// Deletes a deployment with its revisions, replicas, routes, ports and claims. Volumes are never touched. The revision
+/// Deletes a deployment with its revisions, replicas, routes, ports and claims. Volumes stay, unless it is a preview. The revision
 /// counter stays for a month, so that a deployment which is created again in that time continues the numbers.
 ///
 /// Errors: `deployment_not_found`.
@@ -45,6 +47,10 @@ pub fn delete(view: &View, name: &DeploymentName, identity: &str) -> Result<Dele
         transaction.delete::<ReplicaDesired>(replica.id.as_str());
     }
     transaction.delete::<Deployment>(name.as_str());
+    if let Some(preview) = view.preview(name) {
+        transaction.check_unchanged::<Preview>(preview.key(), view.version::<Preview>(&preview.key()));
+        transaction.put(Preview { has_ended: true, ..preview.clone() });
+    }
     let revision = deployment.active_revision;
     transaction.audit("delete", [("deployment", name.to_string()), ("revision", revision.to_string())]);
     Ok(Deleted { transaction, revision })

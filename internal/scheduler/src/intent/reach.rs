@@ -19,13 +19,20 @@ use super::{AllowedBinds, judge_host_access};
 
 pub use images::{closed_repositories, judge_image_names, judge_unpinned_images};
 
-/// Checks that a requester with a limit may make this spec active. A refusal names nothing of another deployment.
+/// Checks that a requester may make this spec active, by its limit and by the rules of previews. A refusal names nothing of another deployment.
 ///
 /// Errors: `permission_denied` with the key in `details.field`; those of [`judge_host_access`].
 pub fn judge_reach(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
-    let Some(reach) = Reach::of(view, spec, by)? else { return Ok(()) };
+    let reach = Reach::of(view, spec, by)?;
+    crate::previews::judge(view, spec, by)?;
+    let Some(reach) = reach else { return Ok(()) };
     judge_host_access(spec, by, &AllowedBinds::of(view))?;
+    // Its original has granted all that a preview shares.
+    if spec.preview.is_some() {
+        return reach.container_names();
+    }
     reach.secrets()?;
+    reach.preview_rules()?;
     reach.networks()?;
     reach.volumes()?;
     reach.binds()?;
@@ -47,9 +54,11 @@ impl<'a> Reach<'a> {
         Ok(by.deployments.is_limited().then_some(Reach { view, spec, by }))
     }
 
-    /// The active specs within the limit. The requester reaches what they use anyway, by a command in their containers.
+    /// The active specs within the limit. The requester reaches what they use anyway, by a command in their containers. A preview may
+    /// run the images of its original.
     fn granted(&self) -> impl Iterator<Item = &'a DeploymentSpec> {
-        self.by.deployments.names().filter_map(|name| self.view.active_spec(name))
+        let limit = &self.by.deployments;
+        limit.names().chain(limit.original_of(&self.spec.name)).filter_map(|name| self.view.active_spec(name))
     }
 
     fn refusal(&self, field: &str, what: &str) -> UserError {
@@ -61,6 +70,19 @@ impl<'a> Reach<'a> {
             if !self.granted().flat_map(DeploymentSpec::external_secrets).any(|granted| granted == name) {
                 return Err(self.refusal("secrets", &format!("the cluster's secret {name}")));
             }
+        }
+        Ok(())
+    }
+
+    /// Its previews would get what these rules name.
+    fn preview_rules(&self) -> Result<(), UserError> {
+        let Some(wanted) = &self.spec.preview_rules else { return Ok(()) };
+        let granted =
+            self.view.active_spec(&self.spec.name).and_then(|active| active.preview_rules.clone()).unwrap_or_default();
+        let has_new_secret = wanted.secrets.values().any(|name| !granted.secrets.values().any(|known| known == name));
+        let has_new_domain = wanted.domain.is_some() && wanted.domain != granted.domain;
+        if has_new_secret || has_new_domain || !wanted.paths.is_subset(&granted.paths) {
+            return Err(self.refusal("previews", "a secret, a path or a domain for previews"));
         }
         Ok(())
     }

@@ -1,0 +1,214 @@
+//! Turns the spec of a preview's files into one that shares nothing with others, but what the original allows. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use jaco_state::View;
+use jaco_types::{
+    Autoscale, BuildNetwork, DeploymentName, DeploymentSpec, ErrorCode, Mount, NetworkMode, Placement, PreviewMark,
+    PreviewRules, RestartMode, RouteTls, SecretSource, ServiceSpec, Templates, UserError, VolumeName, VolumeSpec,
+    is_data_path, is_time_zone_path, node_path, split_preview_name, store_key,
+};
+
+use super::{check_level, original, routes, rules_of};
+
+/// Of one preview. Each network takes subnets from the pool of all deployments.
+const MOST_SERVICES: usize = 32;
+const MOST_NETWORKS: usize = 8;
+
+/// Confines a spec that has a preview's name. Returns a sentence for each thing that it has lost.
+///
+/// Errors: `validation_failed`, `permission_denied` for a secret, `route_conflict`, `deployment_not_found`, `version_incompatible`.
+pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> Result<Vec<String>, UserError> {
+    check_level(view)?;
+    let name = spec.name.clone();
+    let (of, label) = split_preview_name(name.as_str())
+        .ok_or_else(|| UserError::new(ErrorCode::ValidationFailed, format!("{name} is no name of a preview")))?;
+    let original = original(view, &DeploymentName::new(of)?)?;
+    let rules = rules_of(original);
+    spec.preview = Some(PreviewMark { original: original.name.clone(), ttl_ms: life(ttl_ms, &rules)? });
+    (spec.preview_rules, spec.acme_email) = (None, original.acme_email.clone());
+
+    check_size(spec)?;
+    check_builds(spec)?;
+    let mut losses = Vec::new();
+    replace_secrets(spec, original, &rules)?;
+    routes::move_below(view, spec, original, label, &mut losses)?;
+    own_volumes(spec, &mut losses);
+    replace_binds(spec, &rules, &mut losses)?;
+    own_networks(spec, &mut losses);
+    let url = spec.routes.first().map(|route| format!("{}://{}", route.tls.scheme(), route.domain));
+    for (name, service) in &mut spec.services {
+        one_replica(service);
+        if !std::mem::take(&mut service.ports).is_empty() {
+            losses.push(format!("service {name} gets no published ports"));
+        }
+        service.keep_client_address = false;
+        if let Some(job) = service.job.as_mut().filter(|job| job.schedule.is_some() && !rules.schedules) {
+            job.schedule = None;
+            losses.push(format!("job {name} has no schedule"));
+        }
+        let variables = &mut service.container.environment;
+        variables.insert("JACO_PREVIEW".to_owned(), label.to_owned());
+        variables.extend(url.clone().map(|url| ("JACO_PREVIEW_URL".to_owned(), url)));
+    }
+    let_sleep(spec);
+    Ok(losses)
+}
+
+fn life(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, UserError> {
+    let ttl_ms = wanted_ms.unwrap_or(PreviewRules::USUAL_TTL_MS.min(rules.max_ttl_ms));
+    if (1..=rules.max_ttl_ms).contains(&ttl_ms) {
+        return Ok(ttl_ms);
+    }
+    let hours = rules.max_ttl_ms as f64 / 3_600_000.0;
+    let text =
+        format!("--ttl must be above 0 and at most {hours:.1} hours, which is `previews.max_ttl` of the original");
+    Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "ttl"))
+}
+
+fn check_size(spec: &DeploymentSpec) -> Result<(), UserError> {
+    for (unit, count, limit) in
+        [("services", spec.services.len(), MOST_SERVICES), ("networks", spec.networks.len(), MOST_NETWORKS)]
+    {
+        if count > limit {
+            let text = format!("a preview may have {limit} {unit}, and this one has {count}");
+            return Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", unit));
+        }
+    }
+    Ok(())
+}
+
+/// The stored spec has no builds, so they cannot be judged with its other settings that reach the host.
+fn check_builds(spec: &DeploymentSpec) -> Result<(), UserError> {
+    let is_on_host =
+        |service: &ServiceSpec| service.build.as_ref().is_some_and(|build| build.network == BuildNetwork::Host);
+    let Some((name, _)) = spec.services.iter().find(|(_, service)| is_on_host(service)) else { return Ok(()) };
+    let text =
+        format!("service {name} is built in the host's network, which no preview may; leave that out for previews");
+    Err(UserError::new(ErrorCode::PrivilegeDenied, text).with("service", name).with("fields", "build.network"))
+}
+
+fn replace_secrets(
+    spec: &mut DeploymentSpec,
+    original: &DeploymentSpec,
+    rules: &PreviewRules,
+) -> Result<(), UserError> {
+    for secret in spec.secrets.values_mut() {
+        let SecretSource::External(name) = &mut secret.source else { continue };
+        let Some(given) = rules.secrets.get(name) else {
+            let text = format!(
+                "a preview does not get the cluster's secret {name}; set another secret, and apply {} with \
+                 `previews: {{secrets: {{{name}: OTHER}}}}` in jaco.yaml",
+                original.name
+            );
+            return Err(UserError::new(ErrorCode::PermissionDenied, text).with("field", "secrets"));
+        };
+        *name = given.clone();
+    }
+    Ok(())
+}
+
+/// Each volume gets the name that follows from the preview's, and begins empty.
+fn own_volumes(spec: &mut DeploymentSpec, losses: &mut Vec<String>) {
+    for (key, volume) in &mut spec.volumes {
+        let VolumeSpec { literal_name: _, external, driver_opts, bound_path: _, project, labels } =
+            std::mem::take(volume);
+        if external || !driver_opts.is_empty() {
+            losses.push(format!("volume {key} is an empty one of its own"));
+        }
+        *volume = VolumeSpec { project, labels, ..VolumeSpec::default() };
+    }
+}
+
+/// A directory of the node to which a service writes becomes a volume. Other paths are left out, unless they are allowed.
+fn replace_binds(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) -> Result<(), UserError> {
+    let is_allowed =
+        |path: &str| is_time_zone_path(path) || node_path(path).is_some_and(|path| rules.paths.contains(&path));
+    let may_be_directory = |path: &str| is_data_path(path) && Path::new(path).extension().is_none();
+    let mut volumes = BTreeMap::new();
+    for (path, writes) in spec.services.values().flat_map(ServiceSpec::data_paths) {
+        if writes && may_be_directory(path) && !is_allowed(path) {
+            volumes.insert(path.to_owned(), VolumeName::new(format!("path-{}", store_key(path)))?);
+        }
+    }
+    let mut left_out = BTreeSet::new();
+    let mut replace = |mount| {
+        let Mount::Bind { source, target, read_only, .. } = mount else { return Some(mount) };
+        if is_allowed(&source) {
+            return Some(Mount::Bind { source, target, read_only: true, create_host_path: false, propagation: None });
+        }
+        let Some(key) = volumes.get(&source) else {
+            left_out.insert(source);
+            return None;
+        };
+        Some(Mount::Volume { source: key.clone(), target, read_only, nocopy: false, subpath: None })
+    };
+    for service in spec.services.values_mut() {
+        let mounts = &mut service.container.mounts;
+        *mounts = std::mem::take(mounts).into_iter().filter_map(&mut replace).collect();
+    }
+    losses.extend(left_out.iter().map(|path| format!("the node's path {path} is not mounted")));
+    losses.extend(volumes.keys().map(|path| format!("an empty volume stands in for the node's path {path}")));
+    spec.volumes.extend(volumes.into_values().map(|key| (key, VolumeSpec::default())));
+    spec.paths_to_make.clear();
+    Ok(())
+}
+
+/// No rule opens an external network: its services would answer there to the names of the original's.
+fn own_networks(spec: &mut DeploymentSpec, losses: &mut Vec<String>) {
+    for (key, network) in &mut spec.networks {
+        if network.external.take().is_some() {
+            losses.push(format!("network {key} is one of its own"));
+        }
+        if network.fixed.take().is_some() {
+            losses.push(format!("network {key} has no fixed addresses"));
+        }
+    }
+    for container in spec.services.values_mut().map(|service| &mut service.container) {
+        // The original has claimed this name. As an alias it still leads the preview's other services here.
+        let alias = container.container_name.take();
+        if alias.is_some() && container.networks.is_empty() && container.network_mode == NetworkMode::Networks {
+            container.networks.extend(jaco_types::NetworkName::new("default").map(|key| (key, Default::default())));
+        }
+        for attachment in container.networks.values_mut() {
+            (attachment.external, attachment.ipv4_address, attachment.ipv6_address) = (None, None, None);
+            attachment.aliases.extend(alias.clone());
+        }
+    }
+}
+
+fn one_replica(service: &mut ServiceSpec) {
+    (service.replicas, service.autoscale) = (service.replicas.min(1), None);
+    match &mut service.placement {
+        Placement::Global => (service.placement, service.replicas) = (Placement::Spread, 1),
+        Placement::Hosts(hosts) => hosts.truncate(1),
+        Placement::Spread | Placement::Pack => {}
+    }
+}
+
+pub(super) fn has_schedule(spec: &DeploymentSpec) -> bool {
+    spec.services.values().filter_map(|service| service.job.as_ref()).any(|job| job.schedule.is_some())
+}
+
+/// Lets all services that keep running sleep together, if a request to any route would wake them.
+fn let_sleep(spec: &mut DeploymentSpec) {
+    let mut sleepers = BTreeSet::new();
+    for (name, service) in &spec.services {
+        // One that ends by itself would run again at each waking.
+        let may_end = service.job.is_some() || service.restart == RestartMode::No || spec.awaits_end_of(name);
+        if service.replicas > 0 && !may_end && service.templates != Some(Templates::Peers) {
+            sleepers.insert(name.clone());
+        }
+    }
+    // The ingress neither counts nor holds a connection that it passes through, or its own question to `forward_auth`.
+    let wakes = |route: &jaco_types::RouteSpec| {
+        sleepers.contains(&route.service) && route.tls != RouteTls::Passthrough && route.options.forward_auth.is_none()
+    };
+    if spec.routes.is_empty() || !spec.routes.iter().all(wakes) || has_schedule(spec) {
+        return;
+    }
+    for (_, service) in spec.services.iter_mut().filter(|(name, _)| sleepers.contains(*name)) {
+        service.autoscale = Some(Autoscale { min: 0, max: 1, ..Autoscale::default() });
+    }
+}

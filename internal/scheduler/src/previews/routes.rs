@@ -1,0 +1,67 @@
+//! Gives the routes of a preview domains of their own. Pure.
+
+use std::collections::BTreeMap;
+
+use jaco_state::View;
+use jaco_types::{DeploymentSpec, Domain, ErrorCode, Route, UserError};
+
+use super::rules_of;
+
+/// Moves each route below a domain that the original has chosen. One that has no place there is left out.
+pub(super) fn move_below(
+    view: &View,
+    spec: &mut DeploymentSpec,
+    original: &DeploymentSpec,
+    label: &str,
+    losses: &mut Vec<String>,
+) -> Result<(), UserError> {
+    let base = rules_of(original).domain;
+    let (wildcards, routes): (Vec<_>, Vec<_>) =
+        std::mem::take(&mut spec.routes).into_iter().partition(|route| route.domain.wildcard_base().is_some());
+    losses.extend(wildcards.iter().map(|route| format!("the wildcard route {} is left out", route.domain)));
+    let main = routes.first().map(|route| route.domain.clone());
+    // For each new domain, the one that the files have.
+    let mut written_as: BTreeMap<String, Domain> = BTreeMap::new();
+    for mut route in routes {
+        let written = &route.domain;
+        let moved = match &base {
+            Some(base) if Some(written) == main.as_ref() => format!("{label}.{base}"),
+            // One level below the base, so that one wildcard of DNS and one certificate cover all.
+            Some(base) => format!("{label}--{}.{base}", written.as_str().split('.').next().unwrap_or_default()),
+            None if original.routes.iter().any(|own| own.domain == *written) => format!("{label}.{written}"),
+            None => {
+                losses.push(format!("the route on {written} is left out, as {} lacks that domain", original.name));
+                continue;
+            }
+        };
+        if written_as.entry(moved.clone()).or_insert_with(|| written.clone()) != written {
+            losses.push(format!("the route on {written} is left out, as another one has become {moved}"));
+            continue;
+        }
+        route.domain = Domain::new(&moved)?;
+        // A wildcard over the base is meant to lose its names to previews. One of the original's own domains is not.
+        let is_taken =
+            |other: &Route| other.domain == route.domain || (base.is_none() && other.domain.covers(&route.domain));
+        if view.list::<Route>().any(|other| other.deployment != spec.name && is_taken(other)) {
+            let text = format!("another deployment serves {moved}; choose another label, or another `previews.domain`");
+            return Err(UserError::new(ErrorCode::RouteConflict, text).with("domain", moved));
+        }
+        spec.routes.push(route);
+    }
+    for redirect in spec.routes.iter_mut().filter_map(|route| route.options.redirect.as_mut()) {
+        redirect.to = within_preview(&redirect.to, &written_as);
+    }
+    if spec.routes.is_empty() {
+        losses.push("it has no URL; that needs `routes` in jaco.yaml".to_owned());
+    }
+    Ok(())
+}
+
+/// A redirect to one of the deployment's own domains must not lead a tester to the original.
+fn within_preview(url: &str, written_as: &BTreeMap<String, Domain>) -> String {
+    let host = url.split_once("://").and_then(|(_, rest)| rest.split(['/', ':', '?', '#']).next()).unwrap_or_default();
+    match written_as.iter().find(|(_, written)| written.as_str().eq_ignore_ascii_case(host)) {
+        Some((moved, _)) => url.replacen(&format!("://{host}"), &format!("://{moved}"), 1),
+        None => url.to_owned(),
+    }
+}
