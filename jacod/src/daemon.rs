@@ -119,6 +119,7 @@ struct Built {
     /// Absent until the node belongs to a cluster.
     backups: Option<jaco_repository::Backups>,
     alerts: Option<jaco_alerts::Alerts>,
+    volumes: jaco_volumes::Volumes,
     discovery: Arc<Discovery>,
     ingress: Arc<Ingress>,
     api: Api,

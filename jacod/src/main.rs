@@ -26,6 +26,7 @@ mod network;
 mod other_nodes;
 mod own_address;
 mod own_node;
+mod previews;
 mod recover;
 #[cfg(test)]
 mod released;

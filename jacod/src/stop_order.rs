@@ -33,6 +33,7 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     &[API, API_TLS, DASHBOARD_SITE],
     &[ALERTS, BACKUPS, DEMAND, UPGRADES, FREED_MEMORY, FAILED_REQUESTS, crate::usage_history::USAGE_HISTORY],
     &crate::files::FILE_LOOPS,
+    &crate::previews::PREVIEW_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],
     // After the runtime, whose pulls would else fail and be reported, and whose removals wait for the last lines of a log.
     &crate::images::IMAGE_TASKS,

@@ -168,7 +168,8 @@ impl Alerts {
         let silences = Silences::of(view, now.wall_ms);
         let readers =
             BTreeSet::from_iter(targets.iter().filter(|target| !is_heartbeat(target)).map(|target| target.id()));
-        desk.tracker.see(findings, &silences, &readers, now);
+        let problems = findings.problems.iter().filter(|problem| !problem.is_of_preview(view)).cloned().collect();
+        desk.tracker.see(&Findings { problems, unseen: findings.unseen.clone() }, &silences, &readers, now);
         desk.outbox.keep(&targets.iter().map(|target| target.id()).collect());
         for target in targets {
             let id = target.id();

@@ -73,7 +73,10 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
             Vec::from_iter(problems.iter().filter(|problem| is_own(problem)).filter_map(|own| own.cause.clone()));
         problems.retain(|problem| is_own(problem) || causes.contains(&problem.id()));
     }
-    problems.iter_mut().for_each(|problem| add_alerts_time(view, problem));
+    for problem in &mut problems {
+        add_alerts_time(view, problem);
+        problem.is_critical &= !problem.is_of_preview(view);
+    }
     problems.sort_by_key(|problem| (!problem.is_critical, problem.cause.is_some(), problem.kind));
     problems
 }

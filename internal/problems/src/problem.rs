@@ -100,6 +100,11 @@ fn one_line(text: &str) -> String {
 }
 
 impl Problem {
+    /// Whether it concerns a preview. One that is broken harms no user, and wakes no operator.
+    pub fn is_of_preview(&self, view: &jaco_state::View) -> bool {
+        self.deployment.as_ref().is_some_and(|name| view.preview(name).is_some())
+    }
+
     /// A problem of the cluster that is not critical.
     pub fn new(kind: Kind, subject: impl Into<String>, what: &str, advice: &str) -> Problem {
         Problem {

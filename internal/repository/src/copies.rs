@@ -9,9 +9,10 @@ use jaco_types::{
     ServiceSpec, Tombstone, VolumeCopy,
 };
 
-/// The valid copies that hold data of the cluster's own, with those that are left out.
+/// The valid copies that hold data of the cluster's own, with those that are left out. That of previews is thrown away.
 pub(crate) fn with_data(view: &View) -> impl Iterator<Item = &VolumeCopy> {
-    view.list::<VolumeCopy>().filter(|copy| copy.is_written && !copy.is_older && !copy.is_external)
+    let with_data = view.list::<VolumeCopy>().filter(|copy| copy.is_written && !copy.is_older && !copy.is_external);
+    with_data.filter(|copy| view.preview(copy.current_deployment()).is_none())
 }
 
 /// The copies that backups have, by their deployments. One that was lost with its node counts only while a replica waits for it.

@@ -12,6 +12,7 @@ mod frozen_backup;
 mod making;
 mod node;
 mod output;
+mod previews;
 mod receiver;
 mod rounds;
 mod sender;

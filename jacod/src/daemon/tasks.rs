@@ -66,6 +66,7 @@ impl Built {
         crate::builds::spawn(&self.supervisor, &self.builder);
         crate::stored_logs::spawn(&self.supervisor, &self.logs, self.config.log_export.clone());
         crate::failed_requests::spawn(&self.supervisor, &store, &self.logs, &self.failed_requests);
+        crate::previews::spawn(&self.supervisor, &store, &self.clock, &self.volumes);
         self.spawn_usage_history();
         self.spawn_alerts();
         if let Some(backups) = &self.backups {

@@ -30,6 +30,7 @@ pub(super) struct DiskState {
     pub(super) volumes: BTreeMap<String, Vec<u8>>,
     pub(super) kept_aside: Vec<Vec<u8>>,
     pub(super) of_compose: Vec<v1::ComposeVolume>,
+    pub(super) listed: Vec<v1::Volume>,
     pub(super) free_bytes: u64,
     /// Holds that are in force, and that there have been.
     pub(super) holds: u32,
@@ -68,7 +69,7 @@ impl Drop for MemoryHold {
 
 impl Disk for MemoryDisk {
     fn list(&self) -> Call<'_, Vec<v1::Volume>> {
-        done(Vec::new())
+        done(self.lock().listed.clone())
     }
 
     fn of_compose<'a>(&'a self, project: &'a str) -> Call<'a, Vec<v1::ComposeVolume>> {
@@ -368,7 +369,7 @@ pub(super) struct Rig {
     pub(super) old: Volumes,
     pub(super) messages_left: Arc<AtomicU64>,
     pub(super) commit: Arc<Mutex<Commit>>,
-    store: Arc<MemoryStore>,
+    pub(super) store: Arc<MemoryStore>,
     disks: BTreeMap<NodeId, MemoryDisk>,
     /// All that the database has acknowledged.
     written: Arc<Mutex<Vec<u8>>>,

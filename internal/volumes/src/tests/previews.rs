@@ -1,0 +1,52 @@
+//! Tests which volumes go with a preview.
+
+use jaco_state::Transaction;
+use jaco_testkit::{deployed, deployment_name, deployment_spec, ready_node, replica_desired, service};
+use jaco_types::{Preview, ReplicaDesired, VolumeCopy, VolumeSpec, Writer};
+
+use super::*;
+
+#[tokio::test(start_paused = true)]
+async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
+    let (rig, name) = (Rig::new(), deployment_name("shop--pr-1"));
+    let write = |fill: &dyn Fn(&mut Transaction)| {
+        let mut transaction = Transaction::new("test");
+        fill(&mut transaction);
+        rig.store.commit(transaction).unwrap();
+    };
+    let original = deployment_name("shop");
+    let preview =
+        Preview { name: name.clone(), original, slot: 0, expires_at_ms: 9, has_ended: false, cleared_by: [].into() };
+    let copy = |volume: &str| VolumeCopy::new(volume.into(), OLD, name.clone(), volume.into());
+    let of_blog = Writer { deployment: deployment_name("blog"), service: jaco_testkit::service_name("db"), number: 0 };
+    let mut blog = deployment_spec("blog", []);
+    let external = VolumeSpec { literal_name: Some("mounted".into()), external: true, ..Default::default() };
+    blog.volumes.insert("data".parse().unwrap(), external);
+    let own = deployed(deployment_spec(name.as_str(), [("web", service("web:1", 1))]));
+    let replica = replica_desired(&own.revision, "web", 0, &ready_node(OLD.0, "old").node);
+    write(&|transaction| {
+        deployed(blog.clone()).put_into(transaction);
+        transaction.put(preview.clone()).put(copy("own")).put(copy("mounted"));
+        transaction.put(VolumeCopy { is_external: true, ..copy("external") });
+        transaction.put(VolumeCopy { writers: [of_blog.clone()].into(), ..copy("taken") });
+    });
+    let all = ["external", "mounted", "own", "taken", "unrecorded"];
+    for volume in all {
+        let mut disk = rig.disk(OLD).lock();
+        disk.volumes.insert(volume.into(), Vec::new());
+        disk.listed.push(v1::Volume { engine_name: volume.into(), deployment: name.to_string(), ..Default::default() });
+    }
+    let left = async || {
+        rig.old.clear_ended_previews().await.unwrap();
+        Vec::from_iter(all.into_iter().filter(|volume| rig.disk(OLD).lock().volumes.contains_key(*volume)))
+    };
+
+    assert_eq!(left().await, all);
+    write(&|transaction| _ = transaction.put(Preview { has_ended: true, ..preview.clone() }).put(replica.clone()));
+    assert_eq!(left().await, all, "a container may still run");
+    write(&|transaction| _ = transaction.delete::<ReplicaDesired>(replica.id.as_str()));
+    assert_eq!(left().await, ["external", "mounted", "taken"]);
+    let view = rig.store.view();
+    assert!(view.copy_on("own", OLD).is_none() && view.preview(&name).unwrap().cleared_by == [OLD].into());
+    rig.assert_whole_on(OLD).await;
+}

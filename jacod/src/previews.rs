@@ -1,0 +1,73 @@
+//! Runs the loops that end previews: their expiry on the leader, and the deletion of their data on each node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jaco_controlplane::{end_previews, wake_on_changes};
+use jaco_state::{Clock, Leadership, ProposeError, Store, commit};
+use jaco_task::{LoopBody, LoopSpec, Supervisor, TaskContext};
+use jaco_types::{Part, Preview, UserError};
+use jaco_volumes::Volumes;
+use tokio::time::Instant;
+
+const EXPIRY: &str = "preview-expiry";
+const DATA: &str = "preview-data";
+pub(crate) const PREVIEW_LOOPS: [&str; 2] = [EXPIRY, DATA];
+
+/// Without previews only a change of their records matters.
+const TICK: Duration = Duration::from_secs(60);
+/// While there are some: a new leader, the time and the end of a container wake neither loop.
+const BUSY_TICK: Duration = Duration::from_secs(1);
+
+pub(crate) fn spawn(supervisor: &Supervisor, store: &Arc<dyn Store>, clock: &Arc<dyn Clock>, volumes: &Volumes) {
+    let watched = Arc::clone(store);
+    let woken = move |wake| wake_on_changes(Arc::clone(&watched), wake, Part::Previews);
+    let expiry = Expiry { store: Arc::clone(store), clock: Arc::clone(clock) };
+    supervisor.spawn_woken_loop(LoopSpec::new(EXPIRY, TICK), expiry, woken.clone());
+    let data = Data { store: Arc::clone(store), volumes: volumes.clone() };
+    supervisor.spawn_woken_loop(LoopSpec::new(DATA, TICK), data, woken);
+}
+
+struct Expiry {
+    store: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
+}
+
+impl LoopBody for Expiry {
+    type Error = ProposeError;
+
+    async fn run(&mut self, context: &TaskContext) -> Result<(), ProposeError> {
+        let view = self.store.view();
+        if view.count::<Preview>() > 0 {
+            context.run_again_at(Instant::now() + BUSY_TICK);
+        }
+        let Leadership::Leader { term } = self.store.leadership() else { return Ok(()) };
+        let steps = end_previews(&view, term, self.clock.now_ms());
+        let has_steps = !steps.is_empty();
+        for transaction in steps {
+            commit(&self.store, transaction).await?;
+        }
+        if has_steps {
+            // A step wakes this loop. On a leader whose clock is ahead, each would lead to the next without a pause.
+            context.shutdown.run_until_cancelled(tokio::time::sleep(BUSY_TICK)).await;
+        }
+        Ok(())
+    }
+}
+
+struct Data {
+    store: Arc<dyn Store>,
+    volumes: Volumes,
+}
+
+impl LoopBody for Data {
+    type Error = UserError;
+
+    async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
+        if !self.store.view().list::<Preview>().any(|preview| preview.has_ended) {
+            return Ok(());
+        }
+        context.run_again_at(Instant::now() + BUSY_TICK);
+        context.shutdown.run_until_cancelled(Box::pin(self.volumes.clear_ended_previews())).await.unwrap_or(Ok(()))
+    }
+}
