@@ -195,6 +195,9 @@ impl Api {
         request: &v1::ApplyRequest,
     ) -> Result<FoundData, UserError> {
         let (name, choice, mut found) = (&spec.name.to_string(), request.compose_data(), FoundData::default());
+        if spec.preview.is_some() {
+            return Ok(found);
+        }
         if choice == ComposeData::Copy && !view.records_volumes() {
             return Err(UserError::new(
                 ErrorCode::VersionIncompatible,

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use std::time::Instant;
 
 use jaco_controlplane::{
-    Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand, drop_unsupported_restarts, judge_image_names,
-    judge_reach, judge_unpinned_images, spare_used_paths,
+    Applied, ApplyCommand, Pinning, ServiceChange, ServicesCommand, confine_preview, drop_unsupported_restarts,
+    judge_image_names, judge_reach, judge_unpinned_images, spare_used_paths,
 };
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
@@ -189,6 +189,14 @@ impl Api {
             return Err(to_status(&UserError::new(ErrorCode::VersionIncompatible, text)));
         }
         let mut resolved = manifest::resolve(self.parts(), &request).map_err(|error| to_status(&error))?;
+        if request.is_preview {
+            caller.check_deployment(resolved.spec.name.as_str())?;
+            let losses =
+                confine_preview(&view, &mut resolved.spec, request.ttl_ms).map_err(|error| to_status(&error))?;
+            let note = |loss| UserError::new(ErrorCode::ValidationFailed, format!("in this preview, {loss}"));
+            let remark = |loss| jaco_proto::remark_to_wire(v1::remark::Severity::Note, note(loss));
+            resolved.remarks.extend(losses.into_iter().map(remark));
+        }
         resolved.remarks.extend(crate::compose_data::follow_fixed_names(
             &view,
             &mut resolved.spec,
@@ -209,7 +217,7 @@ impl Api {
         if request.is_second {
             crate::other_deployments::refuse_shared_data(&view, &resolved.spec)
                 .map_err(|error| to_status(&caller.without_owner(error)))?;
-        } else if request.compose_data() == v1::ComposeData::Unspecified {
+        } else if request.compose_data() == v1::ComposeData::Unspecified && !request.is_preview {
             remarks.extend(crate::other_deployments::rename_remarks(&known, &resolved.spec));
         }
         let of_compose = self
@@ -250,6 +258,7 @@ impl Api {
         Ok(v1::ApplyResponse {
             compose_volumes: of_compose.volumes,
             needed_builds,
+            preview: render::preview(&self.parts().store.view(), &applied.after, self.now_ms()),
             ..self::applied(&view, &applied, remarks)
         })
     }
@@ -270,6 +279,7 @@ fn applied(view: &View, applied: &Applied, remarks: Vec<v1::Remark>) -> v1::Appl
         knows_compose_data: true,
         needed_builds: Vec::new(),
         knows_builds: true,
+        preview: None,
     }
 }
 

@@ -7,6 +7,7 @@ mod left_data;
 mod network;
 mod outcome;
 mod ports;
+mod preview;
 mod replica;
 mod route;
 mod scheduling;
@@ -16,6 +17,7 @@ pub(crate) use deployment::{
     deployment, history, left_data_remarks, services, shared_data_remarks, unmounted_data_remarks,
 };
 pub(crate) use network::{connection, networks, pool_remark};
+pub(crate) use preview::preview;
 pub(crate) use replica::{ReplicaFilter, nodes_of, replicas};
 pub(crate) use route::{host_port_remarks, lost_nodes_remark, routes};
 pub(crate) use scheduling::{explanation, jobs, rollouts};

@@ -44,6 +44,7 @@ pub fn contexts(
     let sources = of_containers.map(|(_, secret)| &secret.source).chain(builds().flat_map(|(_, b)| b.secrets.values()));
     let secret_files = sources
         .filter_map(|source| if let SecretSource::File(path) = source { Some(folders.locate(path)) } else { None });
+    let secret_files = secret_files.chain(project.withheld.into_iter().flatten().cloned());
     let reader = Reader { secret_files: secret_files.collect(), folders, cache: choices.cache.as_deref() };
     let mut read: Vec<(&BuildSpec, Option<Arc<Context>>)> = Vec::new();
     let mut contexts = BTreeMap::new();

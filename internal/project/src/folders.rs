@@ -36,6 +36,15 @@ impl Folders {
         absolute.canonicalize().unwrap_or(absolute)
     }
 
+    /// The file that a preview gets in the place of one with the original's variables or secrets.
+    pub(crate) fn locate_for_preview(&self, path: &str) -> Result<PathBuf, UserError> {
+        let own = format!("{path}{}", jaco_manifest::PREVIEW_ENDING);
+        if !self.locate(&own).exists() {
+            return Err(invalid(path, format!("a preview does not get this file; write one for previews as {own}")));
+        }
+        self.locate_allowed(&own)
+    }
+
     /// As [`Self::locate`], for a path that is going to be read.
     pub(crate) fn locate_allowed(&self, path: &str) -> Result<PathBuf, UserError> {
         let absolute = self.locate(path);

@@ -14,6 +14,7 @@ mod dockerignore;
 mod folders;
 mod local;
 mod plan;
+mod preview;
 mod survey;
 mod tree;
 
@@ -21,5 +22,6 @@ pub use builds::{BuildChoices, build_secrets, contexts};
 pub use context::Context;
 pub use local::{LocalMounts, local_mounts};
 pub use plan::{Becomes, Choices, Found, Planned, Survey};
+pub use preview::withhold;
 pub use survey::{Project, survey};
 pub use tree::Blob;

@@ -32,6 +32,8 @@ pub struct Project<'a> {
     pub directory: &'a Path,
     /// The variables, from which secrets may take their values.
     pub variables: &'a Variables,
+    /// Present for a preview: the files that it must not get, as they have the original's variables and secrets.
+    pub withheld: Option<&'a BTreeSet<PathBuf>>,
 }
 
 /// Whether a missing path was meant to be a file. Docker would make a directory there, and the program would fail in some obscure way.
@@ -56,6 +58,8 @@ struct Surveyor<'a> {
     volumes: BTreeSet<PathBuf>,
     /// The files of secrets, which no directory takes along in clear.
     secret_files: BTreeSet<PathBuf>,
+    /// See [`Project::withheld`].
+    withheld: Option<&'a BTreeSet<PathBuf>>,
     local_mounts: std::cell::LazyCell<LocalMounts>,
     /// The trees to pack, once they are known to fit into the limit.
     shipped: Vec<Shipment>,
@@ -70,7 +74,7 @@ struct Shipment {
 
 /// Reads all paths of a project. `local_mounts` is called only if a directory may be in use.
 pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> LocalMounts) -> Survey {
-    let Project { spec, directory, variables } = project;
+    let Project { spec, directory, variables, withheld } = project;
     let folders = Folders::of(directory, choices.allow_outside);
     let mut surveyor = Surveyor {
         choices,
@@ -78,7 +82,8 @@ pub fn survey(project: Project<'_>, choices: &Choices, local_mounts: fn() -> Loc
         excluded: IgnoreFiles::new(".jacoignore", &folders.root),
         folders,
         volumes: BTreeSet::new(),
-        secret_files: BTreeSet::new(),
+        secret_files: withheld.cloned().unwrap_or_default(),
+        withheld,
         local_mounts: std::cell::LazyCell::new(local_mounts),
         shipped: Vec::new(),
         survey: Survey::default(),
@@ -194,7 +199,9 @@ impl Surveyor<'_> {
             self.ship(path, tree, Found::Directory, Becomes::Files);
             return Ok(());
         }
-        let absolute = self.folders.locate_allowed(path)?;
+        let is_withheld = self.withheld.is_some_and(|files| files.contains(&self.folders.locate(path)));
+        let absolute =
+            if is_withheld { self.folders.locate_for_preview(path)? } else { self.folders.locate_allowed(path)? };
         let tree = self.list(&absolute).map_err(|error| invalid(path, error))?;
         match (absolute.is_dir(), mounts.iter().all(|mount| mount.read_only)) {
             (true, _) => self.ship(path, tree, Found::Directory, Becomes::Files),
@@ -217,7 +224,9 @@ impl Surveyor<'_> {
             return Err(UserError::new(ErrorCode::Usage, format!("{path} has both {first} and {second}")));
         }
         let [copies, empties, merges, keeps] = flags.map(|(_, given)| is_in(given));
-        self.survey.merged.extend(merges.then(|| path.to_owned()));
+        // A preview is applied by a script, which cannot answer a question. Its data is thrown away anyway.
+        let is_preview = self.withheld.is_some();
+        self.survey.merged.extend((merges || (is_preview && !keeps)).then(|| path.to_owned()));
         let (found, becomes) = match (copies, empties) {
             (true, _) => self.copy_data(path)?,
             (false, true) => (Found::EmptiedData, Becomes::EmptiedVolume),
@@ -237,6 +246,7 @@ impl Surveyor<'_> {
                     self.ship(path, tree, if keeps { Found::KeptSeed } else { Found::Seed }, becomes);
                     return Ok(());
                 }
+                Err(_) if is_preview => (Found::EmptiedData, Becomes::EmptiedVolume),
                 Err(why) => (Found::LiveData(format!("it looks like live data, as {why}")), Becomes::NotSent(why)),
             },
         };

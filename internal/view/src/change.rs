@@ -7,6 +7,7 @@ use jaco_types::UserError;
 use serde::Serialize;
 
 use super::remark::{Remark, remarks};
+use crate::preview::Preview;
 use crate::printable::Printable;
 use crate::text::one_line;
 
@@ -128,6 +129,8 @@ pub struct Applied {
     pub previous_revision: Option<u64>,
     pub changed: bool,
     pub diff: Diff,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Preview>,
     pub waited: bool,
     pub result: Outcome,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -143,6 +146,7 @@ impl Applied {
             previous_revision: wire.previous_revision,
             changed: wire.changed,
             diff: wire.diff.into(),
+            preview: wire.preview.map(Preview::from),
             waited: outcome.is_some(),
             result: outcome.unwrap_or(Outcome::Pending),
             remarks: joined(local, wire.remarks)?,
@@ -152,7 +156,8 @@ impl Applied {
 
 impl Printable for Applied {
     fn table(&self) -> String {
-        format!("Applied revision: {}\n", self.applied_revision)
+        let preview = self.preview.as_ref().map(|preview| preview.lines(&self.deployment)).unwrap_or_default();
+        format!("Applied revision: {}\n{preview}", self.applied_revision)
     }
 
     fn quiet(&self) -> String {

@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::autoscaling::Autoscaling;
 use super::{deployment_status, pairs, upper};
+use crate::preview::Preview;
 use crate::printable::Printable;
 use crate::screen::{Screen, Tone};
 use crate::table::{Table, or_dash};
@@ -28,6 +29,8 @@ pub struct Summary {
     pub outcome: Option<LatestChange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub autoscaling: Vec<Autoscaling>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Preview>,
     /// The replicas that wait for a node.
     #[serde(skip)]
     pub unplaced_replicas: u32,
@@ -77,6 +80,7 @@ impl TryFrom<v1::Deployment> for Summary {
             outcome: wire.outcome.and_then(LatestChange::of),
             unplaced_replicas: wire.unplaced_replicas.values().sum(),
             autoscaling: wire.autoscaling.into_iter().map(Into::into).collect(),
+            preview: wire.preview.map(Preview::from),
         })
     }
 }
@@ -87,6 +91,9 @@ impl Summary {
         match (self.status_details.get("reason"), self.status_details.get("message")) {
             (Some(reason), Some(message)) => format!("{reason}: {message}"),
             (Some(reason), None) => reason.clone(),
+            (None, _) if self.status_details.is_empty() => {
+                self.preview.as_ref().map(Preview::summary).unwrap_or_default()
+            }
             (None, _) => pairs(&self.status_details),
         }
     }
@@ -101,7 +108,8 @@ impl Summary {
             return self.details();
         }
         match (others.remove("reason"), others.is_empty()) {
-            (None, _) => pairs(&others),
+            (None, true) => self.details(),
+            (None, false) => pairs(&others),
             (Some(reason), true) => reason,
             (Some(reason), false) => format!("{reason} ({})", pairs(&others)),
         }
@@ -117,6 +125,8 @@ pub struct Row {
     pub previous_revision: Option<u64>,
     pub status: DeploymentStatus,
     pub services: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preview: Option<Preview>,
 }
 
 /// `get deployments`.
@@ -135,6 +145,7 @@ impl TryFrom<v1::GetDeploymentsResponse> for List {
                 applied_revision: wire.applied_revision,
                 previous_revision: wire.previous_revision,
                 services: wire.services,
+                preview: wire.preview.map(Preview::from),
             })
         };
         let mut deployments = wire.deployments.into_iter().map(row).collect::<Result<Vec<_>, _>>()?;

@@ -17,6 +17,7 @@ pub fn deployment() -> v1::Deployment {
     v1::Deployment {
         autoscaling: Vec::new(),
         name: "shop".into(),
+        preview: None,
         applied_revision: 4,
         previous_revision: Some(3),
         status: v1::DeploymentStatus::Active.into(),

@@ -27,6 +27,7 @@ pub mod network;
 pub mod node;
 pub mod node_list;
 pub mod placement;
+pub mod preview;
 pub mod printable;
 pub mod problem;
 pub mod quantity;

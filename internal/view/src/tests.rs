@@ -228,6 +228,7 @@ fn apply_and_dry_run() {
         knows_compose_data: true,
         needed_builds: Vec::new(),
         knows_builds: true,
+        preview: None,
         deployment: "shop".into(),
         applied_revision: 5,
         previous_revision: Some(4),

@@ -1,6 +1,7 @@
 //! `apply`: makes the user's files the next revision of their deployment.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use clap::Args;
 use jaco_client::Client;
@@ -19,7 +20,7 @@ use crate::files::paths::{MOUNTED_EMPTY, PathChoices, described, missing, survey
 use crate::files::project::Selection;
 use crate::files::upload::upload;
 use crate::invocation::Invocation;
-use crate::text::one_line;
+use crate::text::{one_line, parse_duration};
 use crate::transfer::Transfer;
 use crate::view::change::{Applied, DryRun};
 use crate::view::remark::{Remark, remarks};
@@ -32,7 +33,8 @@ Examples:
   jaco apply                          what lies in this folder
   jaco apply compose.yml --wait       a compose file, until everything runs
   jaco apply shop/ --dry-run          what would change
-  jaco apply -e TAG=1.4               with this value for ${TAG}")]
+  jaco apply -e TAG=1.4               with this value for ${TAG}
+  jaco apply --preview pr-42          a copy for three days")]
 pub struct Arguments {
     #[command(flatten)]
     files: Selection,
@@ -63,6 +65,12 @@ pub struct Arguments {
     /// At the first apply: leave them, and start empty.
     #[arg(long, conflicts_with = "copy_compose_data")]
     empty_compose_data: bool,
+    /// Make or update a short-lived copy with this label.
+    #[arg(long, value_name = "LABEL", conflicts_with = "copy_compose_data")]
+    preview: Option<String>,
+    /// Delete the preview with its data after this time [default: 3d].
+    #[arg(long, value_name = "DURATION", requires = "preview", value_parser = parse_duration)]
+    ttl: Option<Duration>,
     /// What compose users type; both are always so.
     #[arg(short, long, hide = true)]
     detach: bool,
@@ -74,7 +82,11 @@ pub struct Arguments {
 pub const DIFFERENCES: u8 = 10;
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let candidates = Candidates::of(&arguments.files, invocation);
+    let files = match &arguments.preview {
+        Some(label) => arguments.files.for_preview(label, invocation.environment())?,
+        None => arguments.files.clone(),
+    };
+    let candidates = Candidates::of(&files, invocation);
     let asked =
         if candidates.are_refused() { Err(refused(Vec::new())) } else { look_up(&candidates, invocation).await };
     // Mistakes in the files are told first, also when there is no cluster to ask.
@@ -88,6 +100,9 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let Some(texts) = manifest.texts else { return Err(refused(manifest.errors)) };
     let (mut request, blobs, builds) = request(texts, &choice.filled, arguments, invocation).await?;
     let client = client?;
+    if request.is_preview {
+        refuse_daemon_without_previews(&client, &request, invocation).await?;
+    }
     builds.run(&client, &mut request, invocation).await?;
     if (arguments.copy_compose_data || request.is_second || request.pull) && !arguments.dry_run {
         refuse_older_daemon(&client, &request, invocation).await?;
@@ -160,6 +175,19 @@ async fn refuse_older_daemon(
     ))
 }
 
+/// An older daemon would make a full deployment, with the original's secrets and named volumes.
+async fn refuse_daemon_without_previews(
+    client: &Client,
+    request: &ApplyRequest,
+    invocation: &Invocation<'_>,
+) -> Result<(), UserError> {
+    let dry_run = ApplyRequest { dry_run: true, pull: false, ..request.clone() };
+    if client.apply(dry_run, invocation.deadline(NORMAL)).await?.preview.is_some() {
+        return Ok(());
+    }
+    Err(UserError::new(ErrorCode::VersionIncompatible, "the daemon does not know --preview: upgrade it first"))
+}
+
 /// Copies the volumes that a dry run names. So nothing is copied for files that the cluster refuses.
 async fn copy_from_compose(
     client: &Client,
@@ -213,7 +241,7 @@ async fn request(
         let may_merge = found.merged.contains(&path);
         (path, ProjectPath { found: Some(to_wire(content)), may_merge })
     };
-    let is_second = arguments.files.project_name.is_some();
+    let is_second = arguments.files.project_name.is_some() && arguments.preview.is_none();
     let compose_data = match (arguments.copy_compose_data, arguments.empty_compose_data) {
         (true, _) => ComposeData::Copy,
         (false, true) => ComposeData::Leave,
@@ -226,6 +254,8 @@ async fn request(
         is_compose_project_chosen: !is_second && arguments.files.gives(PROJECT_VARIABLE),
         compose_node: arguments.compose_node.clone().unwrap_or_default(),
         is_second,
+        is_preview: arguments.preview.is_some(),
+        ttl_ms: arguments.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
         pull: arguments.pull,
         compose_data: compose_data.into(),
         build: arguments.build.is_some(),

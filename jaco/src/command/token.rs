@@ -40,12 +40,16 @@ pub struct IssueArguments {
     /// The operator's name; the audit log shows it.
     #[arg(long, value_name = "ID")]
     name: String,
-    /// What the operator may do; with --deployment the default is deployer.
+    /// What the operator may do; with a limit the default is deployer.
     #[arg(long, value_enum, default_value_t, default_value_if("deployments", ArgPredicate::IsPresent, "deployer"))]
+    #[arg(default_value_if("previews_of", ArgPredicate::IsPresent, "deployer"))]
     role: Rank,
     /// Limit the operator to this deployment; may be repeated.
     #[arg(long = "deployment", value_name = "NAME")]
     deployments: Vec<String>,
+    /// Limit the operator to the previews of this deployment; may be repeated.
+    #[arg(long, value_name = "NAME")]
+    previews_of: Vec<String>,
     /// Allow privileged services, and all settings that reach the host.
     #[arg(long)]
     allow_privileged: bool,
@@ -129,11 +133,9 @@ impl<'a> Pending<'a> {
 }
 
 async fn issue(arguments: &IssueArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
-    let limit = match arguments.deployments.as_slice() {
-        [] => DeploymentLimit::NONE,
-        names => DeploymentLimit::to(names)?,
-    };
-    let deployments = Vec::from_iter(limit.names().map(ToString::to_string));
+    let for_previews = arguments.previews_of.iter().map(|original| DeploymentLimit::entry_for_previews(original));
+    let limit = DeploymentLimit::try_from(Vec::from_iter(arguments.deployments.iter().cloned().chain(for_previews)))?;
+    let deployments = limit.entries();
     let wire_role = v1::Role::from(arguments.role).into();
     let client = invocation.connect().await?;
     let token = secrets::new_token()?;

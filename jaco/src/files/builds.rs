@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_client::{Client, Events};
-use jaco_project::{BuildChoices, Context, Project, build_secrets, contexts};
+use jaco_project::{BuildChoices, Context, build_secrets, contexts};
 use jaco_proto::v1::build_event::Event;
 use jaco_proto::v1::build_request::Message;
 use jaco_proto::v1::{
@@ -47,10 +47,6 @@ pub struct Builds {
     contexts: BTreeMap<String, Option<Arc<Context>>>,
 }
 
-fn project(texts: &Texts) -> Option<Project<'_>> {
-    Some(Project { spec: texts.spec.as_ref()?, directory: Path::new(&texts.directory), variables: &texts.variables })
-}
-
 impl Builds {
     /// Reads the contexts. With the value of `--build`, also those of services that have an `image`.
     pub async fn read(
@@ -64,7 +60,7 @@ impl Builds {
         let choices =
             BuildChoices { all: asked.is_some(), allow_outside, cache: cache.map(|cache| cache.join("jaco/contexts")) };
         in_thread(move || {
-            let found = project(&texts).map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
+            let found = texts.project().map(|project| contexts(project, &choices)).transpose()?.unwrap_or_default();
             let contexts = found.into_iter().map(|(name, context)| (name.to_string(), context)).collect();
             Ok(Builds { texts, choices, place: asked.unwrap_or(BuildPlace::Node), contexts })
         })
@@ -119,7 +115,7 @@ impl Builds {
     ) -> Result<BuildTicket, UserError> {
         let service = needed.services.first().map_or("", String::as_str);
         let unknown = || UserError::internal("the daemon asks for a build that the files do not have", service);
-        let project = project(&self.texts).ok_or_else(unknown)?;
+        let project = self.texts.project().ok_or_else(unknown)?;
         let build =
             project.spec.services.get(service).and_then(|service| service.build.as_ref()).ok_or_else(unknown)?;
         let context = self.contexts.get(service).ok_or_else(unknown)?;

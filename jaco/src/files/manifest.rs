@@ -1,5 +1,6 @@
 //! Reads and checks the user's files, for `apply` and `validate`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use jaco_manifest::model::Options;
@@ -41,6 +42,16 @@ pub struct Texts {
     pub directory: String,
     /// The variables, from which secrets may take their values.
     pub variables: jaco_manifest::interpolate::Variables,
+    /// For a preview: the original's files of variables and secrets.
+    withheld: Option<BTreeSet<PathBuf>>,
+}
+
+impl Texts {
+    /// `None` for a compose file that is checked alone.
+    pub fn project(&self) -> Option<jaco_project::Project<'_>> {
+        let (directory, withheld) = (Path::new(&self.directory), self.withheld.as_ref());
+        Some(jaco_project::Project { spec: self.spec.as_ref()?, directory, variables: &self.variables, withheld })
+    }
 }
 
 /// Finds, reads and checks the files.
@@ -56,7 +67,9 @@ pub fn read(selection: &Selection, environment: Environment<'_>) -> Manifest {
         return read(&chosen, environment);
     }
     let is_on = |word: String| jaco_manifest::reading::parse_bool(&word) == Some(true);
-    let shell_wins = selection.shell_variables || project.setting("shell_variables").is_some_and(is_on);
+    // A preview's files may be a stranger's, and the shell of CI has its token.
+    let is_asked_by_file = !selection.is_preview && project.setting("shell_variables").is_some_and(is_on);
+    let shell_wins = selection.shell_variables || is_asked_by_file;
     let mut manifest = check_project(&project.files, &project.request, selection.strict, environment);
     if shell_wins && !manifest.passed_over.is_empty() {
         // The values may change the deployment's name, and make the files ask for further variables.
@@ -127,11 +140,17 @@ fn check_project(files: &dyn Files, request: &ProjectRequest, strict: bool, envi
         }
     }
     manifest.remarks.extend(shell_warning);
+    let mut spec = checked.resolution.spec;
+    let withheld = checked.project.as_ref().and_then(|project| {
+        let of_variables = project.withheld.as_ref()?;
+        Some(jaco_project::withhold(spec.as_mut()?, Path::new(&project.directory), of_variables))
+    });
     manifest.texts = checked.project.filter(|_| manifest.errors.is_empty()).map(|project| Texts {
+        withheld,
         jaco_yaml: project.jaco_yaml,
         compose_yaml: project.compose_yaml,
         reading: request.reading,
-        spec: checked.resolution.spec,
+        spec,
         directory: project.directory,
         variables: project.variables,
     });

@@ -1,9 +1,7 @@
 //! Has the paths of a project surveyed by the flags of the command line, and turns what is found into messages and text.
 
-use std::path::Path;
-
 use clap::{Args, ValueHint};
-use jaco_project::{Becomes, Choices, Found, LocalMounts, Planned, Project, Survey};
+use jaco_project::{Becomes, Choices, Found, LocalMounts, Planned, Survey};
 use jaco_proto::v1::project_path;
 use jaco_types::{ErrorCode, UserError, size_text};
 
@@ -34,11 +32,10 @@ pub struct PathChoices {
 
 /// Blocks while it reads the files. A compose file that is checked alone has no spec, and so no paths.
 pub fn survey(texts: &Texts, flags: PathChoices, local_mounts: fn() -> LocalMounts) -> Survey {
-    let Some(spec) = &texts.spec else { return Survey::default() };
+    let Some(project) = texts.project() else { return Survey::default() };
     let PathChoices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit } = flags;
     let choices =
         Choices { copy_data, empty_data, merge_files, keep_files, allow_outside, files_limit_mib: files_limit };
-    let project = Project { spec, directory: Path::new(&texts.directory), variables: &texts.variables };
     jaco_project::survey(project, &choices, local_mounts)
 }
 

@@ -45,6 +45,9 @@ pub struct Selection {
     /// Refuse what would only be noted or warned of.
     #[arg(long)]
     pub strict: bool,
+    /// The files are read for the preview that `project_name` names.
+    #[arg(skip)]
+    pub is_preview: bool,
 }
 
 fn parse_reading(word: &str) -> Result<Reading, &'static str> {
@@ -78,6 +81,7 @@ impl Selection {
                 .collect(),
             reading: self.reading.unwrap_or_default(),
             current_folder: current_folder(environment),
+            is_preview: self.is_preview,
             ..ProjectRequest::default()
         })
     }
@@ -86,6 +90,21 @@ impl Selection {
     pub fn with_shell_values(&self, names: &[String], environment: Environment<'_>) -> Selection {
         let given = names.iter().map(|name| format!("{name}={}", shell::value(name, environment).unwrap_or_default()));
         Selection { env: self.env.iter().cloned().chain(given).collect(), ..self.clone() }
+    }
+
+    /// The same files, read for the preview with this label.
+    ///
+    /// Errors: those of [`find`]; `validation_failed` for the label, and for files that name no deployment.
+    pub fn for_preview(&self, label: &str, environment: Environment<'_>) -> Result<Selection, UserError> {
+        // The original's name may come from a variable. Files that are refused as its own may still be right for a preview.
+        let as_preview = Selection { is_preview: true, ..self.clone() };
+        let mut name = find(self, environment)?.request.project_name;
+        if name.is_none() {
+            name = find(&as_preview, environment)?.request.project_name;
+        }
+        let text = "these files name no deployment; `jaco validate` says why, and -p names the original";
+        let original = name.ok_or_else(|| UserError::new(ErrorCode::ValidationFailed, text))?;
+        Ok(Selection { project_name: Some(jaco_types::preview_name(&original, label)?), ..as_preview })
     }
 
     /// Whether `-e` gives this variable.

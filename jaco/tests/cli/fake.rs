@@ -312,6 +312,7 @@ pub fn apply_answer() -> ApplyResponse {
         knows_compose_data: true,
         needed_builds: Vec::new(),
         knows_builds: true,
+        preview: None,
         deployment: "shop".into(),
         applied_revision: 5,
         previous_revision: Some(4),

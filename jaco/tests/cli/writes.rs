@@ -34,6 +34,31 @@ fn apply_sends_the_texts_and_says_the_revision() {
 }
 
 #[test]
+fn a_preview_is_sent_only_to_a_daemon_that_knows_previews() {
+    let fake = Fake::start();
+    let sent = || fake.script.applied.lock().unwrap().clone().unwrap();
+    let end = apply(&fake, &["--preview", "pr-1"]);
+    assert!(end.code == 7 && end.stderr.contains("does not know --preview") && sent().dry_run, "{end:?}");
+
+    let preview = jaco_proto::v1::Preview { urls: vec!["https://pr-1.shop.test".into()], ..Default::default() };
+    fake.script.apply.lock().unwrap().preview = Some(preview);
+    let end = apply(&fake, &["--preview", "pr-1", "--ttl", "2h"]);
+    assert!(end.code == 0 && end.stdout.ends_with("\nhttps://pr-1.shop.test\n"), "{end:?}");
+    assert_eq!(sent().jaco_yaml.replace('"', ""), "deployment: shop--pr-1\n");
+    assert!(sent().is_preview && !sent().dry_run && !sent().is_second && sent().ttl_ms == Some(7_200_000));
+    assert!(apply(&fake, &["--preview", "feature/x"]).stderr.contains("such as pr-42"));
+
+    let (directory, manifest) = small_project();
+    std::fs::write(&manifest, "deployment: shop\nshell_variables: true\n").unwrap();
+    std::fs::write(directory.path().join("compose.yml"), "services: {web: {image: 'web:${LOOT:-1}'}}").unwrap();
+    for (flags, image) in [(&[][..], "web:secret"), (&["--preview", "pr-1"], "web:1")] {
+        let arguments = [&["apply", manifest.to_str().unwrap()], flags].concat();
+        assert_eq!(run(jaco_at(&fake.socket(), &arguments).env("LOOT", "secret")).code, 0);
+        assert!(sent().compose_yaml.contains(image), "{:?}", sent());
+    }
+}
+
+#[test]
 fn apply_with_another_name_sends_the_same_files_as_a_second_deployment() {
     let fake = Fake::start();
     fake.script.apply.lock().unwrap().deployment = "staging".into();

@@ -35,6 +35,7 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
         services: revision.map(|r| r.spec.services.keys().map(ToString::to_string).collect()).unwrap_or_default(),
         attempt: record.attempt,
         autoscaling: autoscaling(view, record),
+        preview: revision.and_then(|revision| super::preview(view, &revision.spec, now_ms)),
         unplaced_replicas: revision.map(|revision| unplaced_replicas(view, record, &revision.spec)).unwrap_or_default(),
     }
 }

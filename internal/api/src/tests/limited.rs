@@ -2,6 +2,7 @@
 
 mod calls;
 mod files;
+mod previews;
 mod specs;
 
 use jaco_client::{Client, Deadline, RemoteChoice, secrets};

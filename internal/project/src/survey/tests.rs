@@ -17,7 +17,7 @@ fn surveyed(script: &str, volumes: &str, choices: &Choices) -> Survey {
     let checked = check(&Disk::new("."), &ProjectRequest { jaco_path, ..Default::default() }, &Options::default());
     let (read, spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
     survey(
-        Project { spec: &spec, directory: Path::new(&read.directory), variables: &read.variables },
+        Project { spec: &spec, directory: Path::new(&read.directory), variables: &read.variables, withheld: None },
         choices,
         Vec::new,
     )

@@ -24,6 +24,10 @@ fn is_under_way(rollout: &v1::Rollout) -> bool {
     matches!(RolloutState::parse(&rollout.state), Some(RolloutState::InProgress | RolloutState::Paused))
 }
 
+fn is_asleep(deployment: &v1::Deployment) -> bool {
+    deployment.preview.as_ref().is_some_and(|preview| preview.is_asleep)
+}
+
 pub(super) fn condition(
     deployment: &v1::Deployment,
     tally: Tally,
@@ -37,6 +41,7 @@ pub(super) fn condition(
         Some(_) if problems.any(|problem| problem.is_critical) => (Tone::Bad, "has a problem"),
         Some(_) => (Tone::Warning, "has a problem"),
         None if is_updating => (Tone::Busy, "updating"),
+        None if is_asleep(deployment) => (Tone::Off, "asleep"),
         None => tally.condition(),
     }
 }
@@ -80,6 +85,12 @@ fn render(
         }
         (problems::render(&problems::causes(&status.problems), name, visitor.now_ms))
         div {
+            @if let Some(preview) = &deployment.preview {
+                p.notice {
+                    "This is a preview of " (preview.original) ". It is deleted with its data " (when(preview.expires_at_ms, visitor.now_ms)) "."
+                    @if preview.is_asleep { " A request to one of its URLs wakes it." }
+                }
+            }
             @if has_own_details { p.notice { (pairs(&deployment.status_details)) } }
             @for one in status.rollouts.iter().filter(is_news) { (rollout(visitor, one, deployment.applied_revision)) }
         }
@@ -142,7 +153,7 @@ fn service(
                         (state(tone, word))
                         span.faint {
                             (tally) " · " (service.image)
-                            @if let Some(scaled) = scaled { " · scales itself from " (scaled.min) " to " (scaled.max) }
+                            @if let Some(scaled) = scaled.filter(|_| deployment.preview.is_none()) { " · scales itself from " (scaled.min) " to " (scaled.max) }
                             @for port in own.first().map_or(&[][..], |replica| &replica.ports) { " · port " (port.replace("->", " → ")) }
                         }
                     }

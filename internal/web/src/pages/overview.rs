@@ -87,14 +87,12 @@ fn deployments(status: &v1::StatusResponse) -> Markup {
         (a.0 != Tone::Bad).cmp(&(b.0 != Tone::Bad)).then_with(|| natural(&one.name, &other.name))
     });
     let rows = listed.iter().take(MOST_DEPLOYMENTS).map(|((tone, word), tally, one)| {
+        let name = html! {
+            a.name href=(address::deployment(&one.name)) { (one.name) }
+            @if one.preview.is_some() { " " span.faint { "preview" } }
+        };
         let route = status.routes.iter().find(|route| route.deployment == one.name);
-        [
-            html! { a.name href=(address::deployment(&one.name)) { (one.name) } },
-            state(*tone, word),
-            text(tally),
-            text(one.applied_revision),
-            route.map_or_else(nothing, routes::url),
-        ]
+        [name, state(*tone, word), text(tally), text(one.applied_revision), route.map_or_else(nothing, routes::url)]
     });
     html! {
         (table(["Deployment", "State", "Replicas", "Revision", "URL"], rows))

@@ -1,0 +1,81 @@
+//! Keeps the original's variables and secrets from a preview.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use jaco_manifest::PREVIEW_ENDING;
+use jaco_types::{DeploymentSpec, SecretSource};
+
+use crate::folders::Folders;
+
+/// Has each secret read from the file for previews. Returns the original's files, with these files of variables, as absolute paths.
+pub fn withhold(spec: &mut DeploymentSpec, directory: &Path, of_variables: &BTreeSet<String>) -> BTreeSet<PathBuf> {
+    let folders = Folders::of(directory, false);
+    let mut withheld = BTreeSet::from_iter(of_variables.iter().filter_map(|path| Path::new(path).canonicalize().ok()));
+    let of_containers = spec.secrets.iter_mut().filter(|(key, _)| key.starts_with("secrets."));
+    let builds = spec.services.values_mut().filter_map(|service| service.build.as_mut());
+    for source in
+        of_containers.map(|(_, secret)| &mut secret.source).chain(builds.flat_map(|build| build.secrets.values_mut()))
+    {
+        if let SecretSource::File(path) = source
+            && !path.ends_with(PREVIEW_ENDING)
+        {
+            withheld.insert(folders.locate(path));
+            path.push_str(PREVIEW_ENDING);
+        }
+    }
+    // A config is no secret, unless it is one of these files.
+    for config in spec.secrets.values_mut() {
+        if let SecretSource::File(path) = &mut config.source
+            && !path.ends_with(PREVIEW_ENDING)
+            && withheld.contains(&folders.locate(path))
+        {
+            path.push_str(PREVIEW_ENDING);
+        }
+    }
+    withheld
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_manifest::model::Options;
+    use jaco_manifest::{Disk, ProjectRequest, check};
+
+    use super::*;
+    use crate::{Becomes, BuildChoices, Choices, Project, contexts, survey};
+
+    const PROJECT: &str = r#"
+        mkdir .git app data; echo data >.gitignore; touch data/rows
+        echo 'deployment: p' >jaco.yaml; echo 'FROM scratch' >app/Dockerfile
+        echo WORD=live >.env; echo WORD=try >.env.preview; echo KEY=live >app/app.env; echo live >app/key; printf try >app/key.preview
+        echo 'secrets: {key: {file: app/key}}
+configs: {env: {file: .env}}
+services: {a: {build: app, env_file: app/app.env, secrets: [key], configs: [env], environment: [WORD],
+    volumes: ["./app:/app:ro", "./.env:/.env:ro", "./data:/data"]}}' >compose.yml"#;
+
+    #[test]
+    fn a_preview_gets_no_variable_secret_or_data_of_the_original_by_any_way() {
+        let folder = tempfile::tempdir().unwrap();
+        assert!(
+            std::process::Command::new("sh").args(["-ec", PROJECT]).current_dir(&folder).status().unwrap().success()
+        );
+        let jaco_path = Some(format!("{}/jaco.yaml", folder.path().display()));
+        let request = ProjectRequest { jaco_path, is_preview: true, ..Default::default() };
+        let checked = check(&Disk::new("."), &request, &Options::default());
+        assert!(checked.resolution.diagnostics.iter().any(|found| found.message.contains("app.env.preview")));
+        let (read, mut spec) = (checked.project.unwrap(), checked.resolution.spec.unwrap());
+        assert_eq!(spec.services["a"].container.environment, [("WORD".into(), "try".into())].into());
+
+        let directory = Path::new(&read.directory);
+        let withheld = withhold(&mut spec, directory, &read.withheld.unwrap());
+        let project = Project { spec: &spec, directory, variables: &read.variables, withheld: Some(&withheld) };
+        let found = survey(project, &Choices::default(), Vec::new);
+        assert_eq!((&found.errors[..], &found.secrets["secrets.key"][..]), (&[][..], &b"try"[..]));
+        assert_eq!(found.secrets["configs.env"], b"WORD=try\n");
+        let planned = |path: &str| found.plan.iter().find(|planned| planned.path == path).unwrap();
+        assert_eq!((planned("./app").files, planned("./.env").bytes), (1, "WORD=try\n".len() as u64));
+        assert_eq!(planned("./data").becomes, Becomes::EmptiedVolume);
+        let context = contexts(project, &BuildChoices::default()).unwrap().remove("a").unwrap().unwrap();
+        assert!(context.entries.iter().map(|entry| &entry.path).eq(["Dockerfile"]));
+    }
+}

@@ -1,0 +1,34 @@
+//! Formats what a deployment has as a preview.
+
+use jaco_proto::v1;
+use serde::Serialize;
+
+use crate::text::{one_line, timestamp_seconds};
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Preview {
+    pub original: String,
+    pub expires_at: String,
+    pub urls: Vec<String>,
+    pub asleep: bool,
+}
+
+impl From<v1::Preview> for Preview {
+    fn from(wire: v1::Preview) -> Self {
+        let expires_at = timestamp_seconds(wire.expires_at_ms);
+        Preview { original: wire.original, expires_at, urls: wire.urls, asleep: wire.is_asleep }
+    }
+}
+
+impl Preview {
+    /// For the end of its apply. Each URL stands alone on its line, to be copied.
+    pub(crate) fn lines(&self, name: &str) -> String {
+        let urls = String::from_iter(self.urls.iter().map(|url| one_line(url) + "\n"));
+        format!("Preview {name}, deleted with its data at {}\n{urls}", self.expires_at)
+    }
+
+    /// For a row of a table.
+    pub(crate) fn summary(&self) -> String {
+        format!("preview until {}{}", self.expires_at, if self.asleep { ", asleep" } else { "" })
+    }
+}
