@@ -17,6 +17,7 @@ pub(crate) const CASES: &[Case<Fixture>] = cases![
     #[Timed]
     self::a_browser_uses_each_page_and_action_of_the_dashboard,
     self::a_shop_keeps_its_orders,
+    self::a_preview_has_data_of_its_own_and_leaves_nothing,
     self::nginx_follows_the_replicas_behind_it_without_a_failed_request,
     self::a_probe_and_the_share_of_errors_judge_a_release,
     self::a_project_moves_in_from_compose_and_keeps_all_its_data,
@@ -84,6 +85,21 @@ fn a_browser_uses_each_page_and_action_of_the_dashboard(fixture: &mut Fixture) -
 
 fn a_shop_keeps_its_orders(fixture: &mut Fixture) -> anyhow::Result<()> {
     fixture.check("shop")
+}
+
+fn a_preview_has_data_of_its_own_and_leaves_nothing(fixture: &mut Fixture) -> anyhow::Result<()> {
+    let steps = |host: usize, steps: &str| {
+        fixture.0.script(host, "notes", &format!("cp -rn '{SOURCES}/notes/.' .; . ./steps.sh; {steps}"))
+    };
+    steps(1, "apply_the_original; a_pull_request_gets_a_copy; delete_and_begin_again; let_it_expire")?;
+    // No leader keeps anything of an expiry in its memory.
+    for host in fixture.0.lab.hosts() {
+        host.jacod().kill9()?;
+        host.start_jacod(&options())?;
+    }
+    fixture.0.settled()?;
+    (1..=3).try_for_each(|host| steps(host, "nothing_is_left_here"))?;
+    steps(1, "the_original_is_untouched")
 }
 
 fn nginx_follows_the_replicas_behind_it_without_a_failed_request(fixture: &mut Fixture) -> anyhow::Result<()> {

@@ -18,6 +18,8 @@ use crate::support::writers::{time_passes, while_writing};
 /// The longest time that the restart of one node may delay writes.
 const BAR: Duration = Duration::from_secs(5);
 
+const PREVIEWED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../demo/hello");
+
 fn level(status: &Value) -> u64 {
     status["feature_level"].as_u64().unwrap_or(1)
 }
@@ -88,11 +90,23 @@ pub(crate) fn a_cluster_from_before_the_mesh_gets_it(rig: &mut Rig) -> anyhow::R
     let containers = || hosts.iter().map(|host| host.docker(&["ps", "--quiet"])).collect::<anyhow::Result<Vec<_>>>();
     let before = containers()?;
     for host in &hosts {
-        // The records of backups, alerts and the dashboard wait for the last node.
+        // The records of backups, alerts, the dashboard and previews wait for the last node.
         let init = ["backup", "init", "/var/lib/backups", "--node", "host1", "--recovery-key-file", "/etc/hostname"];
         refused(cluster.host(1), &init, 7, &["version_incompatible"])?;
         refused(cluster.host(1), &["alert", "silence"], 7, &["version_incompatible"])?;
         refused(cluster.host(1), &["cluster", "set", "dashboard_domain=jaco.lan"], 7, &["version_incompatible"])?;
+        refused(
+            cluster.host(1),
+            &["token", "issue", "--name", "ci", "--previews-of", "old"],
+            7,
+            &["version_incompatible"],
+        )?;
+        refused(
+            cluster.host(1),
+            &["apply", PREVIEWED, "-p", "old", "--preview", "pr-1"],
+            7,
+            &["version_incompatible"],
+        )?;
         host.jacod().stop()?;
         host.start_jacod(&options())?;
         cluster.settled(&[1, 2, 3])?;

@@ -1,0 +1,55 @@
+# shellcheck shell=bash
+# Python and Postgres, and previews of them from a token that may do nothing else. The app serves the files of its build.
+
+ask() { curl --silent --show-error --fail --max-time 10 --noproxy '*' --header "Host: $1" "host2$2"; }
+sql() { jaco exec "$1/db" psql --username postgres --tuples-only --no-align --command "$2"; }
+# At a follower or the leader, as a job of CI would.
+ci() { JACO_TOKEN=$(cat ../notes.token) jaco --server "host${through:-2}:7000" "$@"; }
+preview() { ci apply --preview pr-42 --wait --timeout 120s "$@"; }
+
+apply_the_original() {
+    echo PASSWORD=live >.env
+    echo main >index.html
+    apply
+    sql notes "INSERT INTO notes VALUES ('precious')"
+    jaco token issue --name notes-previews --previews-of notes -q >../notes.token
+}
+
+a_pull_request_gets_a_copy() {
+    echo PASSWORD=throwaway >.env.preview
+    echo changed >index.html
+    says 'no published ports*Preview notes--pr-42, deleted*http://pr-42.previews.test' preview
+    soon says changed ask pr-42.previews.test /
+    says main ask notes.test /
+    refuses 404 ask pr-42.previews.test /.env
+    says 'throwaway*http://pr-42.previews.test' ci exec notes--pr-42/app printenv DATABASE_URL JACO_PREVIEW_URL
+    says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"
+    sql notes--pr-42 "INSERT INTO notes VALUES ('tried')"
+    jaco exec notes--pr-42/db touch /scratch/file
+    says 'notes--pr-42*preview until' ci status
+    exits 5 'limited to' ci delete notes
+}
+
+delete_and_begin_again() {
+    ci delete notes--pr-42 --wait
+    soon lacks pr-42 jaco volume list
+    through=3 soon preview
+    says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"
+}
+
+let_it_expire() { ci apply --preview pr-42 --ttl 2s; }
+
+nothing_is_left_here() {
+    soon lacks pr-42 jaco ls
+    soon lacks pr-42 jaco volume list
+    soon lacks pr-42 docker ps --all
+    soon lacks pr-42 docker volume ls
+    soon lacks pr-42 docker network ls
+}
+
+the_original_is_untouched() {
+    says notes--pr-42 jaco audit --type preview_expired
+    says precious sql notes 'SELECT note FROM notes'
+    soon says main ask notes.test /
+    jaco token revoke notes-previews
+}
