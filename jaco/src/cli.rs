@@ -89,7 +89,7 @@ pub enum Command {
     Stop(services::Arguments),
     /// Start what was stopped.
     Start(services::Arguments),
-    /// Delete a deployment; its volumes stay.
+    /// Delete a deployment; only a preview loses its volumes.
     #[command(alias = "down")]
     Delete(delete::Arguments),
     /// What a deployment, a service or a replica has printed.

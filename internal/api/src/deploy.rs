@@ -12,7 +12,7 @@ use jaco_controlplane::{
 use jaco_proto::v1::deploy_server::Deploy;
 use jaco_proto::{to_status, v1};
 use jaco_state::{RequestId, View};
-use jaco_types::{ErrorCode, ServiceName, UserError};
+use jaco_types::{ErrorCode, Preview, ServiceName, UserError};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::Api;
@@ -91,7 +91,12 @@ impl Deploy for Api {
     async fn delete(&self, request: Request<v1::DeleteRequest>) -> Result<Response<v1::DeleteResponse>, Status> {
         let (caller, request) = (operator(&request)?, request.into_inner());
         caller.check_deployment(&request.deployment)?;
-        self.view()?;
+        let known = self.view_for(&caller)?;
+        let was_preview = known.list::<Preview>().any(|preview| preview.name.as_str() == request.deployment);
+        let living = known
+            .list::<Preview>()
+            .filter(|preview| preview.original.as_str() == request.deployment && !preview.has_ended);
+        let previews = living.map(|preview| preview.name.to_string()).collect();
         let id = request_id(request.request_id)?;
         let index = self
             .parts()
@@ -99,7 +104,7 @@ impl Deploy for Api {
             .delete(&request.deployment, &caller.name, id)
             .await
             .map_err(|error| to_status(&error))?;
-        Ok(Response::new(v1::DeleteResponse { deployment: request.deployment, index }))
+        Ok(Response::new(v1::DeleteResponse { deployment: request.deployment, index, was_preview, previews }))
     }
 
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {

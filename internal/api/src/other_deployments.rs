@@ -59,6 +59,7 @@ pub(crate) fn rename_remarks(view: &View, spec: &DeploymentSpec) -> Vec<v1::Rema
         };
         copy.writers.iter().any(|writer| spec.services.get(&writer.service).is_some_and(mounts_it))
     };
+    by_deployment.retain(|other, _| view.preview(other).is_none());
     by_deployment.retain(|other, copies| **other != spec.name && copies.iter().all(has_counterpart));
     let remark = |(other, copies): (_, Vec<&VolumeCopy>)| {
         let (name, mut names) = (&spec.name, Vec::from_iter(copies.iter().map(|copy| copy.name())));

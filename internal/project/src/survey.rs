@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
+use jaco_manifest::PREVIEW_ENDING;
 use jaco_manifest::interpolate::Variables;
 use jaco_manifest::project_paths::{below, check_count, normal, used_paths};
 use jaco_types::{
@@ -138,7 +139,12 @@ impl Surveyor<'_> {
                 self.secret_files.extend(key.starts_with("secrets.").then(|| self.folders.base.join(".env")));
             }
             SecretSource::File(path) => {
-                let absolute = Some(self.folders.locate_allowed(path)?)
+                let of_original = path.strip_suffix(PREVIEW_ENDING).filter(|_| self.withheld.is_some());
+                let located = match of_original {
+                    Some(original) => self.folders.locate_for_preview(original)?,
+                    None => self.folders.locate_allowed(path)?,
+                };
+                let absolute = Some(located)
                     .filter(|absolute| absolute.is_file())
                     .ok_or_else(|| invalid(path, "a secret or config must be a regular file"))?;
                 std::fs::File::open(&absolute)

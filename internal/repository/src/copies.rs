@@ -126,3 +126,27 @@ pub(crate) fn find_saved<'a, T>(
     // Nothing tells which of several is meant.
     found.next().filter(|_| found.next().is_none())
 }
+
+#[cfg(test)]
+mod tests {
+    use jaco_state::Store;
+    use jaco_testkit::{backup_settings, cluster_store, deployment_name};
+
+    use super::*;
+
+    #[test]
+    fn backups_leave_out_a_preview_but_not_a_deployment_that_is_named_like_one() {
+        let (cluster, [name, namesake]) = (cluster_store(&["a"]), ["shop--pr-1", "shop--eu"].map(deployment_name));
+        let copy = |of: &DeploymentName| VolumeCopy {
+            is_written: true,
+            ..VolumeCopy::new(of.to_string(), NodeId(1), of.clone(), "data".into())
+        };
+        let (copies, original) = ([copy(&name), copy(&namesake)], deployment_name("shop"));
+        let preview =
+            jaco_types::Preview { name, original, slot: 0, expires_at_ms: 9, has_ended: false, cleared_by: [].into() };
+        cluster
+            .write(|transaction| _ = transaction.put(preview).put(copies[0].clone()).put(copies[1].clone()))
+            .unwrap();
+        assert!(to_save(&cluster.store.view(), &backup_settings("/backups")).into_keys().eq([&namesake]));
+    }
+}

@@ -139,10 +139,9 @@ impl Demand {
         let spec = view.active_spec(&deployment.name).filter(|spec| spec.preview.is_some())?;
         let mut requests = spec.services.keys().filter_map(|name| usage.requests.get(&service_key(&spec.name, name)));
         let has_requests = requests.any(|requests| requests.per_second > 0.0 || requests.in_flight > 0);
-        // A run may wait for a service that sleeps.
         let has_run = view.of_deployment::<Job>(&spec.name).flat_map(|job| &job.runs).any(|run| run.is_active());
         let is_changing = deployment.status != DeploymentStatus::Active;
-        Some(Demand { has_requests: has_requests || has_run, floor: u32::from(is_changing), ..Demand::default() })
+        Some(Demand { has_requests, floor: u32::from(is_changing || has_run), ..Demand::default() })
     }
 
     /// The number of replicas for this load, and the reason.

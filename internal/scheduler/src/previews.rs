@@ -81,16 +81,12 @@ pub(crate) fn judge(view: &View, spec: &DeploymentSpec, by: &Requester) -> Resul
     Ok(())
 }
 
-/// The first thing in a confined spec that a scale has added, or that the original allows no longer.
+/// The first thing in a confined spec that the original allows no longer.
 fn beyond_rules(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<String> {
     if let Some(name) = spec.external_secrets().find(|name| !rules.secrets.values().any(|given| given == *name)) {
         return Some(format!("the secret {name}"));
     }
-    if !rules.schedules && confine::has_schedule(spec) {
-        return Some("a schedule".to_owned());
-    }
-    let (name, _) = spec.services.iter().find(|(_, service)| service.replicas > 1)?;
-    Some(format!("more than one replica of {name}"))
+    (!rules.schedules && confine::has_schedule(spec)).then(|| "a schedule".to_owned())
 }
 
 fn judge_ordinary(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {

@@ -11,6 +11,12 @@ impl View {
         self.list::<Preview>().find(|preview| preview.name == *name)
     }
 
+    /// Whether this is a preview whose services sleep.
+    pub fn is_asleep(&self, name: &DeploymentName) -> bool {
+        let has_sleeper = |deployment: &Deployment| deployment.autoscaled.values().any(|replicas| *replicas == 0);
+        self.preview(name).is_some() && self.get::<Deployment>(name.as_str()).is_some_and(has_sleeper)
+    }
+
     /// Whether a preview has made this volume, and no other deployment has taken it over or mounts it.
     pub fn is_data_of(&self, preview: &Preview, copy: &VolumeCopy) -> bool {
         let is_made_by_it = copy.deployment == preview.name && !copy.is_external;

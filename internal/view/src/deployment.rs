@@ -91,9 +91,6 @@ impl Summary {
         match (self.status_details.get("reason"), self.status_details.get("message")) {
             (Some(reason), Some(message)) => format!("{reason}: {message}"),
             (Some(reason), None) => reason.clone(),
-            (None, _) if self.status_details.is_empty() => {
-                self.preview.as_ref().map(Preview::summary).unwrap_or_default()
-            }
             (None, _) => pairs(&self.status_details),
         }
     }
@@ -108,8 +105,7 @@ impl Summary {
             return self.details();
         }
         match (others.remove("reason"), others.is_empty()) {
-            (None, true) => self.details(),
-            (None, false) => pairs(&others),
+            (None, _) => pairs(&others),
             (Some(reason), true) => reason,
             (Some(reason), false) => format!("{reason} ({})", pairs(&others)),
         }

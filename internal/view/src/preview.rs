@@ -27,8 +27,8 @@ impl Preview {
         format!("Preview {name}, deleted with its data at {}\n{urls}", self.expires_at)
     }
 
-    /// For a row of a table.
-    pub(crate) fn summary(&self) -> String {
-        format!("preview until {}{}", self.expires_at, if self.asleep { ", asleep" } else { "" })
+    /// For a status.
+    pub(crate) fn sentence(&self, name: &str) -> String {
+        format!("{name} {}is deleted at {}", if self.asleep { "sleeps, and " } else { "" }, self.expires_at)
     }
 }

@@ -114,6 +114,13 @@ impl Status {
         Some(text).filter(|text| !text.is_empty())
     }
 
+    fn previews(&self, screen: Option<&Screen>) -> Option<String> {
+        let sentences = self.deployments.iter().filter_map(|one| Some(one.preview.as_ref()?.sentence(&one.name)));
+        let lines =
+            sentences.map(|sentence| explain::lines(&one_line(&sentence), "  ", screen).trim_start().to_owned());
+        Some(String::from_iter(lines)).filter(|text| !text.is_empty())
+    }
+
     /// How many replicas of a deployment run, and how many are wanted: `2/3`.
     fn ready(&self, deployment: &deployment::Summary) -> String {
         let replicas = self.replicas.iter().filter(|row| row.deployment == deployment.name);
@@ -169,8 +176,9 @@ impl Printable for Status {
         let problems = problem::text(&self.problems, None);
         let problems = if problems.is_empty() { problems } else { format!("\nProblems:\n{problems}") };
         let autoscaling = self.autoscaling(None).map(|text| format!("\nAutoscaling:\n{text}")).unwrap_or_default();
+        let previews = self.previews(None).map(|text| format!("\nPreviews:\n{text}")).unwrap_or_default();
         format!(
-            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}{rollouts}{backups}{autoscaling}{problems}",
+            "Deployments:\n{}\nReplicas:\n{}\nRoutes:\n{}{certs}{rollouts}{backups}{autoscaling}{previews}{problems}",
             deployments.render(),
             replicas.render(),
             self.routes().render()
@@ -230,6 +238,9 @@ impl Status {
                 .unwrap_or_default(),
             self.autoscaling(Some(screen))
                 .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Autoscaling:")))
+                .unwrap_or_default(),
+            self.previews(Some(screen))
+                .map(|text| format!("{}\n{text}", screen.paint(Tone::Heading, "Previews:")))
                 .unwrap_or_default(),
             super::simple::notes(&self.job_notes, Some(screen)),
             section(self.replicas.is_empty(), "Replicas:", &replicas),

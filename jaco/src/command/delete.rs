@@ -7,6 +7,7 @@ use super::{NORMAL, WAIT};
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::progress::Progress;
+use crate::text::one_line;
 use crate::view::change::Deleted;
 use crate::wait::until_gone;
 
@@ -28,7 +29,12 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
     let wait_deadline = invocation.deadline(WAIT);
     let request = DeleteRequest { deployment: arguments.deployment.clone(), request_id: None };
     let answer = client.delete(request, invocation.deadline(NORMAL)).await?;
-    if invocation.is_verbose() {
+    if !answer.previews.is_empty() && invocation.speaks_text() {
+        invocation.note(&format!("Its previews stay until they expire: {}", one_line(&answer.previews.join(", "))));
+    }
+    if answer.was_preview && invocation.speaks_text() {
+        invocation.note("It is a preview, so its volumes are deleted too.");
+    } else if invocation.is_verbose() {
         // In `docker compose down`, this flag removes the volumes.
         invocation
             .note("Note: -v means --verbose here. Named volumes stay: `docker volume rm` on their nodes removes them");

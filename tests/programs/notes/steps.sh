@@ -5,7 +5,7 @@ ask() { curl --silent --show-error --fail --max-time 10 --noproxy '*' --header "
 sql() { jaco exec "$1/db" psql --username postgres --tuples-only --no-align --command "$2"; }
 # At a follower or the leader, as a job of CI would.
 ci() { JACO_TOKEN=$(cat ../notes.token) jaco --server "host${through:-2}:7000" "$@"; }
-preview() { ci apply --preview pr-42 --wait --timeout 120s "$@"; }
+preview() { ci apply --preview pr-42 --wait --timeout 120s; }
 
 apply_the_original() {
     echo PASSWORD=live >.env
@@ -26,12 +26,36 @@ a_pull_request_gets_a_copy() {
     says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"
     sql notes--pr-42 "INSERT INTO notes VALUES ('tried')"
     jaco exec notes--pr-42/db touch /scratch/file
-    says 'notes--pr-42*preview until' ci status
+    says 'Previews:*notes--pr-42 is deleted at' ci status
     exits 5 'limited to' ci delete notes
 }
 
+sleeps() { soon says 'pr-42 sleeps' ci status && soon prints_nothing replicas_of_preview; }
+replicas_of_preview() { ci get replicas --deployment notes--pr-42 -q; }
+prints_nothing() { test -z "$("$@")"; }
+# It may have gone to sleep again.
+has_its_note() { ask pr-42.previews.test / && says tried sql notes--pr-42 'SELECT note FROM notes'; }
+
+it_sleeps_and_wakes_with_its_data() {
+    echo '  sleep_after: 3s' >>jaco.yaml
+    # The original keeps its image.
+    echo main >index.html
+    apply
+    echo changed >index.html
+    preview
+    sleeps
+    refuses 'sleeps; ?jaco start' ci exec notes--pr-42/db true
+    ci job run notes--pr-42/migrate
+    sleeps
+    says changed curl --silent --show-error --max-time 60 --noproxy '*' --header 'Host: pr-42.previews.test' host2
+    soon has_its_note
+    sed -i /sleep_after/d jaco.yaml
+    echo main >index.html
+    apply
+}
+
 delete_and_begin_again() {
-    ci delete notes--pr-42 --wait
+    says 'volumes are deleted too' ci delete notes--pr-42 --wait
     soon lacks pr-42 jaco volume list
     through=3 soon preview
     says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"

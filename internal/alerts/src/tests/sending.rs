@@ -33,6 +33,29 @@ async fn a_dead_node_with_30_replicas_gives_one_message_a_repeat_and_one_all_cle
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_broken_preview_is_a_problem_that_is_not_critical_and_wakes_nobody() {
+    use jaco_testkit::{deployed, deployment_name, deployment_spec, replica_desired, replica_observed, service};
+    for is_preview in [false, true] {
+        let (rig, name) = (Rig::new(&["chat"]).await, deployment_name("shop--pr-1"));
+        let broken = deployed(deployment_spec(name.as_str(), [("web", service("web:2", 1))]));
+        let desired = replica_desired(&broken.revision, "web", 0, rig.cluster.store.view().list().next().unwrap());
+        let original = deployment_name("shop");
+        let preview =
+            jaco_types::Preview { name, original, slot: 0, expires_at_ms: 9, has_ended: false, cleared_by: [].into() };
+        let fill = |transaction: &mut jaco_state::Transaction| {
+            broken.put_into(transaction.put(replica_observed(&desired, jaco_types::ReplicaState::Failed)).put(desired));
+            if is_preview {
+                transaction.put(preview);
+            }
+        };
+        rig.cluster.write(fill).unwrap();
+        assert_eq!(rig.pass(HOUR).await.is_empty(), is_preview);
+        let problems = find(&rig.cluster.store.view(), &Facts::default(), Selection::default());
+        assert_eq!(Vec::from_iter(problems.iter().map(|problem| problem.is_critical)), [!is_preview]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_at_any_moment_loses_no_message_and_doubles_none_that_was_answered() {
     for change_at in (1..150).step_by(7) {
         let (mut rig, mut taken) = (Rig::new(&["chat"]).await, Vec::new());

@@ -20,6 +20,11 @@ pub(super) fn prepare(view: &View, by: &Requester, mut start: v1::ExecStart) -> 
         return Err(UserError::new(ErrorCode::ValidationFailed, "the command is empty").with("field", "command"));
     }
     let known = view.limited_to(&by.deployments);
+    let named = start.target.split('/').next().and_then(|name| name.parse().ok());
+    if let Some(name) = named.filter(|name| known.is_asleep(name)) {
+        let text = format!("the preview {name} sleeps; `jaco start {name} --wait` wakes it");
+        return Err(UserError::new(ErrorCode::Conflict, text));
+    }
     let (node, subject) = match &start.action {
         None | Some(Action::CopyFrom(_) | Action::CopyTo(_) | Action::ForwardPort(_)) => {
             let (replica, container_id) = target::find(&known, &start.target)?;

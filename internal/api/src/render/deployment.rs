@@ -25,6 +25,7 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
     status_details.extend(revision.and_then(|revision| left_data_detail(view, &revision.spec)));
     let question = revision.and_then(|revision| jaco_controlplane::question_about_copies(view, &revision.spec));
     status_details.extend(question.map(|question| ("unassigned_copy".to_owned(), question)));
+    let preview = revision.and_then(|revision| super::preview(view, &revision.spec, now_ms));
     v1::Deployment {
         name: record.name.to_string(),
         applied_revision: record.active_revision,
@@ -34,8 +35,9 @@ pub(crate) fn deployment(view: &View, record: &Deployment, now_ms: u64) -> v1::D
         status_details,
         services: revision.map(|r| r.spec.services.keys().map(ToString::to_string).collect()).unwrap_or_default(),
         attempt: record.attempt,
-        autoscaling: autoscaling(view, record),
-        preview: revision.and_then(|revision| super::preview(view, &revision.spec, now_ms)),
+        // That is how a preview sleeps, and nothing that its user has written.
+        autoscaling: if preview.is_some() { Vec::new() } else { autoscaling(view, record) },
+        preview,
         unplaced_replicas: revision.map(|revision| unplaced_replicas(view, record, &revision.spec)).unwrap_or_default(),
     }
 }

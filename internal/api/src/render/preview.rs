@@ -2,17 +2,16 @@
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{Deployment, DeploymentSpec, RouteSpec};
+use jaco_types::{DeploymentSpec, RouteSpec};
 
 /// `None` if the spec is no preview's. Before its first apply it has no record, and would expire by `now_ms`.
 pub(crate) fn preview(view: &View, spec: &DeploymentSpec, now_ms: u64) -> Option<v1::Preview> {
     let mark = spec.preview.as_ref()?;
     let url = |route: &RouteSpec| format!("{}://{}{}", route.tls.scheme(), route.domain, route.path);
-    let record = view.get::<Deployment>(spec.name.as_str());
     Some(v1::Preview {
         original: mark.original.to_string(),
         expires_at_ms: view.preview(&spec.name).map_or(now_ms + mark.ttl_ms, |preview| preview.expires_at_ms),
         urls: spec.routes.iter().map(url).collect(),
-        is_asleep: record.is_some_and(|record| record.autoscaled.values().any(|replicas| *replicas == 0)),
+        is_asleep: view.is_asleep(&spec.name),
     })
 }

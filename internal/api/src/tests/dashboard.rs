@@ -212,6 +212,25 @@ async fn the_question_before_a_scale_names_the_present_number() {
 }
 
 #[tokio::test]
+async fn a_preview_is_marked_and_says_when_it_goes() {
+    let server = Server::cluster().await;
+    let meta = jaco_types::ClusterMeta { feature_level: 7, ..jaco_testkit::cluster_meta() };
+    server.write(|transaction| _ = transaction.put(meta));
+    server.apply(JACO, COMPOSE).await.unwrap();
+    let local = Browser(Client::connect(jaco_client::Endpoint::Socket(server.path.clone())).await.unwrap());
+    let (jaco_yaml, compose_yaml) = (JACO.replace("shop\n", "shop--pr-1\n"), COMPOSE.to_owned());
+    let request = v1::ApplyRequest { jaco_yaml, compose_yaml, is_preview: true, ..Default::default() };
+    server.deploy().apply(request).await.unwrap();
+    assert_eq!(local.get("/").await.1.matches(">preview<").count(), 1);
+    let (_, page) = local.get("/deployments/shop--pr-1").await;
+    assert!(
+        page.contains("a preview of shop. It is deleted with its data") && !page.contains("/actions/scale"),
+        "{page}"
+    );
+    server.end().await;
+}
+
+#[tokio::test]
 async fn an_abort_of_an_earlier_revision_is_refused() {
     let (server, admin) = cluster().await;
     let (status, page) = admin.post("abort", "target=shop%2Fweb&revision=1").await;

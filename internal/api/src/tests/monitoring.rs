@@ -63,6 +63,9 @@ async fn a_limited_token_gets_neither_the_curves_nor_the_changes_of_others() {
     let history = server.api.usage_history(&server.store.view(), &since_start(""), &caller).await.unwrap();
     assert_eq!(names(&history), ["node-a", "shop/web"]);
     assert_eq!(Vec::from_iter(history.changes.iter().map(|change| change.revision)), [7]);
+    let without_previews = Identity { deployments: DeploymentLimit::to(&["shop--*"]).unwrap(), ..caller };
+    let history = server.api.usage_history(&server.store.view(), &since_start(""), &without_previews).await.unwrap();
+    assert_eq!(names(&history), ["node-a"]);
     server.end().await;
 }
 

@@ -9,7 +9,15 @@ use crate::reading::report::{Field, Report};
 
 static PREVIEWS: Table = Table {
     scope: "jaco.previews",
-    keys: &[key("domain"), key("max"), key("max_ttl"), key("secrets"), key("paths"), key("schedules")],
+    keys: &[
+        key("domain"),
+        key("max"),
+        key("max_ttl"),
+        key("sleep_after"),
+        key("secrets"),
+        key("paths"),
+        key("schedules"),
+    ],
 };
 
 pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
@@ -18,9 +26,8 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
         match key {
             "domain" => rules.domain = domain(report, &value),
             "max" => rules.max = read::integer(report, &value, 0, PreviewRules::MOST.into()).unwrap_or(0) as u32,
-            "max_ttl" => {
-                rules.max_ttl_ms = read::long_duration(report, &value).map_or(0, |time| time.as_millis() as u64);
-            }
+            "max_ttl" => rules.max_ttl_ms = milliseconds(report, &value),
+            "sleep_after" => rules.sleep_after_ms = milliseconds(report, &value),
             "secrets" => {
                 for entry in report.entries(&value) {
                     let child = value.child(entry);
@@ -40,6 +47,10 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
         }
     }
     rules
+}
+
+fn milliseconds(report: &mut Report<'_>, field: &Field<'_>) -> u64 {
+    read::long_duration(report, field).map_or(0, |time| time.as_millis() as u64)
 }
 
 fn domain(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {

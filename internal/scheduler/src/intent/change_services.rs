@@ -75,6 +75,13 @@ impl ServiceChange {
     ) -> Result<DeploymentSpec, UserError> {
         let mut changed = spec.clone();
         match self {
+            ServiceChange::Scale(_) if spec.preview.is_some() => {
+                let text = format!(
+                    "{} is a preview, with one replica of each service; `jaco stop` and `jaco start` work",
+                    spec.name
+                );
+                return Err(UserError::new(ErrorCode::ValidationFailed, text));
+            }
             ServiceChange::Scale(numbers) => {
                 let names = numbers.keys().cloned().collect();
                 for ((name, service), replicas) in chosen(&mut changed, &names)?.into_iter().zip(numbers.values()) {

@@ -176,6 +176,10 @@ pub fn run_job(
         .within_quota(Growth::default())
         .check_unchanged::<Job>(job.key(), view.version::<Job>(&job.key()))
         .put(job);
+    if view.is_asleep(deployment) {
+        // In the same transaction, as a run does not wait for a dependency that has no replicas.
+        transaction.put(Deployment { autoscaled: Default::default(), ..record.clone() });
+    }
     transaction
         .audit("job_run", [("deployment", deployment.as_str()), ("job", name.as_str())])
         .reply(number.to_string());

@@ -52,7 +52,7 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
         variables.insert("JACO_PREVIEW".to_owned(), label.to_owned());
         variables.extend(url.clone().map(|url| ("JACO_PREVIEW_URL".to_owned(), url)));
     }
-    let_sleep(spec);
+    let_sleep(spec, rules.sleep_after_ms);
     Ok(losses)
 }
 
@@ -61,9 +61,11 @@ fn life(wanted_ms: Option<u64>, rules: &PreviewRules) -> Result<u64, UserError> 
     if (1..=rules.max_ttl_ms).contains(&ttl_ms) {
         return Ok(ttl_ms);
     }
-    let hours = rules.max_ttl_ms as f64 / 3_600_000.0;
+    let units = [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m")];
+    let (unit_ms, unit) = units.into_iter().find(|(ms, _)| rules.max_ttl_ms.is_multiple_of(*ms)).unwrap_or((1000, "s"));
+    let longest = rules.max_ttl_ms / unit_ms;
     let text =
-        format!("--ttl must be above 0 and at most {hours:.1} hours, which is `previews.max_ttl` of the original");
+        format!("--ttl must be above 0 and at most {longest}{unit}, which is `previews.max_ttl` of the original");
     Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "ttl"))
 }
 
@@ -192,7 +194,7 @@ pub(super) fn has_schedule(spec: &DeploymentSpec) -> bool {
 }
 
 /// Lets all services that keep running sleep together, if a request to any route would wake them.
-fn let_sleep(spec: &mut DeploymentSpec) {
+fn let_sleep(spec: &mut DeploymentSpec, after_ms: u64) {
     let mut sleepers = BTreeSet::new();
     for (name, service) in &spec.services {
         // One that ends by itself would run again at each waking.
@@ -209,6 +211,6 @@ fn let_sleep(spec: &mut DeploymentSpec) {
         return;
     }
     for (_, service) in spec.services.iter_mut().filter(|(name, _)| sleepers.contains(*name)) {
-        service.autoscale = Some(Autoscale { min: 0, max: 1, ..Autoscale::default() });
+        service.autoscale = Some(Autoscale { min: 0, max: 1, scale_down_after_ms: after_ms, ..Autoscale::default() });
     }
 }

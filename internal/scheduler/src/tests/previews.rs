@@ -161,7 +161,11 @@ fn a_job_wakes_a_preview() {
         world.clock.now_ms(),
     );
     world.commit(run.unwrap()).unwrap();
-    assert_eq!([scale(301), scale(900)], [Some(1), Some(1)]);
+    world.plan_all();
+    assert!(world.replicas(NAME).iter().all(|replica| !replica.is_run()), "it has not waited for the database");
+    world.settle();
+    assert!(world.replicas(NAME).iter().any(ReplicaDesired::is_run));
+    assert_eq!([scale(301), scale(900)], [None, None]);
 }
 
 #[test]

@@ -24,6 +24,8 @@ pub struct PreviewRules {
     pub max: u32,
     /// The longest life that an apply may ask for.
     pub max_ttl_ms: u64,
+    /// They sleep after this time without a request.
+    pub sleep_after_ms: u64,
     /// For each secret of the cluster that their files may name, the one that they get.
     pub secrets: BTreeMap<SecretName, SecretName>,
     /// The paths of nodes that they may read.
@@ -45,6 +47,7 @@ impl Default for PreviewRules {
             domain: None,
             max: 5,
             max_ttl_ms: 14 * DAY_MS,
+            sleep_after_ms: 300_000,
             secrets: BTreeMap::new(),
             paths: BTreeSet::new(),
             schedules: false,

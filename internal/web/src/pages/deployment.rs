@@ -139,11 +139,17 @@ fn service(
     let target = format!("{}/{}", deployment.name, service.name);
     let own = Vec::from_iter(status.replicas.iter().filter(|replica| replica.service == service.name));
     let tally = Tally::of(own.iter().copied(), deployment.unplaced_replicas.get(&service.name).copied().unwrap_or(0));
-    let (tone, word) = if service.is_stopped { (Tone::Off, "stopped") } else { tally.condition() };
+    let (tone, word) = if service.is_stopped {
+        (Tone::Off, "stopped")
+    } else if is_asleep(deployment) && tally.wanted == 0 {
+        (Tone::Off, "asleep")
+    } else {
+        tally.condition()
+    };
     let scaled = deployment.autoscaling.iter().find(|scaled| scaled.service == service.name);
     let scale = Verb::Scale { replicas: service.replicas };
-    let can_scale =
-        scale.is_offered_to(visitor) && !service.is_stopped && scaled.is_none() && service.placement != "global";
+    let has_own_number = scaled.is_none() && deployment.preview.is_none() && service.placement != "global";
+    let can_scale = scale.is_offered_to(visitor) && !service.is_stopped && has_own_number;
     html! {
         article.card.service {
             header.title {
@@ -153,7 +159,7 @@ fn service(
                         (state(tone, word))
                         span.faint {
                             (tally) " · " (service.image)
-                            @if let Some(scaled) = scaled.filter(|_| deployment.preview.is_none()) { " · scales itself from " (scaled.min) " to " (scaled.max) }
+                            @if let Some(scaled) = scaled { " · scales itself from " (scaled.min) " to " (scaled.max) }
                             @for port in own.first().map_or(&[][..], |replica| &replica.ports) { " · port " (port.replace("->", " → ")) }
                         }
                     }

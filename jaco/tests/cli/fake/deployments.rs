@@ -38,7 +38,7 @@ impl Deploy for Service {
     async fn delete(&self, request: Request<DeleteRequest>) -> Result<Response<DeleteResponse>, Status> {
         let request = request.into_inner();
         self.0.check_change(request.request_id)?;
-        Ok(Response::new(DeleteResponse { deployment: request.deployment, index: 91 }))
+        Ok(Response::new(DeleteResponse { deployment: request.deployment, index: 91, ..Default::default() }))
     }
 
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {

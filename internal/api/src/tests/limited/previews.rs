@@ -146,7 +146,7 @@ async fn a_preview_has_one_replica_a_limited_life_and_a_limited_number() {
     assert_eq!((spec.services["web"].replicas, spec.preview.unwrap().ttl_ms), (1, 3_600_000));
     let (change, replicas) = (v1::ServiceChange::Scale.into(), [("web".to_owned(), 2)].into());
     let scale = v1::ChangeServicesRequest { deployment: "shop--pr-1".into(), change, replicas, ..Default::default() };
-    assert_eq!(client.change_services(scale, soon()).await.unwrap_err().code, ErrorCode::PermissionDenied);
+    assert_eq!(client.change_services(scale, soon()).await.unwrap_err().code, ErrorCode::ValidationFailed);
     for ttl_ms in [0, 3_600_001] {
         let request = v1::ApplyRequest { ttl_ms: Some(ttl_ms), ..preview("pr-2", [""; 3]) };
         assert_eq!(refusal(&client, request).await, ErrorCode::ValidationFailed);
@@ -173,7 +173,9 @@ async fn a_token_for_previews_reaches_nothing_else_and_no_other_token_makes_them
     assert!(status.routes.is_empty());
     let delete = |name: &str| client.delete(v1::DeleteRequest { deployment: name.into(), request_id: None }, soon());
     assert_eq!(delete("shop").await.unwrap_err().code, ErrorCode::PermissionDenied);
-    delete("shop--pr-1").await.unwrap();
+    let of_original = v1::DeleteRequest { deployment: "shop".into(), request_id: None };
+    assert_eq!(scene.root.delete(of_original, soon()).await.unwrap().previews, ["shop--pr-1"]);
+    assert!(delete("shop--pr-1").await.unwrap().was_preview);
     assert!(scene.server.store.view().list::<Preview>().all(|preview| preview.has_ended));
 }
 
