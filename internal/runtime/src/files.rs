@@ -63,6 +63,7 @@ pub(crate) struct Files {
     pub(crate) writing: KeyedLock,
     /// Held for a volume during a backup, a restore, a move or its removal.
     pub(crate) volume_commands: KeyedLock,
+    pub(crate) pre_backups: crate::hooks::PreBackups,
     /// All volumes that the engine had were reported once.
     pub(crate) has_listed: AtomicBool,
     /// The last look for [`jaco_types::HostPaths::compose_projects`].

@@ -1,8 +1,11 @@
 //! Runs the hooks of a container.
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
+use jaco_task::KeyedLock;
 use jaco_types::{ErrorCode, Hook, UserError, label};
 
 use crate::engine::{Engine, ExecCommand};
@@ -18,12 +21,25 @@ pub(crate) async fn run(
     hooks: &[Hook],
     limit: Duration,
 ) -> Result<(), UserError> {
+    run_noting(engine, container, kind, hooks, limit, |_| ()).await
+}
+
+/// `note` gets the engine's id of each command as it starts.
+async fn run_noting(
+    engine: &dyn Engine,
+    container: &str,
+    kind: &str,
+    hooks: &[Hook],
+    limit: Duration,
+    note: impl Fn(&str),
+) -> Result<(), UserError> {
     let deadline = tokio::time::Instant::now() + limit;
     for (number, Hook { command, user, working_dir, environment }) in (1..).zip(hooks.iter().cloned()) {
         let exit_code = async {
             let mut started = engine
                 .exec(container, ExecCommand { command, user, working_dir, environment, stdin: false, terminal: None })
                 .await?;
+            note(&started.id);
             while started.output.try_next().await?.is_some() {}
             engine.exec_exit_code(&started.id).await
         };
@@ -38,7 +54,82 @@ pub(crate) async fn run(
     Ok(())
 }
 
+/// Runs one `pre_backup` at a time in each container, as two dumps would write the same file.
+///
+/// The engine cannot end a command. So that of a backup which has failed or was cut off goes on, and the next must wait for it.
+#[derive(Default)]
+pub(crate) struct PreBackups {
+    running: KeyedLock,
+    /// By container: the command whose end nobody has seen.
+    unfinished: Mutex<BTreeMap<String, String>>,
+}
+
+impl PreBackups {
+    fn unfinished(&self) -> MutexGuard<'_, BTreeMap<String, String>> {
+        self.unfinished.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) async fn run(
+        &self,
+        engine: &dyn Engine,
+        container: &str,
+        hooks: &[Hook],
+        limit: Duration,
+    ) -> Result<(), UserError> {
+        let _alone = self.running.lock(container).await;
+        let earlier = self.unfinished().get(container).cloned();
+        if let Some(earlier) = earlier {
+            let how = match tokio::time::timeout(limit, engine.exec_exit_code(&earlier)).await {
+                Ok(Ok(_)) => None,
+                // The engine forgets a command some time after its end.
+                Ok(Err(error)) if error.is_not_found() => None,
+                Ok(Err(error)) => Some(format!("cannot be looked at: {error}")),
+                Err(_) => Some("still runs".to_owned()),
+            };
+            if let Some(how) = how {
+                return Err(UserError::new(
+                    ErrorCode::HookFailed,
+                    format!("the pre_backup command of an earlier backup {how}"),
+                ));
+            }
+        }
+        let note = |id: &str| _ = self.unfinished().insert(container.to_owned(), id.to_owned());
+        run_noting(engine, container, "pre_backup", hooks, limit, note).await?;
+        self.unfinished().remove(container);
+        Ok(())
+    }
+}
+
 /// The `pre_stop` hooks of a container that is up.
 pub(crate) fn pre_stop(container: &crate::engine::Container) -> Vec<Hook> {
     serde_json::from_str(container.label(label::PRE_STOP)).ok().filter(|_| container.is_up()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::engine::fake::FakeEngine;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dump_waits_for_that_of_a_backup_that_was_cut_off() {
+        let engine = FakeEngine::new(Arc::new(jaco_testkit::ManualClock::new(0)));
+        engine.state().images.push("db:1".to_owned());
+        let body = bollard::models::ContainerCreateBody { image: Some("db:1".to_owned()), ..Default::default() };
+        engine.start(&engine.create_container("db", None, body).await.unwrap()).await.unwrap();
+        let command = vec!["exit".to_owned(), "0".to_owned()];
+        let hooks =
+            [Hook { command, user: String::new(), working_dir: String::new(), environment: Default::default() }];
+        let pre_backups = PreBackups::default();
+        let back_up = async || {
+            let dump = pre_backups.run(&*engine, "db", &hooks, Duration::from_hours(1));
+            let has_ended = tokio::time::timeout(Duration::from_secs(9), dump).await.map(Result::unwrap).is_ok();
+            (has_ended, engine.state().execs.len())
+        };
+        engine.state().execs_go_on = true;
+        assert_eq!([back_up().await, back_up().await], [(false, 1), (false, 1)]);
+        engine.state().execs_go_on = false;
+        assert_eq!(back_up().await, (true, 2));
+    }
 }

@@ -183,6 +183,7 @@ impl Runtime {
             node: options.node,
             writing: Default::default(),
             volume_commands: Default::default(),
+            pre_backups: Default::default(),
             has_listed: Default::default(),
             compose_projects: Default::default(),
             running_hours: Default::default(),

@@ -85,6 +85,8 @@ pub struct State {
     pub execs: BTreeMap<String, i64>,
     /// Whether commands never get a process.
     pub execs_hang: bool,
+    /// Whether commands do not end.
+    pub execs_go_on: bool,
     /// Returns what containers have used.
     pub counters: Option<CountersOf>,
     /// Plays the helper containers. Without it none can be started.
@@ -632,6 +634,9 @@ impl Engine for FakeEngine {
     }
 
     fn exec_exit_code<'a>(&'a self, exec: &'a str) -> BoxFuture<'a, Result<i64, EngineError>> {
+        if self.state().execs_go_on {
+            return Box::pin(std::future::pending());
+        }
         ready(self.answer(|state, _| state.execs.get(exec).copied().ok_or_else(|| missing("exec", exec))))
     }
 }

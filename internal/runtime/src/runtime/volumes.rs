@@ -21,7 +21,6 @@ use crate::files::layout::Location;
 use crate::files::ledger::{Ledger, Phase, make_private};
 use crate::files::replaced::Aside;
 use crate::files::staged::{Staged, is_staged};
-use crate::hooks;
 use crate::plan::Records;
 
 /// Longest wait for a job on a volume to end. Nothing is stopped meanwhile, but a forgotten `jaco run` holds up the rest of a backup.
@@ -331,7 +330,11 @@ impl Runtime {
                 message: format!("{} in {id}; try it with `jaco exec {id}`", error.message),
                 ..error
             };
-            hooks::run(self.engine(), container, "pre_backup", commands, PRE_BACKUP_LIMIT)
+            self.shared
+                .runner
+                .files
+                .pre_backups
+                .run(self.engine(), container, commands, PRE_BACKUP_LIMIT)
                 .await
                 .map_err(with_replica)?;
             has_run |= !commands.is_empty();
