@@ -1,4 +1,3 @@
-FROM python:3.11
-COPY . /site
-WORKDIR /site
-CMD ["python", "-m", "http.server", "8000"]
+# A small image, as each revision keeps one on the lab's small disks.
+FROM jaco.test/web:1
+COPY . /www

@@ -1,11 +1,16 @@
 services:
   app:
     build: .
+    ports: ["8071:8080"]
+    deploy: {replicas: 2}
+    depends_on:
+      db: {condition: service_healthy}
+  client:
+    image: python:3.11
+    command: [sleep, infinity]
     init: true
     environment:
       DATABASE_URL: postgresql://postgres:${PASSWORD}@notes-database/postgres
-    ports: ["8071:8000"]
-    deploy: {replicas: 2}
     depends_on:
       db: {condition: service_healthy}
   db:

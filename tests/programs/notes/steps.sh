@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Python and Postgres, and previews of them from a token that may do nothing else. The app serves the files of its build.
+# A web server and Postgres, and previews of them from a token that may do nothing else. The app serves the files of its build.
 
 ask() { curl --silent --show-error --fail --max-time 10 --noproxy '*' --header "Host: $1" "host2$2"; }
 sql() { jaco exec "$1/db" psql --username postgres --tuples-only --no-align --command "$2"; }
@@ -22,7 +22,7 @@ a_pull_request_gets_a_copy() {
     soon says changed ask pr-42.previews.test /
     says main ask notes.test /
     refuses 404 ask pr-42.previews.test /.env
-    says 'throwaway*http://pr-42.previews.test' ci exec notes--pr-42/app printenv DATABASE_URL JACO_PREVIEW_URL
+    says 'throwaway*http://pr-42.previews.test' ci exec notes--pr-42/client printenv DATABASE_URL JACO_PREVIEW_URL
     says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"
     sql notes--pr-42 "INSERT INTO notes VALUES ('tried')"
     jaco exec notes--pr-42/db touch /scratch/file
