@@ -35,7 +35,9 @@ impl Volumes {
         };
         let recorded = view.on_node::<VolumeCopy>(self.node).filter(|copy| view.is_data_of(preview, copy));
         let mut names = BTreeSet::from_iter(recorded.map(|copy| &copy.volume));
-        for volume in on_disk.iter().filter(|volume| volume.deployment == preview.name.as_str()) {
+        // Content that a restore has put aside may be of an earlier deployment with this name, and goes by itself after a week.
+        let present = on_disk.iter().filter(|volume| volume.replaced_at_ms == 0);
+        for volume in present.filter(|volume| volume.deployment == preview.name.as_str()) {
             let name = &volume.engine_name;
             if view.copy_on(name, self.node).is_none() && !view.is_mounted_beside(preview, name) {
                 names.insert(name);

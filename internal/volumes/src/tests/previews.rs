@@ -30,11 +30,16 @@ async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
         transaction.put(VolumeCopy { is_external: true, ..copy("external") });
         transaction.put(VolumeCopy { writers: [of_blog.clone()].into(), ..copy("taken") });
     });
-    let all = ["external", "mounted", "own", "taken", "unrecorded"];
+    let all = ["external", "mounted", "own", "replaced", "taken", "unrecorded"];
     for volume in all {
-        let mut disk = rig.disk(OLD).lock();
+        let (mut disk, replaced_at_ms) = (rig.disk(OLD).lock(), u64::from(volume == "replaced"));
         disk.volumes.insert(volume.into(), Vec::new());
-        disk.listed.push(v1::Volume { engine_name: volume.into(), deployment: name.to_string(), ..Default::default() });
+        disk.listed.push(v1::Volume {
+            engine_name: volume.into(),
+            deployment: name.to_string(),
+            replaced_at_ms,
+            ..Default::default()
+        });
     }
     let left = async || {
         rig.old.clear_ended_previews().await.unwrap();
@@ -45,7 +50,7 @@ async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
     write(&|transaction| _ = transaction.put(Preview { has_ended: true, ..preview.clone() }).put(replica.clone()));
     assert_eq!(left().await, all, "a container may still run");
     write(&|transaction| _ = transaction.delete::<ReplicaDesired>(replica.id.as_str()));
-    assert_eq!(left().await, ["external", "mounted", "taken"]);
+    assert_eq!(left().await, ["external", "mounted", "replaced", "taken"]);
     let view = rig.store.view();
     assert!(view.copy_on("own", OLD).is_none() && view.preview(&name).unwrap().cleared_by == [OLD].into());
     rig.assert_whole_on(OLD).await;
