@@ -1,0 +1,219 @@
+//! Reads, writes and lists files. All paths are those of the container, so none can lead out of it.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Component, Path, PathBuf};
+
+use crate::messages::{Entry, Failure, Reply, Request, Variables};
+use crate::{system, wire};
+
+/// The image's files for a new home.
+const SKELETON: &str = "/etc/skel";
+/// Metadata is kept in the extended attributes with this prefix, where E2B's programs expect it.
+const METADATA: &str = "user.e2b.";
+
+#[derive(Clone)]
+pub(crate) struct Files {
+    home: PathBuf,
+}
+
+fn at(path: &Path) -> impl Fn(io::Error) -> Failure + '_ {
+    move |error| Failure::of(path.display(), &error)
+}
+
+impl Files {
+    pub(crate) fn at(home: PathBuf) -> Files {
+        Files { home }
+    }
+
+    pub(crate) fn fill_home(&self) -> io::Result<()> {
+        if !Path::new(SKELETON).is_dir() {
+            return Ok(());
+        }
+        let copied = copy_below(Path::new(SKELETON), &self.home);
+        copied.map_err(|error| io::Error::other(format!("{SKELETON} cannot be copied into the home: {error}")))
+    }
+
+    /// The absolute path, without `.` and `..`.
+    pub(crate) fn resolve(&self, path: &str) -> PathBuf {
+        let path = if path == "~" { "" } else { path.strip_prefix("~/").unwrap_or(path) };
+        let mut resolved = PathBuf::new();
+        for component in self.home.join(path).components() {
+            if component == Component::ParentDir {
+                resolved.pop();
+            } else {
+                resolved.push(component);
+            }
+        }
+        resolved
+    }
+
+    pub(crate) fn entry(&self, path: &Path) -> Result<Entry, Failure> {
+        let own = fs::symlink_metadata(path).map_err(at(path))?;
+        let target = own.is_symlink().then(|| fs::canonicalize(path).or_else(|_| fs::read_link(path)).ok()).flatten();
+        let found = fs::metadata(path).unwrap_or(own);
+        let names = system::attribute_names(path).unwrap_or_default();
+        let attribute =
+            |name: &String| Some((name.strip_prefix(METADATA)?.to_owned(), system::attribute(path, name).ok()?));
+        let modified = found.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+        Ok(Entry {
+            path: path.display().to_string(),
+            size: found.len(),
+            mode: found.mode(),
+            owner: name_in("/etc/passwd", found.uid()),
+            group: name_in("/etc/group", found.gid()),
+            modified_ms: modified.map_or(0, |since| since.as_millis() as u64),
+            target: target.map(|target| target.display().to_string()),
+            metadata: names.iter().filter_map(attribute).collect(),
+        })
+    }
+
+    pub(crate) fn make_directory(&self, path: &str) -> Result<Entry, Failure> {
+        let path = self.resolve(path);
+        if path.exists() && !path.is_dir() {
+            return Err(Failure::Invalid(format!("{} exists, and is no directory", path.display())));
+        }
+        make_parents(&path)?;
+        fs::create_dir(&path).map_err(at(&path))?;
+        self.entry(&path)
+    }
+
+    pub(crate) fn rename(&self, from: &str, to: &str) -> Result<Entry, Failure> {
+        let (from, to) = (self.resolve(from), self.resolve(to));
+        fs::symlink_metadata(&from).map_err(at(&from))?;
+        make_parents(&to)?;
+        match fs::rename(&from, &to) {
+            // The home and /tmp are two file systems.
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                copy(&from, &to).map_err(at(&to))?;
+                remove(&from)?;
+            }
+            renamed => renamed.map_err(at(&to))?,
+        }
+        self.entry(&to)
+    }
+
+    pub(crate) fn remove(&self, path: &str) -> Result<(), Failure> {
+        if path.is_empty() {
+            return Err(Failure::Invalid("the path is empty".to_owned()));
+        }
+        remove(&self.resolve(path))
+    }
+
+    /// Sends the entries by name, each directory before its content. Links are not followed.
+    pub(crate) fn list(
+        &self,
+        directory: &Path,
+        depth: u32,
+        send: &mut impl FnMut(Reply) -> io::Result<()>,
+    ) -> Result<(), Failure> {
+        let mut children = Vec::from_iter(fs::read_dir(directory).map_err(at(directory))?.flatten());
+        children.sort_by_key(fs::DirEntry::file_name);
+        for child in children {
+            // It may have gone meanwhile, or be closed to this user.
+            let Ok(entry) = self.entry(&child.path()) else { continue };
+            send(Reply::Entry(entry))?;
+            if depth > 1 && child.file_type().is_ok_and(|kind| kind.is_dir()) {
+                drop(self.list(&child.path(), depth - 1, send));
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn read(&self, path: &str, mut send: impl FnMut(Reply) -> io::Result<()>) -> Result<(), Failure> {
+        let path = self.resolve(path);
+        let mut file = open_regular(File::options().read(true), &path)?;
+        send(Reply::Entry(self.entry(&path)?))?;
+        loop {
+            let mut piece = vec![0; wire::PIECE_BYTES];
+            let count = file.read(&mut piece).map_err(at(&path))?;
+            if count == 0 {
+                return Ok(());
+            }
+            piece.truncate(count);
+            send(Reply::Data(piece))?;
+        }
+    }
+
+    /// Writes in place, as watchers expect. After a failure the file is removed: half of it must not pass for the whole.
+    pub(crate) fn write(&self, path: &str, metadata: &Variables, daemon: &TcpStream) -> Result<Entry, Failure> {
+        let path = self.resolve(path);
+        make_parents(&path)?;
+        let is_new = !path.exists();
+        let mut file = open_regular(File::options().write(true).create(true), &path)?;
+        if is_new {
+            file.set_permissions(Permissions::from_mode(0o644)).map_err(at(&path))?;
+        }
+        set_metadata(&path, metadata).map_err(|error| Failure::of("the metadata of the file", &error))?;
+        if !is_new {
+            file.set_len(0).map_err(at(&path))?;
+        }
+        if let Err(error) = receive(daemon, &mut file) {
+            drop(fs::remove_file(&path));
+            return Err(Failure::of(format_args!("{} was not written whole, and is removed", path.display()), &error));
+        }
+        self.entry(&path)
+    }
+}
+
+fn receive(daemon: &TcpStream, file: &mut File) -> io::Result<()> {
+    wire::write(daemon, &Reply::Done)?;
+    loop {
+        match wire::read(daemon)? {
+            Request::Data(bytes) => file.write_all(&bytes)?,
+            Request::End => return Ok(()),
+            _unexpected => return Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+}
+
+/// A pipe would block, and a device might never end.
+fn open_regular(options: &mut fs::OpenOptions, path: &Path) -> Result<File, Failure> {
+    if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
+        return Err(Failure::Invalid(format!("{} is no regular file", path.display())));
+    }
+    options.custom_flags(system::O_NONBLOCK).open(path).map_err(at(path))
+}
+
+fn make_parents(path: &Path) -> Result<(), Failure> {
+    path.parent().map_or(Ok(()), fs::create_dir_all).map_err(|error| match Failure::of(path.display(), &error) {
+        Failure::Exists(text) => Failure::Invalid(text),
+        other => other,
+    })
+}
+
+fn remove(path: &Path) -> Result<(), Failure> {
+    let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
+    if found.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.map_err(at(path))
+}
+
+fn set_metadata(path: &Path, metadata: &Variables) -> io::Result<()> {
+    for name in system::attribute_names(path).unwrap_or_default().iter().filter(|name| name.starts_with(METADATA)) {
+        system::set_attribute(path, name, None)?;
+    }
+    metadata.iter().try_for_each(|(name, value)| system::set_attribute(path, &format!("{METADATA}{name}"), Some(value)))
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let found = fs::symlink_metadata(from)?;
+    if found.is_symlink() {
+        std::os::unix::fs::symlink(fs::read_link(from)?, to)
+    } else if found.is_dir() {
+        fs::create_dir(to).and_then(|()| copy_below(from, to))
+    } else {
+        fs::copy(from, to).map(drop)
+    }
+}
+
+fn copy_below(from: &Path, to: &Path) -> io::Result<()> {
+    fs::read_dir(from)?.try_for_each(|child| child.and_then(|child| copy(&child.path(), &to.join(child.file_name()))))
+}
+
+/// The name of a user or a group.
+fn name_in(file: &str, id: u32) -> String {
+    let (text, id) = (fs::read_to_string(file).unwrap_or_default(), id.to_string());
+    let line = text.lines().find(|line| line.split(':').nth(2) == Some(&id));
+    line.and_then(|line| line.split(':').next()).map_or(id.clone(), str::to_owned)
+}

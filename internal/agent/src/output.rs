@@ -1,0 +1,104 @@
+//! Runs a command, and passes its output to those who follow it.
+
+use std::fs::File;
+use std::io::{self, PipeReader, Read};
+use std::net::TcpStream;
+use std::os::fd::{AsFd, OwnedFd};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::messages::{Failure, Selector, Start, Stream};
+use crate::processes::{Process, Processes};
+use crate::{system, wire};
+
+/// A child that goes on in the background keeps the output open. Then the command counts as ended after this silence, or after this
+/// many further reads, which take more than a pipe or a terminal holds.
+const LAST_OUTPUT_WAIT: Duration = Duration::from_millis(50);
+const LAST_READS: usize = 64;
+
+/// The agent's ends of a command's output; `None` for one that has ended.
+struct Outputs([Option<(Stream, Arc<File>)>; 2]);
+
+/// Returns when the command and its output have ended.
+pub(crate) fn run(processes: &Processes, start: Start, starter: &Arc<TcpStream>) -> Result<(), Failure> {
+    let (streams, input, mut outputs) = open_streams(&start).map_err(|error| Failure::of("its streams", &error))?;
+    let (process, ended) = processes.spawn(start, streams, input)?;
+    drop(process.attach(starter));
+    outputs.follow(processes, &process, &ended, starter);
+    for _ in 0..LAST_READS {
+        if !outputs.pass_on(&process, Some(LAST_OUTPUT_WAIT)) {
+            break;
+        }
+    }
+    process.finish();
+    // A child in the background would get SIGPIPE if nothing read its output.
+    while outputs.pass_on(&process, None) {}
+    Ok(())
+}
+
+/// The standard streams of the command, and the agent's ends of its input and output.
+fn open_streams(start: &Start) -> io::Result<([Stdio; 3], Option<Arc<File>>, Outputs)> {
+    if let Some(size) = start.terminal {
+        let (own, other) = system::open_terminal(size)?;
+        let (own, streams) = (Arc::new(own), [other.try_clone()?.into(), other.try_clone()?.into(), other.into()]);
+        return Ok((streams, Some(Arc::clone(&own)), Outputs([Some((Stream::Terminal, own)), None])));
+    }
+    let file = |descriptor: OwnedFd| Arc::new(File::from(descriptor));
+    let ((stdin, input), (output, stdout), (errors, stderr)) = (io::pipe()?, io::pipe()?, io::pipe()?);
+    let outputs = Outputs([Some((Stream::Stdout, file(output.into()))), Some((Stream::Stderr, file(errors.into())))]);
+    let (stdin, input) = if start.has_input { (stdin.into(), Some(file(input.into()))) } else { (Stdio::null(), None) };
+    Ok(([stdin, stdout.into(), stderr.into()], input, outputs))
+}
+
+impl Outputs {
+    /// Passes output on until the process ends.
+    fn follow(&mut self, processes: &Processes, process: &Process, ended: &PipeReader, starter: &TcpStream) {
+        let time_limit = process.start.time_limit_ms.map(Duration::from_millis);
+        let mut deadline = time_limit.and_then(|limit| Instant::now().checked_add(limit));
+        let mut starter = Some(starter.as_fd()).filter(|_| process.start.hangs_up);
+        loop {
+            let [first, second] = self.descriptors();
+            let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+            let [first, second, has_ended, has_left] =
+                system::readable([first, second, Some(ended.as_fd()), starter], left);
+            self.read([first, second], process);
+            if has_ended {
+                return;
+            }
+            if has_left {
+                starter = None;
+                drop(processes.signal(&Selector::Pid(process.pid), system::SIGHUP));
+            }
+            if deadline.take_if(|deadline| *deadline <= Instant::now()).is_some() {
+                processes.kill_alone(process);
+            }
+        }
+    }
+
+    /// Waits for output, and passes it on. False if all has ended, or nothing came in time.
+    fn pass_on(&mut self, process: &Process, limit: Option<Duration>) -> bool {
+        if self.0.iter().all(Option::is_none) {
+            return false;
+        }
+        let ready = system::readable(self.descriptors(), limit);
+        self.read(ready, process);
+        ready.contains(&true)
+    }
+
+    fn descriptors(&self) -> [Option<std::os::fd::BorrowedFd<'_>>; 2] {
+        self.0.each_ref().map(|output| output.as_ref().map(|(_, file)| file.as_fd()))
+    }
+
+    fn read(&mut self, ready: [bool; 2], process: &Process) {
+        let mut piece = [0; wire::PIECE_BYTES];
+        for (output, _) in self.0.iter_mut().zip(ready).filter(|(_, is_ready)| *is_ready) {
+            let Some((stream, file)) = output else { continue };
+            match (&**file).read(&mut piece) {
+                Ok(count @ 1..) => process.publish(*stream, piece.get(..count).unwrap_or_default()),
+                // A terminal ends with an error.
+                Ok(0) | Err(_) => *output = None,
+            }
+        }
+    }
+}

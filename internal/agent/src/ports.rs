@@ -1,0 +1,48 @@
+//! Connects the daemon with a port of the sandbox. So a program that listens only on loopback has a URL too.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::{self, Builder};
+
+use crate::messages::{Failure, Reply};
+use crate::wire;
+
+/// Anybody can visit a URL. Visitors must leave the owner connections, and the sandbox processes: each takes two threads.
+const MOST_CONNECTIONS: usize = 64;
+
+#[derive(Default)]
+pub(crate) struct Ports {
+    open: AtomicUsize,
+}
+
+impl Ports {
+    /// Returns when both directions have ended.
+    pub(crate) fn relay(&self, daemon: &TcpStream, port: u16) -> Result<(), Failure> {
+        let relayed = if self.open.fetch_add(1, Ordering::Relaxed) < MOST_CONNECTIONS {
+            relay(daemon, port)
+        } else {
+            Err(Failure::Busy(format!("the ports of this sandbox have {MOST_CONNECTIONS} connections already")))
+        };
+        self.open.fetch_sub(1, Ordering::Relaxed);
+        relayed
+    }
+}
+
+fn relay(daemon: &TcpStream, port: u16) -> Result<(), Failure> {
+    let addresses = [Ipv6Addr::LOCALHOST.into(), Ipv4Addr::LOCALHOST.into(), daemon.local_addr()?.ip()];
+    let program = TcpStream::connect(addresses.map(|address| SocketAddr::new(address, port)).as_slice());
+    let program = program.map_err(|error| Failure::of(format_args!("port {port}"), &error))?;
+    program.set_nodelay(true)?;
+    thread::scope(|scope| {
+        let towards_program = Builder::new().spawn_scoped(scope, || {
+            drop(io::copy(&mut &*daemon, &mut &program));
+            // The daemon never ends only its own direction, so the other has no reader any more.
+            drop(program.shutdown(Shutdown::Both));
+        });
+        towards_program.map_err(|error| Failure::of("no thread for the connection", &error))?;
+        drop(wire::write(daemon, &Reply::Done).and_then(|()| io::copy(&mut &program, &mut &*daemon)));
+        drop(daemon.shutdown(Shutdown::Write));
+        Ok(())
+    })
+}

@@ -1,0 +1,225 @@
+//! Starts processes, keeps the table of those that run, and reaps every child, as process 1 must.
+//!
+//! Invariant: children are started, signalled and reaped only with the table locked. So no signal reaches a process that has got the id
+//! of one that has ended, and the reaper cannot take a child for which the standard library waits after a failed start.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, PipeReader, PipeWriter, Write};
+use std::net::{Shutdown, TcpStream};
+use std::os::fd::AsFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Builder;
+use std::time::Duration;
+
+use crate::files::Files;
+use crate::messages::{Exit, Failure, Reply, Selector, Start, Stream, TerminalSize, Variables};
+use crate::{system, wire};
+
+/// Connections that follow one process.
+const MAX_FOLLOWERS: usize = 16;
+/// How long the answer to SIGKILL waits for the end of the process.
+const KILL_WAIT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Processes {
+    files: Files,
+    table: Mutex<Table>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Table {
+    /// Each with a pipe that ends when the process does.
+    running: BTreeMap<u32, (Arc<Process>, PipeWriter)>,
+    owners_variables: Variables,
+    starts: u64,
+}
+
+pub(crate) struct Process {
+    pub(crate) pid: u32,
+    pub(crate) start: Start,
+    /// Its standard input, or its terminal.
+    input: Mutex<Option<Arc<File>>>,
+    /// `None` after its last output.
+    followers: Mutex<Option<Vec<Arc<TcpStream>>>>,
+    exit: OnceLock<Exit>,
+}
+
+pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Processes {
+    pub(crate) fn new(files: Files) -> io::Result<Arc<Processes>> {
+        let processes = Arc::new(Processes { files, table: Mutex::default(), changed: Condvar::new() });
+        let own = Arc::clone(&processes);
+        Builder::new().spawn(move || own.reap_for_ever())?;
+        Ok(processes)
+    }
+
+    fn reap_for_ever(&self) {
+        loop {
+            let starts = locked(&self.table).starts;
+            if system::await_child().is_err() {
+                drop(self.changed.wait_while(locked(&self.table), |table| table.starts == starts));
+            }
+            let mut table = locked(&self.table);
+            while let Some((pid, status)) = system::reap() {
+                if let Some((process, _)) = table.running.remove(&pid) {
+                    process
+                        .exit
+                        .get_or_init(|| status.signal().map_or(Exit::Code(status.code().unwrap_or(-1)), Exit::Signal));
+                }
+            }
+            self.changed.notify_all();
+        }
+    }
+
+    pub(crate) fn adopt(&self, variables: Variables) -> Result<(), Failure> {
+        if let Some((name, _)) =
+            variables.iter().find(|(name, value)| name.contains(['=', '\0']) || value.contains('\0'))
+        {
+            return Err(Failure::Invalid(format!("the variable {name:?} has a zero byte, or `=` in its name")));
+        }
+        locked(&self.table).owners_variables = variables;
+        Ok(())
+    }
+
+    /// Starts a process with these standard streams. The returned pipe ends when the process does.
+    pub(crate) fn spawn(
+        &self,
+        start: Start,
+        [stdin, stdout, stderr]: [Stdio; 3],
+        input: Option<Arc<File>>,
+    ) -> Result<(Arc<Process>, PipeReader), Failure> {
+        let Some((program, arguments)) = start.command.split_first() else {
+            return Err(Failure::Invalid("the command is empty".to_owned()));
+        };
+        let directory = self.files.resolve(&start.directory);
+        if !directory.is_dir() {
+            return Err(Failure::Invalid(format!("the directory {} does not exist", directory.display())));
+        }
+        let (ended, until_ended) = io::pipe()?;
+        let mut table = locked(&self.table);
+        let mut command = Command::new(program);
+        command.args(arguments).current_dir(directory).envs(&table.owners_variables).envs(&start.variables);
+        command.stdin(stdin).stdout(stdout).stderr(stderr);
+        system::set_apart(&mut command, start.terminal.is_some());
+        let pid = match command.spawn() {
+            Ok(child) => child.id(),
+            // `Missing` would say that the sandbox lacks the process that a caller has named.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(Failure::Invalid(format!("the image has no program {program}")));
+            }
+            Err(error) => return Err(Failure::of(program, &error)),
+        };
+        let followers = Mutex::new(Some(Vec::new()));
+        let process = Arc::new(Process { pid, start, input: Mutex::new(input), followers, exit: OnceLock::new() });
+        table.running.insert(pid, (Arc::clone(&process), until_ended));
+        table.starts += 1;
+        self.changed.notify_all();
+        Ok((process, ended))
+    }
+
+    pub(crate) fn list(&self) -> Vec<Reply> {
+        let table = locked(&self.table);
+        table.running.values().map(|(process, _)| Reply::Process(process.pid, process.start.clone())).collect()
+    }
+
+    pub(crate) fn find(&self, selector: &Selector) -> Result<Arc<Process>, Failure> {
+        locked(&self.table).find(selector)
+    }
+
+    /// After SIGKILL it waits for the end, so that the caller's next request does not find the process.
+    pub(crate) fn signal(&self, selector: &Selector, signal: i32) -> Result<(), Failure> {
+        let table = locked(&self.table);
+        let process = table.find(selector)?;
+        system::signal_group(process.pid, signal).map_err(|error| Failure::of("the signal", &error))?;
+        if signal == system::SIGKILL {
+            drop(self.changed.wait_timeout_while(table, KILL_WAIT, |_| process.exit.get().is_none()));
+        }
+        Ok(())
+    }
+
+    /// Kills the process, but not its children.
+    pub(crate) fn kill_alone(&self, process: &Process) {
+        let _no_reaping = locked(&self.table);
+        if process.exit.get().is_none() {
+            drop(system::signal_process(process.pid, system::SIGKILL));
+        }
+    }
+}
+
+impl Table {
+    fn find(&self, selector: &Selector) -> Result<Arc<Process>, Failure> {
+        let mut running = self.running.values().map(|(process, _)| process);
+        let (found, name) = match selector {
+            Selector::Pid(pid) => (running.find(|process| process.pid == *pid), format!("the id {pid}")),
+            Selector::Tag(tag) => {
+                (running.find(|process| process.start.tag.as_ref() == Some(tag)), format!("the tag {tag:?}"))
+            }
+        };
+        found.cloned().ok_or_else(|| Failure::Missing(format!("no running command has {name}")))
+    }
+}
+
+impl Process {
+    pub(crate) fn attach(&self, connection: &Arc<TcpStream>) -> Result<(), Failure> {
+        let mut followers = locked(&self.followers);
+        let followers = followers.as_mut().ok_or_else(|| Failure::Missing("the command has ended".to_owned()))?;
+        // The daemon sends nothing more on such a connection, so a readable one has ended.
+        followers.retain(|follower| system::readable([Some(follower.as_fd())], Some(Duration::ZERO)) == [false]);
+        if followers.len() >= MAX_FOLLOWERS {
+            return Err(Failure::Busy(format!("{MAX_FOLLOWERS} clients follow this command already")));
+        }
+        wire::write(&**connection, &Reply::Started(self.pid))?;
+        followers.push(Arc::clone(connection));
+        Ok(())
+    }
+
+    /// Waits for a follower that does not read, and so holds the process back. Without a follower the output is dropped.
+    pub(crate) fn publish(&self, stream: Stream, bytes: &[u8]) {
+        let followers = locked(&self.followers).clone().unwrap_or_default();
+        for follower in followers {
+            if wire::write(&*follower, &Reply::Output(stream, bytes.to_vec())).is_err() {
+                locked(&self.followers).iter_mut().for_each(|all| all.retain(|other| !Arc::ptr_eq(other, &follower)));
+            }
+        }
+    }
+
+    /// Waits for the end of the process, and tells its followers.
+    pub(crate) fn finish(&self) {
+        let exit = *self.exit.wait();
+        let followers = locked(&self.followers).take();
+        for follower in followers.into_iter().flatten() {
+            drop(wire::write(&*follower, &Reply::Ended(exit)));
+            drop(follower.shutdown(Shutdown::Write));
+        }
+    }
+
+    fn input(&self) -> Result<Arc<File>, Failure> {
+        let closed = || Failure::Invalid("the command was started without input, or that was closed".to_owned());
+        locked(&self.input).clone().ok_or_else(closed)
+    }
+
+    pub(crate) fn write(&self, bytes: &[u8]) -> Result<(), Failure> {
+        (&*self.input()?).write_all(bytes).map_err(|error| Failure::of("the input of the command", &error))
+    }
+
+    pub(crate) fn close_input(&self) -> Result<(), Failure> {
+        if self.start.terminal.is_some() {
+            return Err(Failure::Invalid("the input of a terminal cannot be closed; send Ctrl-D".to_owned()));
+        }
+        locked(&self.input).take();
+        Ok(())
+    }
+
+    pub(crate) fn resize(&self, size: TerminalSize) -> Result<(), Failure> {
+        if self.start.terminal.is_none() {
+            return Err(Failure::Invalid("the command has no terminal".to_owned()));
+        }
+        Ok(system::resize_terminal(&*self.input()?, size)?)
+    }
+}

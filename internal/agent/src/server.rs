@@ -1,0 +1,108 @@
+//! Accepts the daemon's connections, and hands each request to the module of its subject.
+
+use std::convert::Infallible;
+use std::io;
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread::{self, Builder};
+use std::time::Duration;
+
+use crate::files::Files;
+use crate::messages::{Failure, Reply, Request};
+use crate::ports::Ports;
+use crate::processes::Processes;
+use crate::watches::Watches;
+use crate::{main_process, output, system, wire};
+
+/// The pause after the system has refused a connection, for lack of descriptors or memory.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+struct Agent {
+    files: Files,
+    processes: Arc<Processes>,
+    watches: Watches,
+    ports: Ports,
+}
+
+/// Fills the home, starts the main process if there is a `command`, and then answers at `address`. Returns only with an error.
+///
+/// Each connection begins with the `greeting`. When a container ends, another gets its address, and the daemon may not know yet.
+pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<Infallible> {
+    system::close_to_others();
+    let files = Files::at(PathBuf::from(std::env::var_os("HOME").unwrap_or_else(|| "/".into())));
+    files.fill_home()?;
+    let processes = Processes::new(files.clone())?;
+    main_process::start(&processes, command)?;
+    let agent = Arc::new(Agent { watches: Watches::new(files.clone()), files, processes, ports: Ports::default() });
+    let listener = TcpListener::bind(address.parse::<std::net::SocketAddr>().map_err(io::Error::other)?)?;
+    loop {
+        let Ok((connection, _)) = listener.accept() else {
+            thread::park_timeout(ACCEPT_PAUSE);
+            continue;
+        };
+        drop(connection.set_nodelay(true));
+        drop(wire::write(&connection, &greeting.to_owned()));
+        let (agent, connection) = (Arc::clone(&agent), Arc::new(connection));
+        let own = Arc::clone(&connection);
+        if let Err(error) = Builder::new().spawn(move || agent.converse(&own)) {
+            drop(wire::write(&*connection, &Reply::Failed(Failure::of("no thread for the request", &error))));
+            drop(connection.shutdown(Shutdown::Write));
+        }
+    }
+}
+
+impl Agent {
+    fn converse(&self, connection: &Arc<TcpStream>) {
+        let mut tied_watches = Vec::new();
+        while let Ok(request) = wire::read(&**connection) {
+            let is_tied = matches!(&request, Request::Watch(watch) if watch.is_tied);
+            let last = match self.answer(request, connection) {
+                Ok(Some(last)) => last,
+                Ok(None) => break,
+                Err(failure) => Reply::Failed(failure),
+            };
+            if is_tied && let Reply::Watching(watch) = last {
+                tied_watches.push(watch);
+            }
+            if wire::write(&**connection, &last).is_err() {
+                break;
+            }
+        }
+        tied_watches.into_iter().for_each(|watch| drop(self.watches.end(watch)));
+    }
+
+    /// Returns the last reply; `None` if the request has taken over the connection.
+    fn answer(&self, request: Request, connection: &Arc<TcpStream>) -> Result<Option<Reply>, Failure> {
+        let Agent { files, processes, watches, ports } = self;
+        let mut send = |reply: Reply| wire::write(&**connection, &reply);
+        let done = |()| Reply::Done;
+        let last = match request {
+            Request::Start(start) => return output::run(processes, start, connection).map(|()| None),
+            Request::Attach(process) => return processes.find(&process)?.attach(connection).map(|()| None),
+            Request::Connect(port) => return ports.relay(connection, port).map(|()| None),
+            Request::Adopt(variables) => processes.adopt(variables).map(done),
+            Request::ListProcesses => Ok(processes.list().into_iter().try_for_each(send).map(done)?),
+            Request::Input(process, bytes) => processes.find(&process)?.write(&bytes).map(done),
+            Request::CloseInput(process) => processes.find(&process)?.close_input().map(done),
+            Request::Resize(process, size) => processes.find(&process)?.resize(size).map(done),
+            Request::Signal(process, signal) => processes.signal(&process, signal).map(done),
+            Request::Stat(path) => files.entry(&files.resolve(&path)).map(Reply::Entry),
+            Request::MakeDirectory(path) => files.make_directory(&path).map(Reply::Entry),
+            Request::Move(from, to) => files.rename(&from, &to).map(Reply::Entry),
+            Request::Remove(path) => files.remove(&path).map(done),
+            Request::ListDirectory(path, depth) => files.list(&files.resolve(&path), depth, &mut send).map(done),
+            Request::Read(path) => files.read(&path, send).map(done),
+            Request::Write(path, metadata) => files.write(&path, &metadata, connection).map(Reply::Entry),
+            // The rest of a file whose failure has been answered. The daemon reads that when it next looks.
+            Request::Data(_) | Request::End => return Ok(io::copy(&mut &**connection, &mut io::sink()).map(|_| None)?),
+            Request::Watch(watch) => watches.begin(&watch).map(Reply::Watching),
+            Request::Changes(watch, wait_ms) => {
+                let changes = watches.changes(watch, Duration::from_millis(wait_ms.into()))?;
+                Ok(changes.into_iter().try_for_each(send).map(done)?)
+            }
+            Request::Unwatch(watch) => watches.end(watch).map(done),
+        };
+        last.map(Some)
+    }
+}

@@ -1,0 +1,195 @@
+//! Watches directories with inotify, and keeps their changes until the daemon asks for them.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, PipeWriter, Read};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::thread::Builder;
+use std::time::Duration;
+
+use crate::files::Files;
+use crate::messages::{Change, Failure, Reply, Watch};
+use crate::processes::locked;
+use crate::system;
+
+const MAX_WATCHES: usize = 32;
+/// Changes that one watch keeps.
+const MAX_CHANGES: usize = 10_000;
+
+/// The bits of inotify for each kind of change.
+const CHANGES: [(u32, Change); 5] = [
+    (0x100 | 0x80, Change::Created),
+    (0x2, Change::Written),
+    (0x200, Change::Removed),
+    (0x40, Change::Renamed),
+    (0x4, Change::Attributes),
+];
+const IN_Q_OVERFLOW: u32 = 0x4000;
+const IN_IGNORED: u32 = 0x8000;
+const IN_ONLYDIR: u32 = 0x0100_0000;
+const IN_ISDIR: u32 = 0x4000_0000;
+
+pub(crate) struct Watches {
+    files: Files,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// Each with a pipe whose end stops its thread.
+    open: BTreeMap<u32, (Arc<Watcher>, PipeWriter)>,
+    last_number: u32,
+}
+
+struct Watcher {
+    root: PathBuf,
+    settings: Watch,
+    inotify: File,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// By the kernel's numbers.
+    directories: BTreeMap<i32, PathBuf>,
+    changes: Vec<(Change, PathBuf)>,
+    has_lost_changes: bool,
+}
+
+impl Watches {
+    pub(crate) fn new(files: Files) -> Watches {
+        Watches { files, table: Mutex::default() }
+    }
+
+    pub(crate) fn begin(&self, watch: &Watch) -> Result<u32, Failure> {
+        let mut table = locked(&self.table);
+        if table.open.len() >= MAX_WATCHES {
+            return Err(Failure::Busy(format!("the sandbox has {MAX_WATCHES} watches already; stop one of them")));
+        }
+        let root = self.files.resolve(&watch.path);
+        let failed = |error: io::Error| Failure::of(root.display(), &error);
+        let (inotify, settings) = (system::open_inotify().map_err(failed)?, watch.clone());
+        let watcher =
+            Watcher { root: root.clone(), settings, inotify, state: Mutex::default(), changed: Condvar::new() };
+        watcher.add(&mut locked(&watcher.state), &root, false).map_err(failed)?;
+        let (watcher, (stopped, until_stopped)) = (Arc::new(watcher), io::pipe()?);
+        let own = Arc::clone(&watcher);
+        let follow = move || {
+            while let [_, false] = system::readable([Some(own.inotify.as_fd()), Some(stopped.as_fd())], None) {
+                own.read_events(&mut locked(&own.state));
+                own.changed.notify_all();
+            }
+        };
+        Builder::new().spawn(follow).map_err(failed)?;
+        table.last_number += 1;
+        let number = table.last_number;
+        table.open.insert(number, (watcher, until_stopped));
+        Ok(number)
+    }
+
+    /// The changes since the last call. It has all that were made before this one.
+    pub(crate) fn changes(&self, number: u32, wait: Duration) -> Result<Vec<Reply>, Failure> {
+        let watcher = locked(&self.table).open.get(&number).map(|(watcher, _)| Arc::clone(watcher));
+        let watcher = watcher.ok_or_else(|| missing(number))?;
+        let mut state = locked(&watcher.state);
+        watcher.read_events(&mut state);
+        let waited = watcher.changed.wait_timeout_while(state, wait, |state| state.changes.is_empty());
+        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let changes = std::mem::take(&mut state.changes);
+        if std::mem::take(&mut state.has_lost_changes) {
+            return Err(Failure::Busy("the watch has lost changes; list the directory, and ask more often".to_owned()));
+        }
+        let reply = |(change, path): (Change, PathBuf)| {
+            let has_entry = watcher.settings.has_entries && !matches!(change, Change::Removed | Change::Renamed);
+            let name = path.strip_prefix(&watcher.root).unwrap_or(&path).display().to_string();
+            Reply::Changed(change, name, has_entry.then(|| self.files.entry(&path).ok()).flatten())
+        };
+        Ok(changes.into_iter().map(reply).collect())
+    }
+
+    pub(crate) fn end(&self, number: u32) -> Result<(), Failure> {
+        locked(&self.table).open.remove(&number).map(drop).ok_or_else(|| missing(number))
+    }
+}
+
+fn missing(number: u32) -> Failure {
+    Failure::Missing(format!("there is no watch {number}"))
+}
+
+impl Watcher {
+    /// Watches a directory. A new one may have got content before this, which is reported as created.
+    fn add(&self, state: &mut State, directory: &Path, is_new: bool) -> io::Result<()> {
+        let mask = CHANGES.iter().fold(IN_ONLYDIR, |mask, (bits, _)| mask | bits);
+        state.directories.insert(system::add_watch(&self.inotify, directory, mask)?, directory.to_owned());
+        if !self.settings.is_recursive {
+            return Ok(());
+        }
+        for child in fs::read_dir(directory)?.flatten() {
+            let Ok(found) = child.metadata() else { continue };
+            if is_new {
+                state.note(Change::Created, child.path());
+            }
+            if found.is_dir() {
+                self.add_below(state, &child.path(), is_new);
+            } else if is_new && found.len() > 0 {
+                state.note(Change::Written, child.path());
+            }
+        }
+        Ok(())
+    }
+
+    fn add_below(&self, state: &mut State, directory: &Path, is_new: bool) {
+        // That is the kernel's error for too many watches. With any other the directory has gone, or is closed to this user.
+        let added = self.add(state, directory, is_new);
+        state.has_lost_changes |= added.is_err_and(|error| error.kind() == io::ErrorKind::StorageFull);
+    }
+
+    fn read_events(&self, state: &mut State) {
+        let mut buffer = [0; 4096];
+        while let Ok(count @ 1..) = (&self.inotify).read(&mut buffer) {
+            let mut events = buffer.get(..count).unwrap_or_default();
+            while let Some((number, mask, name)) = take_event(&mut events) {
+                self.note_event(state, number, mask, &name);
+            }
+        }
+    }
+
+    fn note_event(&self, state: &mut State, number: i32, mask: u32, name: &str) {
+        state.has_lost_changes |= mask & IN_Q_OVERFLOW != 0;
+        if mask & IN_IGNORED != 0 {
+            state.directories.remove(&number);
+        }
+        let Some(directory) = state.directories.get(&number).filter(|_| !name.is_empty()) else { return };
+        let Some((_, change)) = CHANGES.into_iter().find(|(bits, _)| mask & bits != 0) else { return };
+        let path = directory.join(name);
+        state.note(change, path.clone());
+        if mask & IN_ISDIR != 0 && change == Change::Renamed {
+            state.directories.retain(|_, watched| !watched.starts_with(&path));
+        }
+        if mask & IN_ISDIR != 0 && change == Change::Created && self.settings.is_recursive {
+            self.add_below(state, &path, true);
+        }
+    }
+}
+
+impl State {
+    fn note(&mut self, change: Change, path: PathBuf) {
+        let change = (change, path);
+        if self.changes.len() >= MAX_CHANGES {
+            self.has_lost_changes = true;
+        } else if self.changes.last() != Some(&change) {
+            self.changes.push(change);
+        }
+    }
+}
+
+/// Takes a `struct inotify_event`: the number of its directory, its mask, and its name.
+fn take_event(events: &mut &[u8]) -> Option<(i32, u32, String)> {
+    let mut word = || Some(u32::from_ne_bytes(events.split_off(..4)?.try_into().ok()?));
+    let (number, mask, _cookie, length) = (word()?, word()?, word()?, word()?);
+    let name = String::from_utf8_lossy(events.split_off(..length as usize)?);
+    Some((number.cast_signed(), mask, name.trim_end_matches('\0').to_owned()))
+}
