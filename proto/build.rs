@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "jaco/v1/networks.proto",
         "jaco/v1/node.proto",
         "jaco/v1/projects.proto",
+        "jaco/v1/sandboxes.proto",
         "jaco/v1/scheduling.proto",
         "jaco/v1/tokens.proto",
         "jaco/v1/upgrades.proto",
@@ -53,6 +54,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         ".jaco.v1.InitRepositoryRequest",
         ".jaco.v1.BackupTaskRequest.Drill",
         ".jaco.v1.PurgeLogsRequest",
+        ".jaco.v1.SandboxTokens",
+        ".jaco.v1.SandboxVariables",
     ]);
     let configured = configured.bytes(".jaco.v1.Change").bytes(".jaco.v1.ImagePiece").bytes(".jaco.v1.RepositoryBytes");
     configured.compile_fds(descriptors)?;

@@ -38,12 +38,24 @@ enums! {
     ReplicaState <-> v1::ReplicaState { Pending, Pulling, Running, Degraded, Updating, Failed, Stopped, Completed }
     DeploymentStatus <-> v1::DeploymentStatus { Pending, Active }
     NodeState <-> v1::NodeState { Joining, Ready, IsolationUnavailable, DrainTimeout, Draining, Unreachable, Down }
-    Role <-> v1::Role { Viewer, Deployer, Admin }
+    Role <-> v1::Role { Sandbox, Viewer, Deployer, Admin }
 }
 
 impl std::fmt::Debug for v1::SecretValues {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_list().entries(self.values.keys()).finish()
+    }
+}
+
+impl std::fmt::Debug for v1::SandboxVariables {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.values.keys()).finish()
+    }
+}
+
+impl std::fmt::Debug for v1::SandboxTokens {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SandboxTokens").finish_non_exhaustive()
     }
 }
 

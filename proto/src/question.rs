@@ -44,6 +44,7 @@ questions! {
     ListVolumes(ListRequest) -> ListVolumesResponse;
     MeasureUsage(MeasureUsageRequest) -> MeasureUsageResponse;
     NodeStatus(NodeStatusRequest) -> NodeStatusResponse;
+    OfferSandbox(OfferSandboxRequest) -> OfferSandboxResponse;
     PruneImages(PruneImagesRequest) -> PrunedImages;
     PurgeLogs(PurgeLogsRequest) -> PurgedLogs;
     ReadBlob(BlobPiece) -> BlobPiece;

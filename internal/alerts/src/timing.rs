@@ -24,6 +24,7 @@ pub(crate) fn wait(kind: Kind) -> Duration {
         // These often pass by themselves, or get a cause.
         Kind::NodeImpaired | Kind::ReplicasLoop | Kind::ReplicasMissing | Kind::Backup => 60,
         // These have retries of their own.
+        Kind::SandboxTemplate => 120,
         Kind::Certificate | Kind::LogExport | Kind::AlertTarget => 600,
     })
 }
@@ -47,6 +48,7 @@ pub(crate) fn calm(kind: Option<Kind>) -> Duration {
             | Kind::Certificate
             | Kind::Backup
             | Kind::LogExport
+            | Kind::SandboxTemplate
             | Kind::AlertTarget,
         )
         | None => 60,

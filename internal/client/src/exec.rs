@@ -9,6 +9,7 @@ use jaco_proto::MAX_MESSAGE_BYTES;
 use jaco_proto::v1::builds_client::BuildsClient;
 use jaco_proto::v1::deploy_client::DeployClient;
 use jaco_proto::v1::images_client::ImagesClient;
+use jaco_proto::v1::sandboxes_client::SandboxesClient;
 use jaco_proto::v1::volumes_client::VolumesClient;
 use jaco_proto::v1::{
     BuildEvent, BuildRequest, BuildStart, ExecRequest, ExecResponse, ExecStart, PushEvent, PushRequest, PushStart,
@@ -36,6 +37,19 @@ impl Client {
         let first = ExecRequest { message: Some(exec_request::Message::Start(start)) };
         self.exchange(first, deadline, |channel, messages| async move {
             DeployClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).exec(messages).await
+        })
+        .await
+    }
+
+    /// The same in the sandbox whose id is the `target`.
+    pub async fn sandbox_exec(
+        &self,
+        start: ExecStart,
+        deadline: Deadline,
+    ) -> Result<(mpsc::Sender<ExecRequest>, Events<ExecResponse>), UserError> {
+        let first = ExecRequest { message: Some(exec_request::Message::Start(start)) };
+        self.exchange(first, deadline, |channel, messages| async move {
+            SandboxesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).exec(messages).await
         })
         .await
     }

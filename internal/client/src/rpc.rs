@@ -14,6 +14,7 @@ use jaco_proto::v1::networks_client::NetworksClient;
 use jaco_proto::v1::node_client::NodeClient;
 use jaco_proto::v1::node_labels_client::NodeLabelsClient;
 use jaco_proto::v1::registry_client::RegistryClient;
+use jaco_proto::v1::sandboxes_client::SandboxesClient;
 use jaco_proto::v1::scheduler_client::SchedulerClient;
 use jaco_proto::v1::secrets_client::SecretsClient;
 use jaco_proto::v1::settings_client::SettingsClient;
@@ -69,6 +70,18 @@ calls! {
     pub(crate) token_revoke_with_id = TokensClient.revoke(RevokeTokenRequest) -> RevokeTokenResponse, Deduplicated;
     /// The tokens of all operators, including revoked ones, without their secrets.
     pub token_list = TokensClient.list(ListTokensRequest) -> ListTokensResponse, Read;
+    /// Starts a sandbox.
+    pub sandbox_create = SandboxesClient.create(CreateSandboxRequest) -> Sandbox, NotIdempotent;
+    /// The sandboxes and the templates that the caller may see.
+    pub sandbox_list = SandboxesClient.list(ListSandboxesRequest) -> SandboxList, Read;
+    /// One sandbox, with its tokens.
+    pub sandbox_get = SandboxesClient.get(SandboxRequest) -> Sandbox, Read;
+    /// Moves the deadline of a sandbox.
+    pub sandbox_extend = SandboxesClient.extend(ExtendSandboxRequest) -> Sandbox, NotIdempotent;
+    /// Ends a sandbox, and keeps its record.
+    pub sandbox_stop = SandboxesClient.stop(SandboxRequest) -> Sandbox, NotIdempotent;
+    /// Ends a sandbox, and deletes its record.
+    pub sandbox_remove = SandboxesClient.remove(SandboxRequest) -> Sandbox, NotIdempotent;
     /// The caller's own identity.
     pub own_token = TokensClient.get_own(GetOwnTokenRequest) -> OperatorToken, Read;
     /// Registers the code of a link to the dashboard.
@@ -183,6 +196,7 @@ calls! {
     pub(crate) rotate_key_with_id = ClusterClient.rotate_key(RotateKeyRequest) -> RotateKeyResponse, Deduplicated;
     pub(crate) open_status_watch = DeployClient.watch_status(StatusRequest) -> tonic::Streaming<StatusResponse>, Stream;
     pub(crate) open_progress_watch = ClusterClient.watch_node_progress(NodeProgressRequest) -> tonic::Streaming<NodeProgressResponse>, Stream;
+    pub(crate) open_sandbox_logs = SandboxesClient.logs(LogsRequest) -> tonic::Streaming<LogsResponse>, Stream;
     pub(crate) open_logs = DeployClient.logs(LogsRequest) -> tonic::Streaming<LogsResponse>, Stream;
     pub(crate) open_audit = AuditClient.query(AuditQueryRequest) -> tonic::Streaming<AuditQueryResponse>, Stream;
     pub(crate) open_watch = WatchClient.subscribe(SubscribeRequest) -> tonic::Streaming<SubscribeResponse>, Stream;
@@ -313,6 +327,15 @@ impl Client {
     /// Log lines; with `follow`, the stream continues until it is dropped. The deadline is for the first answer only.
     pub async fn logs(&self, request: LogsRequest, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
         Ok(Events::new(self.open_logs(request, deadline).await?, self))
+    }
+
+    /// The same for the sandbox whose id is the request's `replica_id`.
+    pub async fn sandbox_logs(
+        &self,
+        request: LogsRequest,
+        deadline: Deadline,
+    ) -> Result<Events<LogsResponse>, UserError> {
+        Ok(Events::new(self.open_sandbox_logs(request, deadline).await?, self))
     }
 
     /// Events of the audit log; with `follow`, the stream continues until it is dropped. The deadline is for the first answer only.

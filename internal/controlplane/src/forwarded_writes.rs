@@ -17,7 +17,7 @@ use jaco_state::{Check, Command, View};
 use jaco_types::{
     Actor, AddressBlock, Claim, ClaimKind, DashboardLogin, Deployment, DeploymentRevision, Entity, ExclusiveSlot, Kind,
     LatePin, MeshPeer, Node, NodeId, NodeMark, Preview, PushedImage, ReplicaDesired, ReplicaObserved, Requester,
-    Rights, Role, Stored, Subnet, Token, VolumeCopy,
+    Rights, Role, Sandbox, Stored, Subnet, Token, VolumeCopy,
 };
 
 /// One write of a command: a new record, or the deletion of one.
@@ -131,6 +131,11 @@ fn judge_content(view: &View, by: &Requester, change: &Change<'_>, all: &[Change
     if change.put::<ReplicaDesired>().is_some() && !by.rights.role.allows(Role::Admin) {
         return Err(format!("{:?} may not write {}: replicas are placed by the leader", by.identity, describe(change)));
     }
+    let sandboxes = [view.get::<Sandbox>(change.key), change.put()].into_iter().flatten();
+    let mut sandboxes = sandboxes.filter(|_| change.kind == Some(Kind::Sandbox));
+    if by.rights.role == Role::Sandbox && sandboxes.any(|sandbox| sandbox.owner != by.identity) {
+        return Err(format!("{:?} may write only its own sandboxes", by.identity));
+    }
     if let Some(token) = change.put::<Token>().filter(|token| token.revoked_at_ms.is_none())
         && !by.rights.covers(token.rights())
     {
@@ -189,7 +194,8 @@ fn requester(view: &View, actor: &str) -> Result<Requester, String> {
 }
 
 /// Whether a node may write this in its own name: its state, its observations of replicas that are or were assigned to
-/// it, its addresses, its marks, what it finds of its volumes, the image of a first pull, and the release of its own exclusive slots.
+/// it, its addresses, its marks, what it finds of its volumes, the image of a first pull, the end of its sandboxes, and the release of
+/// its own exclusive slots.
 fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) -> bool {
     let own_key = || change.key == from.to_string();
     let Some(kind) = change.kind else { return false };
@@ -232,6 +238,12 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
             let cleared = |ended: &Preview| Preview { cleared_by: &ended.cleared_by | &[from].into(), ..ended.clone() };
             let ended = view.get::<Preview>(change.key).filter(|preview| preview.has_ended);
             ended.is_some_and(|ended| change.put::<Preview>() == Some(&cleared(ended)))
+        }
+        Kind::Sandbox => {
+            let before = view.get::<Sandbox>(change.key).filter(|before| before.node == from);
+            before.zip(change.put::<Sandbox>()).is_some_and(|(before, put)| {
+                put.stopped.is_some() && *put == Sandbox { stopped: put.stopped.clone(), ..before.clone() }
+            })
         }
         // The time of the view stands still in an idle cluster, so the node's clock decides about the age.
         Kind::PushedImage => {

@@ -19,7 +19,7 @@ pub use cluster::{
 pub use records::{
     CLUSTER_ID, Deployed, INCARNATION, ReadyNode, backup_settings, claim, cluster_meta, data_key, deployed,
     deployment_name, deployment_spec, hostname, ready_node, replica_desired, replica_observed, revision_of, route,
-    service, service_name,
+    sandbox, service, service_name,
 };
 pub use store::{TestStore, cluster_store, empty_store};
 pub use wait::eventually;

@@ -120,6 +120,7 @@ pub fn service(image: &str, replicas: u32) -> ServiceSpec {
         sealed_hash: None,
         build: None,
         built_from: None,
+        sandbox: None,
         architectures: Default::default(),
         image_source: Default::default(),
         update_config: Default::default(),
@@ -293,5 +294,25 @@ pub fn backup_settings(repository: &str) -> BackupSettings {
         deployments: Default::default(),
         left_out: Default::default(),
         drill: None,
+    }
+}
+
+/// A running sandbox of the template `web` in revision 1. Its token opens with no key.
+pub fn sandbox(id: &str, deployment: &str) -> jaco_types::Sandbox {
+    jaco_types::Sandbox {
+        id: id.parse().unwrap(),
+        deployment: deployment.parse().unwrap(),
+        template: "web".parse().unwrap(),
+        revision: 1,
+        owner: "ann".into(),
+        slot: 0,
+        creator: "ann".into(),
+        node: NodeId(1),
+        created_at_ms: 1,
+        expires_at_ms: 9_000_000,
+        token: jaco_types::SealedValue { epoch: 1, bytes: String::new() },
+        is_private: false,
+        metadata: Default::default(),
+        stopped: None,
     }
 }

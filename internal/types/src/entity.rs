@@ -24,6 +24,7 @@ mod preview;
 mod replica;
 mod rollout;
 mod rules;
+mod sandbox;
 mod sealed;
 mod upgrade;
 mod volume;
@@ -57,6 +58,7 @@ pub use replica::{
 };
 pub use rollout::{MoreErrors, RevisionOutcomes, Rollout, Trial, TrialState, service_key};
 pub use rules::{KindRules, Part, Visibility};
+pub use sandbox::Sandbox;
 pub use sealed::{RevisionTexts, SealedValues};
 pub use upgrade::{Upgrade, UpgradeOutcome};
 pub use volume::{DataOwner, LONGEST_FREEZE, VolumeCopy, Writer, is_random_name};

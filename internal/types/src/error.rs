@@ -226,6 +226,10 @@ codes! {
     AlertTargetNotFound = "alert_target_not_found", 4, false;
     /// A target of alerts has not taken the test message.
     AlertNotDelivered = "alert_not_delivered", 9, true;
+    /// The caller has no such sandbox, or there is no such template.
+    SandboxNotFound = "sandbox_not_found", 4, false;
+    /// The sandbox has stopped or does not answer, or no node can start one.
+    SandboxUnavailable = "sandbox_unavailable", 1, true;
 }
 
 impl fmt::Display for ErrorCode {

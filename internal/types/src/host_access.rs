@@ -94,6 +94,7 @@ impl HostAccess {
             generic_resources: _,
             autoscale: _,
             job: _,
+            sandbox: _,
             templates: _,
             deploy_labels: _,
             on_secret_change: _,

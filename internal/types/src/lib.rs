@@ -36,12 +36,13 @@ pub use host_access::{HostAccess, HostSettings, MAX_ALLOWED_BINDS, host_access, 
 pub use log::{LogLine, LogStream, LoggedContainer};
 pub use name::{
     BlobId, DeploymentName, Domain, Hostname, InvalidName, NetworkName, NodeId, OperatorName, PublicName, ReplicaId,
-    SecretName, ServiceName, VolumeName, is_email_address,
+    SandboxId, SecretName, ServiceName, VolumeName, is_email_address,
 };
 pub use naming::{
     AWAITS_HEALTH_DETAIL, BESIDE_COMPOSE_PREFIX, CLOCK_SKEW_DETAIL, CUT_OFF_DETAIL, DATA_WAITS_DETAIL, FINAL_DETAIL,
     KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, OLD_CONTAINER_DETAIL, PERMANENT_DETAIL, PUT_BACK_DETAIL,
-    SHUTDOWN_DETAIL, TRACE_TARGET, derived_volume_name, given_volume_name, label, rule, store_key, volume_name,
+    SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, TRACE_TARGET, derived_volume_name, given_volume_name, label, rule, store_key,
+    volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
 pub use pool_usage::PoolUsage;

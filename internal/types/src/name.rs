@@ -103,6 +103,21 @@ name_type!(
 );
 
 name_type!(
+    /// The id of a sandbox. It is random, so that its URLs cannot be guessed.
+    SandboxId, "sandbox id", "it has 20 lower-case letters and digits", |text| {
+        text.len() == 20 && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
+    }
+);
+
+impl SandboxId {
+    /// The id with five bits of each of these bytes.
+    pub fn of(random: [u8; 20]) -> SandboxId {
+        const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
+        SandboxId(random.iter().map(|byte| char::from(LETTERS[usize::from(byte % 32)])).collect())
+    }
+}
+
+name_type!(
     /// The name of a blob: `<SHA-256>-<bytes>`.
     BlobId, "blob", "it is a SHA-256 in lower-case hex, `-` and a size", |text| {
         let (digest, bytes) = text.split_once('-').unwrap_or_default();

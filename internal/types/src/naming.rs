@@ -43,6 +43,16 @@ pub mod label {
     pub const ONE_OFF: &str = "jaco.one-off";
     /// On a helper container: the node that made it.
     pub const HELPER: &str = "jaco.helper";
+    /// On the containers and networks of sandboxes: the id of the cluster.
+    pub const SANDBOXES_OF: &str = "jaco.sandboxes-of";
+    /// On a container: the id of its sandbox.
+    pub const SANDBOX: &str = "jaco.sandbox";
+    /// The random text with which the agent of a sandbox greets.
+    pub const SANDBOX_GREETING: &str = "jaco.sandbox-greeting";
+    /// The number of the user of a sandbox.
+    pub const SANDBOX_USER: &str = "jaco.sandbox-user";
+    /// On the container of a sandbox: `true` if it has a main process, whose output is stored.
+    pub const SANDBOX_LOG: &str = "jaco.sandbox-log";
     /// Network key, on networks.
     pub const NETWORK: &str = "jaco.network";
     /// Subnet in CIDR form, on networks.
@@ -54,6 +64,9 @@ pub mod label {
     /// Set by the author of a manifest: the path of these metrics, if it is not `/metrics`.
     pub const METRICS_PATH: &str = "jaco.io/metrics-path";
 }
+
+/// The TCP port at the mesh address of a node through which other nodes reach its sandboxes.
+pub const SANDBOX_RELAY_PORT: u16 = 654;
 
 /// The detail of a replica that names the project files which were not updated, because a container has changed them.
 pub const KEPT_FILES_DETAIL: &str = "kept_files";

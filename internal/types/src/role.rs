@@ -9,9 +9,12 @@ use crate::DeploymentLimit;
 use crate::name::InvalidName;
 
 /// The role of an identity. A higher role may do everything that a lower one may, so the order of the variants matters.
+/// The one exception is [`Role::may_use_sandboxes`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
+    /// Uses its own sandboxes, and sees nothing else. Since feature level 7.
+    Sandbox,
     /// Reads.
     Viewer,
     /// Reads, and changes deployments.
@@ -22,11 +25,12 @@ pub enum Role {
 
 impl Role {
     /// Every role, lowest first.
-    pub const ALL: &'static [Role] = &[Role::Viewer, Role::Deployer, Role::Admin];
+    pub const ALL: &'static [Role] = &[Role::Sandbox, Role::Viewer, Role::Deployer, Role::Admin];
 
     /// The text form, lower case.
     pub fn as_str(self) -> &'static str {
         match self {
+            Role::Sandbox => "sandbox",
             Role::Viewer => "viewer",
             Role::Deployer => "deployer",
             Role::Admin => "admin",
@@ -41,6 +45,11 @@ impl Role {
     /// Whether this role is at least the one a call needs.
     pub fn allows(self, needed: Role) -> bool {
         self >= needed
+    }
+
+    /// Whether it may create, enter and end sandboxes. A viewer only sees them.
+    pub fn may_use_sandboxes(self) -> bool {
+        self != Role::Viewer
     }
 }
 
@@ -103,7 +112,7 @@ impl FromStr for Role {
         Role::parse(text).ok_or_else(|| InvalidName {
             what: "role",
             given: text.chars().take(80).collect(),
-            rule: "it is viewer, deployer or admin",
+            rule: "it is sandbox, viewer, deployer or admin",
         })
     }
 }

@@ -219,6 +219,36 @@ fn a_node_reports_only_its_own_part_in_the_end_of_a_preview() {
 }
 
 #[test]
+fn an_owner_writes_only_its_own_sandboxes_and_a_node_only_the_end_of_its_own() {
+    let scene = scene();
+    let of = |owner: &str, node| Sandbox {
+        id: jaco_types::SandboxId::of([0; 20]),
+        deployment: deployment_name("shop"),
+        template: "base".parse().unwrap(),
+        revision: 1,
+        owner: owner.into(),
+        slot: 0,
+        creator: owner.into(),
+        node,
+        created_at_ms: 1,
+        expires_at_ms: 9,
+        token: authority("", 1).key,
+        is_private: false,
+        metadata: Default::default(),
+        stopped: None,
+    };
+    let (anns, bens) = (of("ann", FROM), of("ben", OTHER));
+    scene.store.write(|t| done(t.put(token("ann", Role::Sandbox, None)).put(anns.clone()).put(bens.clone()))).unwrap();
+    let may_put = |actor: &str, sandbox: Sandbox| judged(&scene, actor, |t| done(t.put(sandbox))).is_ok();
+    let stopped = |sandbox: &Sandbox| Sandbox { stopped: Some("ended".into()), ..sandbox.clone() };
+    assert!(may_put("ann", stopped(&anns)) && !may_put("ann", stopped(&bens)));
+    assert!(judged(&scene, "ann", |t| done(t.delete::<Sandbox>(bens.key()))).is_err());
+    assert!(judged(&scene, "ann", |t| done(t.delete::<Deployment>("shop"))).is_err());
+    assert!(may_put("system", stopped(&anns)) && !may_put("system", stopped(&bens)));
+    assert!(!may_put("system", Sandbox { expires_at_ms: 99, ..stopped(&anns) }));
+}
+
+#[test]
 fn a_forwarded_apply_gets_no_more_access_to_the_host_than_its_requester_has() {
     let scene = scene();
     let reaching = |pid: Option<&str>| {

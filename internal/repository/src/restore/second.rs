@@ -123,6 +123,7 @@ fn beside(first: &DeploymentSpec, name: &DeploymentName) -> Result<DeploymentSpe
         ..first.clone()
     };
     spec.services.retain(|_, service| service.job.is_none());
+    spec.remove_sandbox_templates();
     for network in spec.networks.values_mut() {
         (network.external, network.fixed) = (None, None);
     }

@@ -81,6 +81,8 @@ impl ClusterMeta {
     pub const DASHBOARD_LEVEL: u32 = 7;
     /// First feature level with previews.
     pub const PREVIEWS_LEVEL: u32 = 7;
+    /// First feature level with sandboxes and their role.
+    pub const SANDBOXES_LEVEL: u32 = 7;
 
     /// Whether every node supports [`Self::DASHBOARD_LEVEL`].
     pub fn has_dashboard_site(&self) -> bool {
@@ -90,6 +92,11 @@ impl ClusterMeta {
     /// Whether every node supports [`Self::PREVIEWS_LEVEL`].
     pub fn has_previews(&self) -> bool {
         self.feature_level >= Self::PREVIEWS_LEVEL
+    }
+
+    /// Whether every node supports [`Self::SANDBOXES_LEVEL`].
+    pub fn has_sandboxes(&self) -> bool {
+        self.feature_level >= Self::SANDBOXES_LEVEL
     }
 
     /// Whether every node supports [`Self::PROBES_LEVEL`].

@@ -105,6 +105,8 @@ pub enum Kind {
     DashboardLogin = 47,
     /// [`Preview`].
     Preview = 48,
+    /// [`Sandbox`].
+    Sandbox = 49,
 }
 
 /// A record type of the store.
@@ -239,6 +241,7 @@ entities! {
     DashboardSite, |_record| CLUSTER_KEY.to_owned();
     DashboardLogin, |record| record.hash.clone();
     Preview, |record| Preview::key_of(&record.original, record.slot);
+    Sandbox, |record| Sandbox::prefix_of(&record.deployment, &record.template, &record.owner) + &record.slot.to_string();
     LatePin, |record| LatePin::key_of(&record.deployment, &record.service, &record.spec_hash);
 }
 

@@ -29,6 +29,8 @@ pub enum Part {
     Upgrade,
     /// The loop of each node that ends previews, and deletes their data.
     Previews,
+    /// The loop of each node that keeps its sandboxes and their pools.
+    Sandboxes,
 }
 
 /// The clients that may read records of a kind as they are.
@@ -67,7 +69,7 @@ impl Kind {
             Kind::NodeSchedulability => (Admin, Shown, &[Scheduler, Membership]),
             Kind::NodeOperation => (Admin, Shown, &[Scheduler, Membership]),
             Kind::Tombstone => (Admin, Hidden, &[Membership, Access]),
-            Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery]),
+            Kind::Deployment => (Deployer, Shown, &[Files, Scheduler, Ingress, Discovery, Part::Sandboxes]),
             Kind::DeploymentRevision => (Deployer, ControlSocket, &[Files, Scheduler, Ingress, Rotation]),
             Kind::Rollout | Kind::Job => (Deployer, Shown, &[Scheduler]),
             Kind::RevisionCounter => (Deployer, Shown, &[]),
@@ -102,6 +104,7 @@ impl Kind {
             Kind::DashboardSite => (Admin, Hidden, &[Ingress, Issuer]),
             Kind::DashboardLogin => (Viewer, Hidden, &[Access]),
             Kind::Preview => (Deployer, Hidden, &[Part::Previews]),
+            Kind::Sandbox => (Role::Sandbox, Hidden, &[Part::Sandboxes, Rotation]),
         };
         KindRules { changed_by, visibility, wakes }
     }
@@ -123,6 +126,7 @@ impl Entity {
             Entity::MeshPeer(record) => Some(record.node),
             Entity::ExclusiveSlot(record) => Some(record.owner),
             Entity::VolumeCopy(record) => Some(record.node),
+            Entity::Sandbox(record) => Some(record.node),
             Entity::ClusterMeta(_)
             | Entity::Node(_)
             | Entity::NodeStatus(_)
@@ -184,6 +188,7 @@ impl Entity {
             Entity::VolumeCopy(record) => Some(&record.deployment),
             Entity::LatePin(record) => Some(&record.deployment),
             Entity::Preview(record) => Some(&record.name),
+            Entity::Sandbox(record) => Some(&record.deployment),
             Entity::BackupResult(record) => record.subject.deployment(),
             Entity::ClusterMeta(_)
             | Entity::Node(_)

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::sandbox::SandboxTemplate;
 use super::serde_help::is_default;
 use super::{
     Autoscale, ContainerSpec, JobSpec, NetworkAttachment, NetworkMode, NetworkSpec, NodeRules, OnSecretChange,
@@ -139,6 +140,9 @@ pub struct ServiceSpec {
     /// Present for a job.
     #[serde(default, skip_serializing_if = "is_default")]
     pub job: Option<JobSpec>,
+    /// Present for a template of sandboxes. Since feature level 7.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sandbox: Option<Box<SandboxTemplate>>,
     /// Present when its settings have placeholders.
     #[serde(default, skip_serializing_if = "is_default")]
     pub templates: Option<Templates>,
@@ -413,4 +417,28 @@ pub struct PublishedPort {
     pub host_port: u16,
     /// Port in the container.
     pub target: u16,
+}
+
+impl DeploymentSpec {
+    /// Its templates of sandboxes, each with its service.
+    pub fn sandbox_templates(&self) -> impl Iterator<Item = (&ServiceName, &ServiceSpec, &SandboxTemplate)> {
+        self.services.iter().filter_map(|(name, service)| Some((name, service, service.sandbox.as_deref()?)))
+    }
+
+    /// Whether this service is a template of sandboxes.
+    pub fn is_sandbox_template(&self, service: &ServiceName) -> bool {
+        self.services.get(service).is_some_and(|service| service.sandbox.is_some())
+    }
+
+    /// The wildcard route of its sandboxes. It names one of the templates, and serves all.
+    pub fn sandbox_route(&self) -> Option<&RouteSpec> {
+        self.routes.iter().find(|route| self.is_sandbox_template(&route.service))
+    }
+
+    /// Takes out the templates and their route, for a copy of the deployment. Returns whether it had any.
+    pub fn remove_sandbox_templates(&mut self) -> bool {
+        let templates = Vec::from_iter(self.services.extract_if(.., |_, service| service.sandbox.is_some()));
+        self.routes.retain(|route| templates.iter().all(|(name, _)| *name != route.service));
+        !templates.is_empty()
+    }
 }
