@@ -169,7 +169,12 @@ fn objects(side: Side<'_>) -> BTreeMap<(&'static str, String), Fields> {
             !["hidden_environment", "restarts", "templates"].contains(&field.as_str())
                 && !field.starts_with("placement.")
         });
-        objects.insert((if service.job.is_some() { "job" } else { "service" }, name.to_string()), fields);
+        let kind = match (&service.job, &service.sandbox) {
+            (Some(_), _) => "job",
+            (None, Some(_)) => "template",
+            (None, None) => "service",
+        };
+        objects.insert((kind, name.to_string()), fields);
     }
     for (name, network) in &spec.networks {
         objects.insert(("network", name.to_string()), fields(network, &none));

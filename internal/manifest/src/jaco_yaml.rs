@@ -9,6 +9,7 @@ mod probe;
 mod route_options;
 mod route_target;
 mod routes;
+mod sandboxes;
 mod services;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use jaco_types::DeploymentName;
 
 pub(crate) use jobs::JobEntry;
 pub use routes::Route;
+pub(crate) use sandboxes::TemplateEntry;
 pub use services::ServiceOverride;
 
 use crate::project_paths::{SeedChoice, normal};
@@ -47,6 +49,10 @@ pub struct JacoFile {
     pub(crate) jobs: Vec<JobEntry>,
     /// What its previews get.
     pub(crate) previews: Option<jaco_types::PreviewRules>,
+    /// Templates of sandboxes in the order written.
+    pub(crate) templates: Vec<TemplateEntry>,
+    /// The route of their domain.
+    pub(crate) sandbox_route: Option<Route>,
 }
 
 const fn key(name: &'static str) -> Key {
@@ -65,6 +71,7 @@ static FILE: Table = Table {
         key("jobs"),
         key("seeds"),
         key("previews"),
+        key("sandboxes"),
         key("reading"),
         key("shell_variables"),
     ],
@@ -81,7 +88,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     }
     let mut file = JacoFile::default();
     let mut acme = true;
-    let (mut email, mut routes, mut has_name) = (None, None, false);
+    let (mut email, mut routes, mut sandboxes, mut has_name) = (None, None, None, false);
     for (key, value) in report.keyed(&root, &FILE) {
         match key {
             "deployment" => {
@@ -100,6 +107,7 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
             "reading" => _ = read::variant(&mut report, &value, Reading::ALL, Reading::as_str),
             "shell_variables" => _ = switch(&mut report, &value),
             "routes" => routes = Some(value),
+            "sandboxes" => sandboxes = Some(value),
             _ => file.services = services::read(&mut report, &value),
         }
     }
@@ -108,6 +116,9 @@ pub fn read(node: &Node, diagnostics: &mut Diagnostics) -> Option<JacoFile> {
     }
     file.acme_email = email.and_then(|field| acme_email(&mut report, &field, acme));
     file.routes = routes.map(|field| routes::read(&mut report, &field, acme)).unwrap_or_default();
+    if let Some(field) = sandboxes {
+        (file.templates, file.sandbox_route) = sandboxes::read(&mut report, &field, acme);
+    }
     Some(file)
 }
 

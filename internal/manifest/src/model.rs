@@ -18,6 +18,7 @@ mod limits;
 mod mounts;
 mod node_rules;
 mod ports;
+mod sandboxes;
 mod scheduling;
 mod secrets;
 mod service;
@@ -94,12 +95,13 @@ pub fn build(
         })
         .collect();
     scheduling::complete(&mut report, jaco, &volumes, &mut services);
+    sandboxes::complete(&mut report, jaco, &mut services);
     if report.has_errors() {
         return None;
     }
     let name = jaco.deployment.clone()?;
     let services = services.into_iter().map(|(name, (service, _))| (name, service)).collect();
-    let routes = jaco.routes.iter().map(|route| route.spec.clone()).collect();
+    let routes = jaco.routes.iter().chain(&jaco.sandbox_route).map(|route| route.spec.clone()).collect();
     Some(DeploymentSpec {
         name,
         services,
@@ -180,6 +182,7 @@ impl ServiceWithOverrides {
             sealed_hash: None,
             build: self.draft.build.map(|build| Box::new(build.spec)),
             built_from: None,
+            sandbox: None,
             architectures: Default::default(),
             image_source: Default::default(),
             container: self.draft.container,

@@ -20,6 +20,7 @@ mod project;
 mod reading;
 mod render;
 mod request;
+mod sandboxes;
 mod variables;
 
 #[cfg(test)]

@@ -324,7 +324,7 @@ impl<'a> DeploymentPlanner<'a> {
         Deployment { status, status_details, outcomes, ..self.deployment.clone() }
     }
 
-    /// The revisions that can go: all but the newest, those that a replica runs, and those that an abort or a rollback would return to.
+    /// The revisions that can go: all but the newest, those that a replica or a sandbox runs, and those that an abort or a rollback would return to.
     fn expired_revisions(&self) -> Vec<u64> {
         let deployment = self.deployment;
         let targets = [
@@ -333,8 +333,15 @@ impl<'a> DeploymentPlanner<'a> {
             deployment.outcomes.baseline,
             deployment.last_other_that_ran(),
         ];
-        let needed: BTreeSet<u64> =
-            self.existing.iter().map(|record| record.revision).chain(targets.into_iter().flatten()).collect();
+        let of_sandboxes =
+            self.pass.view.of_deployment::<jaco_types::Sandbox>(&deployment.name).map(|one| one.revision);
+        let needed: BTreeSet<u64> = self
+            .existing
+            .iter()
+            .map(|record| record.revision)
+            .chain(of_sandboxes)
+            .chain(targets.into_iter().flatten())
+            .collect();
         let numbers: Vec<u64> = self
             .pass
             .view

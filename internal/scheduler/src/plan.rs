@@ -175,6 +175,7 @@ impl Planner {
                 | Kind::DashboardSite
                 | Kind::DashboardLogin
                 | Kind::Preview
+                | Kind::Sandbox
                 | Kind::PortRoute
                 | Kind::Subnet
                 | Kind::AddressBlock

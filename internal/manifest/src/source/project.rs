@@ -9,7 +9,7 @@ use super::files::Files;
 use super::include::{Merged, merged};
 use super::reading::Reading;
 use super::request::ProjectRequest;
-use super::{environment, executables, folder, paths, profiles, render, variables};
+use super::{environment, executables, folder, paths, profiles, render, sandboxes, variables};
 use crate::diagnostic::{Diagnostic, Diagnostics, Severity};
 use crate::interpolate::Variables;
 use crate::merge;
@@ -74,7 +74,15 @@ pub(crate) fn read(files: &dyn Files, request: &ProjectRequest) -> Result<Projec
     let (found, mut variables) = files_and_variables(&mut reader, jaco_tree, request);
     let locations: Vec<Location> = found.into_iter().map(|path| Location { path, base: String::new() }).collect();
     let mut chain = locations.iter().map(|location| paths::normal(&location.path)).collect();
-    let merged = merged(&mut reader, &locations, &variables, &mut chain, None);
+    let mut merged = merged(&mut reader, &locations, &variables, &mut chain, None);
+    if let Some(templates) = sandboxes::templates(jaco_tree) {
+        if locations.is_empty() {
+            merged = Some(Merged { tree: Node::map(Vec::new(), &templates.at), untouched: None });
+        }
+        merged
+            .iter_mut()
+            .for_each(|merged| sandboxes::add_services(&mut reader, &mut merged.tree, templates, &variables));
+    }
     let finished = merged.and_then(|merged| finish(&mut reader, merged, &mut variables, jaco_tree, request));
     let (compose, compose_yaml) = finished.unzip();
     let jaco_yaml = jaco.map(|(text, _)| text);
@@ -136,7 +144,7 @@ fn files_and_variables(
         return (Vec::new(), variables);
     }
     let Some(own_directory) = named.first().map(|first| paths::directory(first)) else {
-        return (discover(reader, request), variables);
+        return (discover(reader, jaco, request), variables);
     };
     if paths::normal(own_directory) != paths::normal(directory) {
         reader.enter(own_directory, request);
@@ -147,8 +155,8 @@ fn files_and_variables(
     (named, variables)
 }
 
-/// The compose files with default names.
-fn discover(reader: &mut ProjectReader<'_>, request: &ProjectRequest) -> Vec<String> {
+/// The compose files with default names. A project of sandboxes needs none.
+fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &ProjectRequest) -> Vec<String> {
     let directory = request.jaco_path.as_deref().map(paths::directory).unwrap_or_default();
     let present = |names: [&str; 4]| -> Vec<String> {
         let paths = names.iter().map(|name| paths::join(directory, name));
@@ -161,6 +169,9 @@ fn discover(reader: &mut ProjectReader<'_>, request: &ProjectRequest) -> Vec<Str
     let mut found = present(names).into_iter();
     let overrides = present(OVERRIDE_NAMES);
     let Some(compose) = found.next() else {
+        if sandboxes::templates(jaco).is_some() {
+            return Vec::new();
+        }
         let message = format!(
             "no compose file beside {}: looked for {}; pass its path with --compose",
             quote(request.jaco_path.as_deref().unwrap_or("jaco.yaml")),

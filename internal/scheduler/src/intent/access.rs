@@ -84,6 +84,9 @@ pub fn issue_token(view: &View, token: NewToken, now_ms: u64, by: &Requester) ->
     if !by.rights.covers(wanted) {
         return Err(too_many_rights(&by.identity, wanted));
     }
+    if wanted.role == Role::Sandbox {
+        check_sandboxes_level(view)?;
+    }
     if token.deployments.is_limited() {
         check_limited(view, wanted)?;
         check_no_namesake(view, &token.deployments)?;
@@ -114,6 +117,14 @@ fn check_no_namesake(view: &View, limit: &DeploymentLimit) -> Result<(), UserErr
     };
     let text = format!("{name} is no preview but is named like one, so this token would reach it; delete it first");
     Err(UserError::new(ErrorCode::Conflict, text))
+}
+
+pub(super) fn check_sandboxes_level(view: &View) -> Result<(), UserError> {
+    if view.cluster().is_some_and(ClusterMeta::has_sandboxes) {
+        return Ok(());
+    }
+    let text = "a node runs a version without sandboxes: upgrade every node first";
+    Err(UserError::new(ErrorCode::VersionIncompatible, text))
 }
 
 fn check_limited(view: &View, wanted: Rights) -> Result<(), UserError> {

@@ -144,6 +144,9 @@ fn scale(name: &ServiceName, service: &mut ServiceSpec, replicas: u32) -> Result
     if service.job.is_some() {
         return Err(invalid(name, format!("{name:?} is a job and has no replicas; `jaco job run` starts it")));
     }
+    if service.sandbox.is_some() {
+        return Err(invalid(name, format!("{name:?} is a template of sandboxes; change its `pool` in jaco.yaml")));
+    }
     if service.autoscale.is_some() {
         return Err(invalid(
             name,

@@ -42,6 +42,9 @@ pub(super) fn check_spec(view: &View, spec: &DeploymentSpec) -> Result<(), UserE
         let text = "a node runs a version without `probe` and `max_5xx`: upgrade every node first";
         return Err(UserError::new(ErrorCode::VersionIncompatible, text));
     }
+    if spec.sandbox_templates().next().is_some() {
+        super::access::check_sandboxes_level(view)?;
+    }
     if spec.needs_rollouts_level() { check_level(view) } else { Ok(()) }
 }
 

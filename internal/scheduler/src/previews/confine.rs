@@ -32,6 +32,9 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     check_size(spec)?;
     check_builds(spec)?;
     let mut losses = Vec::new();
+    if spec.remove_sandbox_templates() {
+        losses.push("it gets no templates of sandboxes".to_owned());
+    }
     replace_secrets(spec, original, &rules)?;
     routes::move_below(view, spec, original, label, &mut losses)?;
     own_volumes(spec, &mut losses);

@@ -128,6 +128,21 @@ fn old_revisions_go_when_nothing_refers_to_them() {
 }
 
 #[test]
+fn the_revision_of_a_sandbox_is_kept() {
+    let world = World::new(&["a"]);
+    let mut transaction = jaco_state::Transaction::new("ann");
+    transaction.put(jaco_testkit::sandbox(&"a".repeat(20), "shop"));
+    world.apply(spec("shop", [("web", service(1))]));
+    world.commit(transaction).unwrap();
+    for number in 2..=14 {
+        world.apply(spec("shop", [("web", with_image(service(1), &format!("web:{number}")))]));
+        world.settle();
+    }
+    let kept = Vec::from_iter(world.view().list::<DeploymentRevision>().map(|record| record.revision));
+    assert_eq!(kept[..2], [1, 5]);
+}
+
+#[test]
 fn a_revision_that_still_runs_somewhere_is_kept() {
     let world = World::new(&["a"]);
     world.apply(spec("shop", [("web", service(2))]));

@@ -1,0 +1,34 @@
+//! Turns the services of the templates of sandboxes into such templates, and checks that nothing takes them for ordinary ones.
+
+use jaco_types::{ErrorCode, Placement};
+
+use super::scheduling::Services;
+use crate::jaco_yaml::JacoFile;
+use crate::reading::report::Report;
+
+pub(super) fn complete(report: &mut Report<'_>, jaco: &JacoFile, services: &mut Services) {
+    for entry in &jaco.templates {
+        let name = &entry.name;
+        let is_named = jaco.routes.iter().any(|route| {
+            route.spec.service == *name
+                || route.spec.options.forward_auth.as_ref().is_some_and(|auth| auth.service == *name)
+        }) || jaco.services.iter().any(|overrides| overrides.name == *name)
+            || jaco.jobs.iter().any(|job| job.name == *name || job.spec.copy_of.as_ref() == Some(name))
+            || services.values().any(|(service, _)| service.depends_on.contains_key(name));
+        let Some((service, _)) = services.get_mut(name) else {
+            let text = format!("the compose text has no service for the template `{name}`; send it with `jaco apply`");
+            report.error(ErrorCode::UnknownService, &entry.spot, text);
+            continue;
+        };
+        if is_named || service.replicas > 0 || service.placement != Placement::Spread || !service.ports.is_empty() {
+            let text = "a template has no replicas: no route, job, override or dependency can name it";
+            report.invalid(&entry.spot, text);
+        }
+        service.sandbox = Some(Box::new(entry.settings.clone()));
+    }
+    let Some(own) = &jaco.sandbox_route else { return };
+    let is_below = |domain: &str| domain.split_once('.').map(|(_, rest)| rest) == own.spec.domain.wildcard_base();
+    if let Some(route) = jaco.routes.iter().find(|route| is_below(route.spec.domain.as_str())) {
+        report.invalid(&route.spot, format!("{} belongs to the sandboxes; use another domain", own.spec.domain));
+    }
+}

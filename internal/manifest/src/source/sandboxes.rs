@@ -1,0 +1,107 @@
+//! Adds a service for each template of sandboxes to the compose tree. Its image and its build are then read and sent as any other.
+
+use super::documents::ProjectReader;
+use crate::interpolate::Variables;
+use crate::yaml::{Node, quote};
+
+/// The keys of a template that are those of a compose service.
+const OF_SERVICE: [&str; 4] = ["image", "build", "command", "environment"];
+
+/// The mapping of the templates in `jaco.yaml`.
+pub(super) fn templates(jaco: Option<&Node>) -> Option<&Node> {
+    jaco?.get("sandboxes")?.get("templates")
+}
+
+pub(super) fn add_services(reader: &mut ProjectReader<'_>, tree: &mut Node, templates: &Node, variables: &Variables) {
+    let at = &templates.at;
+    let mut services = tree.get("services").cloned().filter(|services| !services.is_null());
+    let services = services.get_or_insert_with(|| Node::map(Vec::new(), at));
+    for template in templates.entries() {
+        if services.get(&template.key).is_some() {
+            let text =
+                format!("the compose file has a service {}; give the template another name", quote(&template.key));
+            reader.error(&template.at, &format!("sandboxes.templates.{}", template.key), text);
+            continue;
+        }
+        let mut service = service_of(&template.value);
+        reader.interpolator.apply(&mut service, variables, &mut reader.diagnostics);
+        services.set(&template.key, &template.at, service);
+    }
+    tree.set("services", at, services.clone());
+}
+
+fn service_of(template: &Node) -> Node {
+    let at = &template.at;
+    let own = template.entries().iter().filter(|entry| OF_SERVICE.contains(&entry.key.as_str()));
+    let mut service = Node::map(own.cloned().collect(), at);
+    service.set("scale", at, Node::string("0", at));
+    service.set("network_mode", at, Node::string("none", at));
+    if let Some(constraints) = template.get("constraints") {
+        let inside = |key: &str, value: Node| {
+            let mut outer = Node::map(Vec::new(), at);
+            outer.set(key, at, value);
+            outer
+        };
+        service.set("deploy", at, inside("placement", inside("constraints", constraints.clone())));
+    }
+    service
+}
+
+#[cfg(test)]
+mod tests {
+    use jaco_types::{DeploymentSpec, SandboxTemplate};
+
+    use crate::{MapFiles, ProjectRequest, SourceNames, check, resolve};
+
+    /// The spec as the daemon makes it from the client's texts, or the client's first error.
+    fn spec(sandboxes: &str, compose: Option<&str>) -> Result<DeploymentSpec, String> {
+        let files = [("jaco.yaml", format!("deployment: boxes\nsandboxes: {sandboxes}")), (".env", "TAG=3.13".into())];
+        let files = MapFiles::new(files.into_iter().chain(compose.map(|text| ("compose.yaml", text.to_owned()))));
+        let request = ProjectRequest { jaco_path: Some("jaco.yaml".into()), ..Default::default() };
+        let checked = check(&files, &request, &Default::default());
+        let Some(project) = checked.project.filter(|_| checked.resolution.spec.is_some()) else {
+            let mut all = checked.resolution.diagnostics.iter();
+            return Err(all.find(|one| one.severity == crate::Severity::Error).unwrap().to_string());
+        };
+        Ok(resolve(&project.jaco_yaml, &project.compose_yaml, &SourceNames::default(), &Default::default())
+            .spec
+            .unwrap())
+    }
+
+    #[test]
+    fn a_template_needs_only_an_image_and_no_compose_file() {
+        let spec = spec(
+            "{domain: Boxes.test, templates: {base: {image: 'python:${TAG}'}, own: {build: ., memory: 1g}}}",
+            None,
+        )
+        .unwrap();
+        let [(_, base, usual), (_, own, large)] = Vec::from_iter(spec.sandbox_templates())[..] else {
+            panic!("{spec:?}")
+        };
+        assert_eq!(
+            (base.container.image.as_str(), base.replicas, usual),
+            ("python:3.13", 0, &SandboxTemplate::default())
+        );
+        assert!(own.build.is_some() && large.home_bytes == 512 << 20 && spec.networks.is_empty());
+        assert_eq!(spec.sandbox_route().unwrap().domain.as_str(), "*.boxes.test");
+    }
+
+    #[test]
+    fn a_mistake_is_named_at_its_place_in_jaco_yaml() {
+        let web = Some("services: {web: {image: nginx, depends_on: [base]}}");
+        for (template, compose, words) in [
+            ("base: {}", None, "neither `image` nor `build`"),
+            ("base: {image: a, privileged: true}", None, "privileged"),
+            ("base: {image: a, egress: [none, internet]}", None, "`none` alone"),
+            ("base: {image: a, egress: example.org}", None, "an IPv4 range"),
+            ("base: {image: a, egress: 169.254.169.254}", None, "link-local"),
+            ("base: {image: a, home_size: 1g}", None, "part of `memory`"),
+            ("base: {image: a, ttl: 2d}", None, "at most `max_ttl`"),
+            ("base: {image: a}", web, "no route, job, override or dependency"),
+            ("web: {image: a}", web, "another name"),
+        ] {
+            let error = spec(&format!("{{templates: {{{template}}}}}"), compose).unwrap_err();
+            assert!(error.contains("jaco.yaml:2") && error.contains(words), "{error}");
+        }
+    }
+}
