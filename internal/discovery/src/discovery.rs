@@ -1,6 +1,6 @@
 //! Offers the network of this node to the runtime and to the daemon.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use jaco_runtime::engine::Container;
 use jaco_runtime::{Addressing, NetworkError, NetworkStatus, Networks};
 use jaco_state::{BoxFuture, WatchFrom};
 use jaco_task::Supervisor;
-use jaco_types::{DeploymentSpec, ErrorCode, NodeId, ReplicaDesired, UserError};
+use jaco_types::{DeploymentSpec, Egress, ErrorCode, NodeId, ReplicaDesired, UserError};
 use tokio::sync::watch;
 
 use crate::bridges::{Bridges, needed_by};
@@ -20,6 +20,7 @@ use crate::local::LocalContainer;
 use crate::mesh::DeviceKind;
 use crate::probe::{self, Path};
 use crate::redirector::Redirector;
+use crate::sandboxes::{self, SandboxNetwork};
 use crate::shared::{Options, Shared};
 
 /// Maximum number of nodes to which one check measures the speed, one after the other.
@@ -35,6 +36,8 @@ pub struct Discovery {
     redirector: Arc<Redirector>,
     /// One check of the mesh at a time, because each loads the links.
     checking: Arc<tokio::sync::Mutex<()>>,
+    /// Held while the bridges of sandboxes change.
+    sandbox_bridges: tokio::sync::Mutex<()>,
 }
 
 /// The result of a check of the mesh.
@@ -56,12 +59,26 @@ pub struct PeerCheck {
 }
 
 impl Discovery {
+    /// The network for sandboxes with this egress. Its rules are in force when this returns.
+    pub async fn sandbox_network(&self, egress: &Egress) -> Result<SandboxNetwork, UserError> {
+        let _alone = self.sandbox_bridges.lock().await;
+        let network = sandboxes::ensure(&self.shared, &self.shared.options.store.view(), egress).await?;
+        self.host.sync().await?;
+        Ok(network)
+    }
+
+    /// Removes the networks of sandboxes that have no container, but those of these egresses.
+    pub async fn remove_sandbox_networks(&self, kept: &BTreeSet<Egress>) -> Result<(), UserError> {
+        let _alone = self.sandbox_bridges.lock().await;
+        sandboxes::remove_unused(&self.shared, &self.shared.options.store.view(), kept).await
+    }
+
     /// Connects the parts; nothing runs before [`Discovery::spawn`].
     pub fn new(options: Options) -> Self {
         let shared = Arc::new(Shared::new(options));
         let (host, bridges) = (Arc::new(Host::new(Arc::clone(&shared))), Arc::new(Bridges::new(Arc::clone(&shared))));
         let redirector = Arc::new(Redirector::new(Arc::clone(&shared), host.names.subscribe()));
-        Discovery { shared, host, bridges, redirector, checking: Arc::default() }
+        Discovery { shared, host, bridges, redirector, checking: Arc::default(), sandbox_bridges: Default::default() }
     }
 
     /// Starts the loops, under names that match [`crate::NETWORK_LOOPS`].

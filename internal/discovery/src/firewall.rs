@@ -5,6 +5,7 @@ mod conntrack;
 pub(crate) mod container;
 mod encode;
 mod expressions;
+mod sandboxes;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use jaco_types::ErrorCode;
 
 use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket, if_present, text};
 use encode::{TABLE, message};
+pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
 use table::{Set, Table};
 

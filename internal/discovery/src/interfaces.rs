@@ -12,8 +12,15 @@ use crate::netlink::routes::{NextHop, Route};
 pub(crate) const MESH: &str = "jaco0";
 /// The beginning of the name of every bridge.
 pub(crate) const BRIDGE_PREFIX: &str = "jaco-";
+/// That of the bridges of sandboxes. The name of any other goes on with hexadecimal digits.
+pub(crate) const SANDBOX_PREFIX: &str = "jaco-s";
 /// The beginning of both.
 pub(crate) const OUR_PREFIX: &str = "jaco";
+
+/// The bridge of the sandboxes whose egress has this [key](jaco_types::Egress::key).
+pub(crate) fn sandbox_bridge(key: [u8; 4]) -> String {
+    format!("{SANDBOX_PREFIX}{:08x}", u32::from_be_bytes(key))
+}
 
 /// The ranges that this host routes to other networks than ours, as far as a cluster could want them: private ranges, and those that
 /// overlap the cluster's. The latter come first, because the list has a limit.

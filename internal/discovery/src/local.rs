@@ -21,6 +21,8 @@ pub(crate) struct Local {
     pub(crate) mtus: BTreeMap<NodeId, u16>,
     /// Published ports that another program has.
     pub(crate) unavailable_ports: UnavailablePorts,
+    /// The subnets of the bridges of sandboxes.
+    pub(crate) sandbox_subnets: BTreeSet<Ipv4Net>,
 }
 
 impl Local {

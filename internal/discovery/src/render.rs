@@ -50,6 +50,7 @@ pub(crate) fn render(view: &View, cluster: &ClusterMeta, node: NodeId, dns_port:
         dns_port,
         bridges: bridges.collect(),
         ports: input.kernel_ports(),
+        sandboxes: crate::sandboxes::policy(view),
     };
     let routes =
         local.containers().filter_map(|container| Some((container.run.clone()?, input.container_routes(container)?)));

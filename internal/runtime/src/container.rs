@@ -11,6 +11,7 @@
 //! | 1.45 | `subpath` of a volume is unknown |
 
 mod host;
+pub(crate) mod sandbox;
 pub(crate) mod selinux;
 #[cfg(test)]
 mod tests;

@@ -296,6 +296,10 @@ pub trait Engine: EngineData + EngineImages + Send + Sync + 'static {
     fn has_selinux(&self) -> BoxFuture<'_, Result<bool, EngineError>> {
         Box::pin(std::future::ready(Ok(false)))
     }
+    /// The names of the runtimes that it has, such as `runc` and `runsc`.
+    fn runtimes(&self) -> BoxFuture<'_, Result<BTreeSet<String>, EngineError>> {
+        Box::pin(std::future::ready(Ok(BTreeSet::new())))
+    }
     /// Makes a container and returns its id.
     fn create_container<'a>(
         &'a self,

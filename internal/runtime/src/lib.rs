@@ -43,6 +43,7 @@ mod traffic;
 mod usage;
 mod wipe;
 
+pub use container::sandbox::SandboxContainer;
 pub use engine::{
     Counters, DockerEngine, Engine, EngineError, ExecCommand, ExecInput, LogOptions, OutputStream, PullProgress,
     TerminalSize,

@@ -12,6 +12,7 @@ mod one_off;
 mod reconciler;
 mod relevance;
 mod report;
+mod sandboxes;
 mod shutdown;
 #[cfg(test)]
 mod tests;

@@ -52,6 +52,7 @@ pub(crate) fn service(image: &str) -> ServiceSpec {
         sealed_hash: None,
         build: None,
         built_from: None,
+        sandbox: None,
         architectures: Default::default(),
         image_source: Default::default(),
         update_config: Default::default(),

@@ -49,6 +49,8 @@ pub(crate) struct Client {
     pub(crate) search: Vec<String>,
     /// It has several networks and no routes yet. A connection that it opened now would have the wrong source address, and hang.
     pub(crate) waits_for_routes: bool,
+    /// It has no zones, and so gets only the answers of the upstreams.
+    pub(crate) is_sandbox: bool,
 }
 
 /// The names of one scope.
@@ -120,7 +122,9 @@ impl NameTable {
     /// The owner of a source address, and its subnet; `None` for a stranger.
     pub(crate) fn client(&self, source: Ipv4Addr) -> Option<(&Client, Ipv4Net)> {
         let (_, (subnet, unknown)) = self.by_subnet.range(..=source).next_back()?;
-        subnet.contains(&source).then(|| (&**self.by_address.get(&source).unwrap_or(unknown), *subnet))
+        // Strangers share a bridge of sandboxes, and none can forge its source. So each has a quota of its own.
+        let own = if unknown.is_sandbox { source.into() } else { *subnet };
+        subnet.contains(&source).then(|| (&**self.by_address.get(&source).unwrap_or(unknown), own))
     }
 }
 
@@ -160,9 +164,9 @@ impl Zone {
 }
 
 impl Client {
-    /// Whether any of its networks leads out of the cluster.
+    /// Whether any of its networks leads out of the cluster. The firewall lets only such sandboxes ask.
     pub(crate) fn has_way_out(&self) -> bool {
-        self.zones.iter().any(|zone| !zone.internal)
+        self.is_sandbox || self.zones.iter().any(|zone| !zone.internal)
     }
 
     pub(crate) fn is_replica_of(&self, service: &Service) -> bool {
@@ -177,7 +181,8 @@ impl Client {
 
     /// A container with a way out asks on that network. A query in its name from an internal one may be forged by a neighbour.
     pub(crate) fn may_forward_from(&self, subnet: Ipv4Net) -> bool {
-        !self.has_way_out() || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal)
+        let is_from_way_out = self.is_sandbox || self.zones.iter().any(|zone| zone.subnet == subnet && !zone.internal);
+        is_from_way_out || !self.has_way_out()
     }
 
     /// The replicas behind a name, nearest first; `None` when no network of the client has the name.

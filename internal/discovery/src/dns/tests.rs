@@ -78,6 +78,26 @@ fn names_of_the_own_networks_are_answered_and_those_of_others_are_not() {
 }
 
 #[test]
+fn a_sandbox_gets_the_names_of_the_world_and_none_of_the_cluster() {
+    let sandbox_subnets = ["10.242.0.0/22".parse().unwrap()].into();
+    let table = shop().world(&crate::local::Local { sandbox_subnets, ..Default::default() }).names;
+    let (sandbox, subnet) = table.client([10, 242, 0, 7].into()).unwrap();
+    assert!(sandbox.may_forward_from(subnet));
+    let own_answer = |name, kind| {
+        let request = Request::read(&query(name, kind), Protocol::Udp).unwrap();
+        from_table(&table, sandbox, &request, 0).map(|answer| shown(&answer.message))
+    };
+    for name in ["web", "web.shop", "1.web.shop.jaco.internal", "shop-web-1", "www.example.org"] {
+        assert!(own_answer(name, RecordType::A).is_none_or(|answer| answer == "NXDomain"), "{name}");
+    }
+    assert_eq!(own_answer("3.1.244.10.in-addr.arpa", RecordType::PTR).unwrap(), "NXDomain");
+    assert_eq!(own_answer("example.org", RecordType::A), None);
+    let upstreams = vec!["192.0.2.1:53".parse().unwrap()];
+    let forwarder = super::forward::Forwarder::new(upstreams.clone(), std::time::Duration::ZERO);
+    assert_eq!(forwarder.upstreams(sandbox, &[]), upstreams);
+}
+
+#[test]
 fn a_replica_on_an_unreachable_node_is_a_last_resort_and_one_on_a_dead_node_none() {
     let cluster = shop();
     for (node, state) in [(2, NodeState::Unreachable), (3, NodeState::Down)] {

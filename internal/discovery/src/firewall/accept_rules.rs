@@ -18,11 +18,13 @@ pub(super) struct Rule {
 }
 
 /// Our own table has judged each of these packets before, or does so afterwards.
-pub(super) const RULES: [Rule; 5] = [
+pub(super) const RULES: [Rule; 6] = [
     Rule { table: "filter", chain: "DOCKER-USER", matches: "-i jaco0 -o jaco-+" },
     Rule { table: "filter", chain: "DOCKER-USER", matches: "-o jaco-+ -m conntrack --ctstate DNAT" },
     Rule { table: "filter", chain: "INPUT", matches: "-i jaco-+ -m conntrack --ctstate DNAT --ctorigdstport 53" },
     Rule { table: "filter", chain: "INPUT", matches: "-i jaco0 -p icmp" },
+    // `SANDBOX_RELAY_PORT`
+    Rule { table: "filter", chain: "INPUT", matches: "-i jaco0 -p tcp -m tcp --dport 654" },
     // From version 28 on, the engine drops packets for a container that do not come from its bridge.
     Rule { table: "raw", chain: "PREROUTING", matches: "-i jaco0" },
 ];

@@ -7,7 +7,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use jaco_types::{Protocol, Subnet};
 
-use crate::interfaces::{BRIDGE_PREFIX, MESH, OUR_PREFIX};
+use crate::interfaces::{BRIDGE_PREFIX, MESH, OUR_PREFIX, SANDBOX_PREFIX, sandbox_bridge};
 use crate::netlink::{Attribute, big_endian, bytes, nested, text};
 
 /// Two registers of 16 bytes. A lookup of a pair reads on from the first into the second.
@@ -21,6 +21,10 @@ pub(super) struct Rule {
     pub(super) matches: Vec<Match>,
     pub(super) action: Action,
     pub(super) comment: &'static str,
+}
+
+pub(super) fn rule(matches: &[Match], action: Action, comment: &'static str) -> Rule {
+    Rule { matches: matches.to_vec(), action, comment }
 }
 
 /// The interface by which a packet has come in, or by which it goes out.
@@ -37,6 +41,10 @@ pub(super) enum Interface {
     AnyBridge,
     /// The mesh or a bridge.
     AnyOfOurs,
+    /// Any bridge of sandboxes.
+    Sandboxes,
+    /// That of the egress with this key.
+    SandboxesWith([u8; 4]),
 }
 
 #[derive(Clone, Copy)]
@@ -196,6 +204,8 @@ impl Interface {
             Interface::Mesh => interface_key(MESH),
             Interface::AnyBridge => BRIDGE_PREFIX.into(),
             Interface::AnyOfOurs => OUR_PREFIX.into(),
+            Interface::Sandboxes => SANDBOX_PREFIX.into(),
+            Interface::SandboxesWith(key) => interface_key(&sandbox_bridge(key)),
         }
     }
 }

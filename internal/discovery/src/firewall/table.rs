@@ -8,12 +8,13 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use ipnet::Ipv4Net;
 use jaco_types::{Protocol, rule};
 
-use super::expressions::Action::{self, Accept, Dnat, DnatToPort, Drop, Jump, KeepSource, Masquerade};
+use super::expressions::Action::{Accept, Dnat, DnatToPort, Drop, Jump, KeepSource, Masquerade};
 use super::expressions::Address::{Destination, Source};
-use super::expressions::Interface::{AnyBridge, AnyOfOurs, Loopback, Mesh};
-use super::expressions::Match::{self, *};
+use super::expressions::Interface::{AnyBridge, AnyOfOurs, Loopback, Mesh, Sandboxes};
+use super::expressions::Match::*;
 use super::expressions::Side::{In, Out};
-use super::expressions::{Rule, interface_key};
+use super::expressions::{Rule, interface_key, rule};
+use super::sandboxes::{self, SandboxPolicy};
 
 /// All addresses of the cluster.
 const INSIDE: &str = "inside";
@@ -37,6 +38,8 @@ pub struct Policy {
     pub bridges: BTreeMap<String, Bridge>,
     /// Published ports that the kernel passes to replicas of this node.
     pub ports: Vec<KernelPort>,
+    /// What sandboxes may reach.
+    pub sandboxes: SandboxPolicy,
 }
 
 /// A bridge of this node.
@@ -108,10 +111,6 @@ impl Chain {
     }
 }
 
-pub(super) fn rule(matches: &[Match], action: Action, comment: &'static str) -> Rule {
-    Rule { matches: matches.to_vec(), action, comment }
-}
-
 impl Policy {
     pub(super) fn table(&self) -> Table {
         let base = Chain::before_engine;
@@ -120,19 +119,23 @@ impl Policy {
             base("input", "filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER, self.input()),
             base("forward", "filter", libc::NF_INET_FORWARD, libc::NF_IP_PRI_FILTER, forward()),
             Chain { name: "to_inside", hook: None, rules: self.to_inside() },
+            Chain { name: "from_sandbox", hook: None, rules: self.sandboxes.forward() },
             base("dstnat", "nat", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_NAT_DST, self.destination_nat()),
             Chain { name: "ports", hook: None, rules: self.ports.iter().flat_map(port_rules).collect() },
             base("srcnat", "nat", libc::NF_INET_POST_ROUTING, libc::NF_IP_PRI_NAT_SRC, source_nat()),
         ];
         let mut sets = bridge_sets(&self.bridges);
         sets.push(ranges(INSIDE, &self.inside));
+        sets.push(ranges(sandboxes::CLOSED, &self.sandboxes.closed(&self.inside)));
+        sets.push(ranges(sandboxes::PRIVATE, &sandboxes::PRIVATE_RANGES));
         Table { sets, chains }
     }
 
     /// The elements to remove and to add, if the tables of the two policies differ in nothing else.
     pub(super) fn changed_elements(&self, before: &Policy) -> Option<(Vec<Set>, Vec<Set>)> {
-        let Policy { inside, mesh, dns_port, ports, bridges: _ } = before;
-        if (inside, mesh, dns_port, ports) != (&self.inside, &self.mesh, &self.dns_port, &self.ports) {
+        let Policy { inside, mesh, dns_port, ports, sandboxes, bridges: _ } = before;
+        let own = (&self.inside, &self.mesh, &self.dns_port, &self.ports, &self.sandboxes);
+        if (inside, mesh, dns_port, ports, sandboxes) != own {
             return None;
         }
         let only_in = |a: &Policy, b: &Policy| {
@@ -154,6 +157,7 @@ impl Policy {
             rule(&[Is(In, Mesh), InRange(Source, self.mesh)], Accept, "another node"),
             rule(&[Is(In, Mesh)], Drop, "a container of another node"),
         ];
+        rules.extend(self.sandboxes.input(self.dns_port));
         for protocol in [Protocol::Udp, Protocol::Tcp] {
             rules.push(rule(&[Is(In, AnyBridge), ToPort(protocol, self.dns_port)], Accept, "the resolver"));
             rules.push(rule(&[ToPort(protocol, self.dns_port)], Drop, "the resolver, from outside"));
@@ -187,7 +191,12 @@ impl Policy {
             rule(&to_gateway, DnatToPort(self.dns_port), "the resolver at each gateway")
         };
         let ports = rule(&[IsNot(In, AnyOfOurs), ToThisHost], Jump("ports"), "containers use the listener");
-        vec![to_resolver(Protocol::Udp), to_resolver(Protocol::Tcp), ports]
+        let of_sandboxes = self.sandboxes.destination_nat(self.dns_port);
+        [to_resolver(Protocol::Udp), to_resolver(Protocol::Tcp)]
+            .into_iter()
+            .chain(of_sandboxes)
+            .chain([ports])
+            .collect()
     }
 }
 
@@ -205,6 +214,8 @@ fn prerouting() -> Vec<Rule> {
 
 fn forward() -> Vec<Rule> {
     vec![
+        rule(&[Is(In, Sandboxes)], Jump("from_sandbox"), "from a sandbox"),
+        rule(&[Is(Out, Sandboxes), IsNot(In, AnyOfOurs), Established], Accept, "answers to a sandbox"),
         rule(&[InterfacePairIn(SAME_BRIDGE)], Accept, rule::SAME_NODE),
         rule(&[InSet(Destination, INSIDE)], Jump("to_inside"), "to an address of the cluster"),
         rule(&[Is(Out, AnyOfOurs)], Drop, "to a bridge that the cluster does not know"),

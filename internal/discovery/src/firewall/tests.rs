@@ -11,6 +11,7 @@ fn policy(scopes: u32) -> Policy {
     };
     let targets = ["10.0.0.2:80", "10.0.0.3:80"].map(|target| target.parse().unwrap()).into();
     Policy {
+        sandboxes: Default::default(),
         inside: ["10.0.0.0/12", "10.16.0.0/16", "172.28.0.0/24"].map(|range| range.parse().unwrap()).into(),
         mesh: "10.16.0.0/16".parse().unwrap(),
         dns_port: 653,

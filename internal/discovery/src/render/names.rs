@@ -31,6 +31,9 @@ pub(super) fn render(input: &Input<'_>, inside: &[Ipv4Net]) -> NameTable {
             .all_services
             .extend(spec.services.keys().map(|service| format!("{service}.{}", spec.name).to_ascii_lowercase()));
     }
+    for subnet in &input.local.sandbox_subnets {
+        table.by_subnet.insert(subnet.network(), (*subnet, Arc::new(Client { is_sandbox: true, ..Client::default() })));
+    }
     for (scope, zone) in &zones {
         let client = Client {
             deployment: scope.owner().to_ascii_lowercase(),

@@ -160,6 +160,14 @@ impl Engine for DockerEngine {
         .boxed()
     }
 
+    fn runtimes(&self) -> BoxFuture<'_, Result<BTreeSet<String>, EngineError>> {
+        async move {
+            let docker = self.client().await?;
+            Ok(self.bounded("info", SHORT, docker.info()).await?.runtimes.unwrap_or_default().into_keys().collect())
+        }
+        .boxed()
+    }
+
     fn has_selinux(&self) -> BoxFuture<'_, Result<bool, EngineError>> {
         async move {
             let docker = self.client().await?;

@@ -65,6 +65,7 @@ fn change_concerns(change: &Change, node: NodeId, deployments: &BTreeSet<Deploym
         | Kind::DashboardSite
         | Kind::DashboardLogin
         | Kind::Preview
+        | Kind::Sandbox
         | Kind::Upgrade
         | Kind::Token
         | Kind::JoinToken

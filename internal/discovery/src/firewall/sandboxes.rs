@@ -1,0 +1,115 @@
+//! Builds the rules for the packets that sandboxes send. Pure.
+//!
+//! Each kind of egress has a bridge, so no rule belongs to one sandbox. A bridge that the policy does not name reaches nothing.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use ipnet::Ipv4Net;
+use jaco_types::{Egress, Protocol};
+
+use super::expressions::Action::{Accept, DnatToPort, Drop};
+use super::expressions::Address::Destination;
+use super::expressions::Interface::{self, AnyOfOurs, Sandboxes, SandboxesWith};
+use super::expressions::Match::{InRange, InSet, Is, ToPort, ToThisHost, Translated};
+use super::expressions::Side::{In, Out};
+use super::expressions::{Rule, rule};
+
+/// The addresses that no egress opens.
+pub(super) const CLOSED: &str = "closed_to_sandboxes";
+/// Those that only a range within them opens.
+pub(super) const PRIVATE: &str = "private";
+
+const fn range(a: u8, b: u8, c: u8, d: u8, prefix: u8) -> Ipv4Net {
+    Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), prefix)
+}
+
+/// The private ranges, that of carriers' NAT, and that for benchmarks, which some VPNs use.
+pub(super) const PRIVATE_RANGES: [Ipv4Net; 5] = [
+    range(10, 0, 0, 0, 8),
+    range(100, 64, 0, 0, 10),
+    range(172, 16, 0, 0, 12),
+    range(192, 168, 0, 0, 16),
+    range(198, 18, 0, 0, 15),
+];
+
+/// This host, link-local, multicast and reserved addresses, and where Alibaba, Azure and Oracle answer their machines.
+const SPECIAL_RANGES: [Ipv4Net; 7] = [
+    range(0, 0, 0, 0, 8),
+    range(100, 100, 100, 200, 32),
+    range(127, 0, 0, 0, 8),
+    range(168, 63, 129, 16, 32),
+    range(169, 254, 0, 0, 16),
+    range(192, 0, 0, 0, 24),
+    range(224, 0, 0, 0, 3),
+];
+
+/// What the rules for sandboxes are made from.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SandboxPolicy {
+    /// Those of all templates in kept revisions.
+    pub egresses: BTreeSet<Egress>,
+    /// The addresses of all nodes.
+    pub nodes: BTreeSet<Ipv4Addr>,
+}
+
+impl SandboxPolicy {
+    /// In order, and without overlaps. `inside` has the addresses of the cluster's containers.
+    pub(super) fn closed(&self, inside: &[Ipv4Net]) -> Vec<Ipv4Net> {
+        let nodes = self.nodes.iter().copied().map(Ipv4Net::from);
+        // The library's sum would fail at the last address, with which the special ranges end.
+        let mut all = Vec::from_iter(nodes.chain(inside.iter().copied()).chain(SPECIAL_RANGES));
+        all.sort_by_key(|range| (range.network(), range.prefix_len()));
+        all.dedup_by(|later, earlier| earlier.contains(&*later));
+        all
+    }
+
+    /// The bridges that may ask the resolver, with each protocol. Queries carry data out, so those are the ones with the internet.
+    fn with_names(&self) -> impl Iterator<Item = (Interface, Protocol)> {
+        let bridges = self.egresses.iter().filter(|egress| egress.internet).map(|egress| SandboxesWith(egress.key()));
+        bridges.flat_map(|bridge| [(bridge, Protocol::Udp), (bridge, Protocol::Tcp)])
+    }
+
+    /// Leads queries to the port of the resolver.
+    pub(super) fn destination_nat(&self, dns_port: u16) -> Vec<Rule> {
+        let to_resolver = |(bridge, protocol)| {
+            rule(&[Is(In, bridge), ToPort(protocol, 53), ToThisHost], DnatToPort(dns_port), "the resolver of sandboxes")
+        };
+        self.with_names().map(to_resolver).collect()
+    }
+
+    /// For packets to the node itself, other than answers.
+    pub(super) fn input(&self, dns_port: u16) -> Vec<Rule> {
+        let to_resolver =
+            |(bridge, protocol)| rule(&[Is(In, bridge), ToPort(protocol, dns_port)], Accept, "the resolver");
+        self.with_names()
+            .map(to_resolver)
+            .chain([rule(&[Is(In, Sandboxes)], Drop, "from a sandbox to the host")])
+            .collect()
+    }
+
+    /// For all other packets.
+    pub(super) fn forward(&self) -> Vec<Rule> {
+        let listed = |is_private: bool| {
+            self.egresses.iter().flat_map(move |egress| {
+                let ranges = egress.ranges.iter();
+                let ranges =
+                    ranges.filter(move |range| PRIVATE_RANGES.iter().any(|all| all.contains(*range)) == is_private);
+                let from = Is(In, SandboxesWith(egress.key()));
+                ranges.map(move |range| rule(&[from, InRange(Destination, *range)], Accept, "a range of its egress"))
+            })
+        };
+        let mut rules = vec![
+            rule(&[Is(Out, AnyOfOurs)], Drop, "to a sandbox, a deployment or the mesh"),
+            rule(&[InSet(Destination, CLOSED)], Drop, "to the cluster, or to a special address"),
+            rule(&[Translated], Drop, "to a port that the engine publishes"),
+        ];
+        rules.extend(listed(true));
+        rules.push(rule(&[InSet(Destination, PRIVATE)], Drop, "to a private address"));
+        rules.extend(listed(false));
+        let with_internet = self.egresses.iter().filter(|egress| egress.internet);
+        rules.extend(with_internet.map(|egress| rule(&[Is(In, SandboxesWith(egress.key()))], Accept, "the internet")));
+        rules.push(rule(&[], Drop, "beyond its egress"));
+        rules
+    }
+}

@@ -1,0 +1,147 @@
+//! Makes and removes the bridges of sandboxes: one for each kind of egress.
+//!
+//! No packet of the cluster is routed to them, so their subnets are this node's own choice. They are in no record and not of the pool.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use ipnet::Ipv4Net;
+use jaco_runtime::engine::{Network, NewNetwork};
+use jaco_state::View;
+use jaco_types::{ClusterMeta, DeploymentRevision, Egress, ErrorCode, Node, UserError, label, ranges};
+
+use crate::firewall::SandboxPolicy;
+use crate::interfaces::{host_routes, sandbox_bridge};
+use crate::shared::Shared;
+
+/// Where subnets are taken from, in this order.
+const RANGES: [Ipv4Net; 3] = [
+    Ipv4Net::new_assert(Ipv4Addr::new(10, 242, 0, 0), 16),
+    Ipv4Net::new_assert(Ipv4Addr::new(172, 31, 128, 0), 17),
+    Ipv4Net::new_assert(Ipv4Addr::new(192, 168, 192, 0), 18),
+];
+/// A bridge of Linux has at most 1,023 ports.
+const PREFIX: u8 = 22;
+/// Without this, packets between two ports of a bridge pass no firewall.
+const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+
+/// The engine's network for the sandboxes of one egress.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SandboxNetwork {
+    /// Its name.
+    pub name: String,
+    /// Where the resolver answers.
+    pub gateway: Ipv4Addr,
+}
+
+pub(crate) fn policy(view: &View) -> SandboxPolicy {
+    let templates = view.list::<DeploymentRevision>().flat_map(|revision| revision.spec.sandbox_templates());
+    let egresses = with_bridges_of_their_own(templates.map(|(.., template)| template.egress.clone()).collect());
+    // Without sandboxes a new node changes no rule.
+    let nodes = if egresses.is_empty() { BTreeSet::new() } else { node_addresses(view) };
+    SandboxPolicy { egresses, nodes }
+}
+
+/// A key is short enough that a deployer could search for an egress with that of another. Such a bridge gets no rules at all.
+fn with_bridges_of_their_own(mut egresses: BTreeSet<Egress>) -> BTreeSet<Egress> {
+    let mut users = BTreeMap::<[u8; 4], usize>::new();
+    // Any sandbox can be asked for without a network.
+    for egress in egresses.union(&BTreeSet::from([Egress::default()])) {
+        *users.entry(egress.key()).or_default() += 1;
+    }
+    egresses.retain(|egress| users.get(&egress.key()) == Some(&1));
+    egresses
+}
+
+fn node_addresses(view: &View) -> BTreeSet<Ipv4Addr> {
+    let texts = view.list::<Node>().flat_map(|node| [&node.address, &node.grpc_address, &node.cluster_address]);
+    texts.filter_map(|text| text.parse().ok().or_else(|| Some(*text.parse::<SocketAddrV4>().ok()?.ip()))).collect()
+}
+
+/// Lists the networks of sandboxes, and lets the resolver know them.
+pub(crate) async fn list(shared: &Shared, cluster: &ClusterMeta) -> Result<Vec<Network>, UserError> {
+    let networks = shared.options.engine.networks(label::SANDBOXES_OF, &cluster.cluster_id).await?;
+    shared
+        .set_local(|local| &mut local.sandbox_subnets, networks.iter().filter_map(|network| network.subnet).collect());
+    Ok(networks)
+}
+
+/// Makes the network if it is missing. Must not run twice at a time.
+pub(crate) async fn ensure(shared: &Shared, view: &View, egress: &Egress) -> Result<SandboxNetwork, UserError> {
+    let cluster = view.cluster().ok_or_else(|| unavailable("this node belongs to no cluster"))?;
+    let name = sandbox_bridge(egress.key());
+    let found = list(shared, cluster).await?.into_iter().find(|network| network.name == name);
+    let gateway = match found.and_then(|network| network.subnet) {
+        Some(subnet) => ranges::first_host(subnet),
+        None => create(shared, view, cluster, &name).await?,
+    };
+    if !std::fs::read_to_string(BRIDGE_FILTER).is_ok_and(|value| value.trim() == "1") {
+        let advice = "run `modprobe br_netfilter` and `sysctl net.bridge.bridge-nf-call-iptables=1`";
+        return Err(unavailable(&format!("sandboxes would reach each other on this node; {advice}")));
+    }
+    Ok(SandboxNetwork { name, gateway })
+}
+
+async fn create(shared: &Shared, view: &View, cluster: &ClusterMeta, name: &str) -> Result<Ipv4Addr, UserError> {
+    let engine = &shared.options.engine;
+    let mut taken = host_routes(cluster).map_err(|error| UserError::internal("the routes cannot be read", error))?;
+    taken.extend(engine.all_networks().await?.iter().filter_map(|network| network.subnet));
+    taken.extend(view.list::<jaco_types::Subnet>().map(|subnet| subnet.cidr));
+    taken.extend(node_addresses(view).into_iter().map(Ipv4Net::from).chain([cluster.ipam_pool, cluster.mesh_cidr]));
+    let subnet =
+        free_subnet(&taken).ok_or_else(|| unavailable("no private range is free for a bridge of sandboxes"))?;
+    let option = |name: &str, value: &str| (format!("com.docker.network.bridge.{name}"), value.to_owned());
+    // With the second the engine turns the filter for bridges on, and keeps the sandboxes apart even without our table.
+    let options = BTreeMap::from([option("name", name), option("enable_icc", "false")]);
+    let labels = BTreeMap::from([(label::SANDBOXES_OF.to_owned(), cluster.cluster_id.clone())]);
+    let gateway = ranges::first_host(subnet);
+    engine.create_network(NewNetwork { name: name.to_owned(), labels, options, subnet, gateway }).await?;
+    list(shared, cluster).await?;
+    Ok(gateway)
+}
+
+fn free_subnet(taken: &[Ipv4Net]) -> Option<Ipv4Net> {
+    let mut subnets = RANGES.iter().flat_map(|range| range.subnets(PREFIX)).flatten();
+    subnets.find(|subnet| !taken.iter().any(|other| ranges::overlap(*subnet, *other)))
+}
+
+/// Removes the networks that have no container, but those of these egresses.
+pub(crate) async fn remove_unused(shared: &Shared, view: &View, kept: &BTreeSet<Egress>) -> Result<(), UserError> {
+    let Some(cluster) = view.cluster() else { return Ok(()) };
+    let engine = &shared.options.engine;
+    for network in list(shared, cluster).await? {
+        let is_kept = kept.iter().any(|egress| sandbox_bridge(egress.key()) == network.name);
+        if !is_kept && engine.network(&network.name).await?.is_some_and(|found| found.containers.is_empty()) {
+            engine.remove_network(&network.id).await?;
+            list(shared, cluster).await?;
+        }
+    }
+    Ok(())
+}
+
+fn unavailable(reason: &str) -> UserError {
+    UserError::new(ErrorCode::IsolationUnavailable, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_egresses_with_one_key_open_nothing() {
+        let egress = |address: &str| Egress { internet: false, ranges: vec![format!("{address}/32").parse().unwrap()] };
+        let (first, second, other) = (egress("10.0.215.209"), egress("10.1.103.106"), egress("10.0.0.1"));
+        assert_eq!(first.key(), second.key());
+        assert_eq!(with_bridges_of_their_own([first, second, other.clone()].into()), [other].into());
+    }
+
+    #[test]
+    fn a_subnet_keeps_off_all_that_the_host_routes() {
+        let free = |taken: &[&str]| {
+            free_subnet(&Vec::from_iter(taken.iter().map(|range| range.parse().unwrap()))).map(|free| free.to_string())
+        };
+        assert_eq!(free(&["10.242.0.0/22", "10.242.5.9/32"]).unwrap(), "10.242.8.0/22");
+        assert_eq!(free(&["10.0.0.0/8"]).unwrap(), "172.31.128.0/22");
+        assert_eq!(free(&["10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16"]), None);
+    }
+}

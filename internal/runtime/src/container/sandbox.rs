@@ -1,0 +1,133 @@
+//! Builds the request that creates the container of a sandbox. Pure.
+//!
+//! Of the template's service only the image, the command and the variables count. Nothing that a sandbox can write is on the node's disk.
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+use bollard::models::{ContainerCreateBody, HealthConfig, HostConfig, HostConfigLogConfig, ResourcesUlimits};
+use jaco_types::{ContainerSpec, SandboxTemplate, label};
+
+use crate::files::layout::bind;
+
+const HOME: &str = "/home/user";
+/// Of each path at which the image declares a volume, of `/var/tmp`, and of `/dev/shm`.
+const SMALL_BYTES: u64 = 16 << 20;
+const OPEN_FILES: i64 = 8192;
+/// The threads and helpers of gVisor count as processes of the container.
+const PROCESSES_OF_RUNTIME: i64 = 128;
+
+/// Everything that the request is built from, beside what the image declares.
+#[derive(Debug, Clone)]
+pub struct SandboxContainer<'a> {
+    /// Its name. Other sandboxes can look it up, so it must not have the id.
+    pub name: String,
+    /// Its labels.
+    pub labels: BTreeMap<&'static str, String>,
+    /// The template's service, opened.
+    pub service: &'a ContainerSpec,
+    /// The template.
+    pub template: &'a SandboxTemplate,
+    /// The number of its user and group.
+    pub user: u32,
+    /// The program that is its process 1, with arguments. The template's command follows them.
+    pub entrypoint: Vec<String>,
+    /// Files of the node that it gets read-only, each with its path there.
+    pub files: Vec<(PathBuf, &'static str)>,
+    /// The engine's name of its network.
+    pub network: String,
+    /// Its name server.
+    pub resolver: Ipv4Addr,
+}
+
+pub(crate) fn body(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> ContainerCreateBody {
+    let SandboxContainer { service, user, .. } = sandbox;
+    let own = [("HOME", HOME), ("USER", "user")].map(|(name, value)| format!("{name}={value}"));
+    let variables = service.environment.iter().map(|(name, value)| format!("{name}={value}"));
+    // An image could name a replica in this label, and the runtime would take the container for it.
+    let labels = sandbox.labels.clone().into_iter().chain([(label::REPLICA_ID, String::new())]);
+    ContainerCreateBody {
+        image: Some(service.engine_image()),
+        hostname: Some("sandbox".to_owned()),
+        user: Some(format!("{user}:{user}")),
+        working_dir: Some("/".to_owned()),
+        env: Some(variables.chain(own).collect()),
+        entrypoint: Some(sandbox.entrypoint.iter().chain(service.command.iter().flatten()).cloned().collect()),
+        healthcheck: Some(HealthConfig { test: Some(vec!["NONE".to_owned()]), ..Default::default() }),
+        labels: Some(labels.map(|(name, value)| (name.to_owned(), value)).collect()),
+        stop_timeout: Some(0),
+        host_config: Some(host_config(sandbox, image_volumes)),
+        ..Default::default()
+    }
+}
+
+fn host_config(sandbox: &SandboxContainer<'_>, image_volumes: &[String]) -> HostConfig {
+    let SandboxContainer { template, user, .. } = sandbox;
+    let signed = |number: u64| Some(i64::try_from(number).unwrap_or(i64::MAX));
+    let limit =
+        |name: &str, value| ResourcesUlimits { name: Some(name.to_owned()), soft: Some(value), hard: Some(value) };
+    let of_runtime = if template.runtime.is_some() { PROCESSES_OF_RUNTIME } else { 0 };
+    // The engine would make a volume of any size for each of the image's.
+    let small =
+        image_volumes.iter().map(|path| path.trim_end_matches('/')).chain(["/var/tmp"]).map(|path| (path, SMALL_BYTES));
+    let sizes = small.chain([("/tmp", template.tmp_bytes), (HOME, template.home_bytes)]);
+    let tmpfs =
+        |(path, bytes): (&str, u64)| (path.to_owned(), format!("exec,size={bytes},uid={user},gid={user},mode=0755"));
+    let log_options = [("max-size", "2m"), ("max-file", "2")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+    HostConfig {
+        runtime: template.runtime.clone(),
+        network_mode: Some(sandbox.network.clone()),
+        // The engine's own resolver would else ask the node's name servers for a sandbox that may reach nothing.
+        dns: Some(vec![sandbox.resolver.to_string()]),
+        readonly_rootfs: Some(true),
+        tmpfs: Some(sizes.map(tmpfs).collect()),
+        shm_size: signed(SMALL_BYTES),
+        mounts: Some(sandbox.files.iter().map(|(source, target)| bind(source, target, true)).collect()),
+        cap_drop: Some(vec!["ALL".to_owned()]),
+        security_opt: Some(vec!["no-new-privileges".to_owned()]),
+        init: Some(false),
+        nano_cpus: signed(template.nano_cpus),
+        memory: signed(template.memory_bytes),
+        memory_swap: signed(template.memory_bytes),
+        pids_limit: Some(i64::from(template.processes) + of_runtime),
+        // When the node itself runs out of memory, sandboxes go before deployments.
+        oom_score_adj: Some(500),
+        ulimits: Some(vec![limit("nofile", OPEN_FILES), limit("core", 0), limit("nproc", template.processes.into())]),
+        log_config: Some(HostConfigLogConfig {
+            typ: Some("json-file".to_owned()),
+            config: Some(HashMap::from(log_options)),
+        }),
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_of_the_service_or_the_image_reaches_the_host() {
+        let service = ContainerSpec { privileged: true, cap_add: vec!["SYS_ADMIN".into()], ..Default::default() };
+        let sandbox = SandboxContainer {
+            name: "box".into(),
+            labels: BTreeMap::new(),
+            service: &ContainerSpec { user: Some("root".into()), ..service },
+            template: &SandboxTemplate::default(),
+            user: 70_001,
+            entrypoint: vec!["/agent".into()],
+            files: Vec::new(),
+            network: "net".into(),
+            resolver: Ipv4Addr::LOCALHOST,
+        };
+        let body = body(&sandbox, &["/data/".into(), "/tmp".into()]);
+        let host = body.host_config.unwrap();
+        assert_eq!((host.privileged, host.cap_add, host.readonly_rootfs), (None, None, Some(true)));
+        assert_eq!(
+            (body.user.unwrap().as_str(), body.labels.unwrap()[label::REPLICA_ID].as_str()),
+            ("70001:70001", "")
+        );
+        let tmpfs = host.tmpfs.unwrap();
+        assert!(tmpfs["/data"].contains("size=16777216") && tmpfs["/tmp"].contains("size=67108864"), "{tmpfs:?}");
+    }
+}

@@ -1,0 +1,30 @@
+//! Creates and starts the container of a sandbox. It belongs to no replica, so the loop of the runtime leaves it alone.
+
+use std::collections::BTreeSet;
+
+use jaco_types::{ErrorCode, UserError};
+
+use super::Runtime;
+use crate::container::sandbox::{self, SandboxContainer};
+use crate::container::selinux;
+use crate::engine::Container;
+
+impl Runtime {
+    /// The image must be on this node. A container that does not start is removed.
+    pub async fn start_sandbox(&self, sandbox: &SandboxContainer<'_>) -> Result<Container, UserError> {
+        let engine = self.engine();
+        let gone = |what: &str| UserError::new(ErrorCode::DockerError, format!("its {what} was removed meanwhile"));
+        let image = engine.image(&sandbox.service.engine_image()).await?.ok_or_else(|| gone("image"))?;
+        let mut body = sandbox::body(sandbox, &image.volumes);
+        if engine.has_selinux().await? {
+            let own = Vec::from_iter(sandbox.files.iter().map(|(source, _)| source.display().to_string()));
+            body.host_config.iter_mut().for_each(|host| selinux::label(host, &own));
+        }
+        let id = engine.create_container(&sandbox.name, None, body).await?;
+        if let Err(error) = engine.start(&id).await {
+            drop(engine.remove(&id, &BTreeSet::new()).await);
+            return Err(error.into());
+        }
+        engine.inspect(&id).await?.ok_or_else(|| gone("container"))
+    }
+}
