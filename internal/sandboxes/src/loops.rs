@@ -1,0 +1,156 @@
+//! Runs the loops of a node's sandboxes. Each waits for one thing only, so a missing leader or a slow engine holds up no other.
+//!
+//! In a cluster without sandboxes none of them wakes by time, asks the engine or opens a port.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use jaco_state::{Leadership, WatchFrom, Watcher, commit};
+use jaco_types::{Deployment, Part, SANDBOX_RELAY_PORT, Sandbox};
+use tokio::time::sleep;
+
+use crate::{Sandboxes, records, relay};
+
+/// Deadlines, a new leader and the state of a node wake no loop.
+const TICK: Duration = Duration::from_millis(500);
+/// The pause after the engine or the port has failed, and between two looks at the networks.
+const SLOW_TICK: Duration = Duration::from_secs(2);
+
+impl Sandboxes {
+    /// Keeps the pools, ends sandboxes, and relays for other nodes. It never returns; containers stay when it is dropped.
+    pub async fn run(&self) {
+        if !self.parts.machine.has_been_used() {
+            let mut watcher = self.parts.store.watch(WatchFrom::Now);
+            while !self.are_in_use() {
+                changed(&mut watcher).await;
+            }
+        }
+        tokio::join!(
+            self.follow_engine(),
+            self.tend_containers(),
+            self.tend_records(),
+            self.tend_networks(),
+            self.relay()
+        );
+    }
+
+    /// Why this node cannot start sandboxes, by the keys of their templates.
+    pub fn failures(&self) -> BTreeMap<String, String> {
+        self.keeper.failures()
+    }
+
+    fn are_in_use(&self) -> bool {
+        let view = self.parts.store.view();
+        let mut specs = view.list::<Deployment>().filter_map(|deployment| view.active_spec(&deployment.name));
+        self.keeper.container_count() > 0
+            || view.count::<Sandbox>() > 0
+            || specs.any(|spec| spec.sandbox_templates().next().is_some())
+    }
+
+    /// Waits for a change of the records, or for `tick` while there are sandboxes or templates.
+    async fn pause(&self, watcher: &mut Watcher, tick: Duration) {
+        tokio::select! {
+            () = changed(watcher) => {}
+            () = sleep(tick), if self.are_in_use() => {}
+        }
+    }
+
+    async fn follow_engine(&self) {
+        loop {
+            let mut endings = self.parts.machine.endings();
+            if let Err(error) = self.keeper.list().await {
+                tracing::debug!(%error, "the containers of sandboxes are not known");
+            } else {
+                let follow = async {
+                    while let Some(container) = endings.next().await {
+                        self.keeper.note_end(&container);
+                    }
+                };
+                tokio::select! {
+                    () = follow => {}
+                    () = self.keeper.needs_listing.notified() => {}
+                }
+            }
+            sleep(SLOW_TICK).await;
+        }
+    }
+
+    async fn tend_containers(&self) {
+        let mut watcher = self.parts.store.watch(WatchFrom::Now);
+        loop {
+            self.keeper.tend();
+            tokio::select! {
+                () = self.pause(&mut watcher, TICK) => {}
+                () = self.keeper.changed.notified() => {}
+            }
+        }
+    }
+
+    async fn tend_records(&self) {
+        let store = &self.parts.store;
+        let mut watcher = store.watch(WatchFrom::Now);
+        loop {
+            self.keeper.judge_leftovers().await;
+            let expiry = match store.leadership() {
+                Leadership::Leader { term } => records::expire(&store.view(), term, self.parts.clock.now_ms()),
+                Leadership::Follower { .. } => None,
+            };
+            for transaction in expiry.into_iter().chain([self.keeper.report()]).filter(|one| !one.is_empty()) {
+                if let Err(error) = commit(store, transaction).await {
+                    tracing::debug!(%error, "the end of sandboxes is not recorded yet");
+                }
+            }
+            self.pause(&mut watcher, TICK).await;
+        }
+    }
+
+    async fn tend_networks(&self) {
+        let (mut watcher, mut tended_for) = (self.parts.store.watch(WatchFrom::Now), None);
+        loop {
+            let needed = self.keeper.needed_networks().map(|needed| (needed, self.keeper.container_count()));
+            if let Some((kept, _)) = needed.as_ref().filter(|_| needed != tended_for)
+                && self.parts.machine.remove_networks(kept).await.is_ok()
+            {
+                tended_for.clone_from(&needed);
+            }
+            if needed.is_some() && needed == tended_for && !self.are_in_use() {
+                changed(&mut watcher).await;
+            }
+            sleep(SLOW_TICK).await;
+        }
+    }
+
+    async fn relay(&self) {
+        let mut watcher = self.parts.store.watch(WatchFrom::Now);
+        let wanted = || relay::address_of(&self.parts.store.view(), self.parts.node).filter(|_| self.are_in_use());
+        loop {
+            let Some(address) = wanted() else {
+                self.pause(&mut watcher, TICK).await;
+                continue;
+            };
+            let is_outdated = async {
+                while wanted() == Some(address) {
+                    sleep(SLOW_TICK).await;
+                }
+            };
+            tokio::select! {
+                () = is_outdated => {}
+                Err(error) = async { relay::serve(relay::listen(address)?, &self.keeper).await } => {
+                    tracing::warn!(%error, port = SANDBOX_RELAY_PORT, "other nodes cannot reach the sandboxes of this one");
+                    sleep(SLOW_TICK).await;
+                }
+            }
+        }
+    }
+}
+
+async fn changed(watcher: &mut Watcher) {
+    while let Some(event) = watcher.next().await {
+        if event.wakes(Part::Sandboxes) {
+            return;
+        }
+    }
+    // The store has stopped, and the daemon is about to.
+    std::future::pending().await
+}

@@ -1,0 +1,142 @@
+//! Finds templates, and the nodes on which their sandboxes may start. Pure.
+
+use std::collections::BTreeMap;
+
+use jaco_proto::v1;
+use jaco_state::View;
+use jaco_types::{
+    Deployment, DeploymentLimit, DeploymentName, ErrorCode, Node, NodeId, NodeSchedulability, NodeState, NodeStatus,
+    Sandbox, SandboxTemplate, ServiceName, ServiceSpec, SpecHash, UserError,
+};
+
+/// A template as one revision has it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Template {
+    /// Its deployment.
+    pub deployment: DeploymentName,
+    /// Its name, which is that of its service.
+    pub name: ServiceName,
+    /// The revision.
+    pub revision: u64,
+    /// The hash of its service.
+    pub hash: SpecHash,
+    /// Its settings.
+    pub settings: SandboxTemplate,
+}
+
+impl Template {
+    pub(crate) fn at(view: &View, deployment: &str, revision: u64, name: &str) -> Option<Template> {
+        let deployment = DeploymentName::new(deployment).ok()?;
+        let (name, service) = view.spec(&deployment, revision)?.services.get_key_value(name)?;
+        let settings = service.sandbox.as_deref()?.clone();
+        Some(Template { deployment, name: name.clone(), revision, hash: service.hash(), settings })
+    }
+
+    /// Those of all active revisions.
+    pub(crate) fn all(view: &View) -> Vec<Template> {
+        let mut all = Vec::new();
+        for Deployment { name: deployment, active_revision, .. } in view.list::<Deployment>() {
+            let templates = view.active_spec(deployment).into_iter().flat_map(|spec| spec.sandbox_templates());
+            let at = |(name, ..): (&ServiceName, _, _)| {
+                Template::at(view, deployment.as_str(), *active_revision, name.as_str())
+            };
+            all.extend(templates.filter_map(at));
+        }
+        all
+    }
+
+    /// The template that a caller means. An empty `deployment` or `name` stands for any.
+    pub(crate) fn find(
+        view: &View,
+        limit: &DeploymentLimit,
+        deployment: &str,
+        name: &str,
+    ) -> Result<Template, UserError> {
+        let mut known = Template::all(view);
+        known.retain(|template| limit.allows(&template.deployment));
+        known.retain(|template| deployment.is_empty() || template.deployment.as_str() == deployment);
+        let keys = |templates: &[Template]| Vec::from_iter(templates.iter().map(Template::key)).join(", ");
+        let named =
+            Vec::from_iter(known.iter().filter(|known| name.is_empty() || known.name.as_str() == name).cloned());
+        match named.as_slice() {
+            [only] => Ok(only.clone()),
+            [] => {
+                let advice = if known.is_empty() {
+                    "`sandboxes.templates` in jaco.yaml declares one".to_owned()
+                } else {
+                    format!("there are {}", keys(&known))
+                };
+                let text = format!("there is no template {:?}; {advice}", format!("{name:.80}"));
+                Err(UserError::new(ErrorCode::SandboxNotFound, text).with("field", "template"))
+            }
+            several => {
+                let text = format!("name one of the templates {}", keys(several));
+                Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "template"))
+            }
+        }
+    }
+
+    /// `<deployment>/<name>`
+    pub fn key(&self) -> String {
+        format!("{}/{}", self.deployment, self.name)
+    }
+
+    pub(crate) fn service<'a>(&self, view: &'a View) -> Option<&'a ServiceSpec> {
+        view.spec(&self.deployment, self.revision)?.services.get(&self.name)
+    }
+
+    pub(crate) fn is_stopped(&self, view: &View) -> bool {
+        self.service(view).is_none_or(|service| service.stopped.is_some())
+    }
+
+    /// Whether a container of one serves as a container of the other, whatever their revisions and counts.
+    pub(crate) fn is_like(&self, other: &Template) -> bool {
+        let of_container = |template: &Template| SandboxTemplate {
+            pool: 0,
+            max_per_owner: 0,
+            ttl_ms: 0,
+            max_ttl_ms: 0,
+            ..template.settings.clone()
+        };
+        self.has_service_of(other) && of_container(self) == of_container(other)
+    }
+
+    /// Whether both have the same image and runtime.
+    pub(crate) fn has_service_of(&self, other: &Template) -> bool {
+        (&self.deployment, &self.name, &self.hash) == (&other.deployment, &other.name, &other.hash)
+            && self.settings.runtime == other.settings.runtime
+    }
+
+    pub(crate) fn may_start_on(&self, view: &View, node: &Node) -> bool {
+        let key = node.id.to_string();
+        let is_ready = view.get::<NodeStatus>(&key).is_some_and(|status| status.state == NodeState::Ready);
+        let takes_work = view.get::<NodeSchedulability>(&key).is_none_or(|record| record.schedulable);
+        let fits = self.service(view).is_some_and(|service| service.node_rules.unmet_by(node).is_none());
+        is_ready && takes_work && fits && !self.is_stopped(view)
+    }
+
+    /// The nodes to ask for a sandbox: that with the fewest first, and of equal ones `own`.
+    pub(crate) fn nodes<'a>(&self, view: &'a View, own: NodeId) -> Vec<&'a Node> {
+        let mut nodes = Vec::from_iter(view.list::<Node>().filter(|node| self.may_start_on(view, node)));
+        nodes.sort_by_cached_key(|node| {
+            (view.on_node::<Sandbox>(node.id).filter(|sandbox| sandbox.stopped.is_none()).count(), node.id != own)
+        });
+        nodes
+    }
+}
+
+/// The templates of which no node can start a sandbox, each with a reason. A node that has not answered may be able to.
+pub fn failing_templates(view: &View, vitals: &BTreeMap<NodeId, v1::Vitals>) -> Vec<(Template, String)> {
+    let reason = |template: &Template| {
+        let nodes = view.list::<Node>().filter(|node| template.may_start_on(view, node));
+        let failure = |node: &Node| {
+            Some(format!("{}: {}", node.hostname, vitals.get(&node.id)?.failing_templates.get(&template.key())?))
+        };
+        let failures: Vec<String> = nodes.map(failure).collect::<Option<_>>()?;
+        Some(failures.into_iter().next().unwrap_or_else(|| NO_NODE.to_owned()))
+    };
+    let offered = Template::all(view).into_iter().filter(|template| !template.is_stopped(view));
+    offered.filter_map(|template| reason(&template).map(|reason| (template, reason))).collect()
+}
+
+pub(crate) const NO_NODE: &str = "no node is ready, takes work and meets its `constraints`";
