@@ -1,0 +1,50 @@
+//! Lets only as many creations of an owner start containers at once as the owner has room for.
+//!
+//! The record decides about the limit. Without this, twenty calls would start twenty containers of which three get a record.
+
+use std::collections::BTreeMap;
+
+use jaco_types::UserError;
+use tokio::sync::watch;
+
+/// The creations under way on this node, by the prefix of their keys.
+#[derive(Clone, Default)]
+pub(crate) struct Admission(watch::Sender<BTreeMap<String, usize>>);
+
+/// Counts until it is dropped.
+pub(crate) struct Admitted(Admission, String);
+
+impl Admission {
+    /// Waits while those under way could use up the `room`: one of them may fail.
+    pub(crate) async fn enter(
+        &self,
+        prefix: String,
+        room: impl Fn() -> Result<usize, UserError>,
+    ) -> Result<Admitted, UserError> {
+        let mut changes = self.0.subscribe();
+        loop {
+            let (room, mut is_admitted) = (room()?, false);
+            self.0.send_if_modified(|under_way| {
+                let count = under_way.entry(prefix.clone()).or_default();
+                is_admitted = *count < room;
+                *count += usize::from(is_admitted);
+                false
+            });
+            if is_admitted {
+                return Ok(Admitted(self.clone(), prefix));
+            }
+            drop(changes.changed().await);
+        }
+    }
+}
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        let Admitted(Admission(under_way), prefix) = self;
+        under_way.send_modify(|under_way| {
+            if let Some(count) = under_way.remove(prefix).filter(|count| *count > 1) {
+                under_way.insert(prefix.clone(), count - 1);
+            }
+        });
+    }
+}

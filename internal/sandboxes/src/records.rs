@@ -1,0 +1,178 @@
+//! Decides about the records of sandboxes: who may reach one, whether another may be made, and when one goes. Pure.
+
+use std::time::Duration;
+
+use jaco_proto::v1;
+use jaco_state::{Transaction, View};
+use jaco_types::{
+    Actor, Deployment, ErrorCode, Node, OperatorName, Requester, Role, Sandbox, SandboxTemplate, Stored, Token,
+    UserError,
+};
+
+use crate::template::Template;
+
+/// Maximum number of records in the cluster. A lookup by id reads all of them.
+const MOST_RECORDS: usize = 5_000;
+const MOST_METADATA_BYTES: usize = 2 * 1024;
+const MOST_VARIABLES_BYTES: usize = 128 * 1024;
+/// Records that the leader deletes in one transaction.
+const DELETIONS_AT_ONCE: usize = 500;
+
+pub(crate) fn by_id<'a>(view: &'a View, id: &str) -> Option<&'a Sandbox> {
+    view.list::<Sandbox>().find(|sandbox| sandbox.id.as_str() == id)
+}
+
+/// Whether the sandbox exists for this caller.
+pub(crate) fn is_visible(sandbox: &Sandbox, by: &Requester, now_ms: u64) -> bool {
+    let may_see = by.rights.role != Role::Sandbox || sandbox.owner == by.identity;
+    may_see && by.deployments.allows(&sandbox.deployment) && now_ms < sandbox.expires_at_ms
+}
+
+pub(crate) fn find<'a>(view: &'a View, by: &Requester, id: &str, now_ms: u64) -> Result<&'a Sandbox, UserError> {
+    by_id(view, id).filter(|sandbox| is_visible(sandbox, by, now_ms)).ok_or_else(|| not_found(id))
+}
+
+pub(crate) fn not_found(id: &str) -> UserError {
+    // E2B's clients know an ended sandbox by the words "was not found".
+    let text = format!("the sandbox {:?} was not found; it may have been removed, or has expired", format!("{id:.40}"));
+    UserError::new(ErrorCode::SandboxNotFound, text)
+}
+
+pub(crate) fn check_runs(sandbox: &Sandbox) -> Result<(), UserError> {
+    let Some(reason) = &sandbox.stopped else { return Ok(()) };
+    let text = format!("the sandbox {} has stopped: {reason}; create another", sandbox.id);
+    Err(UserError::new(ErrorCode::SandboxUnavailable, text).with("state", "stopped"))
+}
+
+/// Checks a request as far as no other sandbox matters. Returns the owner, and the life in milliseconds.
+pub(crate) fn check_request(
+    request: &v1::CreateSandboxRequest,
+    template: &Template,
+    by: &Requester,
+) -> Result<(String, u64), UserError> {
+    let variables = request.variables.iter().flat_map(|variables| &variables.values);
+    let bytes = |(name, value): (&String, &String)| name.len() + value.len() + 8;
+    let sizes: [(_, usize, _); 2] = [
+        ("metadata", request.metadata.iter().map(bytes).sum(), MOST_METADATA_BYTES),
+        ("variables", variables.clone().map(bytes).sum(), MOST_VARIABLES_BYTES),
+    ];
+    if let Some((field, _, limit)) = sizes.into_iter().find(|(_, size, limit)| size > limit) {
+        return Err(invalid(field, format!("the {field} of a sandbox may have {} KiB in all", limit / 1024)));
+    }
+    let is_wrong =
+        |(name, value): &(&String, &String)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0');
+    if variables.clone().any(|variable| is_wrong(&variable)) {
+        return Err(invalid("variables", "a variable needs a name without `=`, and has no zero byte".to_owned()));
+    }
+    let ttl_ms = request.ttl_ms.unwrap_or(template.settings.ttl_ms);
+    check_life(ttl_ms, ttl_ms, &template.settings)?;
+    Ok((owner(&request.owner, by)?, ttl_ms))
+}
+
+fn owner(named: &str, by: &Requester) -> Result<String, UserError> {
+    if named.is_empty() || named == by.identity {
+        return Ok(by.identity.clone());
+    }
+    if !by.rights.role.allows(Role::Deployer) {
+        let text =
+            format!("{} may create sandboxes only for itself; another owner needs the role deployer", by.identity);
+        return Err(UserError::new(ErrorCode::PermissionDenied, text));
+    }
+    let name =
+        OperatorName::new(named).map_err(|problem| invalid("owner", format!("the owner is no name: {}", problem.rule)));
+    Ok(name?.into())
+}
+
+fn check_life(ttl_ms: u64, whole_ms: u64, settings: &SandboxTemplate) -> Result<(), UserError> {
+    if ttl_ms > 0 && whole_ms <= settings.max_ttl_ms {
+        return Ok(());
+    }
+    let longest = humantime::format_duration(Duration::from_millis(settings.max_ttl_ms));
+    let text = format!("the time must be above 0, and a sandbox of this template lives at most {longest} (`max_ttl`)");
+    Err(invalid("ttl", text))
+}
+
+fn invalid(field: &str, text: String) -> UserError {
+    UserError::new(ErrorCode::ValidationFailed, text).with("field", field)
+}
+
+/// The slots that a further sandbox of this owner may take; never none. That of an ended sandbox comes only if no other is free.
+pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, UserError> {
+    let (prefix, limit) =
+        (Sandbox::prefix_of(&template.deployment, &template.name, owner), template.settings.max_per_owner);
+    let over_limit = |text: String, limit: usize| {
+        Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", "sandboxes"))
+    };
+    // After the limit was lowered, some have slots above it.
+    let live = view.list_prefix::<Sandbox>(&prefix).filter(|sandbox| sandbox.is_live(now_ms)).count();
+    let room = (limit as usize).saturating_sub(live);
+    if room == 0 {
+        let text =
+            format!("{owner} has {live} sandboxes of {} already; remove one, or raise `max_per_owner`", template.key());
+        return over_limit(text, limit as usize);
+    }
+    if view.count::<Sandbox>() >= MOST_RECORDS {
+        return over_limit(format!("the cluster has {MOST_RECORDS} sandboxes already; remove some"), MOST_RECORDS);
+    }
+    let holder = |slot: &u32| view.get::<Sandbox>(&format!("{prefix}{slot}"));
+    let empty = (0..limit).filter(|slot| holder(slot).is_none());
+    let ended = (0..limit).filter(|slot| holder(slot).is_some_and(|sandbox| !sandbox.is_live(now_ms)));
+    Ok(empty.chain(ended).take(room).collect())
+}
+
+/// The sandbox with a deadline that is `ttl_ms` from now.
+pub(crate) fn extended(
+    view: &View,
+    sandbox: &Sandbox,
+    request: &v1::ExtendSandboxRequest,
+    now_ms: u64,
+) -> Result<Sandbox, UserError> {
+    check_runs(sandbox)?;
+    let settings = settings_of(view, sandbox).unwrap_or_default();
+    let wanted_ms = now_ms.saturating_add(request.ttl_ms);
+    let expires_at_ms = if request.never_shortens {
+        // Such a caller only wants to connect, which must be possible until the end.
+        wanted_ms.min(sandbox.created_at_ms.saturating_add(settings.max_ttl_ms)).max(sandbox.expires_at_ms)
+    } else {
+        check_life(request.ttl_ms, wanted_ms.saturating_sub(sandbox.created_at_ms), &settings)?;
+        wanted_ms
+    };
+    Ok(Sandbox { expires_at_ms, ..sandbox.clone() })
+}
+
+/// Those with which it began; those of the active revision once its own is no longer kept.
+pub(crate) fn settings_of(view: &View, sandbox: &Sandbox) -> Option<SandboxTemplate> {
+    let spec = view.spec(&sandbox.deployment, sandbox.revision).or_else(|| view.active_spec(&sandbox.deployment))?;
+    spec.services.get(&sandbox.template)?.sandbox.as_deref().cloned()
+}
+
+/// Writes the record, unless its key has changed since this view.
+pub(crate) fn put(transaction: &mut Transaction, view: &View, sandbox: Sandbox) {
+    transaction.check_unchanged::<Sandbox>(sandbox.key(), view.version::<Sandbox>(&sandbox.key())).put(sandbox);
+}
+
+/// Deletes it in the same way.
+pub(crate) fn delete(transaction: &mut Transaction, view: &View, sandbox: &Sandbox) {
+    transaction.check_unchanged::<Sandbox>(sandbox.key(), view.version::<Sandbox>(&sandbox.key()));
+    transaction.delete::<Sandbox>(sandbox.key());
+}
+
+/// The leader's deletion of the records that have expired, or have lost their deployment, their node or their creator.
+pub(crate) fn expire(view: &View, term: u64, now_ms: u64) -> Option<Transaction> {
+    let is_over = |sandbox: &&Sandbox| {
+        let has_expired = now_ms >= sandbox.expires_at_ms;
+        let is_orphan = view.get::<Deployment>(sandbox.deployment.as_str()).is_none()
+            || view.get::<Node>(&sandbox.node.to_string()).is_none();
+        let is_revoked = view.get::<Token>(&sandbox.creator).is_some_and(|token| token.revoked_at_ms.is_some());
+        has_expired || is_orphan || is_revoked
+    };
+    let mut transaction = Transaction::new(Actor::System);
+    for sandbox in view.list::<Sandbox>().filter(is_over).take(DELETIONS_AT_ONCE) {
+        delete(&mut transaction, view, sandbox);
+    }
+    if transaction.is_empty() {
+        return None;
+    }
+    transaction.check_term(term);
+    Some(transaction)
+}

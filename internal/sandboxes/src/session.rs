@@ -1,0 +1,192 @@
+//! Runs the sessions of `jaco sandbox exec` and `cp`. A copy is the sandbox's own `tar`, so it has the rights of the sandbox.
+
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{FutureExt, StreamExt};
+use jaco_agent::{Exit, Failure, Reply, Request, Selector, Start, Stream, TerminalSize, wire};
+use jaco_proto::v1;
+use jaco_proto::v1::exec_request::Message;
+use jaco_proto::v1::exec_response::Event;
+use jaco_proto::v1::exec_start::Action;
+use jaco_types::{ErrorCode, Requester, Sandbox, UserError};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::Sandboxes;
+use crate::agent::{Agent, AgentError, harmless};
+
+const START_LIMIT: Duration = Duration::from_secs(20);
+
+type Input = BoxStream<'static, v1::ExecRequest>;
+
+struct Session {
+    sandboxes: Sandboxes,
+    sandbox: Sandbox,
+    output: mpsc::Sender<Result<Event, UserError>>,
+}
+
+impl Sandboxes {
+    /// The command gets SIGHUP when the answers are dropped before its end.
+    pub async fn exec(
+        &self,
+        start: v1::ExecStart,
+        input: Input,
+        by: &Requester,
+    ) -> Result<BoxStream<'static, Result<v1::ExecResponse, UserError>>, UserError> {
+        if !start.user.is_empty() {
+            return Err(
+                UserError::new(ErrorCode::ValidationFailed, "a sandbox has only one user").with("field", "user")
+            );
+        }
+        let sandbox = self.find(&start.target, by).await?;
+        let agent = self.connect(&sandbox).await?;
+        let (output, mut events) = mpsc::channel(4);
+        let session = Session { sandboxes: self.clone(), sandbox, output };
+        let work = Box::pin(async move {
+            let ended = session.serve(agent, start, input).await;
+            drop(session.output.send(ended.map(Event::ExitCode)).await);
+        });
+        // The work is part of the stream, and so ends with it.
+        let work = work.into_stream().filter_map(|()| std::future::ready(None));
+        let events = stream::select(stream::poll_fn(move |context| events.poll_recv(context)), work);
+        Ok(events.map(|event| event.map(|event| v1::ExecResponse { event: Some(event) })).boxed())
+    }
+}
+
+impl Session {
+    async fn send(&self, event: Event) {
+        drop(self.output.send(Ok(event)).await);
+    }
+
+    /// Returns the exit code.
+    async fn serve(&self, mut agent: Agent, start: v1::ExecStart, input: Input) -> Result<i32, UserError> {
+        let tar = |arguments: [&str; 4], directory: &str| Start {
+            command: ["tar"].into_iter().chain(arguments).map(str::to_owned).collect(),
+            directory: directory.to_owned(),
+            has_input: arguments.contains(&"-x"),
+            hangs_up: true,
+            ..Start::default()
+        };
+        let copy = match &start.action {
+            None => return self.run(agent, command(start), input, None).await,
+            Some(Action::CopyFrom(path)) => {
+                let (directory, name) = split(path);
+                tar(["-c", "-f-", "--", name], directory)
+            }
+            Some(Action::CopyTo(path)) => {
+                let (directory, name) =
+                    if is_directory(&mut agent, path).await? { (path.as_str(), "") } else { split(path) };
+                self.send(Event::Stdout(name.into())).await;
+                // Without `-m` it would fail to set the time of a directory that is not the user's.
+                tar(["-x", "-f-", "-o", "-m"], directory)
+            }
+            Some(Action::Run(_) | Action::ForwardPort(_) | Action::Volume(_)) => {
+                return Err(UserError::new(ErrorCode::ValidationFailed, "a sandbox offers commands and copies only"));
+            }
+        };
+        let mut complaint = Vec::new();
+        if self.run(agent, copy, input, Some(&mut complaint)).await? == 0 {
+            return Ok(0);
+        }
+        let complaint = String::from_utf8_lossy(&complaint);
+        Err(UserError::new(ErrorCode::CopyFailed, harmless(complaint.lines().next().unwrap_or("tar has failed"))))
+    }
+
+    /// With a `complaint`, the beginning of standard error goes there.
+    async fn run(
+        &self,
+        mut agent: Agent,
+        start: Start,
+        input: Input,
+        mut complaint: Option<&mut Vec<u8>>,
+    ) -> Result<i32, UserError> {
+        let (has_terminal, has_input) = (start.terminal.is_some(), start.has_input);
+        let Reply::Started(pid) = in_time(agent.call(&Request::Start(start))).await? else {
+            return Err(AgentError::unexpected().into());
+        };
+        let print = async {
+            loop {
+                match (agent.reply().await?, &mut complaint) {
+                    (Reply::Output(Stream::Stderr, bytes), Some(kept)) if kept.len() < 1024 => kept.extend(bytes),
+                    (Reply::Output(Stream::Stderr, _), Some(_)) => {}
+                    (Reply::Output(Stream::Stderr, bytes), None) => self.send(Event::Stderr(bytes)).await,
+                    (Reply::Output(Stream::Stdout | Stream::Terminal, bytes), _) => {
+                        self.send(Event::Stdout(bytes)).await
+                    }
+                    (Reply::Ended(Exit::Code(code)), _) => return Ok(code),
+                    (Reply::Ended(Exit::Signal(signal)), _) => return Ok(signal.saturating_add(128)),
+                    (_unexpected, _) => return Err(AgentError::unexpected().into()),
+                }
+            }
+        };
+        tokio::select! {
+            ended = print => ended,
+            Err(error) = self.feed(pid, input, has_terminal), if has_input || has_terminal => Err(error),
+        }
+    }
+
+    /// Passes on the input, and new sizes of the terminal.
+    async fn feed(&self, pid: u32, mut input: Input, has_terminal: bool) -> Result<(), UserError> {
+        let (mut agent, process) = (self.sandboxes.connect(&self.sandbox).await?, Selector::Pid(pid));
+        while let Some(v1::ExecRequest { message }) = input.next().await {
+            let requests = match message {
+                Some(Message::Input(bytes)) => bytes
+                    .chunks(wire::PIECE_BYTES)
+                    .map(|piece| Request::Input(process.clone(), piece.to_vec()))
+                    .collect(),
+                Some(Message::Size(size)) => vec![Request::Resize(process.clone(), terminal_size(size))],
+                Some(Message::End(_)) => break,
+                Some(Message::Start(_)) | None => Vec::new(),
+            };
+            for request in requests {
+                // The command may have ended, or closed its input. Its output tells.
+                if agent.call(&request).await.is_err() {
+                    return Ok(());
+                }
+            }
+        }
+        if !has_terminal {
+            drop(agent.call(&Request::CloseInput(process)).await);
+        }
+        Ok(())
+    }
+}
+
+fn command(start: v1::ExecStart) -> Start {
+    let terminal = start.terminal.map(terminal_size);
+    let given = start.environment.iter().filter_map(|variable| variable.split_once('='));
+    let variables = terminal.map(|_| ("TERM", "xterm")).into_iter().chain(given);
+    Start {
+        variables: variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        command: start.command,
+        directory: start.working_dir,
+        terminal,
+        has_input: start.stdin,
+        hangs_up: true,
+        ..Start::default()
+    }
+}
+
+fn terminal_size(size: v1::TerminalSize) -> TerminalSize {
+    let short = |number: u32| u16::try_from(number).unwrap_or(u16::MAX);
+    TerminalSize { columns: short(size.columns), rows: short(size.rows) }
+}
+
+/// The directory and the name. The directory of a relative name is empty, which stands for the home.
+fn split(path: &str) -> (&str, &str) {
+    path.split_at(path.rfind('/').map_or(0, |slash| slash + 1))
+}
+
+async fn is_directory(agent: &mut Agent, path: &str) -> Result<bool, AgentError> {
+    match in_time(agent.call(&Request::Stat(path.to_owned()))).await {
+        Ok(Reply::Entry(entry)) => Ok(entry.is_directory()),
+        Ok(_unexpected) => Err(AgentError::unexpected()),
+        Err(AgentError::Failed(Failure::Missing(_))) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+async fn in_time(call: impl Future<Output = Result<Reply, AgentError>>) -> Result<Reply, AgentError> {
+    timeout(START_LIMIT, call).await.map_err(std::io::Error::from)?
+}
