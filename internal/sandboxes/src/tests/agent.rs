@@ -1,0 +1,145 @@
+//! The real agent, and the daemon's side of one that lies.
+
+use std::time::Duration;
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use jaco_agent::{Change, Exit, Failure, Reply, Request, Selector, Start, Watch, wire};
+use jaco_proto::v1;
+use jaco_proto::v1::exec_response::Event;
+use jaco_testkit::eventually;
+use jaco_types::{ErrorCode, SandboxTemplate};
+use tokio::io::AsyncWriteExt;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::rig::{Rig, owner};
+use crate::{Agent, AgentError};
+
+async fn sandbox() -> (Rig, String) {
+    let rig = Rig::new(SandboxTemplate { pool: 0, ..SandboxTemplate::default() });
+    let id = rig.create("ann").await.unwrap();
+    (rig, id)
+}
+
+fn shell(script: &str) -> Start {
+    Start { command: ["sh", "-c", script].map(str::to_owned).into(), ..Start::default() }
+}
+
+async fn run(rig: &Rig, id: &str, start: Start) -> (String, Exit) {
+    let (mut agent, mut printed) = (rig.agent(id).await.unwrap(), Vec::new());
+    agent.call(&Request::Start(start)).await.unwrap();
+    loop {
+        match tokio::time::timeout(Duration::from_secs(20), agent.reply()).await.unwrap().unwrap() {
+            Reply::Output(_, bytes) => printed.extend(bytes),
+            Reply::Ended(exit) => return (String::from_utf8(printed).unwrap(), exit),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+fn failure(result: Result<Reply, AgentError>) -> Failure {
+    match result {
+        Err(AgentError::Failed(failure)) => failure,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[tokio::test]
+async fn a_command_ends_with_all_its_output_while_its_child_goes_on() {
+    let (rig, id) = sandbox().await;
+    let script =
+        "(until [ -e go ] || [ ! -d $HOME ]; do sleep 0.05; done; echo unread; touch lived) & seq 100000; exit 3";
+    let (printed, exit) = run(&rig, &id, shell(script)).await;
+    assert_eq!((printed.lines().count(), exit), (100_000, Exit::Code(3)));
+    let home = rig.machine.containers()[&id].home.path().to_owned();
+    std::fs::write(home.join("go"), "").unwrap();
+    eventually("the child has printed and lived", async || home.join("lived").exists()).await;
+    assert_eq!(run(&rig, &id, Start { time_limit_ms: Some(1), ..shell("exec sleep 60") }).await.1, Exit::Signal(9));
+}
+
+#[tokio::test]
+async fn a_start_that_fails_is_an_error_and_leaves_the_agent_whole() {
+    let (rig, id) = sandbox().await;
+    let mut agent = rig.agent(&id).await.unwrap();
+    for _ in 0..50 {
+        let missing = Start { command: vec!["no-such-program".into()], ..Start::default() };
+        assert_eq!(
+            failure(agent.call(&Request::Start(missing)).await).text(),
+            "the image has no program no-such-program"
+        );
+    }
+    assert!(matches!(failure(agent.call(&Request::Signal(Selector::Pid(1), 9)).await), Failure::Missing(_)));
+    assert_eq!(run(&rig, &id, shell("echo alive")).await.0, "alive\n");
+}
+
+#[tokio::test]
+async fn a_session_passes_input_on_and_its_end_hangs_the_command_up() {
+    let (rig, id) = sandbox().await;
+    let start = |script: &str| v1::ExecStart {
+        target: id.clone(),
+        command: shell(script).command,
+        stdin: true,
+        ..Default::default()
+    };
+    let input = v1::ExecRequest { message: Some(v1::exec_request::Message::Input(vec![b'x'; 1 << 20])) };
+    let answers = rig.sandboxes.exec(start("wc -c"), stream::iter([input]).boxed(), &owner("ann")).await.unwrap();
+    let events: Vec<_> = answers.map_ok(|answer| answer.event.unwrap()).try_collect().await.unwrap();
+    assert_eq!(events, [Event::Stdout(b"1048576\n".into()), Event::ExitCode(0)]);
+
+    let mut answers =
+        rig.sandboxes.exec(start("echo up; sleep 60"), stream::pending().boxed(), &owner("ann")).await.unwrap();
+    answers.next().await.unwrap().unwrap();
+    drop(answers);
+    eventually("no command runs", async || {
+        rig.agent(&id).await.unwrap().call(&Request::ListProcesses).await.unwrap() == Reply::Done
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn half_a_file_does_not_stay_and_a_watch_sees_all_before_the_question() {
+    let (rig, id) = sandbox().await;
+    let (mut watcher, mut writer) = (rig.agent(&id).await.unwrap(), rig.agent(&id).await.unwrap());
+    let Ok(Reply::Watching(watch)) =
+        watcher.call(&Request::Watch(Watch { is_recursive: true, ..Watch::default() })).await
+    else {
+        panic!()
+    };
+    writer.call(&Request::Write("a/b/../half".into(), [].into())).await.unwrap();
+    let mut changes = vec![watcher.call(&Request::Changes(watch, 0)).await.unwrap()];
+    while changes.last() != Some(&Reply::Done) {
+        changes.push(watcher.reply().await.unwrap());
+    }
+    assert!(changes.contains(&Reply::Changed(Change::Created, "a/half".into(), None)), "{changes:?}");
+
+    writer.send(&Request::Data(b"half".into())).await.unwrap();
+    drop(writer);
+    eventually("the file is gone", async || watcher.call(&Request::Stat("a/half".into())).await.is_err()).await;
+    assert!(matches!(failure(watcher.call(&Request::Read("/dev/zero".into())).await), Failure::Invalid(_)));
+}
+
+#[tokio::test]
+async fn a_sandbox_has_a_limited_number_of_connections() {
+    let (rig, id) = sandbox().await;
+    let mut open = futures_util::future::try_join_all((0..128).map(|_| rig.agent(&id))).await.unwrap();
+    assert_eq!(rig.agent(&id).await.unwrap_err().code, ErrorCode::RequestTooLarge);
+    open.pop();
+    rig.agent(&id).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_agent_that_lies_gets_no_memory_and_no_terminal() {
+    let reply_to = async |bytes: &[u8]| {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut agent = Agent::new(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap(), None);
+        let (mut liar, _) = listener.accept().await.unwrap();
+        liar.write_all(bytes).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(20), agent.reply()).await.unwrap()
+    };
+    // A frame of 4 GiB; one whose list claims as many items; an unknown message; an empty frame.
+    for bytes in [&[255; 4][..], &[0, 0, 0, 9, 6, 0, 0, 0, 1, 255, 255, 255, 255], &[0, 0, 0, 1, 99], &[0; 4]] {
+        assert!(matches!(reply_to(bytes).await, Err(AgentError::Broken(_))), "{bytes:?}");
+    }
+    let loud = wire::encode(&Reply::Failed(Failure::Other("\x1b[2J\n".repeat(10_000)))).unwrap();
+    let text = failure(reply_to(&loud).await).text().to_owned();
+    assert!(text.len() == 500 && !text.contains(char::is_control), "{text:?}");
+}

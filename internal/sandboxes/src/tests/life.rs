@@ -1,0 +1,187 @@
+//! The records and the containers of sandboxes, from the pool to their end.
+
+use std::time::Duration;
+
+use jaco_proto::v1;
+use jaco_state::{Clock, Leadership, ProposeError, Store};
+use jaco_testkit::{eventually, ready_node};
+use jaco_types::{Deployment, Egress, ErrorCode, NodeId, Requester, SandboxTemplate, Stored};
+
+use super::rig::{Rig, owner};
+use crate::failing_templates;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn with_pool(pool: u32) -> SandboxTemplate {
+    SandboxTemplate { pool, ..SandboxTemplate::default() }
+}
+
+#[tokio::test]
+async fn twenty_creations_at_once_give_three_and_start_three_containers() {
+    let rig = Rig::new(with_pool(0));
+    let results = futures_util::future::join_all((0..20).map(|_| rig.create("ann"))).await;
+    let refusals = Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()));
+    assert!(refusals.iter().all(|error| error.details["unit"] == "sandboxes"), "{refusals:?}");
+    assert_eq!((refusals.len(), *rig.machine.starts.lock().unwrap()), (17, 3));
+    let users = std::collections::BTreeSet::from_iter(rig.machine.containers().values().map(|one| one.order.user));
+    assert_eq!((users.len(), rig.store.view().audit().count()), (3, 0));
+
+    rig.create("ben").await.unwrap();
+    rig.sandboxes.stop(results.iter().flatten().next().unwrap(), &owner("ann")).await.unwrap();
+    rig.create("ann").await.unwrap();
+    assert_eq!(rig.create("ann").await.unwrap_err().code, ErrorCode::RequestTooLarge);
+}
+
+#[tokio::test]
+async fn a_used_container_never_returns_to_the_pool_even_after_a_restart() {
+    let mut rig = Rig::new(with_pool(1));
+    let warm = rig.until_held(1).await.remove(0);
+    assert_eq!(rig.create("ann").await.unwrap(), warm);
+    let second = rig.until_held(2).await.into_iter().find(|id| *id != warm).unwrap();
+
+    // It has got an owner's variables, and then no record.
+    rig.store.fail_next(ProposeError::NoLeader);
+    assert_eq!(rig.create("ben").await.unwrap_err().code, ErrorCode::NoLeader);
+    let before_restart = rig.until_held(3).await;
+    assert!(before_restart.contains(&second));
+    rig.restart();
+    rig.until_held(4).await;
+    assert!(!before_restart.contains(&rig.create("ben").await.unwrap()));
+
+    rig.store.clock.advance(Duration::from_secs(61));
+    rig.until_gone(&second).await;
+    rig.agent(&warm).await.unwrap();
+    rig.sandboxes.remove(&warm, &owner("ann")).await.unwrap();
+    rig.until_gone(&warm).await;
+}
+
+#[tokio::test]
+async fn a_leftover_without_a_record_goes_soon_after_the_view_is_confirmed() {
+    let mut rig = Rig::new(with_pool(0));
+    let id = rig.create("ann").await.unwrap();
+    let key = rig.sandboxes.find(&id, &owner("ann")).await.unwrap().key();
+    // No loop of the first daemon runs between these two lines.
+    rig.store.write(|transaction| _ = transaction.delete::<jaco_types::Sandbox>(&key)).unwrap();
+    rig.restart();
+    let began = rig.store.clock.monotonic();
+    eventually("it is removed", async || {
+        rig.store.clock.advance(Duration::from_millis(50));
+        !rig.machine.containers().contains_key(&id)
+    })
+    .await;
+    assert!(rig.store.clock.monotonic() - began < Duration::from_secs(30));
+}
+
+#[tokio::test]
+async fn a_container_that_has_got_the_address_of_another_gets_none_of_its_requests() {
+    let mut rig = Rig::new(with_pool(0));
+    let (first, second) = (rig.create("ann").await.unwrap(), rig.create("ben").await.unwrap());
+    let address = rig.machine.containers()[&second].found.address;
+    rig.machine.containers().get_mut(&first).unwrap().found.address = address;
+    rig.restart();
+    eventually("the containers are listed", async || rig.agent(&second).await.is_ok()).await;
+    assert!(rig.agent(&first).await.unwrap_err().message.contains("does not answer"));
+}
+
+#[tokio::test]
+async fn creations_whose_callers_leave_count_for_their_owner() {
+    let rig = Rig::new(with_pool(0));
+    for _ in 0..20 {
+        assert!(futures_util::FutureExt::now_or_never(rig.create("ann")).is_none());
+    }
+    assert_eq!(rig.create("ann").await.unwrap_err().code, ErrorCode::RequestTooLarge);
+    assert_eq!(*rig.machine.starts.lock().unwrap(), 3);
+}
+
+#[tokio::test]
+async fn the_node_ends_a_sandbox_on_time_without_a_leader_and_the_leader_deletes_its_record() {
+    let rig = Rig::new(with_pool(0));
+    let (short, long) = (rig.create("ann").await.unwrap(), rig.create("ann").await.unwrap());
+    let extend = async |ttl: Duration, never_shortens| {
+        let request = v1::ExtendSandboxRequest { id: long.clone(), ttl_ms: ttl.as_millis() as u64, never_shortens };
+        rig.sandboxes.extend(&request, &owner("ann")).await.map(|one| one.expires_at_ms - one.created_at_ms)
+    };
+    assert_eq!(extend(2 * HOUR, false).await, Ok(7_200_000));
+    assert_eq!(extend(HOUR, true).await, Ok(7_200_000));
+    assert_eq!(extend(25 * HOUR, false).await.unwrap_err().code, ErrorCode::ValidationFailed);
+
+    rig.store.set_leadership(Leadership::Follower { leader: None });
+    rig.store.clock.advance(HOUR);
+    rig.until_gone(&short).await;
+    assert!(rig.has_record(&short) && rig.machine.containers().contains_key(&long));
+    rig.store.set_leadership(Leadership::Leader { term: rig.store.view().term() });
+    eventually("the record is deleted", async || !rig.has_record(&short)).await;
+
+    rig.store.write(|transaction| _ = transaction.delete::<Deployment>("boxes")).unwrap();
+    rig.until_gone(&long).await;
+}
+
+#[tokio::test]
+async fn a_container_that_ends_is_reported_and_not_started_again() {
+    let rig = Rig::new(with_pool(0));
+    let id = rig.create("ann").await.unwrap();
+    rig.machine.crash(&id);
+    eventually("it has stopped", async || {
+        rig.agent(&id).await.is_err_and(|error| error.message.contains("container has ended"))
+    })
+    .await;
+    rig.until_held(0).await;
+    assert_eq!(*rig.machine.starts.lock().unwrap(), 1);
+}
+
+#[tokio::test]
+async fn the_pool_follows_its_template_and_gives_none_of_another_egress() {
+    let rig = Rig::new(with_pool(2));
+    let first = rig.until_held(2).await;
+    let offline = v1::CreateSandboxRequest { is_offline: true, ..Default::default() };
+    let id = rig.sandboxes.create(offline, &owner("ann")).await.unwrap().id;
+    assert_eq!(rig.machine.containers()[&id].order.template.settings.egress, Egress::default());
+
+    rig.apply(with_pool(1));
+    assert!(rig.until_held(2).await.iter().all(|held| first.contains(held) || *held == id));
+    rig.apply(SandboxTemplate { processes: 99, ..with_pool(1) });
+    for old in &first {
+        rig.until_gone(old).await;
+    }
+    assert!(rig.until_held(2).await.contains(&id));
+}
+
+#[tokio::test]
+async fn a_template_that_no_node_can_start_is_refused_with_each_reason_and_is_a_problem() {
+    let rig = Rig::new(with_pool(0));
+    *rig.machine.refusal.lock().unwrap() = Some("its engine has no runtime runsc");
+    rig.apply(SandboxTemplate { runtime: Some("runsc".into()), ..with_pool(1) });
+    eventually("it has failed", async || !rig.sandboxes.failures().is_empty()).await;
+    let vitals = [(NodeId(1), v1::Vitals { failing_templates: rig.sandboxes.failures(), ..Default::default() })].into();
+    assert_eq!(failing_templates(&rig.store.view(), &vitals)[0].1, "a: its engine has no runtime runsc");
+
+    rig.store.write(|transaction| ready_node(2, "b").put_into(transaction)).unwrap();
+    assert_eq!(failing_templates(&rig.store.view(), &vitals), []);
+    let message = rig.create("ann").await.unwrap_err().message;
+    assert!(message.ends_with("a: its engine has no runtime runsc; b: it does not answer"), "{message}");
+    assert_eq!(*rig.machine.starts.lock().unwrap(), 0);
+}
+
+#[tokio::test]
+async fn an_owner_reaches_only_its_own_and_no_secret_is_stored_in_clear() {
+    let rig = Rig::new(with_pool(0));
+    let variables = Some(v1::SandboxVariables { values: [("KEY".into(), "hunter2".into())].into() });
+    let request = v1::CreateSandboxRequest { variables, owner: "ann".into(), is_private: true, ..Default::default() };
+    assert_eq!(
+        rig.sandboxes.create(request.clone(), &owner("ben")).await.unwrap_err().code,
+        ErrorCode::PermissionDenied
+    );
+    let created = rig.sandboxes.create(request, &Requester::local()).await.unwrap();
+
+    let listed = |by: &str| rig.sandboxes.list(&Default::default(), &owner(by)).sandboxes;
+    assert_eq!((listed("ann")[0].tokens.clone(), listed("ben").len()), (None, 0));
+    assert_eq!(rig.sandboxes.get(&created.id, &owner("ann")).await.unwrap(), created);
+    assert_eq!(rig.sandboxes.remove(&created.id, &owner("ben")).await.unwrap_err().code, ErrorCode::SandboxNotFound);
+    let stored =
+        String::from_iter(rig.store.view().records().map(|record| String::from_utf8_lossy(&record.body).into_owned()));
+    let tokens = created.tokens.unwrap();
+    assert!(
+        stored.contains(&created.id)
+            && !["hunter2", &tokens.access, &tokens.url].iter().any(|secret| stored.contains(secret))
+    );
+}
