@@ -41,6 +41,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             }],
             is_starting: false,
             may_sleep: false,
+            is_gateway: false,
         }],
         ..Table::default()
     });

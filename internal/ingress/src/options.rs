@@ -30,6 +30,8 @@ pub struct Options {
     pub failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
     /// Gets the requests for the dashboard. They are refused while it is full.
     pub dashboard: Option<tokio::sync::mpsc::Sender<DashboardRequest>>,
+    /// Where the daemon answers the requests for sandboxes.
+    pub gateway: Option<std::net::SocketAddr>,
     /// Opens the secrets in the store; `None` while the node belongs to no cluster.
     pub unseal: Option<Arc<dyn Unseal>>,
     /// Seals the secrets in `cache_file`; `None`: they are not cached.
@@ -59,6 +61,7 @@ impl Options {
             access_log: None,
             failed_requests: None,
             dashboard: None,
+            gateway: None,
             unseal: None,
             cache_key: None,
             workers: 2,

@@ -112,6 +112,7 @@ impl Ingress {
         shared.trusted_proxies = options.trusted_proxies;
         shared.failed_requests = options.failed_requests;
         shared.dashboard = options.dashboard;
+        shared.gateway = options.gateway;
         shared.access_log = options.access_log.map(AccessLog::start).transpose().map_err(StartError::AccessLog)?;
         if let Some((_, socket)) = sockets.iter().find(|(scheme, _)| *scheme == Scheme::Https) {
             shared.https_port = socket.local_addr().map_err(|error| StartError::Listen(Scheme::Https, error))?.port();

@@ -49,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) access_log: Option<AccessLog>,
     pub(crate) failed_requests: Option<tokio::sync::mpsc::Sender<FailedRequest>>,
     pub(crate) dashboard: Option<tokio::sync::mpsc::Sender<DashboardRequest>>,
+    pub(crate) gateway: Option<std::net::SocketAddr>,
     pub(crate) https_port: u16,
     pub(crate) trusted_proxies: Vec<IpNet>,
     tickets: Arc<SessionTickets>,
@@ -108,6 +109,7 @@ impl Shared {
             access_log: None,
             failed_requests: None,
             dashboard: None,
+            gateway: None,
             https_port: HTTPS_PORT,
             trusted_proxies: Vec::new(),
             tickets: Arc::new(SessionTickets::new(SystemWallClock)),
@@ -152,8 +154,8 @@ impl Shared {
             return false;
         }
         let hold_until_ms = self.clock.now_ms() + self.limits.hold_for.as_millis() as u64;
-        let live =
-            state.registry.compile(table, &Setup { workers: self.workers, tickets: &self.tickets, hold_until_ms });
+        let setup = Setup { workers: self.workers, tickets: &self.tickets, hold_until_ms };
+        let live = state.registry.compile(&table.with_gateway(self.gateway), &setup);
         state.current = Some(table.clone());
         self.table.store(Arc::new(live));
         self.notify();

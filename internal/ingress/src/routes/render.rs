@@ -75,6 +75,7 @@ pub fn render(view: &View, own: NodeId) -> Table {
                 port,
                 protocol,
                 may_sleep,
+                is_gateway: view.active_spec(key.0).is_some_and(|spec| spec.is_sandbox_template(key.1)),
                 is_starting: (may_sleep || starting.contains(&key)) && !candidates.contains_key(&key),
                 endpoints: endpoints.unwrap_or_default(),
             });

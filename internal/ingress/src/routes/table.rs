@@ -2,6 +2,7 @@
 //!
 //! The cache file holds the table in this form.
 
+use std::borrow::Cow;
 use std::net::SocketAddr;
 
 use jaco_types::{DeploymentName, NodeId, Protocol, RouteOptions, RouteTls, ServiceName};
@@ -30,6 +31,21 @@ pub struct Table {
     /// Keys and passwords. The cache has them sealed.
     #[serde(skip)]
     pub secrets: TableSecrets,
+}
+
+impl Table {
+    /// This table with the gateway of sandboxes as the endpoint of their backends.
+    pub(crate) fn with_gateway(&self, gateway: Option<SocketAddr>) -> Cow<'_, Table> {
+        let Some(address) = gateway.filter(|_| self.backends.iter().any(|backend| backend.is_gateway)) else {
+            return Cow::Borrowed(self);
+        };
+        let mut table = self.clone();
+        for backend in table.backends.iter_mut().filter(|backend| backend.is_gateway) {
+            backend.endpoints =
+                vec![Endpoint { address, container: "gateway".to_owned(), remote: None, protocol: None }];
+        }
+        Cow::Owned(table)
+    }
 }
 
 /// One HTTP route.
@@ -84,6 +100,9 @@ pub struct Backend {
     /// Whether the service scales to zero, and a request wakes it.
     #[serde(default)]
     pub may_sleep: bool,
+    /// Whether it stands for sandboxes. Its one endpoint is then the gateway of this daemon, whose address is not cached.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_gateway: bool,
 }
 
 /// How the ingress speaks to an upstream.

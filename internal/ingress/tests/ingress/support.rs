@@ -146,6 +146,7 @@ pub(crate) fn backend(endpoints: &[SocketAddr]) -> Backend {
             .collect(),
         is_starting: false,
         may_sleep: false,
+        is_gateway: false,
     }
 }
 

@@ -1,0 +1,114 @@
+//! Answers E2B's calls that create, list and end sandboxes, as a client of the gRPC API.
+
+mod listing;
+mod options;
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use jaco_client::{Client, Deadline, Endpoint};
+use jaco_proto::v1;
+use jaco_types::DeploymentName;
+use serde_json::{Map, Value, json};
+
+use crate::address::text;
+use crate::answer::{self, Body, JSON, Refusal};
+use crate::{Api, tokens};
+
+/// The version of E2B's agent whose features this gateway has. The SDKs decide by it what they may ask for.
+const ENVD_VERSION: &str = "0.6.4";
+const MOST_REQUEST_BYTES: usize = 256 * 1024;
+const CALL_LIMIT: Duration = Duration::from_secs(30);
+
+pub(crate) async fn answer(
+    api: &Api,
+    deployment: &DeploymentName,
+    request: Request<Incoming>,
+) -> Result<Response<Body>, Refusal> {
+    let query = tokens::query(&request);
+    let (head, body) = request.into_parts();
+    let (client, deadline) = (client(api, &head.headers).await?, Deadline::after(CALL_LIMIT));
+    let fields = async || {
+        let text = answer::read_whole(body, MOST_REQUEST_BYTES).await?;
+        if text.is_empty() { Ok(Map::new()) } else { serde_json::from_slice(&text).map_err(Refusal::invalid) }
+    };
+    let path = head.uri.path();
+    let parts = Vec::from_iter(path.strip_prefix("/v2").unwrap_or(path).split('/').filter(|part| !part.is_empty()));
+    let about = |id: &str| v1::SandboxRequest { id: id.to_owned() };
+    match (&head.method, parts.as_slice()) {
+        (&Method::POST, ["sandboxes"]) => {
+            let request =
+                v1::CreateSandboxRequest { deployment: deployment.to_string(), ..options::create(fields().await?)? };
+            let created = client.sandbox_create(request, deadline).await?;
+            Ok(answer::whole(StatusCode::CREATED, JSON, describe(&created).to_string()))
+        }
+        (&Method::GET, ["sandboxes"]) => {
+            let request = v1::ListSandboxesRequest { deployment: deployment.to_string(), owner: String::new() };
+            let (page, next) = listing::page(client.sandbox_list(request, deadline).await?.sandboxes, &query)?;
+            let mut answer = answer::json(&page.iter().map(describe).collect());
+            if let Some(next) = next.and_then(|next| HeaderValue::try_from(next).ok()) {
+                answer.headers_mut().insert("x-next-token", next);
+            }
+            Ok(answer)
+        }
+        (&Method::GET, ["sandboxes", id]) if *id != "metrics" => {
+            let found = client.sandbox_get(about(id), deadline).await?;
+            if found.state() == v1::sandbox::State::Stopped {
+                return Err(Refusal::new(StatusCode::NOT_FOUND, format!("the sandbox has stopped: {}", found.reason)));
+            }
+            Ok(answer::json(&describe(&found)))
+        }
+        (&Method::DELETE, ["sandboxes", id]) => {
+            client.sandbox_remove(about(id), deadline).await?;
+            Ok(answer::empty(StatusCode::NO_CONTENT))
+        }
+        (&Method::POST, ["sandboxes", id, call @ ("timeout" | "connect")]) => {
+            let is_connect = *call == "connect";
+            let ttl_ms = options::timeout(fields().await?)?.unwrap_or(0);
+            let request = v1::ExtendSandboxRequest { id: (*id).to_owned(), ttl_ms, never_shortens: is_connect };
+            let extended = client.sandbox_extend(request, deadline).await?;
+            Ok(if is_connect { answer::json(&describe(&extended)) } else { answer::empty(StatusCode::NO_CONTENT) })
+        }
+        (method, _) => Err(Refusal::not_offered(method, path)),
+    }
+}
+
+async fn client(api: &Api, headers: &HeaderMap) -> Result<Client, Refusal> {
+    // Some SDKs take only keys with this prefix.
+    let key = text(headers, "x-api-key").map(|key| key.strip_prefix("e2b_").unwrap_or(key));
+    let authorization = key.and_then(|key| HeaderValue::try_from(format!("Bearer {key}")).ok());
+    let missing = "X-API-Key is missing: set E2B_API_KEY to `e2b_` and a token of `jaco token issue --role sandbox`";
+    let authorization = authorization.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, missing))?;
+    // The ingress sets this field.
+    let address = text(headers, "x-real-ip").and_then(|address| address.parse().ok());
+    let services = api(authorization, address.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+    Ok(Client::connect(Endpoint::InProcess(services)).await?)
+}
+
+fn describe(sandbox: &v1::Sandbox) -> Value {
+    let limits = sandbox.limits.unwrap_or_default();
+    let mut described = json!({
+        "sandboxID": sandbox.id,
+        "templateID": sandbox.template,
+        "alias": sandbox.template,
+        "clientID": sandbox.host,
+        "domain": sandbox.domain,
+        "envdVersion": ENVD_VERSION,
+        "state": "running",
+        "startedAt": jaco_text::timestamp(sandbox.created_at_ms),
+        "endAt": jaco_text::timestamp(sandbox.expires_at_ms),
+        "cpuCount": limits.nano_cpus.div_ceil(1_000_000_000),
+        "memoryMB": limits.memory_bytes >> 20,
+        "diskSizeMB": limits.home_bytes >> 20,
+        "metadata": sandbox.metadata,
+        "pausedRetentionSeconds": null,
+        "expiresAt": null,
+    });
+    if let Some((tokens, fields)) = sandbox.tokens.as_ref().zip(described.as_object_mut()) {
+        fields.insert("envdAccessToken".to_owned(), tokens.access.clone().into());
+        fields.insert("trafficAccessToken".to_owned(), json!(Some(&tokens.url).filter(|_| sandbox.is_private)));
+    }
+    described
+}

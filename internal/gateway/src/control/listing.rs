@@ -1,0 +1,50 @@
+//! Filters a list of sandboxes by the parameters of E2B's call, and cuts it into pages. Pure.
+
+use std::collections::BTreeMap;
+
+use jaco_proto::v1;
+use percent_encoding::percent_decode_str;
+
+use super::options::unknown;
+use crate::answer::Refusal;
+
+const MOST_IN_PAGE: usize = 100;
+
+/// `sandboxes` has the newest first. Returns the page, and the token of the next.
+pub(super) fn page(
+    mut sandboxes: Vec<v1::Sandbox>,
+    query: &BTreeMap<String, String>,
+) -> Result<(Vec<v1::Sandbox>, Option<String>), Refusal> {
+    // It sorts as the list does, and holds also when that sandbox is gone.
+    let token = |sandbox: &v1::Sandbox| format!("{:020}{}", sandbox.created_at_ms, sandbox.id);
+    let is_ascending = query.get("order").is_some_and(|order| order == "asc");
+    let mut limit = MOST_IN_PAGE;
+    sandboxes.retain(|sandbox| sandbox.state() != v1::sandbox::State::Stopped);
+    for (name, value) in query {
+        let wrong = || Refusal::invalid(format!("`{name}` has a wrong value"));
+        match name.as_str() {
+            "limit" => limit = value.parse::<usize>().map_err(|_| wrong())?.clamp(1, MOST_IN_PAGE),
+            "order" if is_ascending => sandboxes.reverse(),
+            "order" => {}
+            "nextToken" if is_ascending => sandboxes.retain(|sandbox| token(sandbox) >= *value),
+            "nextToken" => sandboxes.retain(|sandbox| token(sandbox) <= *value),
+            "template" => sandboxes.retain(|sandbox| sandbox.template == *value),
+            "state" => sandboxes.retain(|_| value.split(',').any(|state| state == "running")),
+            "startedAfter" => {
+                let after_ms = value.parse::<jiff::Timestamp>().map_err(|_| wrong())?.as_millisecond();
+                sandboxes.retain(|sandbox| sandbox.created_at_ms.cast_signed() >= after_ms);
+            }
+            "metadata" => {
+                // The clients encode each name and value once more.
+                let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+                for (key, wanted) in form_urlencoded::parse(value.as_bytes()) {
+                    sandboxes.retain(|sandbox| sandbox.metadata.get(&decoded(&key)) == Some(&decoded(&wanted)));
+                }
+            }
+            _ => return Err(unknown(name)),
+        }
+    }
+    let next = sandboxes.get(limit).map(token);
+    sandboxes.truncate(limit);
+    Ok((sandboxes, next))
+}

@@ -1,0 +1,88 @@
+//! Checks the tokens of a sandbox, and the user that a request names. Pure.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use http::{HeaderMap, Method, Request, StatusCode};
+use sha2::{Digest, Sha256};
+
+use crate::address::text;
+use crate::answer::Refusal;
+
+/// The time of a comparison of hashes tells nothing about the secret.
+pub(crate) fn is_same(given: &str, secret: &str) -> bool {
+    Sha256::digest(given) == Sha256::digest(secret)
+}
+
+pub(crate) fn query<B>(request: &Request<B>) -> BTreeMap<String, String> {
+    form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()).into_owned().collect()
+}
+
+fn unauthorised(text: &str) -> Refusal {
+    Refusal::new(StatusCode::UNAUTHORIZED, text)
+}
+
+pub(crate) fn check_access(headers: &HeaderMap, token: &str) -> Result<(), Refusal> {
+    if !text(headers, "x-access-token").is_some_and(|given| is_same(given, token)) {
+        return Err(unauthorised("the access token of the sandbox is missing in X-Access-Token, or wrong"));
+    }
+    let login = text(headers, "authorization").and_then(|value| STANDARD.decode(value.strip_prefix("Basic ")?).ok());
+    check_user(String::from_utf8_lossy(&login.unwrap_or_default()).trim_end_matches(':'))
+}
+
+fn check_user(name: &str) -> Result<(), Refusal> {
+    if name.is_empty() || name == "user" {
+        return Ok(());
+    }
+    let text = "a sandbox has only the user `user`, and no root; install what it needs in the image of its template";
+    Err(Refusal::new(StatusCode::FORBIDDEN, text))
+}
+
+/// A request for `/files` has the access token, or a signature for its path and its direction.
+pub(crate) fn check_file_request<B>(request: &Request<B>, token: &str, now_ms: u64) -> Result<(), Refusal> {
+    let query = query(request);
+    let value = |name: &str| query.get(name).map_or("", String::as_str);
+    let Some(signature) = query.get("signature") else {
+        return check_access(request.headers(), token).and_then(|()| check_user(value("username")));
+    };
+    let operation = if request.method() == Method::POST { "write" } else { "read" };
+    let expiry = query.get("signature_expiration");
+    let signed = [value("path"), operation, value("username"), token].into_iter().chain(expiry.map(String::as_str));
+    let digest = Sha256::digest(Vec::from_iter(signed).join(":"));
+    if !is_same(signature, &format!("v1_{}", STANDARD_NO_PAD.encode(digest))) {
+        return Err(unauthorised("invalid signature"));
+    }
+    if expiry.is_some_and(|seconds| !seconds.parse::<u64>().is_ok_and(|seconds| seconds >= now_ms / 1000)) {
+        return Err(unauthorised("signature is already expired"));
+    }
+    check_user(value("username"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_opens_one_path_in_one_direction_until_its_time() {
+        let signature = STANDARD_NO_PAD.encode(Sha256::digest("a.txt:read::secret:100"));
+        let check = |method: &str, fields: &str, now_ms| {
+            let signature = String::from_iter(form_urlencoded::byte_serialize(signature.as_bytes()));
+            let request = Request::builder().method(method).uri(format!("/files?signature=v1_{signature}&{fields}"));
+            check_file_request(&request.body(()).unwrap(), "secret", now_ms).map_err(|refusal| refusal.message)
+        };
+        assert_eq!(check("GET", "path=a.txt&signature_expiration=100", 100_000), Ok(()));
+        assert_eq!(
+            check("GET", "path=a.txt&signature_expiration=100", 101_000).unwrap_err(),
+            "signature is already expired"
+        );
+        for (method, fields) in [
+            ("POST", "path=a.txt&signature_expiration=100"),
+            ("GET", "path=b.txt&signature_expiration=100"),
+            ("GET", "path=a.txt&signature_expiration=999"),
+            ("GET", "path=a.txt"),
+        ] {
+            assert_eq!(check(method, fields, 0).unwrap_err(), "invalid signature", "{method} {fields}");
+        }
+    }
+}
