@@ -119,6 +119,8 @@ struct Built {
     /// Absent until the node belongs to a cluster.
     backups: Option<jaco_repository::Backups>,
     alerts: Option<jaco_alerts::Alerts>,
+    sandboxes: Option<jaco_sandboxes::Sandboxes>,
+    gateway: Arc<std::net::TcpListener>,
     volumes: jaco_volumes::Volumes,
     discovery: Arc<Discovery>,
     ingress: Arc<Ingress>,
@@ -266,6 +268,9 @@ impl Built {
         if let Some(cluster) = &self.cluster {
             self.spawn_api_tls(cluster);
             crate::dashboard_site::spawn(&self.supervisor, &self.api, &self.dashboard_requests);
+        }
+        if let Some(sandboxes) = &self.sandboxes {
+            crate::sandboxes::spawn_gateway(&self.supervisor, sandboxes, &self.api, &self.gateway);
         }
         self.ready.store(true, Ordering::Release);
         sockets::notify(&[NotifyState::Ready, NotifyState::Status("serving")]);

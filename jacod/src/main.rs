@@ -34,6 +34,7 @@ mod restore;
 mod restore_repository;
 mod route_answers;
 mod runtime;
+mod sandboxes;
 mod self_check;
 mod sessions;
 mod shutdown;

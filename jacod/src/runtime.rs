@@ -18,7 +18,7 @@ use crate::traffic::ClusterTraffic;
 pub(crate) struct OnDisk {
     pub(crate) files: jaco_runtime::FileOptions,
     pub(crate) images: jaco_runtime::ImageOptions,
-    pub(crate) logs: jaco_logs::Logs,
+    pub(crate) logs: Arc<OwnLogs>,
 }
 
 /// Builds the runtime over the engine that the configuration names.
@@ -42,7 +42,7 @@ pub(crate) fn build(
     options.default_monitor = config.default_monitor;
     options.files = files;
     options.images = images;
-    options.logs = Arc::new(OwnLogs(logs));
+    options.logs = logs;
     options.machine = machine_counters;
     Runtime::new(options)
 }

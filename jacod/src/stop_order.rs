@@ -22,6 +22,8 @@ pub(crate) const BACKUPS: &str = "backups";
 pub(crate) const DEMAND: &str = "demand";
 pub(crate) const FAILED_REQUESTS: &str = "failed-requests";
 pub(crate) const FREED_MEMORY: &str = "freed-memory";
+pub(crate) const SANDBOXES: &str = "sandboxes";
+pub(crate) const SANDBOX_GATEWAY: &str = "sandbox-gateway";
 pub(crate) const SESSION: &str = "session";
 pub(crate) const STORE: &str = "store";
 
@@ -30,8 +32,8 @@ pub(crate) const STOP_ORDER: &[&[&str]] = &[
     // The leader's loops for nodes must not judge other nodes while this one stops hearing them.
     LEADER_LOOPS,
     // Tasks that take requests stop before those that carry them out.
-    &[API, API_TLS, DASHBOARD_SITE],
-    &[ALERTS, BACKUPS, DEMAND, UPGRADES, FREED_MEMORY, FAILED_REQUESTS, crate::usage_history::USAGE_HISTORY],
+    &[API, API_TLS, DASHBOARD_SITE, SANDBOX_GATEWAY],
+    &[ALERTS, BACKUPS, SANDBOXES, DEMAND, UPGRADES, FREED_MEMORY, FAILED_REQUESTS, crate::usage_history::USAGE_HISTORY],
     &crate::files::FILE_LOOPS,
     &crate::previews::PREVIEW_LOOPS,
     &[ISSUER, SCHEDULER, RUNTIME, NETWORK_LOOPS, ROUTES, PORTS, METRICS, REVOCATIONS, CERTIFICATE, DATA_KEY, AUTHORITY],

@@ -90,15 +90,47 @@ fn spawn_export(supervisor: &Supervisor, logs: Logs, settings: Option<ExportSett
 }
 
 /// The logs as the runtime needs them.
-pub(crate) struct OwnLogs(pub(crate) Logs);
+pub(crate) struct OwnLogs {
+    logs: Logs,
+    followed: std::sync::Mutex<Followed>,
+}
+
+#[derive(Default)]
+struct Followed {
+    /// `None` until the runtime knows them.
+    replicas: Option<Vec<LoggedContainer>>,
+    sandboxes: Vec<LoggedContainer>,
+}
+
+impl OwnLogs {
+    pub(crate) fn new(logs: Logs) -> Arc<OwnLogs> {
+        Arc::new(OwnLogs { logs, followed: Default::default() })
+    }
+
+    pub(crate) fn follow_sandboxes(&self, containers: Vec<LoggedContainer>) {
+        let mut followed = self.followed.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        if followed.sandboxes != containers {
+            followed.sandboxes = containers;
+            self.pass_on(&followed);
+        }
+    }
+
+    fn pass_on(&self, followed: &Followed) {
+        if let Some(replicas) = &followed.replicas {
+            self.logs.follow([replicas.as_slice(), &followed.sandboxes].concat());
+        }
+    }
+}
 
 impl StoredLogs for OwnLogs {
     fn follow(&self, containers: Vec<LoggedContainer>) {
-        self.0.follow(containers);
+        let mut followed = self.followed.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        followed.replicas = Some(containers);
+        self.pass_on(&followed);
     }
 
     fn read_to_end<'a>(&'a self, container: &'a str) -> BoxFuture<'a, ()> {
-        Box::pin(self.0.read_to_end(container))
+        Box::pin(self.logs.read_to_end(container))
     }
 }
 

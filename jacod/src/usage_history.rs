@@ -93,7 +93,7 @@ impl Sampler {
             });
             let disks;
             (disks, disk_watches) = recorded.await.unwrap_or_default();
-            self.vitals.send_replace(v1::Vitals { disks, routes: recent_answers.report(end_ms), log_export: None });
+            self.vitals.send_replace(v1::Vitals { disks, routes: recent_answers.report(end_ms), ..Default::default() });
         }
     }
 

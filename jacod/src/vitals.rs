@@ -23,6 +23,7 @@ pub(crate) struct NodeSources {
     /// Without the export.
     pub(crate) sampled: watch::Receiver<v1::Vitals>,
     pub(crate) logs: Logs,
+    pub(crate) sandboxes: Option<jaco_sandboxes::Sandboxes>,
     pub(crate) replicated_store: ReplicatedStore,
     pub(crate) others: OtherDaemons,
 }
@@ -32,7 +33,8 @@ impl Sources for NodeSources {
         let failure = self.logs.export_failure();
         let log_export =
             failure.map(|failure| v1::vitals::ExportFailure { reason: failure.reason, since_ms: failure.since_ms });
-        v1::Vitals { log_export, ..self.sampled.borrow().clone() }
+        let failing_templates = self.sandboxes.as_ref().map(jaco_sandboxes::Sandboxes::failures).unwrap_or_default();
+        v1::Vitals { log_export, failing_templates, ..self.sampled.borrow().clone() }
     }
 
     fn vitals_of<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, Result<v1::Vitals, UserError>> {

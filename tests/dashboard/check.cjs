@@ -12,6 +12,7 @@ const PAGES = {
   logs: ["/logs?deployment=store", "gift wrap"],
   nodes: ["/nodes", "leader"],
   routes: ["/routes", "store.test"],
+  sandboxes: ["/sandboxes", "Sandboxes"],
   images: ["/images", "Images"],
   backups: ["/backups", "jaco backup init"],
   alerts: ["/alerts", "jaco alert add"],

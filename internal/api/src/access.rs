@@ -35,6 +35,12 @@ pub(crate) enum Rule {
     Read,
     /// Viewers, but only on a node that has a leader: without one it may have missed a revocation. Logs and logins need that.
     WithLeader,
+    /// Every role, also that for sandboxes. As [`Rule::Read`] otherwise.
+    ReadOwn,
+    /// The same, but as [`Rule::WithLeader`].
+    OwnWithLeader,
+    /// The role for sandboxes, and deployers.
+    UseSandboxes,
     /// Deployers.
     Deploy,
     /// Admins.
@@ -134,6 +140,7 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Internal/Logs", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/MeasureUsage", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/NodeStatus", Rule::Nobody, Limited::Refused),
+    ("/jaco.v1.Internal/OfferSandbox", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/Peer", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/PeerStream", Rule::Nobody, Limited::Refused),
     ("/jaco.v1.Internal/PruneImages", Rule::Nobody, Limited::Refused),
@@ -168,6 +175,14 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Registry/List", Rule::Read, Limited::Refused),
     ("/jaco.v1.Registry/Login", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Registry/Logout", Rule::Administer, Limited::Refused),
+    ("/jaco.v1.Sandboxes/Create", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Exec", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Extend", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Get", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/List", Rule::ReadOwn, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Logs", Rule::OwnWithLeader, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Remove", Rule::UseSandboxes, Limited::Filtered),
+    ("/jaco.v1.Sandboxes/Stop", Rule::UseSandboxes, Limited::Filtered),
     ("/jaco.v1.Scheduler/CommandRollout", Rule::Deploy, Limited::Named),
     ("/jaco.v1.Scheduler/Cordon", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Scheduler/Explain", Rule::Read, Limited::Filtered),
@@ -178,7 +193,7 @@ pub(crate) const CALLS: &[(&str, Rule, Limited)] = &[
     ("/jaco.v1.Settings/Get", Rule::Read, Limited::Refused),
     ("/jaco.v1.Settings/Set", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Tokens/EndLogins", Rule::WithLeader, Limited::Open),
-    ("/jaco.v1.Tokens/GetOwn", Rule::Read, Limited::Open),
+    ("/jaco.v1.Tokens/GetOwn", Rule::ReadOwn, Limited::Open),
     ("/jaco.v1.Tokens/Issue", Rule::Administer, Limited::Refused),
     ("/jaco.v1.Tokens/IssueLink", Rule::WithLeader, Limited::Open),
     ("/jaco.v1.Tokens/List", Rule::Administer, Limited::Refused),
@@ -255,9 +270,11 @@ pub(crate) fn need(path: &str, rule: Rule) -> Need {
         | "/jaco.v1.Networks/ExplainConnection" => Need::View,
         "/jaco.v1.Node/Diagnose" | "/jaco.v1.Node/SetLogLevel" | "/jaco.v1.Node/Status" => Need::Nothing,
         _ => match rule {
-            Rule::Deploy | Rule::Administer => Need::Majority,
-            Rule::Read => Need::View,
-            Rule::Anyone | Rule::Socket | Rule::Node | Rule::Nobody | Rule::WithLeader => Need::Nothing,
+            Rule::UseSandboxes | Rule::Deploy | Rule::Administer => Need::Majority,
+            Rule::Read | Rule::ReadOwn => Need::View,
+            Rule::Anyone | Rule::Socket | Rule::Node | Rule::Nobody | Rule::WithLeader | Rule::OwnWithLeader => {
+                Need::Nothing
+            }
         },
     }
 }
@@ -277,6 +294,8 @@ pub(crate) const STREAMS: &[&str] = &[
     "/jaco.v1.Deploy/WatchStatus",
     "/jaco.v1.Images/Export",
     "/jaco.v1.Images/Push",
+    "/jaco.v1.Sandboxes/Exec",
+    "/jaco.v1.Sandboxes/Logs",
     "/jaco.v1.Volumes/Backup",
     "/jaco.v1.Volumes/BackupFrozen",
     "/jaco.v1.Volumes/CopyFromCompose",
@@ -287,8 +306,13 @@ pub(crate) const STREAMS: &[&str] = &[
 ];
 
 /// The calls that stream their request, too.
-pub(crate) const UPLOADS: &[&str] =
-    &["/jaco.v1.Builds/Build", "/jaco.v1.Deploy/Exec", "/jaco.v1.Images/Push", "/jaco.v1.Volumes/Restore"];
+pub(crate) const UPLOADS: &[&str] = &[
+    "/jaco.v1.Builds/Build",
+    "/jaco.v1.Deploy/Exec",
+    "/jaco.v1.Images/Push",
+    "/jaco.v1.Sandboxes/Exec",
+    "/jaco.v1.Volumes/Restore",
+];
 
 /// The credentials of a caller, without any secret: they are kept while a stream is open.
 #[derive(Debug, Clone)]
@@ -437,6 +461,11 @@ pub(crate) fn permit(rule: Rule, caller: &Caller) -> Result<(), UserError> {
             Caller::Operator(_) | Caller::Anonymous => Err(denied("this is for members of the cluster only")),
         },
         Rule::Read | Rule::WithLeader => permit_role(Role::Viewer, caller),
+        Rule::ReadOwn | Rule::OwnWithLeader => permit_role(Role::Sandbox, caller),
+        Rule::UseSandboxes => match caller {
+            Caller::Operator(identity) if identity.role.may_use_sandboxes() => Ok(()),
+            Caller::Operator(_) | Caller::Node(_) | Caller::Anonymous => permit_role(Role::Deployer, caller),
+        },
         Rule::Deploy => permit_role(Role::Deployer, caller),
         Rule::Administer => permit_role(Role::Admin, caller),
     }
@@ -467,8 +496,8 @@ fn denied(text: &str) -> UserError {
 pub(crate) fn is_answered_without_leader(rule: Rule, caller: &Caller) -> bool {
     match caller {
         Caller::Operator(Identity { local: false, .. }) => match rule {
-            Rule::Anyone | Rule::Socket | Rule::Node | Rule::Nobody | Rule::Read => true,
-            Rule::WithLeader | Rule::Deploy | Rule::Administer => false,
+            Rule::Anyone | Rule::Socket | Rule::Node | Rule::Nobody | Rule::Read | Rule::ReadOwn => true,
+            Rule::WithLeader | Rule::OwnWithLeader | Rule::UseSandboxes | Rule::Deploy | Rule::Administer => false,
         },
         Caller::Operator(Identity { local: true, .. }) | Caller::Node(_) | Caller::Anonymous => true,
     }

@@ -7,7 +7,7 @@ use jaco_types::{Authority, ErrorCode, Node, NodeId, NodeOperationKind, NodeStat
 use tonic::{Request, Response, Status};
 
 use crate::answer_stream::{Answer, AnswerStream, answer};
-use crate::caller::{Caller, caller, identity, operator};
+use crate::caller::{identity, operator};
 use crate::daemon::ConsensusStatus;
 use crate::deploy::request_id;
 use crate::node_progress::progress;
@@ -178,7 +178,7 @@ impl Cluster for Api {
         request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
         let view = self.parts().store.view();
-        let Caller::Operator(caller) = caller(&request) else {
+        let Some(caller) = operator(&request).ok().filter(|caller| caller.role.allows(jaco_types::Role::Viewer)) else {
             let initialized = view.cluster().is_some();
             return Ok(Response::new(v1::ClusterStatusResponse { initialized, ..Default::default() }));
         };

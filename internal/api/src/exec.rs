@@ -37,17 +37,7 @@ impl Api {
         mut messages: Streaming<v1::ExecRequest>,
     ) -> Result<AnswerStream<v1::ExecResponse>, Status> {
         let permits = self.take_permits(caller).map_err(|error| to_status(&error))?;
-        let start = match messages.message().await?.and_then(|first| first.message) {
-            Some(v1::exec_request::Message::Start(start)) => start,
-            Some(
-                v1::exec_request::Message::Input(_)
-                | v1::exec_request::Message::Size(_)
-                | v1::exec_request::Message::End(_),
-            )
-            | None => {
-                return Err(to_status(&malformed("the first message does not say what to run")));
-            }
-        };
+        let start = first_message(&mut messages).await?;
         if let Some(Action::Volume(action)) = &start.action {
             return self
                 .exec_on_volume(caller, &start.target, action, messages, permits)
@@ -124,13 +114,23 @@ impl Api {
     }
 }
 
+pub(crate) async fn first_message(messages: &mut Streaming<v1::ExecRequest>) -> Result<v1::ExecStart, Status> {
+    use v1::exec_request::Message;
+    match messages.message().await?.and_then(|first| first.message) {
+        Some(Message::Start(start)) => Ok(start),
+        Some(Message::Input(_) | Message::Size(_) | Message::End(_)) | None => {
+            Err(to_status(&malformed("the first message does not say what to run")))
+        }
+    }
+}
+
 fn malformed(text: &str) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, text).with("field", "start")
 }
 
 /// Separates the messages from the failure that ends them. A broken connection must not look like the end of the input: the command would
 /// take half a file for a complete one.
-fn split_failure(
+pub(crate) fn split_failure(
     messages: BoxStream<'static, Result<Option<v1::ExecRequest>, Status>>,
 ) -> (ExecMessages, Fuse<oneshot::Receiver<Status>>) {
     let (sender, failure) = oneshot::channel();
@@ -151,9 +151,9 @@ fn split_failure(
 }
 
 /// The answers of a command. They end with an error when the client's messages fail.
-struct Answers {
-    answers: AnswerStream<v1::ExecResponse>,
-    failure: Fuse<oneshot::Receiver<Status>>,
+pub(crate) struct Answers {
+    pub(crate) answers: AnswerStream<v1::ExecResponse>,
+    pub(crate) failure: Fuse<oneshot::Receiver<Status>>,
 }
 
 impl Stream for Answers {

@@ -47,6 +47,7 @@ mod render;
 mod renewal;
 mod replica_reports;
 mod resource_usage;
+mod sandboxes;
 mod scheduler;
 mod scrape;
 mod secrets;
@@ -115,6 +116,8 @@ pub struct Parts {
     pub backups: Option<jaco_repository::Backups>,
     /// The alerts. Absent until the node belongs to a cluster.
     pub alerts: Option<jaco_alerts::Alerts>,
+    /// The sandboxes. Absent until the node belongs to a cluster.
+    pub sandboxes: Option<jaco_sandboxes::Sandboxes>,
     /// This daemon's loops, log and metrics.
     pub diagnostics: Arc<dyn Diagnostics>,
     /// The daemons of other nodes.
@@ -160,6 +163,10 @@ impl Parts {
 
     fn alerts(&self) -> Result<&jaco_alerts::Alerts, UserError> {
         self.alerts.as_ref().ok_or_else(uninitialized)
+    }
+
+    fn sandboxes(&self) -> Result<&jaco_sandboxes::Sandboxes, UserError> {
+        self.sandboxes.as_ref().ok_or_else(uninitialized)
     }
 
     fn enrolment(&self) -> Result<&Enrolment, UserError> {

@@ -332,6 +332,10 @@ impl Internal for InternalApi {
         self.answer(request).await
     }
 
+    async fn offer_sandbox(&self, request: Request<v1::OfferSandboxRequest>) -> Answer<v1::OfferSandboxResponse> {
+        self.answer(request).await
+    }
+
     async fn read_blob(&self, request: Request<v1::BlobPiece>) -> Answer<v1::BlobPiece> {
         self.caller(&request)?;
         let (parts, piece) = (self.daemon()?.api.parts(), request.into_inner());

@@ -171,7 +171,7 @@ impl Api {
                 reader,
                 clear.spec.routes.iter().any(|route| route.options.has_secrets())
                     || clear.jaco_yaml.contains("pre_backup")
-                    || clear.spec.services.values().any(|service| service.job.is_some()),
+                    || clear.spec.services.values().any(|service| service.job.is_some() || service.sandbox.is_some()),
             ),
             compose_yaml: redact::compose(&clear.compose_yaml, reader),
         })

@@ -35,7 +35,7 @@ impl Reader {
         match caller.role {
             _ if caller.local => Reader::Socket,
             Role::Deployer | Role::Admin => Reader::Operator,
-            Role::Viewer => Reader::Viewer,
+            Role::Sandbox | Role::Viewer => Reader::Viewer,
         }
     }
 }

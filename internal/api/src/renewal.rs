@@ -248,6 +248,13 @@ impl Internal for Renewal {
         not_here()
     }
 
+    async fn offer_sandbox(
+        &self,
+        _: Request<v1::OfferSandboxRequest>,
+    ) -> Result<Response<v1::OfferSandboxResponse>, Status> {
+        not_here()
+    }
+
     async fn try_connection(
         &self,
         _: Request<v1::TryConnectionRequest>,

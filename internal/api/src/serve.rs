@@ -22,6 +22,7 @@ use jaco_proto::v1::networks_server::NetworksServer;
 use jaco_proto::v1::node_labels_server::NodeLabelsServer;
 use jaco_proto::v1::node_server::NodeServer;
 use jaco_proto::v1::registry_server::RegistryServer;
+use jaco_proto::v1::sandboxes_server::SandboxesServer;
 use jaco_proto::v1::scheduler_server::SchedulerServer;
 use jaco_proto::v1::secrets_server::SecretsServer;
 use jaco_proto::v1::settings_server::SettingsServer;
@@ -139,6 +140,7 @@ pub(crate) fn services(api: &Api) -> Routes {
         .add_service(MonitoringServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(AlertsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(RegistryServer::new(api.clone()).max_decoding_message_size(largest))
+        .add_service(SandboxesServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(SchedulerServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(NodeLabelsServer::new(api.clone()).max_decoding_message_size(largest))
         .add_service(BackupsServer::new(api.clone()).max_decoding_message_size(largest))

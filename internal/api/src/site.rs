@@ -47,6 +47,16 @@ impl Site {
         self.authorizer.run().await;
     }
 
+    /// The gRPC API as a client has it that has come through the ingress with this `Authorization`.
+    pub fn services_for(&self, authorization: HeaderValue, client: IpAddr) -> jaco_client::OwnServices {
+        let with_credentials = move |mut call: Request<Body>| {
+            call.extensions_mut().insert(peer_at(client));
+            call.headers_mut().insert(header::AUTHORIZATION, authorization.clone());
+            call
+        };
+        jaco_client::OwnServices::new(self.authorizer.layer(self.services.clone()).map_request(with_credentials))
+    }
+
     /// Answers a request that has come over HTTPS from this address.
     pub async fn answer(self, request: Request<Bytes>, client: IpAddr) -> Response<Body> {
         let (head, body) = request.into_parts();
@@ -68,11 +78,7 @@ impl Site {
     }
 
     async fn pass_on(&self, mut request: Request<Bytes>, client: IpAddr) -> Response<Body> {
-        request.extensions_mut().insert(TlsPeer {
-            identity: Arc::new(PeerIdentity::None),
-            address: client,
-            usage: None,
-        });
+        request.extensions_mut().insert(peer_at(client));
         let dashboard = Dashboard::new(self.authorizer.clone()).layer(self.services.clone());
         let request = request.map(|body| Body::new(Full::new(body)));
         let answer: Result<_, Infallible> = self.authorizer.layer(dashboard).oneshot(request).await;
@@ -122,6 +128,10 @@ impl Site {
         self.api.commit_login(|view, _| Ok(plan(view))).await?;
         Ok(with_cookie(jaco_web::see_other("/login"), "", 0))
     }
+}
+
+fn peer_at(address: IpAddr) -> TlsPeer {
+    TlsPeer { identity: Arc::new(PeerIdentity::None), address, usage: None }
 }
 
 fn with_cookie(mut answer: Response<Body>, value: &str, seconds: u64) -> Response<Body> {

@@ -39,6 +39,7 @@ mod monitoring;
 mod node_gate;
 mod nodes;
 mod read;
+mod sandboxes;
 mod secured;
 mod site;
 mod status_watch;
@@ -90,6 +91,7 @@ fn parts(store: &Arc<MemoryStore>, fake: &Arc<FakeDaemon>, limits: Limits) -> Pa
         images: None,
         backups: None,
         alerts: None,
+        sandboxes: Some(sandboxes::without_containers(store)),
     }
 }
 

@@ -17,6 +17,7 @@ mod nodes;
 mod problem;
 mod replicas;
 mod routes;
+mod sandboxes;
 #[cfg(test)]
 mod tests;
 mod vitals;
@@ -61,6 +62,7 @@ pub fn find(view: &View, facts: &Facts, selection: Selection<'_>) -> Vec<Problem
         let found = deployments::find(view, facts, deployment, problems.get(..of_nodes).unwrap_or_default());
         problems.extend(found);
     }
+    problems.extend(sandboxes::find(view, facts));
     problems.extend(routes::find(view, facts, &problems));
     problems.extend(certificates::find(view, facts.now_ms));
     problems.extend(backups::find(view, facts.now_ms, selection.is_limited, &problems));

@@ -45,6 +45,8 @@ kinds! {
     ReplicasLoop = "replicas_loop",
     /// A service has fewer replicas than it should.
     ReplicasMissing = "replicas_missing",
+    /// No node can start the sandboxes of a template.
+    SandboxTemplate = "sandbox_template",
     /// A route answers with 5xx.
     RouteErrors = "route_errors",
     /// A domain has no certificate, or one that is not renewed.

@@ -31,6 +31,10 @@ fn of_route(view: &View, facts: &Facts, route: &Route, known: &[Problem]) -> Opt
         return None;
     }
     let spec = view.active_spec(&route.deployment)?.services.get(&route.service)?;
+    if spec.sandbox.is_some() {
+        // The answers are those of the owners' programs.
+        return None;
+    }
     let service = service_key(&route.deployment, &route.service);
     let of_service = known.iter().filter(|problem| problem.subject == service);
     let what = format!("over 5 % of the answers of {name} are 5xx");

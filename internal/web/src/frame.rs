@@ -8,12 +8,13 @@ use crate::parts::prose;
 use crate::visit::Visitor;
 
 /// Each with its address.
-const SECTIONS: [(&str, &str); 9] = [
+const SECTIONS: [(&str, &str); 10] = [
     ("Overview", "/"),
     ("Logs", "/logs"),
     ("Charts", "/charts"),
     ("Nodes", "/nodes"),
     ("Routes", "/routes"),
+    ("Sandboxes", "/sandboxes"),
     ("Images", "/images"),
     ("Backups", "/backups"),
     ("Alerts", "/alerts"),

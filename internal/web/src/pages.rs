@@ -14,6 +14,7 @@ mod problems;
 mod replicas;
 mod revisions;
 mod routes;
+mod sandboxes;
 
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ pub(crate) enum Page {
     Charts(charts::Choice),
     Nodes,
     Routes,
+    Sandboxes,
     Images,
     Backups,
     Alerts,
@@ -57,6 +59,7 @@ impl Page {
             ["charts"] => Page::Charts(charts::Choice::of(query)),
             ["nodes"] => Page::Nodes,
             ["routes"] => Page::Routes,
+            ["sandboxes"] => Page::Sandboxes,
             ["images"] => Page::Images,
             ["backups"] => Page::Backups,
             ["alerts"] => Page::Alerts,
@@ -75,6 +78,7 @@ impl Page {
             Page::Charts(_) => ("Charts".to_owned(), "/charts"),
             Page::Nodes => ("Nodes".to_owned(), "/nodes"),
             Page::Routes => ("Routes".to_owned(), "/routes"),
+            Page::Sandboxes => ("Sandboxes".to_owned(), "/sandboxes"),
             Page::Images => ("Images".to_owned(), "/images"),
             Page::Backups => ("Backups".to_owned(), "/backups"),
             Page::Alerts => ("Alerts".to_owned(), "/alerts"),
@@ -96,7 +100,7 @@ impl Page {
             Page::Overview | Page::Nodes | Page::Routes | Page::Backups => Some(v1::StatusRequest::default()),
             Page::Deployment(name) => Some(v1::StatusRequest { deployment: name.clone(), service: String::new() }),
             Page::Revision { .. } | Page::Logs(_) | Page::Charts(_) | Page::Images => None,
-            Page::Alerts | Page::Audit(_) | Page::Confirmation(_) => None,
+            Page::Sandboxes | Page::Alerts | Page::Audit(_) | Page::Confirmation(_) => None,
         }
     }
 
@@ -107,7 +111,7 @@ impl Page {
             Page::Charts(_) => Duration::from_secs(10),
             Page::Revision { .. } | Page::Logs(_) | Page::Images | Page::Confirmation(_) => Duration::from_secs(60),
             Page::Overview | Page::Deployment(_) | Page::Nodes | Page::Routes | Page::Backups => Duration::ZERO,
-            Page::Alerts | Page::Audit(_) => Duration::ZERO,
+            Page::Sandboxes | Page::Alerts | Page::Audit(_) => Duration::ZERO,
         }
     }
 
@@ -130,6 +134,7 @@ impl Page {
             Page::Charts(choice) => charts::load(visit, choice).await,
             Page::Nodes => Ok(nodes::render(visitor, status)),
             Page::Routes => routes::load(visit, status).await,
+            Page::Sandboxes => sandboxes::load(visit).await,
             Page::Images => images::load(visit).await,
             Page::Backups => Ok(backups::render(visitor, status.backups.as_ref())),
             Page::Alerts => alerts::load(visit).await,

@@ -15,6 +15,7 @@ use jaco_ingress::{HttpListener, Ingress, Options as IngressOptions, Scheme, Sta
 use jaco_problems::Lookout;
 use jaco_repository::{Backups, Program};
 use jaco_runtime::LeaseHandle;
+use jaco_sandboxes::Sandboxes;
 use jaco_scheduler::LeaseTerms;
 use jaco_state::{Clock, Store, SystemClock};
 use jaco_task::Supervisor;
@@ -33,7 +34,10 @@ use crate::metrics::{ApplyDuration, CommitLatency, Metrics, Revocations, Sources
 use crate::network::{self, OwnNetwork};
 use crate::other_nodes::OtherDaemons;
 use crate::own_node::own_record;
+use crate::runtime::StoredSpecs;
+use crate::sandboxes::machine::OwnMachine;
 use crate::sockets;
+use crate::stored_logs::OwnLogs;
 use crate::traffic::ClusterTraffic;
 use crate::trust::Trust;
 use crate::vitals::NodeSources;
@@ -46,7 +50,9 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
     let (failures, failed_requests) = crate::failed_requests::queue();
     let (dashboard, dashboard_requests) = crate::dashboard_site::queue();
-    let ingress = Arc::new(build_ingress(process, node, trust.as_ref(), failures, dashboard)?);
+    let gateway = Arc::new(crate::sandboxes::gateway_listener()?);
+    let into_daemon = IntoDaemon { failures, dashboard, gateway: gateway.local_addr()? };
+    let ingress = Arc::new(build_ingress(process, node, trust.as_ref(), into_daemon)?);
     let commits = CommitLatency::new();
     let applies = ApplyDuration::new();
     let revocations = Revocations::new();
@@ -86,16 +92,35 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
     let logs = crate::stored_logs::build(&config, node, &store, &clock, others.clone());
     let history = Arc::new(jaco_history::History::new(config.data_dir.join("history")));
     let (vitals, sampled) = tokio::sync::watch::channel(Default::default());
-    let sources =
-        NodeSources { sampled, logs: logs.clone(), replicated_store: replicated_store.clone(), others: others.clone() };
-    let lookout = Arc::new(Lookout::new(node, config.hostname.clone(), Arc::clone(&clock), Arc::new(sources)));
+    let own_logs = OwnLogs::new(logs.clone());
     let disk = crate::runtime::OnDisk {
         files: crate::files::options(&config, Arc::clone(&blobs))?,
         images: crate::images::options(&config, &images),
-        logs: logs.clone(),
+        logs: Arc::clone(&own_logs),
     };
     let runtime =
         Arc::new(crate::runtime::build(&config, &replicated_store, traffic, lease.clone(), sealing.clone(), disk));
+    let directory = std::path::absolute(config.data_dir.join("sandboxes"))?;
+    let sandboxes = sealing.clone().zip(trust.as_ref()).map(|(sealing, trust)| {
+        let machine = Arc::new(OwnMachine {
+            runtime: Arc::clone(&runtime),
+            discovery: Arc::clone(&discovery),
+            specs: StoredSpecs { store: Arc::clone(&store), sealing: sealing.clone() },
+            logs: own_logs,
+            cluster_id: trust.record.cluster_id.clone(),
+            directory,
+        });
+        let (store, clock, peers) = (Arc::clone(&store), Arc::clone(&clock), Arc::new(others.clone()));
+        Sandboxes::new(jaco_sandboxes::Parts { node, store, clock, sealing, machine, peers })
+    });
+    let sources = NodeSources {
+        sampled,
+        logs: logs.clone(),
+        sandboxes: sandboxes.clone(),
+        replicated_store: replicated_store.clone(),
+        others: others.clone(),
+    };
+    let lookout = Arc::new(Lookout::new(node, config.hostname.clone(), Arc::clone(&clock), Arc::new(sources)));
     let sessions = SessionTable::new(SessionTableOptions {
         store: Arc::clone(&store),
         predecessor: Arc::new(replicated_store.clone()),
@@ -185,6 +210,7 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         volumes: volumes.clone(),
         backups: backups.clone(),
         alerts: alerts.clone(),
+        sandboxes: sandboxes.clone(),
         logs: logs.clone(),
         history: Arc::clone(&history),
         lookout: Arc::clone(&lookout),
@@ -219,6 +245,8 @@ pub(super) async fn build(process: &mut Process) -> anyhow::Result<Built> {
         dashboard_requests,
         backups,
         alerts,
+        sandboxes,
+        gateway,
         volumes,
         discovery,
         ingress,
@@ -275,12 +303,18 @@ fn reserved_ports(config: &Config) -> Vec<u16> {
         .collect()
 }
 
+/// Where the ingress hands things to the daemon.
+struct IntoDaemon {
+    failures: tokio::sync::mpsc::Sender<jaco_ingress::FailedRequest>,
+    dashboard: tokio::sync::mpsc::Sender<jaco_ingress::DashboardRequest>,
+    gateway: std::net::SocketAddr,
+}
+
 fn build_ingress(
     process: &mut Process,
     node: NodeId,
     trust: Option<&Trust>,
-    failures: tokio::sync::mpsc::Sender<jaco_ingress::FailedRequest>,
-    dashboard: tokio::sync::mpsc::Sender<jaco_ingress::DashboardRequest>,
+    IntoDaemon { failures, dashboard, gateway }: IntoDaemon,
 ) -> anyhow::Result<Ingress> {
     let config = &process.config;
     if trust.is_none() && process.http.is_empty() {
@@ -308,6 +342,7 @@ fn build_ingress(
         access_log: config.access_log.clone(),
         failed_requests: Some(failures),
         dashboard: Some(dashboard),
+        gateway: Some(gateway),
         unseal: trust.map(|trust| Arc::new(NodeKey(Sealing::new(node, trust.seal_key.clone()))) as _),
         cache_key: trust.map(|trust| trust.seal_key.clone()),
         cache_file: Some(config.data_dir.join("ingress/cache/routes.json")),

@@ -72,6 +72,9 @@ impl Built {
         if let Some(backups) = &self.backups {
             crate::backups::spawn(&self.supervisor, backups);
         }
+        if let Some(sandboxes) = &self.sandboxes {
+            crate::sandboxes::spawn(&self.supervisor, sandboxes);
+        }
         let raft = Arc::new(self.replicated_store.clone());
         LeaderLoops::new(store, cluster.sessions.clone(), raft).spawn(&self.supervisor);
     }

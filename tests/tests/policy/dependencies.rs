@@ -23,6 +23,8 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     ("jaco-builds", &["jaco-proto", "jaco-types"]),
     // The guard must work even when everything else fails, so it depends on no other crate.
     ("jaco-guard", &[]),
+    // The build script of jaco-sandboxes compiles it with rustc alone.
+    ("jaco-agent", &[]),
     ("jaco-state", &["jaco-types"]),
     ("jaco-manifest", &["jaco-types"]),
     ("jaco-project", &["jaco-archive", "jaco-manifest", "jaco-types"]),
@@ -63,7 +65,12 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-volumes",
         ],
     ),
-    ("jaco-problems", &["jaco-certificates", "jaco-proto", "jaco-repository", "jaco-state", "jaco-types"]),
+    ("jaco-sandboxes", &["jaco-agent", "jaco-controlplane", "jaco-proto", "jaco-state", "jaco-types"]),
+    ("jaco-gateway", &["jaco-agent", "jaco-client", "jaco-proto", "jaco-sandboxes", "jaco-text", "jaco-types"]),
+    (
+        "jaco-problems",
+        &["jaco-certificates", "jaco-proto", "jaco-repository", "jaco-sandboxes", "jaco-state", "jaco-types"],
+    ),
     (
         "jaco-alerts",
         &[
@@ -99,6 +106,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-problems",
             "jaco-proto",
             "jaco-repository",
+            "jaco-sandboxes",
             "jaco-types",
             "jaco-volumes",
             "jaco-web",
@@ -121,6 +129,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
     (
         "jacod",
         &[
+            "jaco-agent",
             "jaco-alerts",
             "jaco-api",
             "jaco-archive",
@@ -131,6 +140,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-consensus",
             "jaco-controlplane",
             "jaco-discovery",
+            "jaco-gateway",
             "jaco-guard",
             "jaco-history",
             "jaco-identity",
@@ -142,6 +152,7 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-proto",
             "jaco-repository",
             "jaco-runtime",
+            "jaco-sandboxes",
             "jaco-scheduler",
             "jaco-state",
             "jaco-task",
@@ -163,6 +174,7 @@ const CONFINED: &[(&str, &[&str])] = &[
         &[
             "jaco-builds",
             "jaco-certificates",
+            "jaco-gateway",
             "jaco-images",
             "jaco-ingress",
             "jaco-origin",

@@ -73,6 +73,9 @@ impl CallLimits {
             | Rule::Nobody
             | Rule::Read
             | Rule::WithLeader
+            | Rule::ReadOwn
+            | Rule::OwnWithLeader
+            | Rule::UseSandboxes
             | Rule::Deploy
             | Rule::Administer => self.limits.request_bytes,
         };

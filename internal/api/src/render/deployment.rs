@@ -88,6 +88,7 @@ fn service(name: &str, spec: &ServiceSpec) -> v1::Service {
         image: spec.container.image.clone(),
         digest: spec.container.digest.clone().unwrap_or_default(),
         is_stopped: spec.stopped.is_some(),
+        is_template: spec.sandbox.is_some(),
     }
 }
 

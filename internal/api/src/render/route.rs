@@ -51,6 +51,9 @@ fn render(view: &View, route: &Route) -> v1::Route {
         strip_path: route.strip_path,
         options: options(&route.options),
         ready_replicas: ready,
+        is_for_sandboxes: view
+            .active_spec(&route.deployment)
+            .is_some_and(|spec| spec.is_sandbox_template(&route.service)),
         total_replicas: total,
         hosts: hosts.into_iter().map(str::to_owned).collect(),
     }

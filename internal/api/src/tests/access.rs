@@ -15,7 +15,7 @@ use crate::connections::tls_listener::TlsPeer;
 use super::*;
 
 /// Who may make each call. `viewer`, `deployer` and `admin` hold for bearer tokens and for client certificates; `cut-off` is an admin's
-/// token on a node without a leader.
+/// token on a node without a leader. The role `sandbox` may do what a stranger may, `Sandboxes`, and `Tokens/GetOwn`.
 const TABLE: &str = "
                         socket viewer deployer admin node stranger cut-off
 Alerts/Add              yes    -      -        yes   -    -        -
@@ -96,6 +96,7 @@ Internal/ListVolumes    -      -      -        -     -    -        -
 Internal/Logs           -      -      -        -     -    -        -
 Internal/MeasureUsage   -      -      -        -     -    -        -
 Internal/NodeStatus     -      -      -        -     -    -        -
+Internal/OfferSandbox   -      -      -        -     -    -        -
 Internal/Peer           -      -      -        -     -    -        -
 Internal/PeerStream     -      -      -        -     -    -        -
 Internal/PruneImages    -      -      -        -     -    -        -
@@ -130,6 +131,14 @@ NodeLabels/Get          yes    yes    yes      yes   -    -        yes
 Registry/List           yes    yes    yes      yes   -    -        yes
 Registry/Login          yes    -      -        yes   -    -        -
 Registry/Logout         yes    -      -        yes   -    -        -
+Sandboxes/Create        yes    -      yes      yes   -    -        -
+Sandboxes/Exec          yes    -      yes      yes   -    -        -
+Sandboxes/Extend        yes    -      yes      yes   -    -        -
+Sandboxes/Get           yes    -      yes      yes   -    -        -
+Sandboxes/List          yes    yes    yes      yes   -    -        yes
+Sandboxes/Logs          yes    yes    yes      yes   -    -        -
+Sandboxes/Remove        yes    -      yes      yes   -    -        -
+Sandboxes/Stop          yes    -      yes      yes   -    -        -
 Scheduler/CommandRollout yes   -      yes      yes   -    -        -
 Scheduler/Cordon        yes    -      -        yes   -    -        -
 Scheduler/Explain       yes    yes    yes      yes   -    -        yes
@@ -168,7 +177,9 @@ fn table() -> BTreeMap<String, BTreeMap<&'static str, bool>> {
     lines
         .map(|row| {
             assert_eq!(row.len(), columns.len() + 1, "{row:?}");
-            let cells = columns.iter().copied().zip(row[1..].iter().map(|cell| *cell == "yes")).collect();
+            let mut cells =
+                BTreeMap::from_iter(columns.iter().copied().zip(row[1..].iter().map(|cell| *cell == "yes")));
+            cells.insert("sandbox", cells["stranger"] || row[0].starts_with("Sandboxes/") || row[0] == "Tokens/GetOwn");
             (format!("/jaco.v1.{}", row[0]), cells)
         })
         .collect()
@@ -390,6 +401,12 @@ fn every_call_that_writes_needs_a_majority() {
         "NodeLabels/Change",
         "Registry/Login",
         "Registry/Logout",
+        "Sandboxes/Create",
+        "Sandboxes/Exec",
+        "Sandboxes/Extend",
+        "Sandboxes/Get",
+        "Sandboxes/Remove",
+        "Sandboxes/Stop",
         "Scheduler/CommandRollout",
         "Scheduler/Cordon",
         "Scheduler/RunJob",

@@ -8,8 +8,17 @@ use jaco_types::{DeploymentLimit, ReplicaRole, Role, Token};
 use super::secured::Secured;
 use super::*;
 
-const PAGES: [&str; 8] =
-    ["/", "/deployments/shop", "/deployments/shop/revisions/2", "/logs", "/nodes", "/routes", "/backups", "/audit"];
+const PAGES: [&str; 9] = [
+    "/",
+    "/deployments/shop",
+    "/deployments/shop/revisions/2",
+    "/logs",
+    "/nodes",
+    "/routes",
+    "/sandboxes",
+    "/backups",
+    "/audit",
+];
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 struct Browser(Client);

@@ -57,7 +57,8 @@ fn render(
     let tally = Tally::of(&status.replicas, deployment.unplaced_replicas.values().sum());
     let (tone, word) = condition(&deployment, tally, status);
     let is_job = |service: &&v1::Service| status.jobs.iter().any(|job| job.name == service.name);
-    let mut services = Vec::from_iter(active.services.iter().filter(|service| !is_job(service)));
+    let mut services =
+        Vec::from_iter(active.services.iter().filter(|service| !is_job(service) && !service.is_template));
     // The cause of a failure must be on the first screen.
     let failing = status.replicas.iter().filter(|replica| replicas::urgency(replica) == Urgency::Failing);
     let failing = BTreeSet::from_iter(failing.map(|replica| &replica.service));
@@ -94,9 +95,14 @@ fn render(
             @if has_own_details { p.notice { (pairs(&deployment.status_details)) } }
             @for one in status.rollouts.iter().filter(is_news) { (rollout(visitor, one, deployment.applied_revision)) }
         }
-        section {
-            h2 { "Services" }
-            @for one in services { (service(visitor, &deployment, one, status)) }
+        @if active.services.iter().any(|service| service.is_template) {
+            p.notice { "This deployment has templates of " a href="/sandboxes" { "sandboxes" } "." }
+        }
+        @if !services.is_empty() {
+            section {
+                h2 { "Services" }
+                @for one in services { (service(visitor, &deployment, one, status)) }
+            }
         }
         @if !status.routes.is_empty() { (section("URLs", &routes::list(&status.routes))) }
         @if !status.jobs.is_empty() { (section("Jobs", &jobs(visitor, &status.jobs))) }

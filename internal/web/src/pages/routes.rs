@@ -43,6 +43,14 @@ pub(super) fn url(route: &v1::Route) -> Markup {
 
 pub(super) fn list(routes: &[v1::Route]) -> Markup {
     let row = |route: &v1::Route| {
+        if route.is_for_sandboxes {
+            return [
+                url(route),
+                html! { a href="/sandboxes" { "the sandboxes of " (route.deployment) } },
+                crate::parts::nothing(),
+                text(&route.tls),
+            ];
+        }
         let tone = match (route.ready_replicas, route.total_replicas) {
             (_, 0) => Tone::Off,
             (0, _) => Tone::Bad,

@@ -9,6 +9,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 use super::*;
 use crate::access::{CALLS, Limited};
+use crate::tests::sandboxes;
 
 /// Sends and receives messages as their bytes, so that one function can make any call.
 #[derive(Clone, Copy)]
@@ -124,6 +125,16 @@ fn about(path: &str, name: &str) -> Vec<Vec<u8>> {
         "Networks/List" => [format!("{name}/default"), format!("{name}-shared")]
             .map(|name| one(v1::ListNetworksRequest { name }))
             .concat(),
+        "Sandboxes/Create" => one(v1::CreateSandboxRequest { deployment, ..Default::default() }),
+        // The id is the first field of each request.
+        "Sandboxes/Extend" | "Sandboxes/Get" | "Sandboxes/Remove" | "Sandboxes/Stop" => {
+            one(v1::SandboxRequest { id: sandboxes::id_in(name) })
+        }
+        "Sandboxes/Exec" => {
+            let start = super::super::exec::start(&sandboxes::id_in(name));
+            one(v1::ExecRequest { message: Some(v1::exec_request::Message::Start(start)) })
+        }
+        "Sandboxes/Logs" => one(v1::LogsRequest { replica_id: sandboxes::id_in(name), ..Default::default() }),
         "Scheduler/CommandRollout" => one(v1::CommandRolloutRequest {
             deployment,
             command: v1::RolloutCommand::Pause.into(),
@@ -158,6 +169,7 @@ async fn scene() -> Scene {
         scene.write(|transaction| {
             let observed = ReplicaObserved { container_id: Some(format!("c-{name}")), ..observed };
             transaction.put(VolumeCopy { is_written: true, ..data });
+            transaction.put(sandboxes::stopped_in(name, "it was asked to"));
             transaction.put(desired).put(observed).put(subnet).put(status).put(jaco_types::PushedImage {
                 image: format!("{name}-app"),
                 digest: "sha256:bb".into(),
@@ -225,7 +237,9 @@ async fn no_call_of_the_table_reaches_another_deployment() {
 #[tokio::test]
 async fn every_call_about_its_own_deployment_is_answered_as_for_any_deployer() {
     let mut paths = Vec::from_iter(CALLS.iter().map(|(path, ..)| *path));
-    paths.sort_by_key(|path| ["/jaco.v1.Deploy/ChangeServices", "/jaco.v1.Deploy/Delete"].contains(path));
+    paths.sort_by_key(|path| {
+        ["/jaco.v1.Deploy/ChangeServices", "/jaco.v1.Deploy/Delete", "/jaco.v1.Sandboxes/Remove"].contains(path)
+    });
     let Scene { server, token, .. } = scene().await;
     let channel = server.anonymous().await;
     for path in paths {
@@ -235,6 +249,10 @@ async fn every_call_about_its_own_deployment_is_answered_as_for_any_deployer() {
                 // These come as far as the builder and the image store, which this daemon lacks.
                 "/jaco.v1.Builds/Build" => Some(ErrorCode::BuildFailed),
                 "/jaco.v1.Images/Push" => Some(ErrorCode::ClusterUninitialized),
+                // These come as far as the template, the stopped sandbox, and its token.
+                "/jaco.v1.Sandboxes/Create" => Some(ErrorCode::SandboxNotFound),
+                "/jaco.v1.Sandboxes/Exec" | "/jaco.v1.Sandboxes/Extend" => Some(ErrorCode::SandboxUnavailable),
+                "/jaco.v1.Sandboxes/Get" => Some(ErrorCode::Internal),
                 "/jaco.v1.Scheduler/RunJob" => Some(ErrorCode::UnknownService),
                 _ => None,
             };

@@ -1,0 +1,75 @@
+//! Gives the API the records of sandboxes. `jaco-sandboxes` tests their containers.
+
+use std::collections::BTreeSet;
+
+use futures_util::stream::BoxStream;
+use jaco_sandboxes::{Found, Machine, Order, Peers, Sandboxes, Template};
+use jaco_state::BoxFuture;
+use jaco_types::{Egress, LoggedContainer, Sandbox};
+
+use super::*;
+
+struct NoEngine;
+
+fn refused<'a, T: Send + 'a>() -> BoxFuture<'a, Result<T, UserError>> {
+    Box::pin(async { Err(UserError::new(ErrorCode::DockerError, "there is no engine")) })
+}
+
+impl Machine for NoEngine {
+    fn has_been_used(&self) -> bool {
+        false
+    }
+    fn prepare<'a>(&'a self, _: &'a Template) -> BoxFuture<'a, Result<(), UserError>> {
+        refused()
+    }
+    fn start<'a>(&'a self, _: &'a Order) -> BoxFuture<'a, Result<Found, UserError>> {
+        refused()
+    }
+    fn why_ended<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async { None })
+    }
+    fn remove<'a>(&'a self, _: &'a Found) -> BoxFuture<'a, Result<(), UserError>> {
+        refused()
+    }
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Found>, UserError>> {
+        refused()
+    }
+    fn endings(&self) -> BoxStream<'_, String> {
+        Box::pin(futures_util::stream::empty())
+    }
+    fn remove_networks<'a>(&'a self, _: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>> {
+        refused()
+    }
+    fn follow_logs(&self, _: Vec<LoggedContainer>) {}
+}
+
+impl Peers for NoEngine {
+    fn offer<'a>(
+        &'a self,
+        _: &'a Node,
+        _: v1::OfferSandboxRequest,
+    ) -> BoxFuture<'a, Result<v1::OfferSandboxResponse, UserError>> {
+        refused()
+    }
+}
+
+pub(super) fn without_containers(store: &Arc<MemoryStore>) -> Sandboxes {
+    Sandboxes::new(jaco_sandboxes::Parts {
+        node: NodeId(1),
+        store: store.clone(),
+        clock: Arc::new(ManualClock::new(1_000_000)),
+        sealing: jaco_controlplane::Sealing::new(NodeId(1), jaco_identity::SealSecretKey::generate().unwrap()),
+        machine: Arc::new(NoEngine),
+        peers: Arc::new(NoEngine),
+    })
+}
+
+/// The id of the sandbox of a deployment.
+pub(super) fn id_in(deployment: &str) -> String {
+    format!("{deployment:0<20}")
+}
+
+/// One that has stopped for this reason. Its token opens with no key.
+pub(super) fn stopped_in(deployment: &str, reason: &str) -> Sandbox {
+    Sandbox { stopped: Some(reason.into()), ..jaco_testkit::sandbox(&id_in(deployment), deployment) }
+}

@@ -1,0 +1,16 @@
+//! Finds the templates whose sandboxes cannot start. What happens inside a sandbox is its owner's affair.
+
+use jaco_state::View;
+
+use crate::Facts;
+use crate::problem::{Kind, Problem};
+
+pub(crate) fn find(view: &View, facts: &Facts) -> Vec<Problem> {
+    let problem = |(template, reason): (jaco_sandboxes::Template, String)| {
+        let what = format!("no sandbox of {} can start: {reason}", template.key());
+        let advice = "correct the template in jaco.yaml and apply it, or give a node what the template needs";
+        let problem = Problem::new(Kind::SandboxTemplate, template.key(), &what, advice);
+        Problem { deployment: Some(template.deployment), is_critical: true, ..problem }
+    };
+    jaco_sandboxes::failing_templates(view, &facts.vitals).into_iter().map(problem).collect()
+}

@@ -1,0 +1,196 @@
+//! Gives the keeper of sandboxes this node's engine, network and log store.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use jaco_discovery::Discovery;
+use jaco_runtime::engine::Container;
+use jaco_runtime::{LogOptions, Runtime, SandboxContainer, SpecOpener, StoredLogs};
+use jaco_sandboxes::{Found, Machine, Order, Template};
+use jaco_state::{BoxFuture, Clock, SystemClock};
+use jaco_types::{Egress, ErrorCode, LoggedContainer, ServiceSpec, UserError, label, size_text};
+
+use super::files;
+use crate::runtime::StoredSpecs;
+use crate::stored_logs::OwnLogs;
+
+/// No sandbox starts on a node that has less memory available. Limits are not reserved, as most sandboxes use little of theirs.
+const LEAST_FREE_BYTES: u64 = 256 << 20;
+const INSPECTIONS_AT_ONCE: usize = 8;
+
+pub(crate) struct OwnMachine {
+    pub(crate) runtime: Arc<Runtime>,
+    pub(crate) discovery: Arc<Discovery>,
+    pub(crate) specs: StoredSpecs,
+    pub(crate) logs: Arc<OwnLogs>,
+    pub(crate) cluster_id: String,
+    /// For the files that containers mount. Absolute.
+    pub(crate) directory: PathBuf,
+}
+
+fn unavailable(reason: impl Into<String>) -> UserError {
+    UserError::new(ErrorCode::SandboxUnavailable, reason)
+}
+
+impl OwnMachine {
+    /// The template's service with its command and its variables.
+    fn service(&self, template: &Template) -> Result<ServiceSpec, UserError> {
+        let spec = self.specs.open(&template.deployment, template.revision).map_err(unavailable)?;
+        spec.services.get(&template.name).cloned().ok_or_else(|| unavailable("the template is gone"))
+    }
+
+    async fn start_container(&self, Order { id, user, template }: &Order) -> Result<Found, UserError> {
+        check_memory()?;
+        let (service, view) = (self.service(template)?, self.specs.store.view());
+        let service = view.with_late_pin((&template.deployment, &template.name), &service);
+        let network = self.discovery.sandbox_network(&template.settings.egress).await?;
+        let (directory, user, resolver) = (self.directory.clone(), *user, network.gateway);
+        let files = tokio::task::spawn_blocking(move || files::provide(&directory, user, resolver)).await;
+        let files = files.map_err(std::io::Error::from).flatten();
+        let greeting = format!("{:032x}", rand::random::<u128>());
+        let labels = [
+            (label::CLUSTER_ID, self.cluster_id.clone()),
+            (label::SANDBOXES_OF, self.cluster_id.clone()),
+            (label::DEPLOYMENT, template.deployment.to_string()),
+            (label::SERVICE, template.name.to_string()),
+            (label::SANDBOX, id.to_string()),
+            (label::SANDBOX_GREETING, greeting.clone()),
+            (label::SANDBOX_USER, user.to_string()),
+            (label::SANDBOX_LOG, service.container.command.is_some().to_string()),
+        ];
+        let container = SandboxContainer {
+            name: format!("jaco-sandbox-{:016x}", rand::random::<u64>()),
+            labels: BTreeMap::from(labels),
+            service: &service.container,
+            template: &template.settings,
+            user,
+            entrypoint: vec![files::AGENT.to_owned(), format!("0.0.0.0:{}", jaco_agent::PORT), greeting],
+            files: files
+                .map_err(|error| unavailable(format!("{} cannot be written: {error}", self.directory.display())))?,
+            network: network.name,
+            resolver,
+        };
+        found(&self.runtime.start_sandbox(&container).await?)
+            .ok_or_else(|| unavailable("the engine has lost its labels"))
+    }
+}
+
+fn check_memory() -> Result<(), UserError> {
+    let counters = jaco_controlplane::HostSampler::counters();
+    let free = counters.map(|host| host.memory_total_bytes.saturating_sub(host.memory_bytes));
+    match free.filter(|free| *free < LEAST_FREE_BYTES) {
+        Some(free) => Err(unavailable(format!("it has only {} of memory left", size_text(free)))),
+        None => Ok(()),
+    }
+}
+
+fn found(container: &Container) -> Option<Found> {
+    let logged = || {
+        Some(LoggedContainer {
+            id: container.id.clone(),
+            deployment: container.label(label::DEPLOYMENT).parse().ok()?,
+            service: container.label(label::SERVICE).parse().ok()?,
+            replica: container.label(label::SANDBOX).parse().ok()?,
+            revision: None,
+            started_at_ms: container.started_at_ms?,
+            is_up: container.is_up(),
+            has_log: true,
+        })
+    };
+    Some(Found {
+        id: container.label(label::SANDBOX).parse().ok()?,
+        container: container.id.clone(),
+        greeting: container.label(label::SANDBOX_GREETING).to_owned(),
+        user: container.label(label::SANDBOX_USER).parse().ok()?,
+        address: container.networks.values().copied().flatten().next().filter(|_| container.is_up()),
+        log: logged().filter(|_| container.label(label::SANDBOX_LOG) == "true"),
+    })
+}
+
+impl Machine for OwnMachine {
+    fn has_been_used(&self) -> bool {
+        self.directory.exists()
+    }
+
+    fn prepare<'a>(&'a self, template: &'a Template) -> BoxFuture<'a, Result<(), UserError>> {
+        Box::pin(async move {
+            if let Some(runtime) = &template.settings.runtime
+                && !self.runtime.engine().runtimes().await?.contains(runtime)
+            {
+                return Err(unavailable(format!("its engine has no runtime {runtime}")));
+            }
+            let service = self.service(template)?;
+            if !service.runs_on(jaco_types::own_architecture()) {
+                return Err(unavailable("the image is for another architecture"));
+            }
+            self.runtime.pull((&template.deployment, &template.name), &service).await
+        })
+    }
+
+    fn start<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<Found, UserError>> {
+        Box::pin(self.start_container(order))
+    }
+
+    fn why_ended<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Option<String>> {
+        Box::pin(async move {
+            let ended = self.runtime.engine().inspect(container).await.ok()?.filter(|found| !found.is_up())?;
+            let last = self
+                .runtime
+                .engine()
+                .logs(container, LogOptions { tail: Some(1), ..LogOptions::default() })
+                .next()
+                .await;
+            let last = last.and_then(Result::ok).map(|line| String::from_utf8_lossy(&line.bytes).into_owned());
+            // The engine puts the time before each line.
+            let words = last.and_then(|line| Some(line.split_once(' ')?.1.to_owned()));
+            Some(words.unwrap_or_else(|| format!("exit code {}", ended.exit_code)))
+        })
+    }
+
+    fn remove<'a>(&'a self, found: &'a Found) -> BoxFuture<'a, Result<(), UserError>> {
+        Box::pin(async move {
+            if found.log.is_some() {
+                self.runtime.engine().stop(&found.container, Duration::ZERO).await?;
+                self.logs.read_to_end(&found.container).await;
+            }
+            Ok(self.runtime.engine().remove(&found.container, &BTreeSet::new()).await?)
+        })
+    }
+
+    fn list(&self) -> BoxFuture<'_, Result<Vec<Found>, UserError>> {
+        Box::pin(async move {
+            let engine = self.runtime.engine();
+            let ids = stream::iter(engine.list(label::SANDBOXES_OF, &self.cluster_id).await?);
+            let inspections =
+                ids.map(|id| async move { engine.inspect(&id).await }).buffer_unordered(INSPECTIONS_AT_ONCE);
+            let containers: Vec<Option<Container>> = inspections.try_collect().await?;
+            // The image of a replica can have any label but this one.
+            let sandboxes =
+                containers.iter().flatten().filter(|container| container.label(label::REPLICA_ID).is_empty());
+            Ok(sandboxes
+                .filter(|container| container.label(label::CLUSTER_ID) == self.cluster_id)
+                .filter_map(found)
+                .collect())
+        })
+    }
+
+    fn endings(&self) -> BoxStream<'_, String> {
+        let since = SystemClock::new().now_ms() / 1000;
+        let events = self.runtime.engine().events(label::SANDBOXES_OF, &self.cluster_id, since.saturating_sub(1));
+        let events = events.take_while(|event| ready(event.is_ok())).filter_map(|event| ready(event.ok()));
+        events.filter_map(|event| ready((event.action == "die").then_some(event.container))).boxed()
+    }
+
+    fn remove_networks<'a>(&'a self, kept: &'a BTreeSet<Egress>) -> BoxFuture<'a, Result<(), UserError>> {
+        Box::pin(self.discovery.remove_sandbox_networks(kept))
+    }
+
+    fn follow_logs(&self, containers: Vec<LoggedContainer>) {
+        self.logs.follow_sandboxes(containers);
+    }
+}
