@@ -14,7 +14,7 @@ use crate::command::version::VERSION;
 use crate::command::{
     alert, apply, audit, backup, certificate, cluster, completions, context, cp, debug, delete, doctor, events, exec,
     explain, get, history, image, job, logs, network, node, port_forward, ps, push, registry, restore, rollback,
-    rollout, secret, self_upgrade, services, status, token, top, ui, validate, version, volume,
+    rollout, sandbox, secret, self_upgrade, services, status, token, top, ui, validate, version, volume,
 };
 use crate::global::Global;
 use crate::names;
@@ -102,6 +102,9 @@ pub enum Command {
     Cp(cp::Arguments),
     /// Reach a container's port from this machine.
     PortForward(port_forward::Arguments),
+    /// Short-lived containers, one for each user or task.
+    #[command(subcommand, alias = "sandboxes")]
+    Sandbox(sandbox::Command),
     /// Secrets that live in the cluster only.
     #[command(subcommand)]
     Secret(secret::Command),

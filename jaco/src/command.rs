@@ -35,6 +35,7 @@ pub mod rollback;
 pub mod rollout;
 pub mod rotate_ca;
 pub mod rotate_key;
+pub mod sandbox;
 pub mod secret;
 pub mod self_upgrade;
 pub mod services;
@@ -105,6 +106,7 @@ pub async fn run(command: &Command, invocation: &Invocation<'_>) -> Result<(), F
         Command::Cp(arguments) => cp::run(arguments, invocation).await,
         Command::PortForward(arguments) => port_forward::run(arguments, invocation).await,
         Command::Ui(arguments) => Box::pin(ui::run(arguments, invocation)).await,
+        Command::Sandbox(command) => sandbox::run(command, invocation).await,
         Command::Secret(command) => secret::run(command, invocation).await,
         Command::Image(command) => image::run(command, invocation).await,
         Command::Push(arguments) => push::run(arguments, invocation).await,

@@ -18,7 +18,7 @@ use crate::terminal::stderr_screen;
 use crate::text::one_line;
 use session::{Answer, Answers, Input};
 
-pub use session::VolumeCommand;
+pub use session::{Place, VolumeCommand};
 
 pub const PIECE: usize = 64 * 1024;
 const START: Duration = Duration::from_secs(30);
@@ -88,7 +88,7 @@ impl Transfer {
     /// `subject` names it in the line of progress; an empty one means no such line.
     pub async fn start(
         client: &Client,
-        target: &str,
+        target: (Place, &str),
         action: Action,
         subject: &str,
         invocation: &Invocation<'_>,

@@ -67,6 +67,7 @@ pub fn failing(id: &str) -> v1::Replica {
 
 pub fn route() -> v1::Route {
     v1::Route {
+        is_for_sandboxes: false,
         domain: "shop.example".into(),
         path: String::new(),
         deployment: "shop".into(),

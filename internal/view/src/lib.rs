@@ -39,6 +39,7 @@ pub mod repository;
 pub mod repository_status;
 pub mod rollout;
 pub mod route;
+pub mod sandbox;
 pub mod screen;
 pub mod services;
 pub mod simple;

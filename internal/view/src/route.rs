@@ -22,6 +22,9 @@ pub struct Route {
     pub strip_path: bool,
     /// Nodes that serve the route now.
     pub hosts: Vec<String>,
+    /// It leads to the sandboxes of the deployment, and to no service.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_sandboxes: bool,
 }
 
 impl From<v1::Route> for Route {
@@ -35,7 +38,18 @@ impl From<v1::Route> for Route {
             tls: wire.tls,
             strip_path: wire.strip_path,
             hosts: wire.hosts,
+            is_for_sandboxes: wire.is_for_sandboxes,
         }
+    }
+}
+
+impl Route {
+    /// The service and the port, for people.
+    fn shown_target(&self) -> (String, String) {
+        if self.is_for_sandboxes {
+            return ("(sandboxes)".to_owned(), "any".to_owned());
+        }
+        (self.service.clone(), self.port.to_string())
     }
 }
 
@@ -51,12 +65,13 @@ fn shown_hosts(hosts: &[String]) -> String {
 
 /// A row of the route table of `status`.
 pub fn status_row(route: &Route) -> [String; 7] {
+    let (service, port) = route.shown_target();
     [
         route.domain.clone(),
         shown_path(&route.path),
         route.deployment.clone(),
-        route.service.clone(),
-        route.port.to_string(),
+        service,
+        port,
         upper(&route.tls),
         shown_hosts(&route.hosts),
     ]

@@ -12,7 +12,10 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "See what runs, and why not",
         &["status", "ui", "logs", "top", "alert", "events", "get", "network", "explain", "audit"],
     ),
-    ("Work with containers and data", &["exec", "run", "cp", "port-forward", "volume", "image", "push", "secret"]),
+    (
+        "Work with containers and data",
+        &["exec", "run", "cp", "port-forward", "volume", "image", "push", "secret", "sandbox"],
+    ),
     (
         "Make and keep a cluster",
         &[

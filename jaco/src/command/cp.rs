@@ -1,5 +1,7 @@
 //! `cp`: copies files between this machine and a container.
 
+mod untrusted;
+
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -11,7 +13,7 @@ use jaco_types::{ErrorCode, UserError};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::{Transfer, local};
+use crate::transfer::{Place, Transfer, local};
 
 /// Arguments of `cp`.
 #[derive(Debug, Args)]
@@ -32,8 +34,19 @@ fn remote(text: &str) -> Option<(&str, &str)> {
 }
 
 pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
+    copy(Place::Replica, source, destination, invocation).await
+}
+
+pub(super) async fn copy(
+    place: Place,
+    source: &str,
+    destination: &str,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
     let start = async |target, action| {
-        Ok::<_, Failure>(Transfer::start(&invocation.connect().await?, target, action, source, invocation).await?)
+        Ok::<_, Failure>(
+            Transfer::start(&invocation.connect().await?, (place, target), action, source, invocation).await?,
+        )
     };
     match (remote(source), remote(destination)) {
         (Some((target, path)), None) => {
@@ -53,7 +66,15 @@ pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Inv
             let folder = staging.path().to_owned();
             let mut transfer =
                 start(target, Action::CopyFrom(Path::new(path).with_file_name(name).display().to_string())).await?;
-            transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(folder)).await?;
+            match place {
+                Place::Replica => {
+                    transfer.receive(move |archive: &mut dyn Read| tar::Archive::new(archive).unpack(folder)).await?
+                }
+                Place::Sandbox => {
+                    let copy = folder.join(name);
+                    transfer.receive(move |archive: &mut dyn Read| untrusted::unpack(archive, &folder, &copy)).await?;
+                }
+            }
             Ok(merge(&staging.path().join(name), &destination).map_err(at_path(&destination)).map_err(local)?)
         }
         (None, Some((target, path))) => {
@@ -68,11 +89,13 @@ pub async fn run(Arguments { source, destination }: &Arguments, invocation: &Inv
             let name = asked.or(own_name.map(PathBuf::from)).unwrap_or(".".into());
             Ok(transfer.send(move |output| pack(&whole, &name, output)).await?)
         }
-        (Some(_), Some(_)) | (None, None) => Err(UserError::new(
-            ErrorCode::Usage,
-            "exactly one of the two paths must be in a container, as in shop/web:/etc/hosts",
-        )
-        .into()),
+        (Some(_), Some(_)) | (None, None) => {
+            let text = match place {
+                Place::Replica => "exactly one of the two paths must be in a container, as in shop/web:/etc/hosts",
+                Place::Sandbox => "exactly one of the two paths must be in a sandbox, as in <id>:notes.txt",
+            };
+            Err(UserError::new(ErrorCode::Usage, text).into())
+        }
     }
 }
 

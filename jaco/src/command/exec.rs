@@ -15,6 +15,7 @@ use super::NORMAL;
 use crate::failure::Failure;
 use crate::invocation::Invocation;
 use crate::raw_terminal::{self, RawTerminal};
+use crate::transfer::Place;
 
 /// Arguments of `exec`.
 #[derive(Debug, Args)]
@@ -46,7 +47,7 @@ pub struct RunArguments {
 }
 
 #[derive(Debug, Args)]
-struct Options {
+pub struct Options {
     /// Pass standard input on.
     // `-T` is what compose users type before a pipe.
     #[arg(short, long, short_alias = 'T')]
@@ -81,6 +82,7 @@ fn parse_variable(text: &str) -> Result<String, String> {
 
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     start(
+        Place::Replica,
         &arguments.options,
         ExecStart { target: arguments.target.clone(), command: arguments.command.clone(), ..ExecStart::default() },
         invocation,
@@ -91,6 +93,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
 pub async fn one_off(arguments: &RunArguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let action = Some(exec_start::Action::Run(OneOff { command: arguments.command.clone() }));
     start(
+        Place::Replica,
         &arguments.options,
         ExecStart { target: arguments.target.clone(), action, ..ExecStart::default() },
         invocation,
@@ -98,7 +101,12 @@ pub async fn one_off(arguments: &RunArguments, invocation: &Invocation<'_>) -> R
     .await
 }
 
-async fn start(options: &Options, what: ExecStart, invocation: &Invocation<'_>) -> Result<(), Failure> {
+pub(super) async fn start(
+    place: Place,
+    options: &Options,
+    what: ExecStart,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
     let has_terminal = options.tty && (!options.interactive || io::stdin().is_terminal());
     if options.tty && !has_terminal {
         invocation.warn("standard input is no terminal, so the command gets none");
@@ -116,7 +124,7 @@ async fn start(options: &Options, what: ExecStart, invocation: &Invocation<'_>) 
         ..what
     };
     let client = invocation.connect().await?;
-    let (sender, answers) = client.exec(start, invocation.deadline(NORMAL)).await?;
+    let (sender, answers) = place.exec(&client, start, invocation.deadline(NORMAL)).await?;
     // The terminal is restored when this function ends or is cancelled, such as by SIGINT.
     let _raw = (has_terminal && options.interactive).then(RawTerminal::begin).transpose()?;
     let sizes = has_terminal.then(|| sender.downgrade());

@@ -196,6 +196,28 @@ impl Arguments {
     }
 }
 
+/// Prints the log of a sandbox from its beginning.
+pub(super) async fn of_sandbox(
+    id: &str,
+    follow: bool,
+    tail: Option<u32>,
+    invocation: &Invocation<'_>,
+) -> Result<(), Failure> {
+    let (since_ms, search) = (Some(millis(Duration::MAX)), Some(LogSearch::default()));
+    let request = LogsRequest { replica_id: id.to_owned(), since_ms, tail, search, ..LogsRequest::default() };
+    let (mut lines, client) = (Lines::new(request, console::colors_enabled()), invocation.connect().await?);
+    lines.is_of_sandbox = true;
+    let deadline = if follow { invocation.deadline_if_given() } else { invocation.deadline(WHOLE) };
+    let read = lines.read_whole(&client, deadline, invocation).await;
+    if follow {
+        return lines.follow_after(read, &client, invocation, deadline).await;
+    }
+    if read.is_ok() && lines.has_said_nothing() {
+        invocation.note("Note: the log is empty; it has only what the `command` of the template prints");
+    }
+    read
+}
+
 pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(), Failure> {
     let target = match (&arguments.command, &arguments.target) {
         (Some(Command::Purge(purge)), _) => return purge::run(purge, invocation).await,

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::failure::Failure;
 use crate::invocation::Invocation;
-use crate::transfer::{PIECE, Transfer, local};
+use crate::transfer::{PIECE, Place, Transfer, local};
 use crate::view::facts::Forwarding;
 use crate::view::simple::Sentence;
 
@@ -43,7 +43,8 @@ pub async fn run(
     invocation: &Invocation<'_>,
 ) -> Result<(), Failure> {
     let client = invocation.connect().await?;
-    let start = || Transfer::start(&client, target, Action::ForwardPort((*there).into()), "", invocation);
+    let start =
+        || Transfer::start(&client, (Place::Replica, target), Action::ForwardPort((*there).into()), "", invocation);
     // A wrong name must show now, and not at the first connection.
     drop(start().await?);
     let taken = |error| {

@@ -64,6 +64,8 @@ pub struct IssueArguments {
 /// Roles, lowest first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Rank {
+    /// Uses its own sandboxes, and sees nothing else.
+    Sandbox,
     /// Reads.
     Viewer,
     /// Reads, and changes deployments.
@@ -76,6 +78,7 @@ pub enum Rank {
 impl From<Rank> for v1::Role {
     fn from(rank: Rank) -> v1::Role {
         match rank {
+            Rank::Sandbox => v1::Role::Sandbox,
             Rank::Viewer => v1::Role::Viewer,
             Rank::Deployer => v1::Role::Deployer,
             Rank::Admin => v1::Role::Admin,
@@ -206,6 +209,7 @@ fn signed(cluster: ClusterStatusResponse, answer: &IssueTokenResponse) -> Signed
 /// Explains what a role allows to the person who has just assigned it.
 fn rights(role: Rank) -> &'static str {
     match role {
+        Rank::Sandbox => "has the role sandbox: may use its own sandboxes, and nothing else",
         Rank::Viewer => "has the role viewer: may look at everything but secrets, and change nothing",
         Rank::Deployer => "has the role deployer: may change deployments, and neither nodes nor operators",
         Rank::Admin => "has the role admin: may do everything (--role deployer or --role viewer gives less)",

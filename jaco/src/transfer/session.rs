@@ -7,6 +7,27 @@ use jaco_proto::v1::{self, exec_request, exec_response, restore_volume_request, 
 use jaco_types::{ErrorCode, UserError};
 use tokio::sync::mpsc;
 
+/// What the target of a command or a copy names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    Replica,
+    Sandbox,
+}
+
+impl Place {
+    pub async fn exec(
+        self,
+        client: &Client,
+        start: v1::ExecStart,
+        deadline: Deadline,
+    ) -> Result<(mpsc::Sender<v1::ExecRequest>, Events<v1::ExecResponse>), UserError> {
+        match self {
+            Place::Replica => client.exec(start, deadline).await,
+            Place::Sandbox => client.sandbox_exec(start, deadline).await,
+        }
+    }
+}
+
 /// A command on a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VolumeCommand<'a> {
@@ -99,12 +120,12 @@ pub(super) type Session = (Option<Input>, Answers);
 
 pub(super) async fn exec(
     client: &Client,
-    target: &str,
+    (place, target): (Place, &str),
     action: Action,
     deadline: Deadline,
 ) -> Result<Session, UserError> {
     let start = v1::ExecStart { target: target.to_owned(), action: Some(action), ..v1::ExecStart::default() };
-    let (input, answers) = client.exec(start, deadline).await?;
+    let (input, answers) = place.exec(client, start, deadline).await?;
     Ok((Some(Input::Exec(input)), Answers::Exec(answers)))
 }
 
@@ -138,7 +159,7 @@ pub(super) async fn volume(
         // A daemon before 0.0.3 has these commands as actions of `Deploy.Exec`.
         Err(error) if error.code == ErrorCode::VersionIncompatible => {
             let action = v1::VolumeAction { verb: verb.into(), host: volume.host.clone(), to: to.to_owned() };
-            exec(client, &volume.engine_name, Action::Volume(action), deadline).await
+            exec(client, (Place::Replica, &volume.engine_name), Action::Volume(action), deadline).await
         }
         started => started,
     }

@@ -33,6 +33,8 @@ pub(super) struct Lines {
     /// The lines of a daemon that does not know the search must not be printed.
     pub(super) is_search: bool,
     pub(super) shows_time: bool,
+    /// The request names a sandbox in the place of a replica.
+    pub(super) is_of_sandbox: bool,
     /// After the stored lines that were printed. A daemon without stored logs gives none; then the times of the lines serve.
     cursor: Option<LogCursor>,
     /// All lines up to this time were printed. A resumed stream begins a little earlier.
@@ -58,6 +60,7 @@ impl Lines {
             request,
             is_search: false,
             shows_time: false,
+            is_of_sandbox: false,
             cursor: None,
             complete: None,
             opened: None,
@@ -167,7 +170,12 @@ impl Resumable for Lines {
     const NAME: &'static str = "the logs";
 
     async fn open(&mut self, client: &Client, deadline: Deadline) -> Result<Events<LogsResponse>, UserError> {
-        let stream = client.logs(self.resumed(Instant::now()), deadline).await?;
+        let request = self.resumed(Instant::now());
+        let stream = if self.is_of_sandbox {
+            client.sandbox_logs(request, deadline).await?
+        } else {
+            client.logs(request, deadline).await?
+        };
         self.opened.get_or_insert_with(Instant::now);
         self.printed.expect_repeats();
         Ok(stream)

@@ -1,0 +1,169 @@
+//! Formats the output of `sandbox`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jaco_proto::v1;
+use jaco_proto::v1::sandbox::State;
+use serde::Serialize;
+
+use crate::printable::Printable;
+use crate::screen::Screen;
+use crate::table::Table;
+use crate::text::{age, now_ms, timestamp, timestamp_seconds};
+
+#[derive(Debug, Serialize)]
+pub struct SandboxList {
+    pub sandboxes: Vec<Sandbox>,
+    pub templates: Vec<SandboxTemplate>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Sandbox {
+    id: String,
+    deployment: String,
+    template: String,
+    owner: String,
+    host: String,
+    state: &'static str,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    reason: String,
+    created_at: String,
+    expires_at: String,
+    /// With `PORT` in the place of the port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url: Option<String>,
+    private: bool,
+    /// Only in the answers to those who may use it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    url_token: Option<String>,
+    metadata: BTreeMap<String, String>,
+    #[serde(skip)]
+    expires_at_ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct SandboxTemplate {
+    deployment: String,
+    name: String,
+    image: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    runtime: String,
+    egress: String,
+    pool: u32,
+    max_per_owner: u32,
+    stopped: bool,
+}
+
+pub fn state_word(state: State) -> &'static str {
+    match state {
+        State::Running => "running",
+        State::Stopped => "stopped",
+        State::Unreachable => "unreachable",
+        State::Unspecified => "unknown",
+    }
+}
+
+impl From<v1::Sandbox> for Sandbox {
+    fn from(wire: v1::Sandbox) -> Sandbox {
+        Sandbox {
+            state: state_word(wire.state()),
+            url: (!wire.domain.is_empty()).then(|| format!("{}://PORT-{}.{}", wire.scheme, wire.id, wire.domain)),
+            id: wire.id,
+            deployment: wire.deployment,
+            template: wire.template,
+            owner: wire.owner,
+            host: wire.host,
+            reason: wire.reason,
+            created_at: timestamp(wire.created_at_ms),
+            expires_at: timestamp(wire.expires_at_ms),
+            private: wire.is_private,
+            url_token: wire.tokens.map(|tokens| tokens.url).filter(|token| !token.is_empty()),
+            metadata: wire.metadata,
+            expires_at_ms: wire.expires_at_ms,
+        }
+    }
+}
+
+impl From<v1::SandboxList> for SandboxList {
+    fn from(wire: v1::SandboxList) -> SandboxList {
+        let template = |wire: v1::SandboxTemplate| SandboxTemplate {
+            deployment: wire.deployment,
+            name: wire.name,
+            image: wire.image,
+            runtime: wire.runtime,
+            egress: wire.egress,
+            pool: wire.pool,
+            max_per_owner: wire.max_per_owner,
+            stopped: wire.is_stopped,
+        };
+        SandboxList {
+            sandboxes: wire.sandboxes.into_iter().map(Sandbox::from).collect(),
+            templates: wire.templates.into_iter().map(template).collect(),
+        }
+    }
+}
+
+impl Printable for Sandbox {
+    fn table(&self) -> String {
+        if !self.reason.is_empty() {
+            return format!("Sandbox {} has ended: {}.\n", self.id, self.reason);
+        }
+        let mut text =
+            format!("Sandbox {} runs on {} until {}.\n", self.id, self.host, timestamp_seconds(self.expires_at_ms));
+        if let Some(url) = &self.url {
+            let token = self.url_token.as_ref().map(|token| format!("/?jaco_token={token}")).unwrap_or_default();
+            text += &format!("Its ports: {url}{token}\n");
+        }
+        text
+    }
+
+    fn quiet(&self) -> String {
+        format!("{}\n", self.id)
+    }
+}
+
+impl SandboxList {
+    fn text(&self, render: impl Fn(&Table) -> String) -> String {
+        let mut sandboxes = Table::new(&["ID", "TEMPLATE", "OWNER", "HOST", "STATE", "ENDS IN"]);
+        for one in &self.sandboxes {
+            let left = age(Duration::from_millis(one.expires_at_ms.saturating_sub(now_ms())));
+            let template = format!("{}/{}", one.deployment, one.template);
+            sandboxes.row([one.id.clone(), template, one.owner.clone(), one.host.clone(), one.state.to_owned(), left]);
+        }
+        let mut templates = Table::new(&["TEMPLATE", "IMAGE", "RUNTIME", "EGRESS", "POOL", "PER OWNER"]);
+        for one in &self.templates {
+            let runtime = if one.runtime.is_empty() { "default" } else { &one.runtime };
+            let pool = if one.stopped { "stopped".to_owned() } else { one.pool.to_string() };
+            let name = format!("{}/{}", one.deployment, one.name);
+            templates.row([
+                name,
+                one.image.clone(),
+                runtime.to_owned(),
+                one.egress.clone(),
+                pool,
+                one.max_per_owner.to_string(),
+            ]);
+        }
+        match (self.sandboxes.is_empty(), self.templates.is_empty()) {
+            (true, true) => "No templates. `sandboxes.templates` in jaco.yaml declares them.\n".to_owned(),
+            (true, false) => format!("No sandboxes. `jaco sandbox create` starts one.\n\n{}", render(&templates)),
+            (false, true) => render(&sandboxes),
+            (false, false) => format!("{}\n{}", render(&sandboxes), render(&templates)),
+        }
+    }
+}
+
+impl Printable for SandboxList {
+    fn table(&self) -> String {
+        self.text(Table::render)
+    }
+
+    fn on_screen(&self, screen: &Screen) -> String {
+        self.text(|table| table.fit(screen))
+    }
+
+    fn quiet(&self) -> String {
+        self.sandboxes.iter().map(Sandbox::quiet).collect()
+    }
+}

@@ -1,0 +1,58 @@
+//! Unpacks an archive that the programs of a sandbox may have written.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+
+const MOST_BYTES: u64 = 4 << 30;
+
+/// Unpacks into `folder`, of which only `copy` is used afterwards.
+pub(super) fn unpack(archive: &mut dyn Read, folder: &Path, copy: &Path) -> io::Result<()> {
+    let mut bounded = archive.take(MOST_BYTES);
+    let unpacked = tar::Archive::new(&mut bounded).unpack(folder);
+    if bounded.limit() == 0 {
+        return Err(io::Error::other("a copy from a sandbox has at most 4 GiB"));
+    }
+    unpacked?;
+    // Without it the archive is empty or cut, and the sandbox says why.
+    if copy.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    check_links(&folder.canonicalize()?.join(copy.file_name().unwrap_or_default()))
+}
+
+/// Whoever reads the copy would else read a file of this machine that the sandbox has chosen.
+fn check_links(copy: &Path) -> io::Result<()> {
+    let mut paths = vec![copy.to_owned()];
+    while let Some(path) = paths.pop() {
+        let kind = path.symlink_metadata()?.file_type();
+        if kind.is_dir() {
+            for entry in fs::read_dir(&path)? {
+                paths.push(entry?.path());
+            }
+        } else if kind.is_symlink() && !path.canonicalize().is_ok_and(|target| target.starts_with(copy)) {
+            let name = path.strip_prefix(copy.parent().unwrap_or(copy)).unwrap_or(&path);
+            let advice = "remove it, or pack the folder in the sandbox and copy that archive";
+            return Err(io::Error::other(format!("the link {name:?} leads to nothing in the copy; {advice}")));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_must_stay_in_the_copy() {
+        for (target, is_taken) in [("../deep", true), ("/etc/passwd", false), ("../..", false), ("missing", false)] {
+            let (mut archive, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+            header.set_entry_type(tar::EntryType::Symlink);
+            header.set_size(0);
+            archive.append_link(&mut header, "work/deep/link", target).unwrap();
+            let (bytes, folder) = (archive.into_inner().unwrap(), tempfile::tempdir().unwrap());
+            let unpacked = unpack(&mut bytes.as_slice(), folder.path(), &folder.path().join("work"));
+            assert_eq!(unpacked.is_ok(), is_taken, "{target}: {unpacked:?}");
+        }
+    }
+}
