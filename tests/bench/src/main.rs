@@ -1,6 +1,6 @@
 //! Measures the product's figures for `make bench`, and compares each with a floor or a peer measured in the same run.
 //!
-//! Usage: `jaco-bench [a b c d e f g h i j k l m n o p q r s t u v w x]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
+//! Usage: `jaco-bench [a b c d e f g h i j k l m n o p q r s t u v w x y]`; without arguments all parts run. `BENCH_QUICK=1` takes fewer and shorter rounds. That shows
 //! whether a part runs, but gives no useful figures. The programs under test come from `JACO_BIN_DIR`. The table goes to standard output,
 //! and the same as JSON to the file that `BENCH_JSON` names.
 //!
@@ -35,6 +35,7 @@ mod projects;
 mod quiet;
 mod report;
 mod rollouts;
+mod sandboxes;
 mod stats;
 mod swarm;
 mod watchers;
@@ -94,6 +95,7 @@ const PARTS: &[(char, &str, Part)] = &[
     ('v', "stored logs", logs::run),
     ('w', "alerts", alerts::run),
     ('x', "the dashboard", dashboard::run),
+    ('y', "sandboxes", sandboxes::run),
 ];
 
 fn main() -> ExitCode {
@@ -104,7 +106,7 @@ fn main() -> ExitCode {
         return run_member(Path::new(folder));
     }
     if let Some(unknown) = wanted.iter().find(|name| !PARTS.iter().any(|(part, ..)| part.to_string() == **name)) {
-        say(&format!("there is no part {unknown}: the parts are a to x"));
+        say(&format!("there is no part {unknown}: the parts are a to y"));
         return ExitCode::from(2);
     }
     let settings = Settings { quick: std::env::var_os("BENCH_QUICK").is_some_and(|value| value != "0") };

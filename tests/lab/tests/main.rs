@@ -11,6 +11,7 @@ mod programs;
 mod projects;
 mod released;
 mod rollouts;
+mod sandboxes;
 mod soak;
 mod support;
 
@@ -34,6 +35,7 @@ fn main() -> ExitCode {
         run.suite("network", network::CASES);
         run.suite("released", released::CASES);
         run.suite("https", https::CASES);
+        run.suite("sandboxes", sandboxes::CASES);
         run.suite("rollouts", rollouts::CASES);
         run.suite("commands", commands::CASES);
         run.suite("harness", harness::CASES);

@@ -30,13 +30,11 @@ impl Shared for Fixture {
         }
         lab.each(|host| if host.number() == 1 { Ok(()) } else { upgrade_engine(host) })?;
         lab.build_web_image()?;
-        let (founded, tree) = (Cluster::form(&lab, 3)?.founded, tempfile::tempdir()?);
-        std::fs::create_dir(tree.path().join(".git"))?;
-        Ok(Fixture { lab, founded, tree })
+        Fixture::form(lab)
     }
 
     fn evidence(&self) -> String {
-        self.lab.hosts().iter().map(|host| host.jacod().log_tail(5) + "\n").collect()
+        self.lab.hosts().iter().take(3).map(|host| host.jacod().log_tail(5) + "\n").collect()
     }
 
     fn clear(&mut self) -> anyhow::Result<()> {
@@ -45,6 +43,13 @@ impl Shared for Fixture {
 }
 
 impl Fixture {
+    /// Makes the first three hosts a cluster.
+    pub(crate) fn form(lab: Lab) -> anyhow::Result<Self> {
+        let (founded, tree) = (Cluster::form(&lab, 3)?.founded, tempfile::tempdir()?);
+        std::fs::create_dir(tree.path().join(".git"))?;
+        Ok(Fixture { lab, founded, tree })
+    }
+
     pub(crate) fn folder(&self, project: &str) -> PathBuf {
         self.tree.path().join(project)
     }

@@ -1,0 +1,91 @@
+//! (y) Measures sandboxes through E2B's SDK and HTTPS on three hosts of the lab, beside `docker run` and `docker exec` on one of them.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+
+use crate::Settings;
+use crate::hosts::{form, start_lab};
+use crate::report::{Bar, Figure, Measure, Report};
+use crate::stats::{median, paired_ratio, quantile};
+
+const TITLE: &str = "(y) sandboxes";
+/// See `.ci/install`.
+const PYTHON: &str = "/var/cache/jaco-lab/e2b/2.68.0/bin/python";
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/sandboxes.py");
+const LIVE: usize = 200;
+
+const SET_UP: &str = r#"
+    echo nameserver 127.0.0.1 >/etc/resolv.conf
+    dnsmasq --no-resolv --address=/boxes.test/127.0.0.1 --address=/#/
+    mkdir /tmp/boxes && cd /tmp/boxes
+    jaco certificate authority --domains boxes.test >root.crt
+    cat >jaco.yaml <<YAML
+deployment: boxes
+sandboxes:
+  domain: boxes.test
+  tls: internal
+  templates:
+    warm: {image: "python:3.11", pool: 1}
+    cold: {image: "python:3.11", pool: 0, max_per_owner: 200}
+YAML
+    jaco apply --wait
+    jaco token issue --name bench --role sandbox -q >token
+    until curl --silent --noproxy '*' --cacert root.crt https://api.boxes.test/; do sleep 0.2; done
+"#;
+
+/// The resident memory of each agent on a host, in KiB.
+const AGENTS: &str = "ps -eo rss=,args= | awk '$2 == \"/.jaco-agent\" { print $1 }'";
+
+pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()> {
+    if !Path::new(PYTHON).exists() {
+        report.skip(TITLE, "it needs E2B's SDK, which .ci/install gets from PyPI");
+        return Ok(());
+    }
+    let Some(lab) = start_lab(TITLE, 3, report)? else { return Ok(()) };
+    lab.load_real_images()?;
+    form(&lab)?;
+    let shell =
+        |host: usize, script: &str| lab.host(host).run_within(Duration::from_secs(900), &["bash", "-ec", script])?.ok();
+    shell(1, SET_UP)?;
+    let variables = "no_proxy='*' E2B_DOMAIN=boxes.test E2B_API_KEY=$(cat token) SSL_CERT_FILE=$PWD/root.crt";
+    let (rounds, live) = (settings.rounds(30, 4), settings.rounds(LIVE, 12));
+    let measured = shell(1, &format!("cd /tmp/boxes; {variables} {PYTHON} {SCRIPT} {rounds} {live}"))?;
+    let measured: BTreeMap<String, Vec<f64>> = serde_json::from_str(&measured)?;
+    let of = |name: &str| measured.get(name).with_context(|| format!("{name} was not measured"));
+    let with_spread = |values: &[f64]| Measure::of(median(values)).detail(format!("p90 {:.0}", quantile(values, 0.9)));
+    for (name, ours, floor, bar) in [
+        ("create to first output, from the pool", "warm", "docker run", 0.25),
+        ("create to first output, cold", "cold", "docker run", 1.3),
+        ("a command", "command", "docker exec", 0.5),
+    ] {
+        report.add(Figure {
+            floor: Some((floor.to_owned(), with_spread(of(floor)?))),
+            ratio: Some(paired_ratio(of(ours)?, of(floor)?)),
+            ..figure(name, "ms", with_spread(of(ours)?), Bar::RatioAtMost(bar))
+        });
+    }
+    let mut agents = Vec::new();
+    for host in 1..=3 {
+        agents.extend(shell(host, AGENTS)?.lines().filter_map(|line| line.parse::<f64>().ok()).map(|kib| kib / 1024.0));
+    }
+    anyhow::ensure!(agents.len() >= live, "only {} agents run", agents.len());
+    let largest = Measure::of(quantile(&agents, 1.0)).detail(format!("median {:.2}", median(&agents)));
+    report.add(figure(&format!("largest agent of {live} live sandboxes"), "MiB", largest, Bar::AtMost(3.0)));
+    Ok(())
+}
+
+fn figure(name: &str, unit: &'static str, ours: Measure, bar: Bar) -> Figure {
+    Figure {
+        part: 'y',
+        name: name.to_owned(),
+        unit,
+        ours,
+        floor: None,
+        ratio: None,
+        bar: Some(bar),
+        note: String::new(),
+    }
+}

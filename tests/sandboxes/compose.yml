@@ -1,0 +1,5 @@
+services:
+  web:
+    image: jaco.test/web:1
+    pull_policy: never
+    deploy: {mode: global}
