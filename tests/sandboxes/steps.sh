@@ -9,7 +9,8 @@ visit() { curl --silent --show-error --fail-with-body --max-time 10 --noproxy '*
 as() { JACO_TOKEN=$(cat "../$1.token") jaco --server "host${through:-2}:7000" "${@:2}"; }
 prints() {
     local printed
-    printed=$("${@:2}") && test "$printed" = "$1" || { echo "$HOSTNAME: ${*:2}: expected \"$1\", got \"$printed\"" >&2; return 1; }
+    printed=$("${@:2}") || return
+    test "$printed" = "$1" || { echo "$HOSTNAME: ${*:2}: expected \"$1\", got \"$printed\"" >&2; return 1; }
 }
 prints_nothing() { prints '' "$@"; }
 remove_all() { box list -q | xargs --no-run-if-empty jaco sandbox remove; }
@@ -26,6 +27,7 @@ with_sdk() { SSL_CERT_FILE=$PWD/../root.crt E2B_DOMAIN=boxes.test E2B_API_KEY=e2
 commands_and_copies() {
     local id
     id=$(SECRET=hunter2 box create base -e SECRET -q)
+    # shellcheck disable=SC2016 # They are the sandbox's variables.
     says 'user*/home/user*hunter2 set' within "$id" 'whoami; pwd; echo $SECRET $OF_TEMPLATE'
     says 'CapEff:*0000000000000000*NoNewPrivs:*1' within "$id" 'cat /proc/self/status'
     exits 7 'to stderr' within "$id" 'echo to stderr >&2; exit 7'
