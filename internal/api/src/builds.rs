@@ -184,6 +184,8 @@ fn to_wire(events: Answers<v1::BuildEvent>) -> AnswerStream<v1::BuildEvent> {
 }
 
 impl Answerable for v1::BuilderStatusRequest {
+    const DEADLINE: std::time::Duration = jaco_builds::STATUS_LIMIT.saturating_add(std::time::Duration::from_secs(2));
+
     async fn answer(self, api: &Api) -> Result<v1::BuilderStatusResponse, UserError> {
         Ok(api.parts().builder.status(&DeploymentName::new(self.deployment)?, self.has_closed_images).await)
     }

@@ -22,7 +22,7 @@ use tokio::sync::Semaphore;
 
 use crate::arguments::{Names, arguments};
 use crate::cache::Cache;
-use crate::docker::{Docker, Found, Places};
+use crate::docker::{Docker, Found, Places, SILENT_ENGINE};
 use crate::engine_cache::{CacheCleanup, EngineCache, now_ms};
 use crate::job::{Events, Job, client_gone, failed, on_node, report};
 use crate::reserve::{Memory, shortage};
@@ -33,6 +33,9 @@ use crate::{tarball, tree};
 const MAX_QUEUED: usize = 16;
 /// An apply comes for its results at once, and has at most one for each service.
 const KEPT_RESULTS: usize = 1024;
+
+/// Longest that a node takes to tell whether it can build. Only the first time needs long: it starts the program thrice.
+pub const STATUS_LIMIT: Duration = Duration::from_secs(20);
 
 /// What a [`Builder`] is made from.
 pub struct Options {
@@ -113,8 +116,12 @@ impl Builder {
         let (cache, deployment) = (self.cache.clone(), deployment.clone());
         let last_use = tokio::task::spawn_blocking(move || cache.last_use(&deployment)).await.unwrap_or_default();
         let since_epoch = last_use.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+        let problem = match tokio::time::timeout(STATUS_LIMIT, self.docker(has_closed_images)).await {
+            Ok(docker) => docker.err().unwrap_or_default(),
+            Err(_) => format!("its `docker` has not answered within {STATUS_LIMIT:?}; the machine may be overloaded"),
+        };
         v1::BuilderStatusResponse {
-            problem: self.docker(has_closed_images).await.err().unwrap_or_default(),
+            problem,
             last_build_ms: since_epoch.and_then(|time| time.as_millis().try_into().ok()).unwrap_or_default(),
             available_memory_bytes: (self.options.memory)().map_or(0, |memory| memory.available_bytes),
             is_busy: self.turn.available_permits() == 0,
@@ -188,17 +195,29 @@ impl Builder {
         self.engine_cache.clean_up(cleanup).await.map_err(failed)
     }
 
-    /// An engine may have been replaced by one that ignores the policy, so a build that needs it never relies on an earlier search.
+    /// The program for a build. The error says why the node cannot build.
     async fn docker(&self, needs_policy: bool) -> Result<Docker, String> {
-        let known = self.found().clone().filter(|_| !needs_policy);
-        if let Some(known) = known
-            && self.engine_cache.engine_answers().await
-        {
-            return Docker::again(known, &self.places);
+        // The engine is asked each time, as it may have been replaced by one that ignores the policy.
+        let engine = match self.engine_cache.api_version().await {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(SILENT_ENGINE.to_owned()),
+            answer => answer.ok(),
+        };
+        // Without an engine a new search tells what is missing.
+        let known = self.found().clone().filter(|found| engine.is_some() && found.is_current());
+        let found = match known {
+            Some(found) => found,
+            None => {
+                let found = Docker::find(&self.places).await;
+                *self.found() = found.clone().ok();
+                found?
+            }
+        };
+        if needs_policy && !found.supports_policy(engine) {
+            return Err(
+                "a limited token needs Docker 25 or later there, to keep it from other deployments' images".into()
+            );
         }
-        let docker = Docker::find(&self.places, needs_policy).await;
-        *self.found() = docker.as_ref().ok().map(Docker::found);
-        docker
+        Docker::new(found, &self.places)
     }
 
     fn found(&self) -> MutexGuard<'_, Option<Found>> {

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -16,13 +17,17 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 
 use crate::arguments::{configuration, secret_file, source_policy};
+use crate::engine_cache::ApiVersion;
 use crate::job::{Events, Job, failed, on_node, report};
 
 /// From this version on, the program reaches BuildKit only through its plugin buildx.
 const FIRST_WITHOUT_BUILDKIT: u32 = 23;
 /// From this version on, the engine applies a source policy also when it reads the configuration of an image. Older ones ignore it.
 const FIRST_WITH_POLICY: u32 = 25;
+/// The version of that engine's API.
+const FIRST_API_WITH_POLICY: ApiVersion = ApiVersion { major: 1, minor: 44 };
 const POLICY_FILE: &str = "policy.json";
+pub(crate) const SILENT_ENGINE: &str = "its engine does not answer";
 /// The time for a command that builds nothing.
 const SHORT: Duration = Duration::from_secs(10);
 /// A longer line of output is split.
@@ -48,6 +53,35 @@ pub(crate) struct Places {
 pub(crate) struct Found {
     folder: PathBuf,
     engine_root: PathBuf,
+    major_version: Option<u32>,
+    file: FileIdentity,
+}
+
+impl Found {
+    /// Whether the program is still the file that was examined.
+    pub(crate) fn is_current(&self) -> bool {
+        FileIdentity::of_program_in(&self.folder).as_ref() == Some(&self.file)
+    }
+
+    /// Whether a build with this engine obeys a source policy.
+    pub(crate) fn supports_policy(&self, engine: Option<ApiVersion>) -> bool {
+        self.major_version.is_some_and(|major| major >= FIRST_WITH_POLICY)
+            && engine.is_some_and(|api| api >= FIRST_API_WITH_POLICY)
+    }
+}
+
+/// Changes when a file is written or replaced.
+#[derive(Clone, PartialEq, Eq)]
+struct FileIdentity {
+    inode: u64,
+    changed_at: (i64, i64),
+}
+
+impl FileIdentity {
+    fn of_program_in(folder: &Path) -> Option<FileIdentity> {
+        let file = std::fs::metadata(folder.join("docker")).ok().filter(std::fs::Metadata::is_file)?;
+        Some(FileIdentity { inode: file.ino(), changed_at: (file.ctime(), file.ctime_nsec()) })
+    }
 }
 
 /// A program that can build. Its configuration, and the secrets in it, are removed when this is dropped.
@@ -61,32 +95,25 @@ pub(crate) struct Docker {
 
 impl Docker {
     /// The first `docker` on the search path that supports BuildKit. The error says why the node cannot build.
-    pub(crate) async fn find(places: &Places, needs_policy: bool) -> Result<Docker, String> {
+    pub(crate) async fn find(places: &Places) -> Result<Found, String> {
         let mut problem = "it has no `docker` program; install docker-cli and docker-buildx there";
-        for folder in std::env::split_paths(&places.search_path).filter(|folder| folder.join("docker").is_file()) {
-            let mut docker = Docker::in_folder(folder, places).map_err(|error| on_node(error).message)?;
-            if docker.supports_buildkit().await {
+        for folder in std::env::split_paths(&places.search_path) {
+            let Some(file) = FileIdentity::of_program_in(&folder) else { continue };
+            let docker = Docker::in_folder(folder.clone(), places).map_err(|error| on_node(error).message)?;
+            let major_version = docker.major_version().await;
+            let has_own_buildkit = major_version.is_some_and(|major| major < FIRST_WITHOUT_BUILDKIT);
+            if has_own_buildkit || docker.ask(&["buildx", "version"]).await.is_some() {
                 let root = docker.ask(&["info", "--format={{.DockerRootDir}}"]).await;
-                docker.engine_root = root.filter(|root| !root.is_empty()).ok_or("its engine does not answer")?.into();
-                if needs_policy && !docker.supports_policy().await {
-                    return Err(
-                        "a limited token needs Docker 25 or later there, to keep it from other deployments' images"
-                            .into(),
-                    );
-                }
-                return Ok(docker);
+                let engine_root = root.filter(|root| !root.is_empty()).ok_or(SILENT_ENGINE)?.into();
+                return Ok(Found { folder, engine_root, major_version, file });
             }
             problem = "its `docker` lacks the plugin buildx; install docker-buildx or docker-buildx-plugin there";
         }
         Err(problem.to_owned())
     }
 
-    pub(crate) fn found(&self) -> Found {
-        Found { folder: self.folder.clone(), engine_root: self.engine_root.clone() }
-    }
-
-    /// The program that an earlier search has found.
-    pub(crate) fn again(Found { folder, engine_root }: Found, places: &Places) -> Result<Docker, String> {
+    /// The program that a search has found.
+    pub(crate) fn new(Found { folder, engine_root, .. }: Found, places: &Places) -> Result<Docker, String> {
         Ok(Docker { engine_root, ..Docker::in_folder(folder, places).map_err(|error| on_node(error).message)? })
     }
 
@@ -98,19 +125,8 @@ impl Docker {
         Ok(Docker { folder, home, places: places.clone(), engine_root: PathBuf::new() })
     }
 
-    /// The major version that a command prints.
-    async fn major(&self, arguments: &[&str]) -> Option<u32> {
-        self.ask(arguments).await?.trim_start_matches("Docker version ").split('.').next()?.parse().ok()
-    }
-
-    async fn supports_buildkit(&self) -> bool {
-        self.major(&["--version"]).await.is_some_and(|major| major < FIRST_WITHOUT_BUILDKIT)
-            || self.ask(&["buildx", "version"]).await.is_some()
-    }
-
-    async fn supports_policy(&self) -> bool {
-        let (program, engine) = (self.major(&["--version"]), self.major(&["version", "--format={{.Server.Version}}"]));
-        program.await.min(engine.await).is_some_and(|major| major >= FIRST_WITH_POLICY)
+    async fn major_version(&self) -> Option<u32> {
+        self.ask(&["--version"]).await?.trim_start_matches("Docker version ").split('.').next()?.parse().ok()
     }
 
     /// Removes a tag, and its image if that has no other name. Returns whether the engine has no such tag now.

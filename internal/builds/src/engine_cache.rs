@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Bytes;
-use hyper::{Method, Request, StatusCode};
+use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::TokioIo;
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -27,7 +27,7 @@ const MOST_BYTES: u64 = 10 << 30;
 const SHORT_BELOW_PERCENT: u64 = 15;
 /// Engine 20.10 measures all volumes for its answer.
 const CALL_LIMIT: Duration = Duration::from_secs(180);
-const PING_LIMIT: Duration = Duration::from_secs(1);
+const PING_LIMIT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 const REMOVED_AT_ONCE: usize = 200;
 
@@ -40,6 +40,20 @@ pub enum CacheCleanup {
     Prune,
     /// They are only measured.
     Preview,
+}
+
+/// A version of the engine's API.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ApiVersion {
+    pub(crate) major: u32,
+    pub(crate) minor: u32,
+}
+
+impl ApiVersion {
+    fn parse(text: &str) -> Option<ApiVersion> {
+        let (major, minor) = text.split_once('.')?;
+        Some(ApiVersion { major: major.parse().ok()?, minor: minor.parse().ok()? })
+    }
 }
 
 /// The time of a build, in milliseconds since the Unix epoch.
@@ -137,9 +151,11 @@ impl EngineCache {
         Ok(freed)
     }
 
-    pub(crate) async fn engine_answers(&self) -> bool {
-        let ping = tokio::time::timeout(PING_LIMIT, self.send(Method::GET, "/_ping")).await;
-        matches!(ping, Ok(Ok((StatusCode::OK, _))))
+    /// The newest version of the API that the engine knows. It tells that from memory, while `/version` starts programs.
+    pub(crate) async fn api_version(&self) -> io::Result<ApiVersion> {
+        let answer = tokio::time::timeout(PING_LIMIT, self.send(Method::GET, "/_ping")).await??;
+        let version = answer.headers().get("api-version").and_then(|text| ApiVersion::parse(text.to_str().ok()?));
+        version.ok_or_else(|| io::Error::other("the engine tells no version"))
     }
 
     async fn root(&self) -> io::Result<&Path> {
@@ -188,10 +204,10 @@ impl EngineCache {
     /// Engine 20.10 knows no API after 1.41, and engine 29 none before 1.44.
     async fn call(&self, method: Method, path: &str) -> io::Result<Bytes> {
         let mut answer = self.send(method.clone(), &format!("/v1.44{path}")).await?;
-        if answer.0 == StatusCode::BAD_REQUEST {
+        if answer.status() == StatusCode::BAD_REQUEST {
             answer = self.send(method, &format!("/v1.41{path}")).await?;
         }
-        let (status, body) = answer;
+        let (status, body) = (answer.status(), answer.into_body());
         if !status.is_success() {
             return Err(io::Error::other(format!(
                 "the engine answers {status}: {:.200}",
@@ -201,17 +217,16 @@ impl EngineCache {
         Ok(body)
     }
 
-    async fn send(&self, method: Method, path: &str) -> io::Result<(StatusCode, Bytes)> {
+    async fn send(&self, method: Method, path: &str) -> io::Result<Response<Bytes>> {
         let stream = TokioIo::new(UnixStream::connect(&self.socket).await?);
         let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(io::Error::other)?;
         let request = Request::builder().method(method).uri(path).header("host", "docker").body(Empty::<Bytes>::new());
         // The connection ends when the sender is dropped.
         let exchange = async move {
             let response = sender.send_request(request.map_err(io::Error::other)?).await.map_err(io::Error::other)?;
-            let status = response.status();
-            let body =
-                Limited::new(response.into_body(), MAX_ANSWER_BYTES).collect().await.map_err(io::Error::other)?;
-            Ok((status, body.to_bytes()))
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(io::Error::other)?;
+            Ok(Response::from_parts(head, body.to_bytes()))
         };
         tokio::time::timeout(CALL_LIMIT, async { tokio::join!(exchange, connection).0 }).await?
     }

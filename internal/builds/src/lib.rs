@@ -19,7 +19,7 @@ mod tarball;
 mod transfer;
 mod tree;
 
-pub use builder::{Builder, Options};
+pub use builder::{Builder, Options, STATUS_LIMIT};
 pub use choice::{Candidate, architecture_for, choose, may_build};
 pub use engine_cache::CacheCleanup;
 pub use job::{Events, Job, Login};

@@ -6,7 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::StreamExt;
 use jaco_proto::v1::build_request::Message;
 use jaco_types::{BuildSpec, SecretSource};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
 use super::*;
 use crate::Login;
@@ -271,6 +273,57 @@ async fn an_engine_that_would_ignore_the_closed_images_builds_nothing() {
     assert_eq!((seen.result.unwrap_err().code, seen.output.len()), (ErrorCode::BuildFailed, 0));
 }
 
+/// A node whose program has this version, and whose engine tells the version of its API from the file `api`.
+fn node_with_engine(program: &str, api: &str) -> (Node, JoinSet<()>) {
+    let node = Node::new(|options| {
+        options.search_path = format!("{}:/usr/bin:/bin", options.docker_socket.with_file_name("bin").display()).into();
+    });
+    let api_file = node.folder.path().join("api");
+    fs::write(&api_file, api).unwrap();
+    install_program(&node, program);
+    let listener = tokio::net::UnixListener::bind(node.folder.path().join("docker.sock")).unwrap();
+    let mut engine = JoinSet::new();
+    engine.spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let api = fs::read_to_string(&api_file).unwrap();
+            assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+            let answer = format!("HTTP/1.1 200 OK\r\napi-version: {api}\r\ncontent-length: 2\r\n\r\nOK");
+            stream.write_all(answer.as_bytes()).await.unwrap();
+        }
+    });
+    (node, engine)
+}
+
+/// Copied by a child: a file that this process writes may be open in another test's child, and could not be run.
+fn install_program(node: &Node, version: &str) {
+    let script = r#"mkdir -p bin; sed "s/20.10.24/$1/" "$2" >new; chmod +x new; mv new bin/docker"#;
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-ec", script, "sh", version, concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/docker")]);
+    assert!(shell.current_dir(node.folder.path()).status().unwrap().success());
+}
+
+/// On a busy node the starts of the program took longer than the asking node waited.
+#[tokio::test]
+async fn a_node_that_has_found_its_program_answers_a_limited_token_without_starting_it() {
+    let (node, _engine) = node_with_engine("28.5.1", "1.51");
+    assert_eq!(node.builder.status(&name("shop"), false).await.problem, "");
+    let calls = node.calls();
+    assert_eq!((node.builder.status(&name("shop"), true).await.problem, node.calls()), (String::new(), calls));
+}
+
+#[tokio::test]
+async fn an_engine_or_a_program_that_was_replaced_by_an_older_one_is_noticed() {
+    let (node, _engine) = node_with_engine("25.0.0", "1.44");
+    let problem = async || node.builder.status(&name("shop"), true).await.problem;
+    assert_eq!(problem().await, "");
+    fs::write(node.folder.path().join("api"), "1.43").unwrap();
+    assert!(problem().await.contains("Docker 25"));
+    fs::write(node.folder.path().join("api"), "1.100").unwrap();
+    assert_eq!(problem().await, "");
+    install_program(&node, "24.0.9");
+    assert!(problem().await.contains("Docker 25"));
+}
+
 #[tokio::test]
 async fn a_refused_base_image_and_a_missing_git_say_what_to_do() {
     let node = Node::new(|_| ());
@@ -319,16 +372,7 @@ async fn only_a_build_whose_layer_the_engine_has_lost_runs_again() {
 
 #[tokio::test]
 async fn the_program_is_looked_for_again_only_after_a_failure_or_without_an_engine() {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let node = Node::new(|_| ());
-    let listener = tokio::net::UnixListener::bind(node.folder.path().join("docker.sock")).unwrap();
-    let mut engine = tokio::task::JoinSet::new();
-    engine.spawn(async move {
-        while let Ok((mut stream, _)) = listener.accept().await {
-            assert!(stream.read(&mut [0; 1000]).await.unwrap() > 0);
-            stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
-        }
-    });
+    let (node, mut engine) = node_with_engine("20.10.24", "1.41");
     let searches = async |step| {
         node.build(job("shop"), &[("Dockerfile", step)]).await;
         node.calls().matches("info --format").count()
