@@ -64,10 +64,13 @@ impl LoopBody for Data {
     type Error = UserError;
 
     async fn run(&mut self, context: &TaskContext) -> Result<(), UserError> {
+        let look = Box::pin(self.volumes.look_for_data_before_previews());
+        let looked = context.shutdown.run_until_cancelled(look).await.unwrap_or(Ok(()));
         if !self.store.view().list::<Preview>().any(|preview| preview.has_ended) {
-            return Ok(());
+            return looked;
         }
         context.run_again_at(Instant::now() + BUSY_TICK);
-        context.shutdown.run_until_cancelled(Box::pin(self.volumes.clear_ended_previews())).await.unwrap_or(Ok(()))
+        let clear = Box::pin(self.volumes.clear_ended_previews());
+        looked.and(context.shutdown.run_until_cancelled(clear).await.unwrap_or(Ok(())))
     }
 }

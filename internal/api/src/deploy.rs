@@ -246,12 +246,15 @@ impl Api {
         if !request.dry_run {
             self.replicate_images(&view, &resolved.spec).await.map_err(|error| to_status(&error))?;
         }
+        let nodes_without_data =
+            self.nodes_without_data(&view, &resolved.spec).await.map_err(|error| to_status(&error))?;
         let command = ApplyCommand {
             spec: resolved.spec,
             jaco_yaml: request.jaco_yaml,
             compose_yaml: request.compose_yaml,
             by,
             request_id: request_id(request.request_id)?,
+            nodes_without_data,
         };
         let deployments = &self.parts().deployments;
         let applied = if request.dry_run {

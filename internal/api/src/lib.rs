@@ -39,6 +39,7 @@ mod other_deployments;
 mod peer_port;
 mod peer_service;
 mod pins;
+mod previews;
 mod questions;
 mod read;
 mod readdress;

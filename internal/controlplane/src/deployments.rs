@@ -44,6 +44,8 @@ pub struct ApplyCommand {
     pub by: Requester,
     /// The client's request id.
     pub request_id: Option<RequestId>,
+    /// See [`ApplyRequest::nodes_without_data`].
+    pub nodes_without_data: std::collections::BTreeSet<jaco_types::NodeId>,
 }
 
 /// A change of services that are deployed.
@@ -262,6 +264,7 @@ impl Deployments {
             by: command.by.clone(),
             now_ms: self.clock.now_ms(),
             kind: command.change.kind(),
+            nodes_without_data: Default::default(),
         })
     }
 
@@ -291,6 +294,7 @@ impl Deployments {
             by: command.by.clone(),
             now_ms: self.clock.now_ms(),
             kind: RevisionKind::Apply,
+            nodes_without_data: command.nodes_without_data.clone(),
         }
     }
 

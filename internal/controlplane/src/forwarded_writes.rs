@@ -234,11 +234,15 @@ fn is_own(view: &View, from: NodeId, change: &Change<'_>, all: &[Change<'_>]) ->
         }
         Kind::Claim => is_own_range(view, from, change, all),
         Kind::VolumeCopy => is_own_copy(view, from, change),
-        Kind::Preview => {
-            let cleared = |ended: &Preview| Preview { cleared_by: &ended.cleared_by | &[from].into(), ..ended.clone() };
-            let ended = view.get::<Preview>(change.key).filter(|preview| preview.has_ended);
-            ended.is_some_and(|ended| change.put::<Preview>() == Some(&cleared(ended)))
-        }
+        Kind::Preview => view.get::<Preview>(change.key).is_some_and(|before| {
+            let mut noted = before.clone();
+            if before.has_ended {
+                noted.cleared_by.insert(from);
+            } else {
+                noted.began_empty_on.insert(from);
+            }
+            change.put::<Preview>() == Some(&noted)
+        }),
         Kind::Sandbox => {
             let before = view.get::<Sandbox>(change.key).filter(|before| before.node == from);
             before.zip(change.put::<Sandbox>()).is_some_and(|(before, put)| {

@@ -142,8 +142,15 @@ mod tests {
             ..VolumeCopy::new(of.to_string(), NodeId(1), of.clone(), "data".into())
         };
         let (copies, original) = ([copy(&name), copy(&namesake)], deployment_name("shop"));
-        let preview =
-            jaco_types::Preview { name, original, slot: 0, expires_at_ms: 9, has_ended: false, cleared_by: [].into() };
+        let preview = jaco_types::Preview {
+            name,
+            original,
+            slot: 0,
+            expires_at_ms: 9,
+            began_empty_on: [].into(),
+            has_ended: false,
+            cleared_by: [].into(),
+        };
         cluster
             .write(|transaction| _ = transaction.put(preview).put(copies[0].clone()).put(copies[1].clone()))
             .unwrap();

@@ -9,21 +9,24 @@
 //!
 //! Invariants:
 //! - nothing in a preview's own files widens what it may reach;
-//! - a preview begins only under a name that has no data, so all data under that name is its own;
+//! - a preview begins only under a name that has no data, so all data under that name is its own. Records can lack a volume, so the nodes
+//!   are asked too. One that has not answered looks later, and until it has found nothing, nothing is deleted there;
 //! - while the record exists, no other deployment gets that name.
 
 mod confine;
 mod ending;
 mod routes;
 
+use std::collections::BTreeSet;
+
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    ClusterMeta, Deployment, DeploymentName, DeploymentSpec, ErrorCode, Preview, PreviewRules, Requester, Stored,
-    Token, UserError, VolumeCopy, host_access,
+    ClusterMeta, Deployment, DeploymentName, DeploymentSpec, ErrorCode, NodeId, Preview, PreviewRules, Requester,
+    Stored, Token, UserError, VolumeCopy, host_access,
 };
 
 pub use confine::confine;
-pub use ending::{end_previews, note_cleared};
+pub use ending::{end_previews, note_cleared, note_empty};
 
 fn conflict(text: String) -> UserError {
     UserError::new(ErrorCode::Conflict, text)
@@ -115,6 +118,7 @@ pub(crate) fn record_apply(
     transaction: &mut Transaction,
     view: &View,
     spec: &DeploymentSpec,
+    nodes_without_data: &BTreeSet<NodeId>,
     now_ms: u64,
 ) -> Result<(), UserError> {
     let (Some(mark), name) = (&spec.preview, &spec.name) else { return Ok(()) };
@@ -136,7 +140,15 @@ pub(crate) fn record_apply(
         None => {
             check_name_is_unused(view, spec)?;
             let (original, slot) = (mark.original.clone(), take_slot(transaction, view, &mark.original)?);
-            Preview { name: name.clone(), original, slot, expires_at_ms, has_ended: false, cleared_by: [].into() }
+            Preview {
+                name: name.clone(),
+                original,
+                slot,
+                expires_at_ms,
+                began_empty_on: nodes_without_data.clone(),
+                has_ended: false,
+                cleared_by: [].into(),
+            }
         }
     };
     let mut foreign = view.list::<VolumeCopy>().filter(|copy| copy.deployment != *name);

@@ -264,6 +264,7 @@ impl World {
             by: Requester::local(),
             now_ms: 5,
             kind: RevisionKind::Apply,
+            nodes_without_data: [node_id("a"), node_id("b")].into(),
         }
     }
 

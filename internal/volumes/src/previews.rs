@@ -1,16 +1,34 @@
-//! Deletes the data that ended previews have left on this node.
+//! Deletes the data that ended previews have left on this node, and no data that was here before them.
 
 use std::collections::BTreeSet;
 
+use jaco_proto::v1;
 use jaco_scheduler::intent::forget_copy;
-use jaco_scheduler::previews::note_cleared;
+use jaco_scheduler::previews::{note_cleared, note_empty};
 use jaco_state::{Retry, Transaction, UpdateError, View, update};
 use jaco_types::{Actor, ErrorCode, Preview, UserError, VolumeCopy};
 
 use crate::Volumes;
 
 impl Volumes {
-    /// Does so for each ended preview whose containers here are gone. A failure keeps no other preview waiting.
+    /// Looks for earlier data under the name of each preview that has begun without an answer of this node, and notes if there is none.
+    pub async fn look_for_data_before_previews(&self) -> Result<(), UserError> {
+        let view = self.store.view();
+        let is_unchecked = |preview: &&Preview| !preview.has_ended && !preview.began_empty_on.contains(&self.node);
+        let unchecked = Vec::from_iter(view.list::<Preview>().filter(is_unchecked));
+        if unchecked.is_empty() {
+            return Ok(());
+        }
+        let on_disk = self.disk.list().await?;
+        for preview in unchecked {
+            if volumes_under_name(&on_disk, preview).next().is_none() {
+                self.write(|view| note_empty(view, &preview.name, self.node)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the data of each ended preview whose containers here are gone. A failure keeps no other preview waiting.
     pub async fn clear_ended_previews(&self) -> Result<(), UserError> {
         let (view, mut result) = (self.store.view(), Ok(()));
         for preview in view.list::<Preview>().filter(|preview| self.must_clear(&view, preview)) {
@@ -35,13 +53,10 @@ impl Volumes {
         };
         let recorded = view.on_node::<VolumeCopy>(self.node).filter(|copy| view.is_data_of(preview, copy));
         let mut names = BTreeSet::from_iter(recorded.map(|copy| &copy.volume));
-        // Content that a restore has put aside may be of an earlier deployment with this name, and goes by itself after a week.
-        let present = on_disk.iter().filter(|volume| volume.replaced_at_ms == 0);
-        for volume in present.filter(|volume| volume.deployment == preview.name.as_str()) {
-            let name = &volume.engine_name;
-            if view.copy_on(name, self.node).is_none() && !view.is_mounted_beside(preview, name) {
-                names.insert(name);
-            }
+        if preview.began_empty_on.contains(&self.node) {
+            let has_no_record = |name: &&String| view.copy_on(name, self.node).is_none();
+            let unrecorded = volumes_under_name(&on_disk, preview).filter(has_no_record);
+            names.extend(unrecorded.filter(|name| !view.is_mounted_beside(preview, name)));
         }
         let mut result = Ok(());
         for name in names {
@@ -65,4 +80,10 @@ impl Volumes {
         let written = update(&*self.store, Retry::default(), |view: &View| Ok::<_, UserError>(plan(view))).await;
         written.map(drop).map_err(UpdateError::into_user_error)
     }
+}
+
+/// Content that a restore has put aside does not count: it goes by itself after a week.
+fn volumes_under_name<'a>(on_disk: &'a [v1::Volume], preview: &'a Preview) -> impl Iterator<Item = &'a String> {
+    let present = on_disk.iter().filter(|volume| volume.replaced_at_ms == 0);
+    present.filter(|volume| volume.deployment == preview.name.as_str()).map(|volume| &volume.engine_name)
 }

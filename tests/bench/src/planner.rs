@@ -49,6 +49,7 @@ impl Simulation {
             by: Requester::local(),
             now_ms: 0,
             kind: RevisionKind::Apply,
+            nodes_without_data: Default::default(),
         };
         Ok(self.store.commit(apply(&self.store.view(), &request)?.transaction).map(drop)?)
     }

@@ -208,6 +208,7 @@ impl Client {
             by: Requester::local(),
             now_ms: 1,
             kind: RevisionKind::Apply,
+            nodes_without_data: Default::default(),
         };
         let plan = |view: &View| intent::apply(view, &request).map(|applied| applied.transaction);
         self.update(&format!("applies {}", spec.name), plan).await;

@@ -98,6 +98,7 @@ pub(crate) async fn operator(world: Arc<World>, random: Random) {
         by: Requester::local(),
         now_ms: 1,
         kind: RevisionKind::Apply,
+        nodes_without_data: Default::default(),
     };
     loop {
         let Some(view) = world.any_store(&random).map(|store| store.view()).filter(View::records_volumes) else {

@@ -75,6 +75,7 @@ async fn apply(world: &World, random: &Random, version: u64, crashes: bool) -> b
         by: Requester::local(),
         now_ms: 1,
         kind: RevisionKind::Apply,
+        nodes_without_data: Default::default(),
     };
     let plan = |view: &View| intent::apply(view, &request).map(|applied| Some(applied.transaction));
     persist(world, random, &format!("releases {version} (crashes: {crashes})"), plan).await

@@ -40,8 +40,15 @@ async fn a_broken_preview_is_a_problem_that_is_not_critical_and_wakes_nobody() {
         let broken = deployed(deployment_spec(name.as_str(), [("web", service("web:2", 1))]));
         let desired = replica_desired(&broken.revision, "web", 0, rig.cluster.store.view().list().next().unwrap());
         let original = deployment_name("shop");
-        let preview =
-            jaco_types::Preview { name, original, slot: 0, expires_at_ms: 9, has_ended: false, cleared_by: [].into() };
+        let preview = jaco_types::Preview {
+            name,
+            original,
+            slot: 0,
+            expires_at_ms: 9,
+            began_empty_on: [].into(),
+            has_ended: false,
+            cleared_by: [].into(),
+        };
         let fill = |transaction: &mut jaco_state::Transaction| {
             broken.put_into(transaction.put(replica_observed(&desired, jaco_types::ReplicaState::Failed)).put(desired));
             if is_preview {

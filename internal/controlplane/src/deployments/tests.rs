@@ -27,6 +27,7 @@ fn command(image: &str, id: Option<RequestId>) -> ApplyCommand {
         compose_yaml: format!("services: {{web: {{image: {image}}}}}\n"),
         by: Requester::local(),
         request_id: id,
+        nodes_without_data: Default::default(),
     }
 }
 
@@ -175,6 +176,7 @@ async fn a_rollback_is_judged_by_the_plan_that_is_carried_out() {
                 by: Requester::local(),
                 now_ms: 1,
                 kind: RevisionKind::Apply,
+                nodes_without_data: Default::default(),
             };
             store.commit(intent::apply(&store.view(), &request).unwrap().transaction).unwrap();
         }

@@ -204,15 +204,24 @@ fn a_viewer_writes_its_own_logins_and_nothing_with_them() {
 fn a_node_reports_only_its_own_part_in_the_end_of_a_preview() {
     let (scene, name) = (scene(), deployment_name("shop--pr-1"));
     let original = deployment_name("shop");
-    let living =
-        Preview { name: name.clone(), original, slot: 0, expires_at_ms: 9, has_ended: false, cleared_by: [].into() };
-    let ended = Preview { has_ended: true, ..living.clone() };
+    let living = Preview {
+        name: name.clone(),
+        original,
+        slot: 0,
+        expires_at_ms: 9,
+        began_empty_on: [].into(),
+        has_ended: false,
+        cleared_by: [].into(),
+    };
+    let empty_on = |node| Preview { began_empty_on: [node].into(), ..living.clone() };
+    let ended = Preview { has_ended: true, ..empty_on(FROM) };
     let cleared_by = |node| Preview { cleared_by: [node].into(), ..ended.clone() };
     let [own, others] = [FROM, OTHER].map(|node| VolumeCopy::new("v".into(), node, name.clone(), "data".into()));
     let may_put = |preview: Preview| judged(&scene, "system", |t| done(t.put(preview))).is_ok();
     let may_forget =
         |node| judged(&scene, "system", |t| done(t.delete::<VolumeCopy>(VolumeCopy::key_of("v", node)))).is_ok();
-    scene.store.write(|t| done(t.put(living).put(own).put(others))).unwrap();
+    scene.store.write(|t| done(t.put(living.clone()).put(own).put(others))).unwrap();
+    assert!(may_put(empty_on(FROM)) && !may_put(empty_on(OTHER)));
     assert!(!may_put(ended.clone()) && !may_put(cleared_by(FROM)) && !may_forget(FROM));
     scene.store.write(|t| done(t.put(ended.clone()))).unwrap();
     assert!(may_put(cleared_by(FROM)) && !may_put(cleared_by(OTHER)) && may_forget(FROM) && !may_forget(OTHER));

@@ -171,6 +171,7 @@ async fn an_applied_revision_is_sealed_and_comes_back_with_a_rollback() {
         compose_yaml: PLANTED.into(),
         by: Requester::unlimited("alice", Rights::ALL),
         request_id: None,
+        nodes_without_data: Default::default(),
     };
     let applied = deployments.apply(command).await.unwrap();
     assert_eq!((applied.revision, applied.compose_after.as_str()), (2, PLANTED));

@@ -64,7 +64,14 @@ impl Second {
             revision.revision
         ));
         let (jaco_yaml, compose_yaml) = (format!("deployment: {name}\n"), revision.compose_yaml.clone());
-        let command = ApplyCommand { spec, jaco_yaml, compose_yaml, by: by.clone(), request_id: None };
+        let command = ApplyCommand {
+            spec,
+            jaco_yaml,
+            compose_yaml,
+            by: by.clone(),
+            request_id: None,
+            nodes_without_data: Default::default(),
+        };
         backups.parts().deployments.rehearse_apply(view, &command)?;
         Ok(Second { plan, command })
     }

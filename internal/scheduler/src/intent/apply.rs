@@ -1,11 +1,12 @@
 //! Applies a spec: makes it the next revision of its deployment.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, Hostname, Node, Placement, Requester, RevisionCounter,
-    RevisionKind, UserError,
+    Deployment, DeploymentRevision, DeploymentSpec, ErrorCode, Hostname, Node, NodeId, Placement, Requester,
+    RevisionCounter, RevisionKind, UserError,
 };
 
 use super::pending::{keep_counts, pending_deployment};
@@ -26,6 +27,8 @@ pub struct ApplyRequest {
     pub now_ms: u64,
     /// The kind of the new revision: an apply, or a change of existing services such as `scale`.
     pub kind: RevisionKind,
+    /// For a new preview: the nodes that have just said that they have no volume under its name.
+    pub nodes_without_data: BTreeSet<NodeId>,
 }
 
 /// An apply that can be proposed. The caller may set its request id and reply.
@@ -68,7 +71,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     super::projects::check(&mut transaction, view, spec)?;
     networks::check(&mut transaction, view, spec)?;
     if request.kind == RevisionKind::Apply {
-        crate::previews::record_apply(&mut transaction, view, spec, request.now_ms)?;
+        crate::previews::record_apply(&mut transaction, view, spec, &request.nodes_without_data, request.now_ms)?;
     }
     claims::keep_off_sandboxes(view, spec)?;
     claims::exchange(&mut transaction, view, name, &claims::wanted(spec))?;

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, Node, NodeId, NodeState, NodeStatus, Preview, RevisionCounter, Stored, VolumeCopy};
+use jaco_types::{
+    Actor, DeploymentName, Node, NodeId, NodeState, NodeStatus, Preview, RevisionCounter, Stored, VolumeCopy,
+};
 
 use crate::intent;
 
@@ -65,6 +67,16 @@ fn forget(view: &View, preview: &Preview) -> Option<Transaction> {
         transaction.check_unchanged::<RevisionCounter>(name, view.version::<RevisionCounter>(name));
         transaction.put(RevisionCounter { data_nodes: Default::default(), ..counter.clone() });
     }
+    Some(transaction)
+}
+
+/// Notes that a node has no volume under the name of a preview. `None` if that is known, or if the preview has ended.
+pub fn note_empty(view: &View, name: &DeploymentName, node: NodeId) -> Option<Transaction> {
+    let present = view.preview(name).filter(|preview| !preview.has_ended && !preview.began_empty_on.contains(&node))?;
+    let (mut transaction, mut noted) = (Transaction::new(Actor::System), present.clone());
+    check_unchanged(&mut transaction, view, present);
+    noted.began_empty_on.insert(node);
+    transaction.put(noted);
     Some(transaction)
 }
 

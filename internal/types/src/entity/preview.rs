@@ -18,6 +18,9 @@ pub struct Preview {
     pub slot: u32,
     /// In cluster time.
     pub expires_at_ms: u64,
+    /// The nodes that have looked, and had no volume under its name. Only on these is such a volume known to be the preview's.
+    #[serde(default)]
+    pub began_empty_on: BTreeSet<NodeId>,
     /// It has expired or was deleted, and the nodes delete its data.
     pub has_ended: bool,
     /// The nodes that have done so.

@@ -6,6 +6,19 @@ use jaco_types::{Preview, ReplicaDesired, VolumeCopy, VolumeSpec, Writer};
 
 use super::*;
 
+fn unchecked(name: &str, slot: u32) -> Preview {
+    let (name, original) = (deployment_name(name), deployment_name("shop"));
+    Preview {
+        name,
+        original,
+        slot,
+        expires_at_ms: 9,
+        began_empty_on: [].into(),
+        has_ended: false,
+        cleared_by: [].into(),
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
     let (rig, name) = (Rig::new(), deployment_name("shop--pr-1"));
@@ -14,9 +27,7 @@ async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
         fill(&mut transaction);
         rig.store.commit(transaction).unwrap();
     };
-    let original = deployment_name("shop");
-    let preview =
-        Preview { name: name.clone(), original, slot: 0, expires_at_ms: 9, has_ended: false, cleared_by: [].into() };
+    let preview = Preview { began_empty_on: [OLD].into(), ..unchecked("shop--pr-1", 0) };
     let copy = |volume: &str| VolumeCopy::new(volume.into(), OLD, name.clone(), volume.into());
     let of_blog = Writer { deployment: deployment_name("blog"), service: jaco_testkit::service_name("db"), number: 0 };
     let mut blog = deployment_spec("blog", []);
@@ -54,4 +65,39 @@ async fn a_preview_takes_along_what_it_has_made_and_nothing_else() {
     let view = rig.store.view();
     assert!(view.copy_on("own", OLD).is_none() && view.preview(&name).unwrap().cleared_by == [OLD].into());
     rig.assert_whole_on(OLD).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_not_asked_deletes_nothing_unless_it_has_found_the_name_empty() {
+    let rig = Rig::new();
+    let write = |fill: &dyn Fn(&mut Transaction)| {
+        let mut transaction = Transaction::new("test");
+        fill(&mut transaction);
+        rig.store.commit(transaction).unwrap();
+    };
+    let make = |volume: &str, deployment: &str| {
+        let mut disk = rig.disk(OLD).lock();
+        disk.volumes.insert(volume.into(), Vec::new());
+        disk.listed.push(v1::Volume {
+            engine_name: volume.into(),
+            deployment: deployment.into(),
+            ..Default::default()
+        });
+    };
+    make("reported", "shop--old");
+    make("unreported", "shop--old");
+    write(&|transaction| _ = transaction.put(unchecked("shop--old", 0)).put(unchecked("shop--new", 1)));
+    rig.old.look_for_data_before_previews().await.unwrap();
+
+    make("own", "shop--new");
+    write(&|transaction| {
+        transaction.put(VolumeCopy::new("reported".into(), OLD, deployment_name("shop--old"), "data".into()));
+        for preview in rig.store.view().list::<Preview>() {
+            transaction.put(Preview { has_ended: true, ..preview.clone() });
+        }
+    });
+    rig.old.clear_ended_previews().await.unwrap();
+    let is_left = |volume| rig.disk(OLD).lock().volumes.contains_key(volume);
+    assert_eq!(["reported", "unreported", "own"].map(is_left), [true, true, false]);
+    assert!(rig.store.view().list::<Preview>().all(|preview| preview.cleared_by == [OLD].into()));
 }

@@ -203,6 +203,22 @@ async fn a_preview_takes_no_name_data_or_domain_that_is_anothers() {
 }
 
 #[tokio::test]
+async fn a_new_preview_asks_the_nodes_for_data_that_has_no_record() {
+    let (scene, client) = Scene::with_original("").await;
+    let left = v1::Volume { engine_name: "pgdata".into(), deployment: "shop--old".into(), ..Default::default() };
+    scene.server.fake.volumes.lock().unwrap().push(left);
+    let error = client.apply(preview("old", [""; 3]), soon()).await.unwrap_err();
+    assert!(error.code == ErrorCode::Conflict && error.message.contains("volume pgdata on node-a"), "{error}");
+
+    let mut silent = jaco_testkit::ready_node(2, "silent");
+    silent.status.state = jaco_types::NodeState::Down;
+    scene.write(|transaction| silent.put_into(transaction));
+    client.apply(preview("pr-1", [""; 3]), soon()).await.unwrap();
+    let view = scene.server.store.view();
+    assert_eq!(view.list::<Preview>().next().unwrap().began_empty_on, [jaco_types::NodeId(1)].into());
+}
+
+#[tokio::test]
 async fn previews_and_their_rules_wait_for_the_last_node() {
     let (scene, _) = Scene::with_original("").await;
     let meta = ClusterMeta { feature_level: 6, ..scene.server.store.view().cluster().unwrap().clone() };

@@ -41,6 +41,7 @@ async fn apply_again(
         compose_yaml: "x".repeat(filler),
         by: Requester::local(),
         request_id,
+        nodes_without_data: Default::default(),
     };
     deployments.apply(command).await
 }

@@ -80,6 +80,7 @@ async fn no_secret_is_in_the_log_a_snapshot_or_a_backup_and_the_recovery_key_res
         compose_yaml: format!("services: {{web: {{environment: {{A: {PLANTED}}}}}}}\n"),
         by: jaco_types::Requester::unlimited("alice", jaco_types::Rights::ALL),
         request_id: None,
+        nodes_without_data: Default::default(),
     };
     deployments.apply(apply.clone()).await.unwrap();
     // The search must cover the log before and after a snapshot, and a data key that was replaced.
