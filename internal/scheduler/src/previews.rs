@@ -22,7 +22,7 @@ use std::collections::BTreeSet;
 use jaco_state::{Transaction, View};
 use jaco_types::{
     ClusterMeta, Deployment, DeploymentName, DeploymentSpec, ErrorCode, NodeId, Preview, PreviewRules, Requester,
-    Stored, Token, UserError, VolumeCopy, host_access,
+    Stored, Token, UserError, VolumeCopy, given_volume_name, host_access,
 };
 
 pub use confine::confine;
@@ -89,13 +89,22 @@ fn beyond_rules(spec: &DeploymentSpec, rules: &PreviewRules) -> Option<String> {
     if let Some(name) = spec.external_secrets().find(|name| !rules.secrets.values().any(|given| given == *name)) {
         return Some(format!("the secret {name}"));
     }
+    let mut volumes = spec.volumes.values().filter(|volume| volume.external).flat_map(|volume| &volume.literal_name);
+    if let Some(name) = volumes.find(|name| !rules.volumes.contains(given_volume_name(name))) {
+        return Some(format!("the volume {name}"));
+    }
+    let mut networks = spec.networks.values().flat_map(|network| &network.external);
+    if let Some(name) = networks.find(|name| !rules.networks.values().any(|given| given == *name)) {
+        return Some(format!("the network {name}"));
+    }
     (!rules.schedules && confine::has_schedule(spec)).then(|| "a schedule".to_owned())
 }
 
 fn judge_ordinary(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<(), UserError> {
     let name = &spec.name;
-    if spec.preview_rules.is_some() {
+    if let Some(rules) = &spec.preview_rules {
         check_level(view)?;
+        check_opened_volumes(view, name, rules, by)?;
     }
     if by.deployments.original_of(name).is_some() {
         return Err(by.deployments.refusal(&by.identity, &format!("may apply {name} only with --preview")));
@@ -109,6 +118,22 @@ fn judge_ordinary(view: &View, spec: &DeploymentSpec, by: &Requester) -> Result<
         return Err(conflict(format!("the name {name} is kept for a preview of {original}; choose another")));
     }
     Ok(())
+}
+
+/// An external volume can be any data of a node, so only a requester who could mount one may open it.
+fn check_opened_volumes(
+    view: &View,
+    name: &DeploymentName,
+    rules: &PreviewRules,
+    by: &Requester,
+) -> Result<(), UserError> {
+    let opened = view.active_spec(name).map(rules_of).unwrap_or_default().volumes;
+    let Some(added) = rules.volumes.difference(&opened).next().filter(|_| !by.rights.may_reach_host()) else {
+        return Ok(());
+    };
+    let text =
+        format!("{} may not reach the host, as the external volume {added} in `previews.volumes` does", by.identity);
+    Err(UserError::new(ErrorCode::PrivilegeDenied, text).with("fields", "previews.volumes"))
 }
 
 /// Adds the record of a preview to the transaction of its apply, or gives it a new time of expiry.
@@ -151,8 +176,9 @@ pub(crate) fn record_apply(
             }
         }
     };
-    let mut foreign = view.list::<VolumeCopy>().filter(|copy| copy.deployment != *name);
-    if let Some(copy) = foreign.find(|copy| spec.volumes.keys().any(|key| spec.is_volume_of(key, &copy.volume))) {
+    let is_own =
+        |volume: &str| spec.volumes.keys().any(|key| spec.holds_its_data(key) && spec.is_volume_of(key, volume));
+    if let Some(copy) = view.list::<VolumeCopy>().find(|copy| copy.deployment != *name && is_own(&copy.volume)) {
         return Err(conflict(format!("another deployment has made the volume {}; choose another label", copy.volume)));
     }
     transaction.put(preview);

@@ -328,15 +328,20 @@ pub fn host_access(
         secrets: _,
         paths_to_make: _,
         preview_rules: _,
-        preview: _,
+        preview,
     } = deployment;
+    let mut volumes = volumes.clone();
+    if preview.is_some() {
+        // It has only those that its original allows, and that took the right to reach the host.
+        volumes.values_mut().for_each(|volume| volume.external = false);
+    }
     // A network is a bridge of its own scope, and a route leads through the ingress. Only a fixed subnet changes the routes of hosts.
     networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
     routes
         .iter()
         .for_each(|RouteSpec { domain: _, path: _, service: _, port: _, tls: _, strip_path: _, options: _ }| ());
     let access_of = |service: &ServiceSpec| {
-        let mut access = HostAccess::of(service, volumes, &allowed_binds(service));
+        let mut access = HostAccess::of(service, &volumes, &allowed_binds(service));
         deployment.fixed_subnets_of(service).for_each(|subnet| access.add("ipam", subnet.to_string()));
         access
     };

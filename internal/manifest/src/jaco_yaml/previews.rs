@@ -1,6 +1,6 @@
 //! Reads `previews` of `jaco.yaml`.
 
-use jaco_types::{Domain, PreviewRules, SecretName, node_path};
+use jaco_types::{Domain, NetworkName, PreviewRules, SecretName, VolumeName, node_path};
 
 use super::{key, switch};
 use crate::reading::keys::Table;
@@ -16,6 +16,8 @@ static PREVIEWS: Table = Table {
         key("sleep_after"),
         key("secrets"),
         key("paths"),
+        key("volumes"),
+        key("networks"),
         key("schedules"),
     ],
 };
@@ -43,6 +45,21 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>) -> PreviewRules {
                     }
                 }
             }
+            "volumes" => {
+                for (item, name) in read::texts(report, &value, false) {
+                    match VolumeName::new(name.as_str()) {
+                        Ok(_) => _ = rules.volumes.insert(name),
+                        Err(problem) => report.invalid(&item, problem.to_string()),
+                    }
+                }
+            }
+            "networks" => {
+                for entry in report.entries(&value) {
+                    let child = value.child(entry);
+                    let given = read::text(report, &child).and_then(|name| network(report, &child, &name));
+                    rules.networks.extend(network(report, &child, &entry.key).zip(given));
+                }
+            }
             _ => rules.schedules = switch(report, &value).unwrap_or(false),
         }
     }
@@ -64,4 +81,8 @@ fn domain(report: &mut Report<'_>, field: &Field<'_>) -> Option<Domain> {
 
 fn secret(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> Option<SecretName> {
     SecretName::new(name).map_err(|problem| report.invalid(field, problem.to_string())).ok()
+}
+
+fn network(report: &mut Report<'_>, field: &Field<'_>, name: &str) -> Option<NetworkName> {
+    NetworkName::new(name).map_err(|problem| report.invalid(field, problem.to_string())).ok()
 }

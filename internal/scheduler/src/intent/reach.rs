@@ -81,8 +81,11 @@ impl<'a> Reach<'a> {
             self.view.active_spec(&self.spec.name).and_then(|active| active.preview_rules.clone()).unwrap_or_default();
         let has_new_secret = wanted.secrets.values().any(|name| !granted.secrets.values().any(|known| known == name));
         let has_new_domain = wanted.domain.is_some() && wanted.domain != granted.domain;
-        if has_new_secret || has_new_domain || !wanted.paths.is_subset(&granted.paths) {
-            return Err(self.refusal("previews", "a secret, a path or a domain for previews"));
+        let has_new_network =
+            wanted.networks.values().any(|name| !granted.networks.values().any(|known| known == name));
+        let has_new_data = !wanted.paths.is_subset(&granted.paths) || !wanted.volumes.is_subset(&granted.volumes);
+        if has_new_secret || has_new_domain || has_new_network || has_new_data {
+            return Err(self.refusal("previews", "a secret, a path, a volume, a network or a domain for previews"));
         }
         Ok(())
     }

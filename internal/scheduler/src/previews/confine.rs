@@ -37,9 +37,9 @@ pub fn confine(view: &View, spec: &mut DeploymentSpec, ttl_ms: Option<u64>) -> R
     }
     replace_secrets(spec, original, &rules)?;
     routes::move_below(view, spec, original, label, &mut losses)?;
-    own_volumes(spec, &mut losses);
+    own_volumes(spec, &rules, &mut losses);
     replace_binds(spec, &rules, &mut losses)?;
-    own_networks(spec, &mut losses);
+    own_networks(spec, &rules, &mut losses);
     let url = spec.routes.first().map(|route| format!("{}://{}", route.tls.scheme(), route.domain));
     for (name, service) in &mut spec.services {
         one_replica(service);
@@ -114,15 +114,32 @@ fn replace_secrets(
     Ok(())
 }
 
-/// Each volume gets the name that follows from the preview's, and begins empty.
-fn own_volumes(spec: &mut DeploymentSpec, losses: &mut Vec<String>) {
+/// Each volume gets the name that follows from the preview's, and begins empty. An external one that is allowed is only read.
+fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) {
+    let mut shared = BTreeSet::new();
     for (key, volume) in &mut spec.volumes {
+        if volume.external && volume.literal_name.as_ref().is_some_and(|name| rules.volumes.contains(name)) {
+            *volume = VolumeSpec { literal_name: volume.literal_name.take(), external: true, ..VolumeSpec::default() };
+            shared.insert(key.clone());
+            continue;
+        }
         let VolumeSpec { literal_name: _, external, driver_opts, bound_path: _, project, labels } =
             std::mem::take(volume);
         if external || !driver_opts.is_empty() {
             losses.push(format!("volume {key} is an empty one of its own"));
         }
         *volume = VolumeSpec { project, labels, ..VolumeSpec::default() };
+    }
+    for mount in spec.services.values_mut().flat_map(|service| &mut service.container.mounts) {
+        if let Mount::Volume { source, read_only, nocopy, .. } = mount
+            && shared.contains(source)
+        {
+            if !*read_only {
+                losses.push(format!("volume {source} is read-only"));
+            }
+            // The engine would copy the image's files into an empty volume, also for a reader.
+            (*read_only, *nocopy) = (true, true);
+        }
     }
 }
 
@@ -160,11 +177,14 @@ fn replace_binds(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut V
     Ok(())
 }
 
-/// No rule opens an external network: its services would answer there to the names of the original's.
-fn own_networks(spec: &mut DeploymentSpec, losses: &mut Vec<String>) {
+/// An external network becomes one of its own, or the one that the rules give in its place.
+fn own_networks(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec<String>) {
     for (key, network) in &mut spec.networks {
-        if network.external.take().is_some() {
-            losses.push(format!("network {key} is one of its own"));
+        if let Some(named) = network.external.take() {
+            network.external = rules.networks.get(&named).cloned();
+            if network.external.is_none() {
+                losses.push(format!("network {key} is one of its own"));
+            }
         }
         if network.fixed.take().is_some() {
             losses.push(format!("network {key} has no fixed addresses"));
@@ -176,8 +196,9 @@ fn own_networks(spec: &mut DeploymentSpec, losses: &mut Vec<String>) {
         if alias.is_some() && container.networks.is_empty() && container.network_mode == NetworkMode::Networks {
             container.networks.extend(jaco_types::NetworkName::new("default").map(|key| (key, Default::default())));
         }
-        for attachment in container.networks.values_mut() {
-            (attachment.external, attachment.ipv4_address, attachment.ipv6_address) = (None, None, None);
+        for (key, attachment) in &mut container.networks {
+            attachment.external = spec.networks.get(key).and_then(|network| network.external.clone());
+            (attachment.ipv4_address, attachment.ipv6_address) = (None, None);
             attachment.aliases.extend(alias.clone());
         }
     }

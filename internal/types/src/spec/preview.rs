@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{DeploymentName, Domain, ErrorCode, SecretName, UserError};
+use super::serde_help::is_default;
+use crate::{DeploymentName, Domain, ErrorCode, NetworkName, SecretName, UserError};
 
 /// Stands between the name of the original and the label.
 pub(crate) const BEFORE_LABEL: &str = "--";
@@ -30,6 +31,12 @@ pub struct PreviewRules {
     pub secrets: BTreeMap<SecretName, SecretName>,
     /// The paths of nodes that they may read.
     pub paths: BTreeSet<String>,
+    /// The external volumes that they may read, by their names in the engine.
+    #[serde(skip_serializing_if = "is_default")]
+    pub volumes: BTreeSet<String>,
+    /// For each external network that their files may name, the one that they join.
+    #[serde(skip_serializing_if = "is_default")]
+    pub networks: BTreeMap<NetworkName, NetworkName>,
     /// Whether their jobs keep their schedules.
     pub schedules: bool,
 }
@@ -50,6 +57,8 @@ impl Default for PreviewRules {
             sleep_after_ms: 300_000,
             secrets: BTreeMap::new(),
             paths: BTreeSet::new(),
+            volumes: BTreeSet::new(),
+            networks: BTreeMap::new(),
             schedules: false,
         }
     }

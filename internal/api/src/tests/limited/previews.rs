@@ -91,14 +91,66 @@ async fn exceptions_come_from_the_original_and_end_when_it_withdraws_them() {
 }
 
 #[tokio::test]
+async fn the_original_can_let_previews_read_an_external_volume_and_join_another_network() {
+    let (scene, client) = Scene::with_original("previews: {volumes: [models], networks: {live: test}}").await;
+    scene.share("test").await;
+    let copy = VolumeCopy::new("models".into(), jaco_types::NodeId(1), "shop".parse().unwrap(), "models".into());
+    scene.write(|transaction| _ = transaction.put(copy.clone()));
+    let keys = [
+        "volumes: ['models:/m', 'orders:/o', 'named:/n'], networks: [live, test]",
+        "volumes: {models: {external: true}, orders: {external: true}, named: {name: models2}}\n\
+         networks: {live: {external: true}, test: {external: true}}",
+        "",
+    ];
+    client.apply(preview("pr-1", keys), soon()).await.unwrap();
+    let spec = scene.spec("shop--pr-1");
+    let web = &spec.services["web"].container;
+    let mounts = web.mounts.iter().map(|mount| match mount {
+        Mount::Volume { source, read_only, .. } => (spec.engine_volume(source), *read_only),
+        other => panic!("{other:?}"),
+    });
+    let own = |key| (format!("jaco_shop--pr-1_{key}"), false);
+    assert_eq!(Vec::from_iter(mounts), [("models".to_owned(), true), own("orders"), own("named")]);
+    let joined = ["live", "test"].map(|key| web.networks[key].external.as_ref().map(ToString::to_string));
+    assert_eq!(joined, [Some("test".to_owned()), None]);
+    let view = scene.server.store.view();
+    assert!(!view.is_data_of(view.list::<Preview>().next().unwrap(), &copy));
+
+    client.apply(preview("pr-1", [""; 3]), soon()).await.unwrap();
+    for (rules, refused) in
+        [("{networks: {live: test}}", "the volume models"), ("{volumes: [models]}", "the network test")]
+    {
+        scene.set_rules(&format!("previews: {rules}")).await;
+        let back = v1::RollbackRequest { deployment: "shop--pr-1".into(), to: Some(1), ..Default::default() };
+        assert!(client.rollback(back, soon()).await.unwrap_err().message.contains(refused));
+    }
+}
+
+#[tokio::test]
 async fn a_limited_token_keeps_the_rules_that_an_admin_has_applied_and_adds_none() {
     let scene = Scene::start().await;
-    for rules in ["previews: {secrets: {x: billing}}", "previews: {domain: billing.test}", "previews: {paths: [/srv]}"]
-    {
+    for rules in [
+        "previews: {secrets: {x: billing}}",
+        "previews: {domain: billing.test}",
+        "previews: {paths: [/srv]}",
+        "previews: {networks: {x: billing}}",
+    ] {
         assert_eq!(refusal(&scene.ci, project("shop", ["", "", rules])).await, ErrorCode::PermissionDenied);
         scene.set_rules(rules).await;
         scene.ci.apply(project("shop", ["", "", rules]), soon()).await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn only_who_may_reach_the_host_opens_a_volume_to_previews() {
+    let scene = Scene::start().await;
+    let deployer = scene.server.client(&scene.server.operator("dev", Role::Deployer)).await;
+    let opening = || project("shop", ["", "", "previews: {volumes: [billing]}"]);
+    for client in [&scene.ci, &deployer] {
+        assert_eq!(refusal(client, opening()).await, ErrorCode::PrivilegeDenied);
+    }
+    scene.root.apply(opening(), soon()).await.unwrap();
+    scene.ci.apply(opening(), soon()).await.unwrap();
 }
 
 #[tokio::test]
