@@ -19,7 +19,7 @@ use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket,
 use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
-use table::{Set, Table};
+use table::{Set, SetKind, Table};
 
 /// How often the table is read before it counts as different. A listing can miss entries while any program changes its own table.
 const READINGS: usize = 3;
@@ -54,16 +54,33 @@ pub struct Firewall {
     socket: Socket,
     /// The policy in force; `None` at the start and after a failure.
     applied: Option<Policy>,
+    /// False once the kernel has taken the table only without the limits on the connections of sandboxes.
+    can_limit_connections: bool,
 }
 
 impl Firewall {
     /// Connects to the kernel.
     pub fn open() -> io::Result<Self> {
-        Ok(Firewall { socket: Socket::netfilter()?, applied: None })
+        Ok(Firewall { socket: Socket::netfilter()?, applied: None, can_limit_connections: true })
     }
 
     /// Puts a policy in force, in one transaction. When only bridges and subnets have changed, only their elements are written.
-    pub fn apply(&mut self, policy: Policy) -> Result<(), FirewallError> {
+    pub fn apply(&mut self, mut policy: Policy) -> Result<(), FirewallError> {
+        policy.sandboxes.limits_connections &= self.can_limit_connections;
+        if !policy.sandboxes.limits_connections {
+            return self.write(policy);
+        }
+        let mut without_limits = policy.clone();
+        without_limits.sandboxes.limits_connections = false;
+        let Err(error) = self.write(policy) else { return Ok(()) };
+        // On a kernel without these modules, a template of any deployer would else take the firewall from all deployments.
+        self.write(without_limits)?;
+        tracing::warn!(%error, "the connections of sandboxes are not limited: that needs the modules nft_connlimit and nft_limit");
+        self.can_limit_connections = false;
+        Ok(())
+    }
+
+    fn write(&mut self, policy: Policy) -> Result<(), FirewallError> {
         let before = self.applied.take();
         let changes = before.as_ref().and_then(|before| policy.changed_elements(before));
         if changes.is_none_or(|(removed, added)| self.change_elements(&removed, &added).is_err()) {
@@ -134,7 +151,7 @@ impl Firewall {
             self.lists(libc::NFT_MSG_GETTABLE, [encode::table()].into_iter())
                 && self.lists(libc::NFT_MSG_GETCHAIN, encode::chains(table))
                 && self.lists(libc::NFT_MSG_GETRULE, encode::rules(table))
-                && table.sets.iter().all(|set| self.lists_elements(set))
+                && table.sets.iter().all(|set| set.kind == SetKind::Meters || self.lists_elements(set))
         })
     }
 

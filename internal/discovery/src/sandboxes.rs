@@ -39,7 +39,7 @@ pub(crate) fn policy(view: &View) -> SandboxPolicy {
     let egresses = with_bridges_of_their_own(templates.map(|(.., template)| template.egress.clone()).collect());
     // Without sandboxes a new node changes no rule.
     let nodes = if egresses.is_empty() { BTreeSet::new() } else { node_addresses(view) };
-    SandboxPolicy { egresses, nodes }
+    SandboxPolicy { limits_connections: !egresses.is_empty(), egresses, nodes }
 }
 
 /// A key is short enough that a deployer could search for an egress with that of another. Such a bridge gets no rules at all.

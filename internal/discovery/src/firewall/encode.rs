@@ -96,6 +96,7 @@ pub(super) fn set(set: &Set, id: i32) -> Vec<Attribute> {
     let (address, interface) = (7, 41);
     let (key_type, length, flags) = match set.kind {
         SetKind::Ranges => (address, 4, libc::NFT_SET_INTERVAL),
+        SetKind::Meters => (address, 4, libc::NFT_SET_EVAL),
         SetKind::Interfaces => (interface, 16, 0),
         SetKind::InterfaceAndAddress => (interface << 6 | address, 20, 0),
         SetKind::InterfacePairs => (interface << 6 | interface, 32, 0),

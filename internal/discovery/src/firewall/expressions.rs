@@ -16,6 +16,9 @@ const SECOND: i32 = libc::NFT_REG_2;
 /// Bits of a connection's state and status.
 const ESTABLISHED_OR_RELATED: u32 = 2 | 4;
 const DESTINATION_NAT: u32 = 32;
+const NEW: u32 = 8;
+/// The flag with which a limit matches what is over it.
+const OVER: i32 = 1;
 
 pub(super) struct Rule {
     pub(super) matches: Vec<Match>,
@@ -80,10 +83,16 @@ pub(super) enum Match {
     NoRouteBack,
     /// `ct state established,related`
     Established,
+    /// `ct state new`
+    New,
     /// `ct status dnat`
     Translated,
     /// `numgen random mod 3 0`
     OneIn(i32),
+    /// `add @set { ip saddr ct count over 2000 }`
+    SourceHasOver { set: &'static str, connections: i32 },
+    /// `add @set { ip saddr limit rate over 100/second burst 1000 packets }`
+    SourceIsFasterThan { set: &'static str, per_second: u64, burst: i32 },
 }
 
 #[derive(Clone, Copy)]
@@ -144,8 +153,18 @@ impl Match {
                 vec![numbers("fib", [FIRST, interface, of_source | by_way_in | whether_present]), equals([0; 4])]
             }
             Match::Established => connection_has(libc::NFT_CT_STATE, ESTABLISHED_OR_RELATED),
+            Match::New => connection_has(libc::NFT_CT_STATE, NEW),
             Match::Translated => connection_has(libc::NFT_CT_STATUS, DESTINATION_NAT),
             Match::OneIn(count) => vec![numbers("numgen", [FIRST, count, libc::NFT_NG_RANDOM]), equals([0; 4])],
+            Match::SourceHasOver { set, connections } => {
+                let limit = [big_endian(1, connections), big_endian(2, OVER)];
+                of_ipv4(&[Address::Source.load(FIRST), for_each_key(set, "connlimit", limit)])
+            }
+            Match::SourceIsFasterThan { set, per_second, burst } => {
+                let (rate, unit) = (bytes(1, per_second.to_be_bytes()), bytes(2, 1_u64.to_be_bytes()));
+                let limit = [rate, unit, big_endian(3, burst), big_endian(5, OVER)];
+                of_ipv4(&[Address::Source.load(FIRST), for_each_key(set, "limit", limit)])
+            }
         }
     }
 }
@@ -266,6 +285,12 @@ fn lookup(set: &str) -> Attribute {
     // This default is written out, so that the self-test notices an inverted lookup.
     let not_inverted = big_endian(5, 0);
     expression("lookup", [text(1, set), big_endian(2, FIRST), not_inverted])
+}
+
+/// Evaluates the copy of a stateful expression that the set has for the key in the first register, and adds one for a new key.
+fn for_each_key(set: &str, name: &str, attributes: impl IntoIterator<Item = Attribute>) -> Attribute {
+    let stateful = nested(7, [text(1, name), nested(2, attributes)]);
+    expression("dynset", [text(1, set), big_endian(3, libc::NFT_DYNSET_OP_ADD), big_endian(4, FIRST), stateful])
 }
 
 fn connection_has(key: i32, bits: u32) -> Vec<Attribute> {

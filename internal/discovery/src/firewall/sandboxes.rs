@@ -11,7 +11,9 @@ use jaco_types::{Egress, Protocol};
 use super::expressions::Action::{Accept, DnatToPort, Drop};
 use super::expressions::Address::Destination;
 use super::expressions::Interface::{self, AnyOfOurs, Sandboxes, SandboxesWith};
-use super::expressions::Match::{InRange, InSet, Is, ToPort, ToThisHost, Translated};
+use super::expressions::Match::{
+    InRange, InSet, Is, New, SourceHasOver, SourceIsFasterThan, ToPort, ToThisHost, Translated,
+};
 use super::expressions::Side::{In, Out};
 use super::expressions::{Rule, rule};
 
@@ -19,6 +21,17 @@ use super::expressions::{Rule, rule};
 pub(super) const CLOSED: &str = "closed_to_sandboxes";
 /// Those that only a range within them opens.
 pub(super) const PRIVATE: &str = "private";
+
+const OPEN: &str = "sandbox_connections";
+const OPENED: &str = "sandbox_rates";
+/// The sets in which the kernel counts for each sandbox.
+pub(super) const METERS: [&str; 2] = [OPEN, OPENED];
+
+/// The node has one table of connections, often with 65,536 entries, and takes no new connection of anybody while that is full.
+const MOST_CONNECTIONS: i32 = 2000;
+/// A closed connection no longer counts as open, and keeps its entry for two minutes.
+const NEW_PER_SECOND: u64 = 50;
+const NEW_AT_ONCE: i32 = 2500;
 
 const fn range(a: u8, b: u8, c: u8, d: u8, prefix: u8) -> Ipv4Net {
     Ipv4Net::new_assert(Ipv4Addr::new(a, b, c, d), prefix)
@@ -51,6 +64,8 @@ pub struct SandboxPolicy {
     pub egresses: BTreeSet<Egress>,
     /// The addresses of all nodes.
     pub nodes: BTreeSet<Ipv4Addr>,
+    /// Whether each sandbox has limits on its connections.
+    pub limits_connections: bool,
 }
 
 impl SandboxPolicy {
@@ -113,3 +128,16 @@ impl SandboxPolicy {
         rules
     }
 }
+
+/// Keeps each sandbox from filling the node's table of connections.
+pub(super) fn limits() -> Vec<Rule> {
+    let is_too_fast = SourceIsFasterThan { set: OPENED, per_second: NEW_PER_SECOND, burst: NEW_AT_ONCE };
+    let has_too_many = SourceHasOver { set: OPEN, connections: MOST_CONNECTIONS };
+    vec![
+        rule(&[Is(In, Sandboxes), New, is_too_fast], Drop, "a sandbox opens connections too fast"),
+        rule(&[Is(In, Sandboxes), New, has_too_many], Drop, "a sandbox has too many connections"),
+    ]
+}
+
+#[cfg(test)]
+mod tests;

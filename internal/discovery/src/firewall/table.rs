@@ -82,6 +82,8 @@ pub(super) enum SetKind {
     Interfaces,
     InterfaceAndAddress,
     InterfacePairs,
+    /// The kernel fills it, with an address and a state for each.
+    Meters,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -114,7 +116,7 @@ impl Chain {
 impl Policy {
     pub(super) fn table(&self) -> Table {
         let base = Chain::before_engine;
-        let chains = vec![
+        let mut chains = vec![
             base("prerouting", "filter", libc::NF_INET_PRE_ROUTING, libc::NF_IP_PRI_RAW, prerouting()),
             base("input", "filter", libc::NF_INET_LOCAL_IN, libc::NF_IP_PRI_FILTER, self.input()),
             base("forward", "filter", libc::NF_INET_FORWARD, libc::NF_IP_PRI_FILTER, forward()),
@@ -128,6 +130,17 @@ impl Policy {
         sets.push(ranges(INSIDE, &self.inside));
         sets.push(ranges(sandboxes::CLOSED, &self.sandboxes.closed(&self.inside)));
         sets.push(ranges(sandboxes::PRIVATE, &sandboxes::PRIVATE_RANGES));
+        if self.sandboxes.limits_connections {
+            // Here a packet has its connection, which gets into the kernel's table only if the packet passes.
+            chains.push(base(
+                "sandbox_limits",
+                "filter",
+                libc::NF_INET_PRE_ROUTING,
+                libc::NF_IP_PRI_MANGLE,
+                sandboxes::limits(),
+            ));
+            sets.extend(sandboxes::METERS.map(|name| Set { name, kind: SetKind::Meters, elements: BTreeMap::new() }));
+        }
         Table { sets, chains }
     }
 
