@@ -30,6 +30,7 @@ mod reach;
 mod rollback;
 mod rollouts;
 mod routes;
+mod sandboxes;
 mod volume_copies;
 mod volumes;
 

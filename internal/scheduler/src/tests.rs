@@ -29,6 +29,7 @@ mod reasons;
 mod replicas;
 mod rolling;
 mod rollouts;
+mod sandboxes;
 mod scale;
 mod scaling;
 mod spares;

@@ -73,7 +73,7 @@ pub fn apply(view: &View, request: &ApplyRequest) -> Result<Applied, UserError> 
     if request.kind == RevisionKind::Apply {
         crate::previews::record_apply(&mut transaction, view, spec, &request.nodes_without_data, request.now_ms)?;
     }
-    claims::keep_off_sandboxes(view, spec)?;
+    super::sandboxes::check(&mut transaction, view, spec)?;
     claims::exchange(&mut transaction, view, name, &claims::wanted(spec))?;
     routes::replace(&mut transaction, view, name, Some(spec));
     transaction.put(RevisionCounter { deployment: name.clone(), highest: revision, deleted_at_ms: None, data_nodes });

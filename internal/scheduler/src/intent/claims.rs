@@ -100,25 +100,6 @@ fn take(
     Ok(())
 }
 
-/// Refuses a route that would get requests for another deployment's sandboxes, with their keys; and sandboxes whose requests a route gets.
-pub(super) fn keep_off_sandboxes(view: &View, spec: &DeploymentSpec) -> Result<(), UserError> {
-    let parent = |domain: &Domain| domain.as_str().split_once('.').map(|(_, rest)| rest.to_owned());
-    for other in view.list::<Route>().filter(|route| route.deployment != spec.name) {
-        for own in spec.routes.iter().filter(|own| parent(&own.domain) == parent(&other.domain)) {
-            let is_for_sandboxes = spec.is_sandbox_template(&own.service)
-                || view.active_spec(&other.deployment).is_some_and(|spec| spec.is_sandbox_template(&other.service));
-            if is_for_sandboxes {
-                let text = format!(
-                    "{} collides with {} of the deployment {}: sandboxes need a domain of their own",
-                    own.domain, other.domain, other.deployment
-                );
-                return Err(UserError::new(ErrorCode::RouteConflict, text).with("domain", &own.domain));
-            }
-        }
-    }
-    Ok(())
-}
-
 /// Refuses a domain that would get the requests for the dashboard.
 fn keep_off_dashboard(transaction: &mut Transaction, view: &View, domain: &str, tls: &str) -> Result<(), UserError> {
     if !view.cluster().is_some_and(ClusterMeta::has_dashboard_site) {

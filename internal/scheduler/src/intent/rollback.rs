@@ -88,7 +88,7 @@ pub(super) fn put_in_force(transaction: &mut Transaction, view: &View, spec: &De
     claims::check_container_names(view, spec)?;
     super::projects::check(transaction, view, spec)?;
     networks::check(transaction, view, spec)?;
-    claims::keep_off_sandboxes(view, spec)?;
+    super::sandboxes::check(transaction, view, spec)?;
     claims::exchange(transaction, view, &spec.name, &claims::wanted(spec))?;
     routes::replace(transaction, view, &spec.name, Some(spec));
     Ok(())
