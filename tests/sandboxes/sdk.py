@@ -78,7 +78,7 @@ def files(box):
     refused(e2b.NotFoundException, "No such file", box.files.read, "missing")
     refused(e2b.SandboxException, "writes only below", box.files.write, "../../../../etc/new", "out")
     refused(e2b.InvalidArgumentException, "no regular file", box.files.read, "/dev/zero")
-    refused(e2b.NotEnoughSpaceException, "is removed", box.files.write, "/tmp/huge", bytes(70_000_000), gzip=True)
+    refused(e2b.NotEnoughSpaceException, "was not written", box.files.write, "/tmp/huge", bytes(70_000_000), gzip=True)
     assert not box.files.exists("/tmp/huge")
 
 

@@ -1,25 +1,24 @@
-//! Reads, writes and lists files. All paths are those of the container, so none can lead out of it.
+//! Reads, moves and lists files. All paths are those of the container, so none can lead out of it.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
 
-use crate::messages::{Entry, Failure, Reply, Request, Variables};
+use crate::messages::{Entry, Failure, Reply};
 use crate::{system, wire};
 
 /// The image's files for a new home.
 const SKELETON: &str = "/etc/skel";
 /// Metadata is kept in the extended attributes with this prefix, where E2B's programs expect it.
-const METADATA: &str = "user.e2b.";
+pub(crate) const METADATA: &str = "user.e2b.";
 
 #[derive(Clone)]
 pub(crate) struct Files {
     home: PathBuf,
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> Failure + '_ {
+pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> Failure + '_ {
     move |error| Failure::of(path.display(), &error)
 }
 
@@ -136,48 +135,17 @@ impl Files {
             send(Reply::Data(piece))?;
         }
     }
-
-    /// Writes in place, as watchers expect. After a failure the file is removed: half of it must not pass for the whole.
-    pub(crate) fn write(&self, path: &str, metadata: &Variables, daemon: &TcpStream) -> Result<Entry, Failure> {
-        let path = self.resolve(path);
-        make_parents(&path)?;
-        let is_new = !path.exists();
-        let mut file = open_regular(File::options().write(true).create(true), &path)?;
-        if is_new {
-            file.set_permissions(Permissions::from_mode(0o644)).map_err(at(&path))?;
-        }
-        set_metadata(&path, metadata).map_err(|error| Failure::of("the metadata of the file", &error))?;
-        if !is_new {
-            file.set_len(0).map_err(at(&path))?;
-        }
-        if let Err(error) = receive(daemon, &mut file) {
-            drop(fs::remove_file(&path));
-            return Err(Failure::of(format_args!("{} was not written whole, and is removed", path.display()), &error));
-        }
-        self.entry(&path)
-    }
-}
-
-fn receive(daemon: &TcpStream, file: &mut File) -> io::Result<()> {
-    wire::write(daemon, &Reply::Done)?;
-    loop {
-        match wire::read(daemon)? {
-            Request::Data(bytes) => file.write_all(&bytes)?,
-            Request::End => return Ok(()),
-            _unexpected => return Err(io::ErrorKind::InvalidData.into()),
-        }
-    }
 }
 
 /// A pipe would block, and a device might never end.
-fn open_regular(options: &mut fs::OpenOptions, path: &Path) -> Result<File, Failure> {
+pub(crate) fn open_regular(options: &mut fs::OpenOptions, path: &Path) -> Result<File, Failure> {
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         return Err(Failure::Invalid(format!("{} is no regular file", path.display())));
     }
     options.custom_flags(system::O_NONBLOCK).open(path).map_err(at(path))
 }
 
-fn make_parents(path: &Path) -> Result<(), Failure> {
+pub(crate) fn make_parents(path: &Path) -> Result<(), Failure> {
     path.parent().map_or(Ok(()), fs::create_dir_all).map_err(|error| match Failure::of(path.display(), &error) {
         Failure::Exists(text) => Failure::Invalid(text),
         other => other,
@@ -187,13 +155,6 @@ fn make_parents(path: &Path) -> Result<(), Failure> {
 fn remove(path: &Path) -> Result<(), Failure> {
     let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
     if found.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.map_err(at(path))
-}
-
-fn set_metadata(path: &Path, metadata: &Variables) -> io::Result<()> {
-    for name in system::attribute_names(path).unwrap_or_default().iter().filter(|name| name.starts_with(METADATA)) {
-        system::set_attribute(path, name, None)?;
-    }
-    metadata.iter().try_for_each(|(name, value)| system::set_attribute(path, &format!("{METADATA}{name}"), Some(value)))
 }
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {

@@ -13,6 +13,7 @@ mod ports;
 mod processes;
 mod server;
 mod system;
+mod uploads;
 mod watches;
 pub mod wire;
 

@@ -12,6 +12,7 @@ use crate::files::Files;
 use crate::messages::{Failure, Reply, Request};
 use crate::ports::Ports;
 use crate::processes::Processes;
+use crate::uploads::Uploads;
 use crate::watches::Watches;
 use crate::{main_process, output, system, wire};
 
@@ -23,6 +24,7 @@ struct Agent {
     processes: Arc<Processes>,
     watches: Watches,
     ports: Ports,
+    uploads: Uploads,
 }
 
 /// Fills the home, starts the main process if there is a `command`, and then answers at `address`. Returns only with an error.
@@ -34,7 +36,13 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
     files.fill_home()?;
     let processes = Processes::new(files.clone())?;
     main_process::start(&processes, command)?;
-    let agent = Arc::new(Agent { watches: Watches::new(files.clone()), files, processes, ports: Ports::default() });
+    let agent = Arc::new(Agent {
+        watches: Watches::new(files.clone()),
+        files,
+        processes,
+        ports: Ports::default(),
+        uploads: Uploads::default(),
+    });
     let listener = TcpListener::bind(address.parse::<std::net::SocketAddr>().map_err(io::Error::other)?)?;
     loop {
         let Ok((connection, _)) = listener.accept() else {
@@ -74,7 +82,7 @@ impl Agent {
 
     /// Returns the last reply; `None` if the request has taken over the connection.
     fn answer(&self, request: Request, connection: &Arc<TcpStream>) -> Result<Option<Reply>, Failure> {
-        let Agent { files, processes, watches, ports } = self;
+        let Agent { files, processes, watches, ports, uploads } = self;
         let mut send = |reply: Reply| wire::write(&**connection, &reply);
         let done = |()| Reply::Done;
         let last = match request {
@@ -93,7 +101,11 @@ impl Agent {
             Request::Remove(path) => files.remove(&path).map(done),
             Request::ListDirectory(path, depth) => files.list(&files.resolve(&path), depth, &mut send).map(done),
             Request::Read(path) => files.read(&path, send).map(done),
-            Request::Write(path, metadata) => files.write(&path, &metadata, connection).map(Reply::Entry),
+            Request::Write(path, metadata) => {
+                let path = files.resolve(&path);
+                uploads.write(&path, &metadata, connection)?;
+                files.entry(&path).map(Reply::Entry)
+            }
             // The rest of a file whose failure has been answered. The daemon reads that when it next looks.
             Request::Data(_) | Request::End => return Ok(io::copy(&mut &**connection, &mut io::sink()).map(|_| None)?),
             Request::Watch(watch) => watches.begin(&watch).map(Reply::Watching),

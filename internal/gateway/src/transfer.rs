@@ -71,7 +71,7 @@ fn metadata(headers: &HeaderMap) -> Result<Variables, Refusal> {
     Ok(metadata)
 }
 
-/// A file that is being written. The agent removes it if this is dropped before its end.
+/// A file that is being written. If this is dropped before its end, the agent leaves the file as it was.
 struct Upload<'a> {
     link: &'a Link,
     agent: Agent,

@@ -118,6 +118,52 @@ async fn half_a_file_does_not_stay_and_a_watch_sees_all_before_the_question() {
 }
 
 #[tokio::test]
+async fn an_upload_replaces_a_file_only_when_it_is_whole() {
+    let (rig, id) = sandbox().await;
+    let path = rig.machine.containers()[&id].home.path().join("file");
+    let begin = async |content: &[u8]| {
+        let mut writer = rig.agent(&id).await.unwrap();
+        writer.call(&Request::Write("file".into(), [].into())).await.unwrap();
+        for piece in content.chunks(wire::PIECE_BYTES) {
+            writer.send(&Request::Data(piece.into())).await.unwrap();
+        }
+        writer
+    };
+    let long = Vec::from_iter((0..200_001_u32).map(|number| (number % 251) as u8));
+    for content in [&b"first"[..], &long, b"short", b"", b"kept"] {
+        begin(content).await.call(&Request::End).await.unwrap();
+        assert!(std::fs::read(&path).unwrap() == content, "{} bytes", content.len());
+    }
+
+    let mut broken = begin(&long).await;
+    assert!(broken.call(&Request::ListProcesses).await.is_err());
+    assert_eq!(std::fs::read(&path).unwrap(), b"kept");
+
+    let upload = async |byte| begin(&[byte; 100_000]).await.call(&Request::End).await.unwrap();
+    futures_util::future::join_all((1..=8).map(upload)).await;
+    let last = std::fs::read(&path).unwrap();
+    assert!(last == [last[0]; 100_000], "uploads at the same moment have mixed");
+}
+
+#[tokio::test]
+async fn visitors_leave_the_owner_connections() {
+    let (rig, id) = sandbox().await;
+    let program = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let visit = async || {
+        let mut agent = rig.agent(&id).await.unwrap();
+        agent.call(&Request::Connect(program.local_addr().unwrap().port())).await.map(|_| agent)
+    };
+    let mut visitors = Vec::new();
+    for _ in 0..64 {
+        visitors.push((visit().await.unwrap(), program.accept().await.unwrap()));
+    }
+    assert!(matches!(visit().await, Err(AgentError::Failed(Failure::Busy(_)))));
+    assert_eq!(run(&rig, &id, shell("echo mine")).await.0, "mine\n");
+    visitors.pop();
+    eventually("a visitor is let in", async || visit().await.is_ok()).await;
+}
+
+#[tokio::test]
 async fn a_sandbox_has_a_limited_number_of_connections() {
     let (rig, id) = sandbox().await;
     let mut open = futures_util::future::try_join_all((0..128).map(|_| rig.agent(&id))).await.unwrap();
