@@ -24,6 +24,7 @@ pub mod mesh;
 pub mod node;
 mod older_daemon;
 pub mod rollout;
+mod templates;
 
 pub use leaving::until_gone;
 
@@ -222,8 +223,9 @@ pub async fn until_running(
         match patience.settle(judge(&last, target), Instant::now()) {
             WaitState::Reached(notes) => {
                 let notes: String = notes.iter().map(|note| one_line(&format!("Note: {note}")) + "\n").collect();
+                let started = Box::pin(templates::until_each_starts(client, &last, target, deadline, progress)).await;
                 progress.say(&(notes + &kept_files(&last)));
-                return Ok(());
+                return started;
             }
             WaitState::Aborted(error) => {
                 // The failed container of an aborted rollout is gone, but its last output was kept.

@@ -112,7 +112,8 @@ one_on_each_node() {
 }
 
 # A deployment of its own, whose templates are all on one node: pinned HOST [KEYS]
-pinned() {
+pinned() { write_pinned "$@" && (cd ../pinned && apply); }
+write_pinned() {
     mkdir -p ../pinned
     local usual="image: 'python:3.11', pool: 0, constraints: ['node.hostname == $1'], ${2:-}"
     cat >../pinned/jaco.yaml <<YAML
@@ -122,7 +123,6 @@ sandboxes:
     open: {$usual}
     listed: {$usual egress: [192.168.77.0/24, 198.51.100.0/24, 10.0.0.0/8, 128.0.0.0/1]}
 YAML
-    (cd ../pinned && apply)
 }
 
 # isolates HOST [KEYS]
@@ -153,7 +153,8 @@ every_node_isolates() {
 }
 
 gvisor_or_nothing() {
-    pinned host2 'runtime: runsc,'
+    write_pinned host2 'runtime: runsc,'
+    (cd ../pinned && refuses 'rollout_aborted*host2: its engine has no runtime runsc' apply)
     exits 1 'host2: its engine has no runtime runsc' box create open
     soon says 'no sandbox of pinned/open can start' jaco status
     sed -i 's/constraints: [^]]*],//' ../pinned/jaco.yaml

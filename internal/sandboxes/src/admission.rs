@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use jaco_types::UserError;
 use tokio::sync::watch;
 
-/// The creations under way on this node, by the prefix of their keys.
+/// The starts under way on this node, by what they count for, such as the prefix of an owner's records.
 #[derive(Clone, Default)]
 pub(crate) struct Admission(watch::Sender<BTreeMap<String, usize>>);
 

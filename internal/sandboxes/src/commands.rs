@@ -1,27 +1,19 @@
 //! Carries out what callers ask for: creates, lists, extends and ends sandboxes, and leads to their agents.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jaco_proto::v1;
 use jaco_state::{Growth, ProposeError, Retry, Transaction, UpdateError, View, update};
 use jaco_types::secret::SecretText;
-use jaco_types::{DeploymentName, ErrorCode, Node, NodeId, Requester, Sandbox, SandboxId, UserError};
+use jaco_types::{DeploymentName, ErrorCode, Requester, Role, Sandbox, SandboxId, UserError};
 use rand::seq::IndexedRandom;
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use crate::agent::Agent;
-use crate::template::{NO_NODE, Template};
+use crate::template::Template;
 use crate::{Sandboxes, describe, records, relay};
 
-/// The nodes that are asked for a container of their pool, and the time for each. A node that takes longer may be dead.
-const WARM_NODES: usize = 8;
-const WARM_LIMIT: Duration = Duration::from_secs(2);
-/// The time for a node to start a container, if another is left to ask. It may be pulling the image.
-const COLD_LIMIT: Duration = Duration::from_secs(10);
-/// The time for all attempts to start a container. Clients wait for 30 s.
-const START_LIMIT: Duration = Duration::from_secs(25);
 /// How long a node waits for its view to catch up before it says that a sandbox does not exist.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(1);
 
@@ -47,6 +39,13 @@ impl Sandboxes {
         let (store, clock) = (&self.parts.store, &self.parts.clock);
         let view = store.linearizable_view().await.map_err(|error| error.user_error())?;
         let template = Template::find(&view, &by.deployments, &request.deployment, &request.template)?;
+        if request.dry_run {
+            // Its containers count for no owner.
+            if !by.rights.role.allows(Role::Deployer) {
+                return Err(UserError::new(ErrorCode::PermissionDenied, "a dry run needs the role deployer"));
+            }
+            return self.find_container(&template, &request).await.map(|_| v1::Sandbox::default());
+        }
         let (owner, ttl_ms) = records::check_request(&request, &template, by)?;
         let room = || Ok(records::free_slots(&store.view(), &template, &owner, clock.now_ms())?.len());
         let admitted =
@@ -67,9 +66,7 @@ impl Sandboxes {
         Terms { owner, creator, ttl_ms }: Terms,
     ) -> Result<v1::Sandbox, UserError> {
         let clock = &self.parts.clock;
-        let too_slow =
-            |_| cannot_start(&template, "no node has started one in time; its image may still be on its way");
-        let (node, id) = timeout(START_LIMIT, self.find_container(&template, &request)).await.map_err(too_slow)??;
+        let (node, id) = self.find_container(&template, &request).await?;
         let token = SecretText::from(hex::encode(rand::random::<[u8; 32]>()));
         let plan = |view: &View| {
             let now_ms = clock.now_ms();
@@ -101,73 +98,6 @@ impl Sandboxes {
         };
         let sandbox = self.commit(plan).await?;
         self.with_tokens(&sandbox)
-    }
-
-    /// Asks some nodes for a container of their pool, and then one after the other for a new one.
-    async fn find_container(
-        &self,
-        template: &Template,
-        request: &v1::CreateSandboxRequest,
-    ) -> Result<(NodeId, SandboxId), UserError> {
-        let view = self.parts.store.view();
-        if template.is_stopped(&view) {
-            return Err(cannot_start(template, &format!("it is stopped; run `jaco start {}`", template.key())));
-        }
-        let question = |is_warm_only| v1::OfferSandboxRequest {
-            deployment: template.deployment.to_string(),
-            template: template.name.to_string(),
-            revision: template.revision,
-            index: view.index(),
-            variables: request.variables.clone(),
-            is_offline: request.is_offline,
-            is_warm_only,
-        };
-        let mut nodes = template.nodes(&view, self.parts.node);
-        let mut hosts_by_reason = BTreeMap::<String, Vec<&str>>::new();
-        for node in Vec::from_iter(nodes.iter().copied().take(WARM_NODES)) {
-            match timeout(WARM_LIMIT, self.ask(node, question(true))).await {
-                Ok(Ok(Some(id))) => return Ok((node.id, id)),
-                Ok(Ok(None)) => {}
-                Ok(Err(_)) | Err(_) => nodes.sort_by_key(|other| other.id == node.id),
-            }
-        }
-        for (position, node) in nodes.iter().enumerate() {
-            let limit = if position + 1 < nodes.len() { COLD_LIMIT } else { START_LIMIT };
-            let reason = match timeout(limit, self.ask(node, question(false))).await {
-                Ok(Ok(Some(id))) => return Ok((node.id, id)),
-                Ok(Ok(None)) => continue,
-                Ok(Err(error)) => error.message,
-                Err(_) => "it is slow, or still pulls the image".to_owned(),
-            };
-            hosts_by_reason.entry(reason).or_default().push(node.hostname.as_str());
-        }
-        let reasons = hosts_by_reason.iter().take(3).map(|(reason, hosts)| format!("{}: {reason}", hosts.join(", ")));
-        let mut reasons = Vec::from_iter(reasons);
-        reasons.sort();
-        Err(cannot_start(template, &if reasons.is_empty() { NO_NODE.to_owned() } else { reasons.join("; ") }))
-    }
-
-    async fn ask(&self, node: &Node, request: v1::OfferSandboxRequest) -> Result<Option<SandboxId>, UserError> {
-        let answer = if node.id == self.parts.node {
-            self.offer(request).await
-        } else {
-            self.parts.peers.offer(node, request).await
-        };
-        Ok(SandboxId::new(answer?.id).ok())
-    }
-
-    /// Gives a container of this node to a node that is about to record it.
-    pub async fn offer(&self, request: v1::OfferSandboxRequest) -> Result<v1::OfferSandboxResponse, UserError> {
-        let view = self.parts.store.reached(request.index).await.map_err(|error| error.user_error())?;
-        let template = Template::at(&view, &request.deployment, request.revision, &request.template);
-        let mut template =
-            template.ok_or_else(|| UserError::new(ErrorCode::Conflict, "the template has changed meanwhile"))?;
-        if request.is_offline {
-            template.settings.egress = Default::default();
-        }
-        let variables = request.variables.unwrap_or_default().values;
-        let id = self.keeper.offer(template, variables, request.is_warm_only).await?;
-        Ok(v1::OfferSandboxResponse { id: id.map(String::from).unwrap_or_default() })
     }
 
     /// Commits what `plan` makes of the newest view, and returns its sandbox once this node's view has the change.
@@ -315,9 +245,4 @@ impl Sandboxes {
         }
         relay::connect(&view, sandbox).await
     }
-}
-
-fn cannot_start(template: &Template, reason: &str) -> UserError {
-    let text = format!("no sandbox of {} can start: {reason}", template.key());
-    UserError::new(ErrorCode::SandboxUnavailable, text).with("template", template.key())
 }

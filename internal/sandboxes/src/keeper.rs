@@ -17,6 +17,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::task::TaskTracker;
 
+use crate::admission::Admission;
 use crate::agent::{Agent, AgentError};
 use crate::machine::{Found, Order};
 use crate::template::Template;
@@ -42,6 +43,7 @@ pub(crate) struct Keeper {
     pub(crate) needs_listing: Notify,
     starts: Semaphore,
     removals: Semaphore,
+    checks: Admission,
     pub(crate) tasks: TaskTracker,
 }
 
@@ -54,6 +56,7 @@ impl Keeper {
             needs_listing: Notify::new(),
             starts: Semaphore::new(AT_ONCE),
             removals: Semaphore::new(AT_ONCE),
+            checks: Admission::default(),
             tasks: TaskTracker::new(),
         })
     }
@@ -84,6 +87,22 @@ impl Keeper {
         let found = started.map_err(|error| UserError::internal("the start of a sandbox has failed", error))??;
         self.adopt(&found, &variables).await?;
         Ok(Some(found.id))
+    }
+
+    /// Shows that a container of this template starts here: one of the pool has, or a new one does and is removed. Returns its id.
+    pub(crate) async fn check(self: &Arc<Self>, template: Template) -> Result<SandboxId, UserError> {
+        // A caller that has left during a long pull asks again, and must not pile up starts.
+        let turn = self.checks.enter(template.key(), || Ok(1)).await?;
+        if let Some(warm) = self.holdings().held.values().find(|held| held.is_warm_for(&template)) {
+            return Ok(warm.found.id.clone());
+        }
+        let keeper = Arc::clone(self);
+        let check = self.tasks.spawn(async move {
+            let (_turn, found) = (turn, keeper.start(template, false).await?);
+            keeper.note_end(&found.container);
+            Ok(found.id)
+        });
+        check.await.map_err(|error| UserError::internal("the start of a sandbox has failed", error))?
     }
 
     /// Gives up a container whose agent does not take the variables.

@@ -22,6 +22,7 @@ mod describe;
 mod keeper;
 mod loops;
 mod machine;
+mod offers;
 mod records;
 mod relay;
 mod session;

@@ -40,9 +40,9 @@ pub use name::{
 };
 pub use naming::{
     AWAITS_HEALTH_DETAIL, BESIDE_COMPOSE_PREFIX, CLOCK_SKEW_DETAIL, CUT_OFF_DETAIL, DATA_WAITS_DETAIL, FINAL_DETAIL,
-    KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, OLD_CONTAINER_DETAIL, PERMANENT_DETAIL, PUT_BACK_DETAIL,
-    SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, TRACE_TARGET, derived_volume_name, given_volume_name, label, rule, store_key,
-    volume_name,
+    KEPT_FILES_DETAIL, MESH_DETAIL, MESH_PEERS_DETAIL, OLD_CONTAINER_DETAIL, PENDING_DETAIL, PERMANENT_DETAIL,
+    PUT_BACK_DETAIL, SANDBOX_RELAY_PORT, SHUTDOWN_DETAIL, TRACE_TARGET, derived_volume_name, given_volume_name, label,
+    rule, store_key, volume_name,
 };
 pub use node_text::{InvalidNodeText, NodeText};
 pub use pool_usage::PoolUsage;

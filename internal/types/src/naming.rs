@@ -88,6 +88,8 @@ pub const PERMANENT_DETAIL: &str = "permanent";
 
 /// The detail of a replica that has failed, and has no attempt left.
 pub const FINAL_DETAIL: &str = "final";
+/// The detail of an error which says that a node still works on what was asked for.
+pub const PENDING_DETAIL: &str = "is_pending";
 /// The detail of a node's status that says how far its clock is from the leader's.
 pub const CLOCK_SKEW_DETAIL: &str = "clock_skew";
 /// The detail of a node's status that says why its mesh device fails.

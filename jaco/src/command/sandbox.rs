@@ -143,6 +143,7 @@ impl Create {
             metadata: self.metadata.iter().cloned().collect(),
             is_private: self.private,
             is_offline: self.offline,
+            ..CreateSandboxRequest::default()
         })
     }
 }

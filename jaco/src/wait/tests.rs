@@ -34,8 +34,13 @@ fn the_verdict_of_the_daemon_counts_whatever_the_replicas_show() {
     let judged = |state: State, revision, replicas| {
         let error = Some(v1::ErrorDetail { message: "no".into(), ..Default::default() });
         let mut status = status(replicas);
-        status.deployments[0].outcome =
-            Some(v1::Outcome { state: state.into(), revision, error, notes: vec!["note".into()], review_at_ms: None });
+        status.deployments[0].outcome = Some(v1::Outcome {
+            state: state.into(),
+            revision,
+            error,
+            notes: vec!["note".into()],
+            ..Default::default()
+        });
         status
     };
     let reached = judged(State::Reached, 4, vec![failing("shop-web-0")]);

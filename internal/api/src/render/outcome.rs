@@ -63,7 +63,12 @@ pub(super) fn outcome(
     match verdict {
         Verdict::Waiting => plain(State::Waiting),
         Verdict::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
-        Verdict::Reached(notes) => v1::Outcome { notes, ..plain(State::Reached) },
+        Verdict::Reached(notes) => {
+            let templates = view.active_spec(&deployment.name).into_iter().flat_map(|spec| spec.sandbox_templates());
+            let offered = templates.filter(|(_, service, _)| service.stopped.is_none());
+            let sandbox_templates = offered.map(|(name, ..)| name.to_string()).collect();
+            v1::Outcome { notes, sandbox_templates, ..plain(State::Reached) }
+        }
         Verdict::Failed(UserError { code, message, details }) => {
             let error = Some(v1::ErrorDetail { code: code.to_string(), message, details });
             v1::Outcome { error, ..plain(State::Failed) }

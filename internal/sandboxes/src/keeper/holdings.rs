@@ -198,7 +198,7 @@ impl Held {
         }
     }
 
-    fn is_warm_for(&self, template: &Template) -> bool {
+    pub(super) fn is_warm_for(&self, template: &Template) -> bool {
         self.found.address.is_some() && matches!(&self.purpose, Purpose::Pool(own) if own.is_like(template))
     }
 }

@@ -162,6 +162,58 @@ async fn a_template_that_no_node_can_start_is_refused_with_each_reason_and_is_a_
     assert_eq!(*rig.machine.starts.lock().unwrap(), 0);
 }
 
+fn dry_run() -> v1::CreateSandboxRequest {
+    v1::CreateSandboxRequest { dry_run: true, ..Default::default() }
+}
+
+#[tokio::test]
+async fn a_dry_run_shows_that_a_container_starts_and_leaves_nothing() {
+    let rig = Rig::new(with_pool(0));
+    let check = async || rig.sandboxes.create(dry_run(), &Requester::local()).await;
+    assert_eq!(rig.sandboxes.create(dry_run(), &owner("ann")).await.unwrap_err().code, ErrorCode::PermissionDenied);
+    assert_eq!((check().await.unwrap(), *rig.machine.starts.lock().unwrap()), (v1::Sandbox::default(), 1));
+    rig.until_held(0).await;
+
+    rig.apply(with_pool(1));
+    let warm = rig.until_held(1).await.remove(0);
+    check().await.unwrap();
+    assert_eq!((*rig.machine.starts.lock().unwrap(), rig.store.view().count::<jaco_types::Sandbox>()), (2, 0));
+    assert_eq!(rig.create("ann").await.unwrap(), warm);
+
+    *rig.machine.refusal.lock().unwrap() = Some("no such runtime");
+    rig.apply(SandboxTemplate { runtime: Some("runsc".into()), ..with_pool(1) });
+    let refusal = check().await.unwrap_err();
+    assert!(
+        refusal.message.ends_with("a: no such runtime") && !refusal.details.contains_key("is_pending"),
+        "{refusal}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn dry_runs_during_a_long_pull_say_so_and_pile_up_no_starts() {
+    let rig = Rig::new(with_pool(0));
+    let pulling = rig.machine.pull.write().await;
+    for _ in 0..5 {
+        let refusal = rig.sandboxes.create(dry_run(), &Requester::local()).await.unwrap_err();
+        assert!(refusal.details.contains_key("is_pending"), "{refusal}");
+    }
+    tokio::time::resume();
+    drop(pulling);
+    eventually("the first has ended", async || rig.sandboxes.keeper.tasks.is_empty()).await;
+    assert_eq!(*rig.machine.starts.lock().unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_node_is_left_for_the_next() {
+    let rig = Rig::new(with_pool(0));
+    let _pulling = rig.machine.pull.write().await;
+    rig.store.write(|transaction| ready_node(2, "b").put_into(transaction)).unwrap();
+    let began = tokio::time::Instant::now();
+    let message = rig.create("ann").await.unwrap_err().message;
+    assert!(message.ends_with("a: it is slow, or still pulls the image; b: it does not answer"), "{message}");
+    assert_eq!(began.elapsed().as_secs(), 10);
+}
+
 #[tokio::test]
 async fn an_owner_reaches_only_its_own_and_no_secret_is_stored_in_clear() {
     let rig = Rig::new(with_pool(0));

@@ -37,6 +37,8 @@ pub(super) struct FakeMachine {
     containers: Mutex<BTreeMap<String, Container>>,
     pub(super) starts: Mutex<usize>,
     pub(super) refusal: Mutex<Option<&'static str>>,
+    /// Held by a test while the image is on its way.
+    pub(super) pull: tokio::sync::RwLock<()>,
     endings: broadcast::Sender<String>,
 }
 
@@ -59,7 +61,10 @@ impl Machine for FakeMachine {
 
     fn prepare<'a>(&'a self, _: &'a Template) -> BoxFuture<'a, Result<(), UserError>> {
         let refusal = *self.refusal.lock().unwrap();
-        Box::pin(async move { refusal.map_or(Ok(()), |text| Err(UserError::new(ErrorCode::SandboxUnavailable, text))) })
+        Box::pin(async move {
+            drop(self.pull.read().await);
+            refusal.map_or(Ok(()), |text| Err(UserError::new(ErrorCode::SandboxUnavailable, text)))
+        })
     }
 
     fn start<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<Found, UserError>> {
@@ -145,6 +150,7 @@ impl Rig {
             containers: Mutex::default(),
             starts: Mutex::default(),
             refusal: Mutex::default(),
+            pull: Default::default(),
             endings: broadcast::Sender::new(16),
         });
         let sealing = Sealing::new(NodeId(1), secret);

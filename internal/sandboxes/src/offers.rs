@@ -1,0 +1,112 @@
+//! Finds a node that offers a container, and makes this node's offers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jaco_proto::v1;
+use jaco_types::{ErrorCode, Node, NodeId, PENDING_DETAIL, SandboxId, UserError};
+use tokio::time::timeout;
+
+use crate::Sandboxes;
+use crate::template::{NO_NODE, Template};
+
+/// The nodes that are asked for a container of their pool, and the time for each. A node that takes longer may be dead.
+const WARM_NODES: usize = 8;
+const WARM_LIMIT: Duration = Duration::from_secs(2);
+/// The time for a node to start a container, if another is left to ask. It may be pulling the image.
+const COLD_LIMIT: Duration = Duration::from_secs(10);
+/// The time for all attempts to start a container. Clients wait for 30 s.
+const START_LIMIT: Duration = Duration::from_secs(25);
+
+const SLOW: &str = "it is slow, or still pulls the image";
+
+impl Sandboxes {
+    pub(crate) async fn find_container(
+        &self,
+        template: &Template,
+        request: &v1::CreateSandboxRequest,
+    ) -> Result<(NodeId, SandboxId), UserError> {
+        timeout(START_LIMIT, self.ask_nodes(template, request)).await.unwrap_or_else(|_| {
+            let reason = "no node has started one in time; its image may still be on its way";
+            Err(cannot_start(template, reason).with(PENDING_DETAIL, true))
+        })
+    }
+
+    /// Asks some nodes for a container of their pool, and then one after the other for a new one.
+    async fn ask_nodes(
+        &self,
+        template: &Template,
+        request: &v1::CreateSandboxRequest,
+    ) -> Result<(NodeId, SandboxId), UserError> {
+        let view = self.parts.store.view();
+        if template.is_stopped(&view) {
+            return Err(cannot_start(template, &format!("it is stopped; run `jaco start {}`", template.key())));
+        }
+        let question = |is_warm_only| v1::OfferSandboxRequest {
+            deployment: template.deployment.to_string(),
+            template: template.name.to_string(),
+            revision: template.revision,
+            index: view.index(),
+            variables: request.variables.clone(),
+            is_offline: request.is_offline,
+            is_warm_only,
+            dry_run: request.dry_run,
+        };
+        let mut nodes = template.nodes(&view, self.parts.node);
+        let mut hosts_by_reason = BTreeMap::<String, Vec<&str>>::new();
+        let warm_nodes = if request.dry_run { 0 } else { WARM_NODES };
+        for node in Vec::from_iter(nodes.iter().copied().take(warm_nodes)) {
+            match timeout(WARM_LIMIT, self.ask(node, question(true))).await {
+                Ok(Ok(Some(id))) => return Ok((node.id, id)),
+                Ok(Ok(None)) => {}
+                Ok(Err(_)) | Err(_) => nodes.sort_by_key(|other| other.id == node.id),
+            }
+        }
+        for (position, node) in nodes.iter().enumerate() {
+            let limit = if position + 1 < nodes.len() { COLD_LIMIT } else { START_LIMIT };
+            let reason = match timeout(limit, self.ask(node, question(false))).await {
+                Ok(Ok(Some(id))) => return Ok((node.id, id)),
+                Ok(Ok(None)) => continue,
+                Ok(Err(error)) => error.message,
+                Err(_) => SLOW.to_owned(),
+            };
+            hosts_by_reason.entry(reason).or_default().push(node.hostname.as_str());
+        }
+        let reasons = hosts_by_reason.iter().take(3).map(|(reason, hosts)| format!("{}: {reason}", hosts.join(", ")));
+        let mut reasons = Vec::from_iter(reasons);
+        reasons.sort();
+        let error = cannot_start(template, &if reasons.is_empty() { NO_NODE.to_owned() } else { reasons.join("; ") });
+        Err(if hosts_by_reason.contains_key(SLOW) { error.with(PENDING_DETAIL, true) } else { error })
+    }
+
+    async fn ask(&self, node: &Node, request: v1::OfferSandboxRequest) -> Result<Option<SandboxId>, UserError> {
+        let answer = if node.id == self.parts.node {
+            self.offer(request).await
+        } else {
+            self.parts.peers.offer(node, request).await
+        };
+        Ok(SandboxId::new(answer?.id).ok())
+    }
+
+    /// Gives a container of this node to a node that is about to record it.
+    pub async fn offer(&self, request: v1::OfferSandboxRequest) -> Result<v1::OfferSandboxResponse, UserError> {
+        let view = self.parts.store.reached(request.index).await.map_err(|error| error.user_error())?;
+        let template = Template::at(&view, &request.deployment, request.revision, &request.template);
+        let mut template =
+            template.ok_or_else(|| UserError::new(ErrorCode::Conflict, "the template has changed meanwhile"))?;
+        if request.dry_run {
+            return Ok(v1::OfferSandboxResponse { id: self.keeper.check(template).await?.into() });
+        }
+        if request.is_offline {
+            template.settings.egress = Default::default();
+        }
+        let variables = request.variables.unwrap_or_default().values;
+        let id = self.keeper.offer(template, variables, request.is_warm_only).await?;
+        Ok(v1::OfferSandboxResponse { id: id.map(String::from).unwrap_or_default() })
+    }
+}
+
+fn cannot_start(template: &Template, reason: &str) -> UserError {
+    let text = format!("no sandbox of {} can start: {reason}", template.key());
+    UserError::new(ErrorCode::SandboxUnavailable, text).with("template", template.key())
+}
