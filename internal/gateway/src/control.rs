@@ -39,8 +39,11 @@ pub(crate) async fn answer(
     let about = |id: &str| v1::SandboxRequest { id: id.to_owned() };
     match (&head.method, parts.as_slice()) {
         (&Method::POST, ["sandboxes"]) => {
-            let request =
-                v1::CreateSandboxRequest { deployment: deployment.to_string(), ..options::create(fields().await?)? };
+            let request = v1::CreateSandboxRequest {
+                deployment: deployment.to_string(),
+                idempotency_key: text(&head.headers, "idempotency-key").unwrap_or_default().to_owned(),
+                ..options::create(fields().await?)?
+            };
             let created = client.sandbox_create(request, deadline).await?;
             Ok(answer::whole(StatusCode::CREATED, JSON, describe(&created).to_string()))
         }

@@ -6,7 +6,6 @@ use jaco_proto::v1;
 use jaco_state::{Growth, ProposeError, Retry, Transaction, UpdateError, View, update};
 use jaco_types::secret::SecretText;
 use jaco_types::{DeploymentName, ErrorCode, Requester, Role, Sandbox, SandboxId, UserError};
-use rand::seq::IndexedRandom;
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
@@ -31,6 +30,7 @@ struct Terms {
     owner: String,
     creator: String,
     ttl_ms: u64,
+    request_hash: Option<u64>,
 }
 
 impl Sandboxes {
@@ -48,13 +48,19 @@ impl Sandboxes {
         }
         let (owner, ttl_ms) = records::check_request(&request, &template, by)?;
         let room = || Ok(records::free_slots(&store.view(), &template, &owner, clock.now_ms())?.len());
-        let admitted =
-            self.admission.enter(Sandbox::prefix_of(&template.deployment, &template.name, &owner), room).await?;
+        let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
+        let admitted = self.admission.enter(prefix.clone(), room).await;
+        // It comes before a refusal, as the first request may have taken the owner's last slot.
+        let request_hash = records::request_hash(&request, by);
+        if let Some(earlier) = records::made_by_request(&store.view(), &prefix, request_hash, clock.now_ms()) {
+            return self.with_tokens(earlier);
+        }
+        let admitted = admitted?;
         // It goes on when the caller leaves. Else a caller could start any number of containers that count for no owner.
         let (own, creator) = (self.clone(), by.identity.clone());
         let creation = self.keeper.tasks.spawn(async move {
             let _admitted = admitted;
-            own.start_and_record(template, request, Terms { owner, creator, ttl_ms }).await
+            own.start_and_record(template, request, Terms { owner, creator, ttl_ms, request_hash }).await
         });
         creation.await.map_err(|error| UserError::internal("the creation of a sandbox has failed", error))?
     }
@@ -63,18 +69,23 @@ impl Sandboxes {
         &self,
         template: Template,
         request: v1::CreateSandboxRequest,
-        Terms { owner, creator, ttl_ms }: Terms,
+        Terms { owner, creator, ttl_ms, request_hash }: Terms,
     ) -> Result<v1::Sandbox, UserError> {
         let clock = &self.parts.clock;
         let (node, id) = self.find_container(&template, &request).await?;
         let token = SecretText::from(hex::encode(rand::random::<[u8; 32]>()));
         let plan = |view: &View| {
             let now_ms = clock.now_ms();
-            // A random slot keeps the creations of other nodes out of each other's way.
-            let slot =
-                records::free_slots(view, &template, &owner, now_ms)?.choose(&mut rand::rng()).copied().unwrap_or(0);
-            let key = Sandbox::prefix_of(&template.deployment, &template.name, &owner) + &slot.to_string();
             let mut transaction = Transaction::new(creator.as_str());
+            let prefix = Sandbox::prefix_of(&template.deployment, &template.name, &owner);
+            if let Some(earlier) = records::made_by_request(view, &prefix, request_hash, now_ms) {
+                return Ok((transaction, earlier.clone()));
+            }
+            // A random slot keeps creations out of each other's way. Two copies of one request take the same, so only one is recorded.
+            let free = records::free_slots(view, &template, &owner, now_ms)?;
+            let position = request_hash.unwrap_or_else(rand::random) as usize % free.len().max(1);
+            let slot = free.get(position).copied().unwrap_or(0);
+            let key = format!("{prefix}{slot}");
             transaction.within_quota(Growth::default());
             let sealed = self.parts.sealing.keyring_for(&mut transaction, view)?.seal_text::<Sandbox>(&key, &token);
             let sandbox = Sandbox {
@@ -91,6 +102,7 @@ impl Sandboxes {
                 token: sealed.map_err(|error| UserError::internal("the token cannot be sealed", error))?,
                 is_private: request.is_private,
                 metadata: request.metadata.clone(),
+                request_hash,
                 stopped: None,
             };
             records::put(&mut transaction, view, sandbox.clone());

@@ -8,6 +8,7 @@ use jaco_types::{
     Actor, Deployment, ErrorCode, Node, OperatorName, Requester, Role, Sandbox, SandboxTemplate, Stored, Token,
     UserError,
 };
+use sha2::{Digest, Sha256};
 
 use crate::template::Template;
 
@@ -67,6 +68,26 @@ pub(crate) fn check_request(
     let ttl_ms = request.ttl_ms.unwrap_or(template.settings.ttl_ms);
     check_life(ttl_ms, ttl_ms, &template.settings)?;
     Ok((owner(&request.owner, by)?, ttl_ms))
+}
+
+/// `None` for a request without an idempotency key.
+pub(crate) fn request_hash(request: &v1::CreateSandboxRequest, by: &Requester) -> Option<u64> {
+    if request.idempotency_key.is_empty() {
+        return None;
+    }
+    let digest = Sha256::digest(format!("{} {}", by.identity, request.idempotency_key));
+    digest.first_chunk().copied().map(u64::from_be_bytes)
+}
+
+/// The running sandbox that an earlier copy of a request has made, among those whose keys have this prefix.
+pub(crate) fn made_by_request<'a>(
+    view: &'a View,
+    prefix: &'a str,
+    hash: Option<u64>,
+    now_ms: u64,
+) -> Option<&'a Sandbox> {
+    let hash = hash?;
+    view.list_prefix::<Sandbox>(prefix).find(|sandbox| sandbox.request_hash == Some(hash) && sandbox.is_live(now_ms))
 }
 
 fn owner(named: &str, by: &Requester) -> Result<String, UserError> {

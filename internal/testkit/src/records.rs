@@ -314,5 +314,6 @@ pub fn sandbox(id: &str, deployment: &str) -> jaco_types::Sandbox {
         is_private: false,
         metadata: Default::default(),
         stopped: None,
+        request_hash: None,
     }
 }

@@ -244,6 +244,7 @@ fn an_owner_writes_only_its_own_sandboxes_and_a_node_only_the_end_of_its_own() {
         token: authority("", 1).key,
         is_private: false,
         metadata: Default::default(),
+        request_hash: None,
         stopped: None,
     };
     let (anns, bens) = (of("ann", FROM), of("ben", OTHER));

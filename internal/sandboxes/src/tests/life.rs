@@ -162,6 +162,23 @@ async fn a_template_that_no_node_can_start_is_refused_with_each_reason_and_is_a_
     assert_eq!(*rig.machine.starts.lock().unwrap(), 0);
 }
 
+#[tokio::test]
+async fn a_request_that_is_repeated_with_its_key_gets_the_same_sandbox() {
+    let rig = Rig::new(SandboxTemplate { max_per_owner: 2, ..with_pool(0) });
+    let create = async |by: &str, key: &str| {
+        let request = v1::CreateSandboxRequest { idempotency_key: key.into(), ..Default::default() };
+        rig.sandboxes.create(request, &owner(by)).await.unwrap()
+    };
+    let copies = futures_util::future::join_all((0..5).map(|_| create("ann", "one"))).await;
+    assert!(copies.iter().all(|copy| *copy == copies[0]), "{copies:?}");
+    assert_ne!(create("ben", "one").await.id, copies[0].id);
+    assert_ne!(create("ann", "two").await.id, copies[0].id);
+    assert_eq!(create("ann", "one").await, copies[0], "the owner is at the limit");
+
+    rig.sandboxes.stop(&copies[0].id, &owner("ann")).await.unwrap();
+    assert_ne!(create("ann", "one").await.id, copies[0].id);
+}
+
 fn dry_run() -> v1::CreateSandboxRequest {
     v1::CreateSandboxRequest { dry_run: true, ..Default::default() }
 }

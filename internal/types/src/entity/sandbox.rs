@@ -40,6 +40,9 @@ pub struct Sandbox {
     /// What its creator has noted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub metadata: BTreeMap<String, String>,
+    /// Made from its creator and the idempotency key of the request, if that had one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub request_hash: Option<u64>,
     /// Why it has stopped before its deadline. The record then only leads to its log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stopped: Option<String>,
