@@ -40,10 +40,10 @@ commands_and_copies() {
     box cp sent "$id:"
     box cp "$id:sent" returned
     cmp sent/deep/file returned/deep/file
-    exits 1 'copy_failed*Read-only' box cp greeting "$id:../../../../etc/new"
+    exits 1 'copy_failed*Read-only*only /home/user and /tmp' box cp greeting "$id:../../../../etc/new"
     exits 1 'copy_failed*No such file' box cp "$id:missing" .
 
-    exits 3 'at most 1day' box extend "$id" 25h
+    exits 3 'at most 24h' box extend "$id" 25h
     says "$id runs on" box extend "$id" 2h
     says "$id has ended" box stop "$id"
     exits 1 'sandbox_unavailable*has stopped' within "$id" true
@@ -174,7 +174,7 @@ floods_stay_inside() {
     local wild quiet free
     wild=$(box create open -q) quiet=$(box create open -q)
     says 'Resource temporarily unavailable' box exec -i "$wild" python3 - <forks.py
-    exits 137 '' box exec "$wild" python3 -c 'all = [bytearray(b"x") * 10**7 for _ in range(100)]'
+    exits 137 'more than its 128 MiB' box exec "$wild" python3 -c 'all = [bytearray(b"x") * 10**7 for _ in range(100)]'
     for folder in /home/user /tmp /var/tmp /dev/shm; do
         refuses 'No space left' within "$wild" "cat /dev/zero >$folder/file || { rm $folder/file; false; }"
     done

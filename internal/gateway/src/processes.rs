@@ -181,7 +181,11 @@ fn end(exit: Exit) -> Value {
         Exit::Signal(9) => (-1, "signal: killed".to_owned()),
         Exit::Signal(signal) => (-1, format!("signal: {signal}")),
     };
-    let error = Some(&status).filter(|_| code != 0);
+    let error = match exit {
+        Exit::Code(0) => None,
+        Exit::Signal(9) => Some(format!("{status}, by a request or for lack of memory in the sandbox")),
+        Exit::Code(_) | Exit::Signal(_) => Some(status.clone()),
+    };
     json!({ "exitCode": code, "exited": matches!(exit, Exit::Code(_)), "status": status, "error": error })
 }
 

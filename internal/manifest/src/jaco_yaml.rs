@@ -28,6 +28,7 @@ use crate::reading::keys::{Key, Table, Verdict};
 use crate::reading::read;
 use crate::reading::report::{Field, Report};
 use crate::{Diagnostics, Node, Position, Reading};
+pub(crate) use sandboxes::NO_TEMPLATES;
 
 /// The content of `jaco.yaml`, checked without the compose file. The default stands for a missing `jaco.yaml`, when a compose file is
 /// validated alone.

@@ -108,7 +108,7 @@ fn check_life(ttl_ms: u64, whole_ms: u64, settings: &SandboxTemplate) -> Result<
     if ttl_ms > 0 && whole_ms <= settings.max_ttl_ms {
         return Ok(());
     }
-    let longest = humantime::format_duration(Duration::from_millis(settings.max_ttl_ms));
+    let longest = jaco_text::duration(Duration::from_millis(settings.max_ttl_ms));
     let text = format!("the time must be above 0, and a sandbox of this template lives at most {longest} (`max_ttl`)");
     Err(invalid("ttl", text))
 }

@@ -13,10 +13,11 @@ use jaco_types::{ErrorCode, Requester, Sandbox, UserError};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::Sandboxes;
 use crate::agent::{Agent, AgentError, harmless};
+use crate::{Sandboxes, records};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
+const SIGKILL: i32 = 9;
 
 type Input = BoxStream<'static, v1::ExecRequest>;
 
@@ -90,7 +91,21 @@ impl Session {
             return Ok(0);
         }
         let complaint = String::from_utf8_lossy(&complaint);
-        Err(UserError::new(ErrorCode::CopyFailed, harmless(complaint.lines().next().unwrap_or("tar has failed"))))
+        let complaint = harmless(complaint.lines().next().unwrap_or("tar has failed"));
+        let advice =
+            if complaint.contains("Read-only") { "; in a sandbox only /home/user and /tmp can be written" } else { "" };
+        Err(UserError::new(ErrorCode::CopyFailed, complaint + advice))
+    }
+
+    /// The kernel gives no reason for a kill, and this is the usual one.
+    async fn explain_kill(&self, has_terminal: bool) {
+        let line_end = if has_terminal { "\r\n" } else { "\n" };
+        let Some(settings) = records::settings_of(&self.sandboxes.parts.store.view(), &self.sandbox) else { return };
+        let text = format!(
+            "The command was killed. That happens when the processes and files of the sandbox take more than its {} MiB of memory.{line_end}",
+            settings.memory_bytes >> 20
+        );
+        self.send(Event::Stderr(text.into())).await;
     }
 
     /// With a `complaint`, the beginning of standard error goes there.
@@ -115,7 +130,12 @@ impl Session {
                         self.send(Event::Stdout(bytes)).await
                     }
                     (Reply::Ended(Exit::Code(code)), _) => return Ok(code),
-                    (Reply::Ended(Exit::Signal(signal)), _) => return Ok(signal.saturating_add(128)),
+                    (Reply::Ended(Exit::Signal(signal)), _) => {
+                        if signal == SIGKILL {
+                            self.explain_kill(has_terminal).await;
+                        }
+                        return Ok(signal.saturating_add(128));
+                    }
                     (_unexpected, _) => return Err(AgentError::unexpected().into()),
                 }
             }

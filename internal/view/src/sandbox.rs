@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::printable::Printable;
 use crate::screen::Screen;
 use crate::table::Table;
-use crate::text::{age, now_ms, timestamp, timestamp_seconds};
+use crate::text::{age, now_ms, one_line, timestamp, timestamp_seconds};
 
 #[derive(Debug, Serialize)]
 pub struct SandboxList {
@@ -127,7 +127,8 @@ impl SandboxList {
     fn text(&self, render: impl Fn(&Table) -> String) -> String {
         let mut sandboxes = Table::new(&["ID", "TEMPLATE", "OWNER", "HOST", "STATE", "ENDS IN"]);
         for one in &self.sandboxes {
-            let left = age(Duration::from_millis(one.expires_at_ms.saturating_sub(now_ms())));
+            let left = Duration::from_millis(one.expires_at_ms.saturating_sub(now_ms()));
+            let left = if one.reason.is_empty() { age(left) } else { "-".to_owned() };
             let template = format!("{}/{}", one.deployment, one.template);
             sandboxes.row([one.id.clone(), template, one.owner.clone(), one.host.clone(), one.state.to_owned(), left]);
         }
@@ -145,11 +146,15 @@ impl SandboxList {
                 one.max_per_owner.to_string(),
             ]);
         }
+        let stopped = self.sandboxes.iter().filter(|one| !one.reason.is_empty());
+        let reasons = String::from_iter(stopped.map(|one| format!("{}: {}\n", one.id, one_line(&one.reason))));
+        let sandboxes =
+            if reasons.is_empty() { render(&sandboxes) } else { format!("{}\n{reasons}", render(&sandboxes)) };
         match (self.sandboxes.is_empty(), self.templates.is_empty()) {
-            (true, true) => "No templates. `sandboxes.templates` in jaco.yaml declares them.\n".to_owned(),
+            (true, true) => "No templates that you may see. `sandboxes.templates` in jaco.yaml has them.\n".to_owned(),
             (true, false) => format!("No sandboxes. `jaco sandbox create` starts one.\n\n{}", render(&templates)),
-            (false, true) => render(&sandboxes),
-            (false, false) => format!("{}\n{}", render(&sandboxes), render(&templates)),
+            (false, true) => sandboxes,
+            (false, false) => format!("{sandboxes}\n{}", render(&templates)),
         }
     }
 }
@@ -165,5 +170,19 @@ impl Printable for SandboxList {
 
     fn quiet(&self) -> String {
         self.sandboxes.iter().map(Sandbox::quiet).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stopped_sandbox_has_a_reason_and_no_time_left() {
+        let (id, reason) = ("abc".to_owned(), "it was stopped by ann".to_owned());
+        let stopped =
+            v1::Sandbox { id, reason, state: State::Stopped.into(), expires_at_ms: u64::MAX, ..Default::default() };
+        let text = SandboxList::from(v1::SandboxList { sandboxes: vec![stopped], templates: Vec::new() }).table();
+        assert!(text.ends_with(" -\n\nabc: it was stopped by ann\n"), "{text}");
     }
 }

@@ -16,6 +16,9 @@ const MOST_PER_OWNER: i64 = 5_000;
 /// The route needs a port. This is that of the agent.
 const ROUTE_PORT: u16 = 49983;
 
+pub(crate) const NO_TEMPLATES: &str =
+    "`sandboxes` needs `templates`, such as `templates: {base: {image: python:3.13}}`";
+
 /// One entry of `sandboxes.templates`.
 #[derive(Debug, Clone)]
 pub(crate) struct TemplateEntry {
@@ -63,7 +66,7 @@ pub(super) fn read(report: &mut Report<'_>, field: &Field<'_>, acme: bool) -> (V
         }
     }
     if field.node.get("templates").is_none_or(|templates| templates.entries().is_empty()) {
-        report.invalid(field, "`sandboxes` needs `templates`, such as `templates: {base: {image: python:3.13}}`");
+        report.invalid(field, NO_TEMPLATES);
     }
     let route = domain.zip(templates.first()).map(|((domain, spot), first)| {
         let (path, service, options) = (String::new(), first.name.clone(), RouteOptions::default());
@@ -121,25 +124,30 @@ fn settings(report: &mut Report<'_>, field: &Field<'_>) -> SandboxTemplate {
     if !is_given("ttl") {
         template.ttl_ms = template.ttl_ms.min(template.max_ttl_ms);
     }
-    if let Some(problem) = problem(&template) {
-        report.invalid(field, problem);
+    if let Some((keys, problem)) = problem(&template) {
+        let given = values.iter().find(|(key, _)| keys.contains(key));
+        report.invalid(given.map_or(field, |(_, value)| value), problem);
     }
     template
 }
 
-fn problem(template: &SandboxTemplate) -> Option<&'static str> {
+/// With the keys that it is about.
+fn problem(template: &SandboxTemplate) -> Option<(&'static [&'static str], &'static str)> {
     if template.memory_bytes < LEAST_MEMORY_BYTES {
-        Some("`memory` must be at least 16m")
+        Some((&["memory"], "`memory` must be at least 16m"))
     } else if template.nano_cpus < 10_000_000 {
-        Some("`cpus` must be at least 0.01")
+        Some((&["cpus"], "`cpus` must be at least 0.01"))
     } else if template.home_bytes == 0 || template.tmp_bytes == 0 {
-        Some("`home_size` and `tmp_size` must be above 0")
+        Some((&["home_size", "tmp_size"], "`home_size` and `tmp_size` must be above 0"))
     } else if template.home_bytes.saturating_add(template.tmp_bytes) >= template.memory_bytes {
-        Some("`home_size` and `tmp_size` are part of `memory`; raise that above their sum")
+        Some((
+            &["home_size", "tmp_size"],
+            "`home_size` and `tmp_size` are part of `memory`; raise that above their sum",
+        ))
     } else if template.ttl_ms == 0 || template.ttl_ms > template.max_ttl_ms {
-        Some("`ttl` must be above 0 and at most `max_ttl`, which is 24h unless it is set")
+        Some((&["ttl", "max_ttl"], "`ttl` must be above 0 and at most `max_ttl`, which is 24h unless it is set"))
     } else if template.runtime.as_ref().is_some_and(String::is_empty) {
-        Some("`runtime` is empty; name one, such as runsc")
+        Some((&["runtime"], "`runtime` is empty; name one, such as runsc"))
     } else {
         None
     }

@@ -172,6 +172,10 @@ fn discover(reader: &mut ProjectReader<'_>, jaco: Option<&Node>, request: &Proje
         if sandboxes::templates(jaco).is_some() {
             return Vec::new();
         }
+        if let Some(without_templates) = jaco.and_then(|jaco| jaco.get("sandboxes")) {
+            reader.error(&without_templates.at, "sandboxes", crate::jaco_yaml::NO_TEMPLATES.to_owned());
+            return Vec::new();
+        }
         let message = format!(
             "no compose file beside {}: looked for {}; pass its path with --compose",
             quote(request.jaco_path.as_deref().unwrap_or("jaco.yaml")),

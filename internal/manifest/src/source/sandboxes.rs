@@ -87,9 +87,17 @@ mod tests {
     }
 
     #[test]
+    fn sandboxes_without_templates_are_not_told_to_add_a_compose_file() {
+        let error = spec("{domain: boxes.test}", None).unwrap_err();
+        assert!(error.contains("needs `templates`"), "{error}");
+    }
+
+    #[test]
     fn a_mistake_is_named_at_its_place_in_jaco_yaml() {
         let web = Some("services: {web: {image: nginx, depends_on: [base]}}");
         for (template, compose, words) in [
+            ("", None, "needs `templates`"),
+            ("base: {image: a, cpus: 0.001}", None, "base.cpus"),
             ("base: {}", None, "neither `image` nor `build`"),
             ("base: {image: a, privileged: true}", None, "privileged"),
             ("base: {image: a, egress: [none, internet]}", None, "`none` alone"),

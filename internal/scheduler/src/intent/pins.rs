@@ -113,15 +113,16 @@ impl Pinning {
     /// The warning for a service whose tag could not be looked up; with `--pull` the refusal.
     fn failed_lookup(self, name: &ServiceName, service: &ServiceSpec, why: &str) -> Result<UserError, UserError> {
         let image = &service.container.image;
+        let kind = if service.sandbox.is_some() { "template" } else { "service" };
         let error = |outcome: &str| {
             let text = format!("image {image:?} cannot be looked up, so {outcome}: {why}");
             UserError::new(ErrorCode::ImagePullFailed, text).with("service", name).with("image", image)
         };
         match (self, &service.container.digest) {
             (Pinning::Pull, _) => Err(error("nothing was applied")),
-            (_, Some(digest)) => Ok(error(&format!("service {name:?} stays on {digest:.19}"))),
+            (_, Some(digest)) => Ok(error(&format!("{kind} {name:?} stays on {digest:.19}"))),
             (_, None) => {
-                Ok(error(&format!("service {name:?} runs what its first pull brings, or else each node's own copy")))
+                Ok(error(&format!("{kind} {name:?} runs what its first pull brings, or else each node's own copy")))
             }
         }
     }
