@@ -18,6 +18,8 @@ mod entries;
 mod files;
 mod ports;
 mod processes;
+#[cfg(test)]
+mod tests;
 mod tokens;
 mod transfer;
 

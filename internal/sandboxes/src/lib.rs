@@ -19,6 +19,8 @@ mod admission;
 mod agent;
 mod commands;
 mod describe;
+#[cfg(any(test, feature = "fake"))]
+pub mod fake;
 mod keeper;
 mod loops;
 mod machine;

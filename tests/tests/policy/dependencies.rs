@@ -65,7 +65,10 @@ const DIRECTIONS: &[(&str, &[&str])] = &[
             "jaco-volumes",
         ],
     ),
-    ("jaco-sandboxes", &["jaco-agent", "jaco-controlplane", "jaco-proto", "jaco-state", "jaco-text", "jaco-types"]),
+    (
+        "jaco-sandboxes",
+        &["jaco-agent", "jaco-controlplane", "jaco-identity", "jaco-proto", "jaco-state", "jaco-text", "jaco-types"],
+    ),
     ("jaco-gateway", &["jaco-agent", "jaco-client", "jaco-proto", "jaco-sandboxes", "jaco-text", "jaco-types"]),
     (
         "jaco-problems",

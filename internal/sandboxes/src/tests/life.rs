@@ -179,6 +179,45 @@ async fn a_request_that_is_repeated_with_its_key_gets_the_same_sandbox() {
     assert_ne!(create("ann", "one").await.id, copies[0].id);
 }
 
+#[tokio::test]
+async fn a_sandbox_on_a_dead_node_names_that_and_is_not_extended() {
+    let rig = Rig::new(with_pool(0));
+    let id = "d".repeat(20);
+    let mut dead = ready_node(2, "b");
+    dead.status.state = jaco_types::NodeState::Down;
+    let record =
+        jaco_types::Sandbox { node: NodeId(2), expires_at_ms: u64::MAX, ..jaco_testkit::sandbox(&id, "boxes") };
+    let written = rig.store.write(|transaction| {
+        dead.put_into(transaction);
+        transaction.put(record);
+    });
+    written.unwrap();
+    let request = v1::ExtendSandboxRequest { id: id.clone(), ttl_ms: 1000, never_shortens: true };
+    for refusal in [rig.sandboxes.extend(&request, &owner("ann")).await.unwrap_err(), rig.agent(&id).await.unwrap_err()]
+    {
+        assert_eq!((refusal.code, refusal.details["hostname"].as_str()), (ErrorCode::SandboxUnavailable, "b"));
+    }
+    rig.sandboxes.remove(&id, &owner("ann")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_restarted_node_keeps_a_container_without_a_record_until_its_view_is_confirmed() {
+    let mut rig = Rig::new(with_pool(0));
+    let id = rig.create("ann").await.unwrap();
+    let key = rig.sandboxes.find(&id, &owner("ann")).await.unwrap().key();
+    // The view after the restart is from before the record, and no majority answers.
+    rig.store.write(|transaction| _ = transaction.delete::<jaco_types::Sandbox>(&key)).unwrap();
+    rig.store.stop();
+    rig.restart();
+    rig.until_held(1).await;
+    for _ in 0..2 {
+        rig.sandboxes.keeper.judge_leftovers().await;
+        rig.store.clock.advance(HOUR / 4);
+        rig.sandboxes.keeper.tend();
+    }
+    assert!(rig.sandboxes.keeper.tasks.is_empty() && rig.machine.containers().contains_key(&id));
+}
+
 fn dry_run() -> v1::CreateSandboxRequest {
     v1::CreateSandboxRequest { dry_run: true, ..Default::default() }
 }

@@ -1,0 +1,77 @@
+//! Uploads, downloads, and the calls about files.
+
+use std::io::Write;
+
+use super::*;
+
+const GZIP: (&str, &str) = ("content-encoding", "gzip");
+
+fn packed(content: &[u8]) -> Vec<u8> {
+    let mut packer = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packer.write_all(content).unwrap();
+    packer.finish().unwrap()
+}
+
+#[tokio::test]
+async fn a_packed_upload_comes_back_as_a_download_that_no_browser_shows() {
+    let scene = Scene::start().await;
+    let (sandbox, content) = (scene.create(false).await, "<script>".repeat(100_000));
+    let written = scene.ask(&sandbox, "POST /files?path=deep/page.html", &[GZIP], packed(content.as_bytes())).await;
+    assert_eq!(written.json()[0]["name"], "page.html");
+    let read = scene.ask(&sandbox, "GET /files?path=~/deep/page.html", &[], "").await;
+    assert!(read.body == content.as_bytes());
+    let fields = ["content-type", "content-disposition"].map(|name| read.headers[name].to_str().unwrap());
+    assert_eq!(fields, ["application/octet-stream", "attachment"]);
+}
+
+#[tokio::test]
+async fn a_damaged_upload_leaves_the_file_as_it_was() {
+    let scene = Scene::start().await;
+    let sandbox = scene.create(false).await;
+    let file = scene.home(&sandbox).join("file");
+    std::fs::write(&file, "before").unwrap();
+    let whole = packed(&Vec::from_iter((0..100_000_u32).flat_map(u32::to_be_bytes)));
+    for damaged in [whole[..whole.len() / 2].to_vec(), b"no gzip at all, but long enough".to_vec()] {
+        assert_eq!(scene.ask(&sandbox, "POST /files?path=file", &[GZIP], damaged).await.status, 400);
+        jaco_testkit::eventually("it is as before", async || std::fs::read(&file).unwrap() == b"before").await;
+    }
+}
+
+#[tokio::test]
+async fn a_form_has_several_files_unless_the_address_names_one() {
+    let scene = Scene::start().await;
+    let sandbox = scene.create(false).await;
+    let part = |name| {
+        format!("--b\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{name}\"\r\n\r\nof {name}\r\n")
+    };
+    let (form, kind) =
+        (part("one") + &part("two") + "--b--\r\n", [("content-type", "multipart/form-data; boundary=b")]);
+    assert_eq!(scene.ask(&sandbox, "POST /files?path=only", &kind, form.clone()).await.status, 400);
+    assert!(!scene.home(&sandbox).join("two").exists());
+    assert_eq!(scene.ask(&sandbox, "POST /files", &kind, form).await.json()[1]["name"], "two");
+    assert_eq!(std::fs::read(scene.home(&sandbox).join("two")).unwrap(), b"of two");
+}
+
+#[tokio::test]
+async fn each_mistake_with_a_file_has_its_own_code() {
+    let scene = Scene::start().await;
+    let sandbox = scene.create(false).await;
+    let call = async |name: &str, message| {
+        scene.call(&sandbox, &format!("filesystem.Filesystem/{name}"), message).await.json()
+    };
+    assert_eq!(call("MakeDir", json!({ "path": "a/b" })).await["entry"]["name"], "b");
+    for (name, message, code) in [
+        ("MakeDir", json!({ "path": "a/b" }), "already_exists"),
+        ("Stat", json!({ "path": "missing" }), "not_found"),
+        ("ListDir", json!({ "path": "missing" }), "not_found"),
+        ("Move", json!({ "source": "missing", "destination": "c" }), "not_found"),
+        ("Remove", json!({}), "invalid_argument"),
+        ("GetWatcherEvents", json!({ "watcherId": "x" }), "not_found"),
+    ] {
+        assert_eq!(call(name, message).await["code"], code, "{name}");
+    }
+    assert_eq!(call("ListDir", json!({ "path": "a", "depth": 1 })).await["entries"][0]["name"], "b");
+    for (line, status) in [("GET /files?path=missing", 404), ("GET /files?path=a", 400), ("GET /files", 400)] {
+        assert_eq!(scene.ask(&sandbox, line, &[], "").await.status, status, "{line}");
+    }
+}
