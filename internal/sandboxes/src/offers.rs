@@ -54,7 +54,9 @@ impl Sandboxes {
         };
         let mut nodes = template.nodes(&view, self.parts.node);
         let mut hosts_by_reason = BTreeMap::<String, Vec<&str>>::new();
-        let warm_nodes = if request.dry_run { 0 } else { WARM_NODES };
+        let has_other_egress = request.is_offline && template.settings.egress != Default::default();
+        let may_be_warm = template.settings.pool > 0 && !has_other_egress && !request.dry_run;
+        let warm_nodes = if may_be_warm { WARM_NODES } else { 0 };
         for node in Vec::from_iter(nodes.iter().copied().take(warm_nodes)) {
             match timeout(WARM_LIMIT, self.ask(node, question(true))).await {
                 Ok(Ok(Some(id))) => return Ok((node.id, id)),
