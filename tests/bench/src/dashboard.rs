@@ -43,19 +43,6 @@ impl Rounds {
     }
 }
 
-fn figure(name: &str, unit: &'static str, ours: Measure, bar: Bar) -> Figure {
-    Figure {
-        part: 'x',
-        name: name.to_owned(),
-        unit,
-        ours,
-        floor: None,
-        ratio: None,
-        bar: Some(bar),
-        note: String::new(),
-    }
-}
-
 fn with_worst(values: &[f64]) -> Measure {
     Measure::of(median(values)).detail(format!("worst {:.0}", quantile(values, 1.0)))
 }
@@ -93,7 +80,7 @@ fn with_many_replicas(settings: &Settings, report: &mut Report) -> anyhow::Resul
         let name = format!("page {page} with 10,000 replicas");
         report.add(Figure {
             floor: floor.clone(),
-            ..figure(&name, "ms", with_worst(rounds.of(page)?), Bar::AtMost(200.0))
+            ..Figure::with_bar('x', &name, "ms", with_worst(rounds.of(page)?), Bar::AtMost(200.0))
         });
     }
     Ok(())
@@ -115,11 +102,11 @@ fn without_a_visitor(settings: &Settings, report: &mut Report, node: &Node) -> a
     let processor = Measure::of(processor_after - processor_before).detail(format!("from {processor_before:.2}"));
     report.add(Figure {
         note: "the kernel counts in ticks, so an idle daemon varies by as much as this bar".to_owned(),
-        ..figure("more processor time after a visit", "% of a core", processor, Bar::AtMost(0.05))
+        ..Figure::with_bar('x', "more processor time after a visit", "% of a core", processor, Bar::AtMost(0.05))
     });
     let mapped = after.resident - before.resident - (after.anonymous - before.anonymous);
     let own = Measure::of(after.anonymous - before.anonymous).detail(format!("and {mapped:.1} of its program's file"));
-    report.add(figure("more memory after a visit", "MiB", own, Bar::AtMost(2.0)));
+    report.add(Figure::with_bar('x', "more memory after a visit", "MiB", own, Bar::AtMost(2.0)));
     Ok(())
 }
 
@@ -139,16 +126,22 @@ fn beside_nomad(settings: &Settings, report: &mut Report, node: &Node, engine: &
         report.add(Figure {
             floor: Some(("Nomad".to_owned(), Measure::of(median(peer) / scale))),
             ratio: Some(paired_ratio(ours, peer)),
-            ..figure(name, unit, Measure::of(median(ours) / scale), Bar::RatioAtMost(most))
+            ..Figure::with_bar('x', name, unit, Measure::of(median(ours) / scale), Bar::RatioAtMost(most))
         });
     }
     let assets = |of: &str| anyhow::Ok(Measure::of(median(rounds.of(of)?) / 1000.0));
     report.add(Figure {
         floor: Some(("Nomad".to_owned(), assets("nomad assets")?)),
-        ..figure("assets, as they are sent", "KB", assets("jaco assets")?, Bar::AtMost(100.0))
+        ..Figure::with_bar('x', "assets, as they are sent", "KB", assets("jaco assets")?, Bar::AtMost(100.0))
     });
     let change = with_worst(rounds.of("change")?);
-    report.add(figure("from the start of `jaco scale` until the page shows it", "ms", change, Bar::AtMost(500.0)));
+    report.add(Figure::with_bar(
+        'x',
+        "from the start of `jaco scale` until the page shows it",
+        "ms",
+        change,
+        Bar::AtMost(500.0),
+    ));
     // The last change is still under way, and an engine cannot be cleared beside it.
     DEPLOYMENTS.iter().try_for_each(|name| node.cli().run(&["delete", name, "--wait", "--timeout", "5m"]).map(drop))
 }

@@ -48,7 +48,7 @@ pub(crate) enum Bar {
 /// One line of the table.
 #[derive(Debug, Clone)]
 pub(crate) struct Figure {
-    /// Part of the benchmark, `a` to `x`.
+    /// Part of the benchmark, `a` to `y`.
     pub(crate) part: char,
     /// The name of the measurement.
     pub(crate) name: String,
@@ -67,6 +67,20 @@ pub(crate) struct Figure {
 }
 
 impl Figure {
+    /// One with a bar, and without a floor or a note.
+    pub(crate) fn with_bar(part: char, name: &str, unit: &'static str, ours: Measure, bar: Bar) -> Figure {
+        Figure {
+            part,
+            name: name.to_owned(),
+            unit,
+            ours,
+            floor: None,
+            ratio: None,
+            bar: Some(bar),
+            note: String::new(),
+        }
+    }
+
     /// Whether the bar is met; `None` without one.
     pub(crate) fn is_met(&self) -> Option<bool> {
         Some(match self.bar? {

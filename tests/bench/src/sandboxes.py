@@ -36,11 +36,14 @@ def make_live(_number: int) -> None:
 
 rounds, live = map(int, sys.argv[1:])
 floor = subprocess.check_output(["docker", "run", "--detach", IMAGE, "sleep", "infinity"], text=True).strip()
+subprocess.check_output(["docker", "network", "create", "own"])
 # So that the rounds do not all go to the node that is asked.
 held = Sandbox.create("cold")
 for number in range(rounds):
     time.sleep(SETTLE_SECONDS)
     docker("docker run", "run", "--rm", IMAGE)
+    time.sleep(SETTLE_SECONDS)
+    docker("docker run --network", "run", "--rm", "--network", "own", IMAGE)
     for template in ["warm", "cold"]:
         time.sleep(SETTLE_SECONDS)
         run(template, time.perf_counter(), box := Sandbox.create(template))

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use jaco_lab::{Host, NEWEST_PROGRAMS};
 
 use crate::Settings;
 use crate::hosts::{form, start_lab};
@@ -20,7 +21,6 @@ const LIVE: usize = 200;
 const SET_UP: &str = r#"
     echo nameserver 127.0.0.1 >/etc/resolv.conf
     dnsmasq --no-resolv --address=/boxes.test/127.0.0.1 --address=/#/
-    mkdir /tmp/boxes && cd /tmp/boxes
     jaco certificate authority --domains boxes.test >root.crt
     cat >jaco.yaml <<YAML
 deployment: boxes
@@ -44,15 +44,31 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         report.skip(TITLE, "it needs E2B's SDK, which .ci/install gets from PyPI");
         return Ok(());
     }
+    measure(settings, report, false)?;
+    if Path::new(NEWEST_PROGRAMS).exists() {
+        measure(settings, report, true)?;
+    }
+    Ok(())
+}
+
+/// A cold start is mostly the engine's work, so it is measured with the oldest and the newest.
+fn measure(settings: &Settings, report: &mut Report, is_newest: bool) -> anyhow::Result<()> {
     let Some(lab) = start_lab(TITLE, 3, report)? else { return Ok(()) };
+    if is_newest {
+        lab.each(Host::upgrade_docker)?;
+    }
+    let engine = lab.host(1).docker(&["version", "--format", "{{.Server.Version}}"])?;
     lab.load_real_images()?;
     form(&lab)?;
     let shell =
         |host: usize, script: &str| lab.host(host).run_within(Duration::from_secs(900), &["bash", "-ec", script])?.ok();
-    shell(1, SET_UP)?;
+    let scratch = tempfile::tempdir()?;
+    let folder = scratch.path().display();
+    shell(1, &format!("cd {folder}; {SET_UP}"))?;
     let variables = "no_proxy='*' E2B_DOMAIN=boxes.test E2B_API_KEY=$(cat token) SSL_CERT_FILE=$PWD/root.crt";
-    let (rounds, live) = (settings.rounds(30, 4), settings.rounds(LIVE, 12));
-    let measured = shell(1, &format!("cd /tmp/boxes; {variables} {PYTHON} {SCRIPT} {rounds} {live}"))?;
+    let (rounds, live) = (settings.rounds(21, 4), if is_newest { 0 } else { settings.rounds(LIVE, 12) });
+    let path = if is_newest { NEWEST_PROGRAMS } else { "/usr/bin" };
+    let measured = shell(1, &format!("cd {folder}; PATH={path}:$PATH {variables} {PYTHON} {SCRIPT} {rounds} {live}"))?;
     let measured: BTreeMap<String, Vec<f64>> = serde_json::from_str(&measured)?;
     let of = |name: &str| measured.get(name).with_context(|| format!("{name} was not measured"));
     let with_spread = |values: &[f64]| Measure::of(median(values)).detail(format!("p90 {:.0}", quantile(values, 0.9)));
@@ -64,8 +80,25 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
         report.add(Figure {
             floor: Some((floor.to_owned(), with_spread(of(floor)?))),
             ratio: Some(paired_ratio(of(ours)?, of(floor)?)),
-            ..figure(name, "ms", with_spread(of(ours)?), Bar::RatioAtMost(bar))
+            ..Figure::with_bar(
+                'y',
+                &format!("{name}, engine {}", engine.trim()),
+                "ms",
+                with_spread(of(ours)?),
+                Bar::RatioAtMost(bar),
+            )
         });
+    }
+    let (cold, on_own_network) = (of("cold")?, of("docker run --network")?);
+    report.add(Figure {
+        floor: Some(("docker run --network".to_owned(), with_spread(on_own_network))),
+        ratio: Some(paired_ratio(cold, on_own_network)),
+        bar: None,
+        note: "on any network but its default one the engine sets up a resolver in the container".to_owned(),
+        ..Figure::with_bar('y', "the same cold start", "ms", with_spread(cold), Bar::RatioAtMost(1.3))
+    });
+    if live == 0 {
+        return Ok(());
     }
     let mut agents = Vec::new();
     for host in 1..=3 {
@@ -73,19 +106,12 @@ pub(crate) fn run(settings: &Settings, report: &mut Report) -> anyhow::Result<()
     }
     anyhow::ensure!(agents.len() >= live, "only {} agents run", agents.len());
     let largest = Measure::of(quantile(&agents, 1.0)).detail(format!("median {:.2}", median(&agents)));
-    report.add(figure(&format!("largest agent of {live} live sandboxes"), "MiB", largest, Bar::AtMost(3.0)));
+    report.add(Figure::with_bar(
+        'y',
+        &format!("largest agent of {live} live sandboxes"),
+        "MiB",
+        largest,
+        Bar::AtMost(3.0),
+    ));
     Ok(())
-}
-
-fn figure(name: &str, unit: &'static str, ours: Measure, bar: Bar) -> Figure {
-    Figure {
-        part: 'y',
-        name: name.to_owned(),
-        unit,
-        ours,
-        floor: None,
-        ratio: None,
-        bar: Some(bar),
-        note: String::new(),
-    }
 }
