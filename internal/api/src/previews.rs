@@ -18,22 +18,25 @@ impl Api {
         spec: &DeploymentSpec,
     ) -> Result<BTreeSet<NodeId>, UserError> {
         let name = &spec.name;
-        let is_taken = view.preview(name).is_some() || view.get::<Deployment>(name.as_str()).is_some();
         let mut nodes = BTreeSet::new();
-        if spec.preview.is_none() || is_taken {
+        if spec.preview.is_none() || view.get::<Deployment>(name.as_str()).is_some() {
             return Ok(nodes);
         }
         for (node, answer) in self.ask_all(view, v1::ListRequest {}).await {
             // A node that is down must not hold up every pull request. It looks when it is back.
             let Ok(listed) = answer else { continue };
-            if let Some(left) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) {
+            let Some(left) = listed.volumes.iter().find(|volume| volume.deployment == name.as_str()) else {
+                nodes.insert(node.id);
+                continue;
+            };
+            // The node is about to delete what an ended preview has left, and the apply says that.
+            if view.preview(name).is_none() {
                 let text = format!(
                     "an earlier {name} has left the volume {} on {}; remove it with `jaco volume remove`, or choose another label",
                     left.engine_name, node.hostname
                 );
                 return Err(UserError::new(ErrorCode::Conflict, text));
             }
-            nodes.insert(node.id);
         }
         Ok(nodes)
     }

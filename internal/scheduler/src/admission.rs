@@ -19,6 +19,8 @@ pub(crate) enum Exclusion<'a> {
     OlderCopy(&'a str),
     /// It was put back, so new data would wait there with the old.
     DataWaits,
+    /// It has not found the name of this preview free of data. What the preview made there would never be deleted.
+    BeforePreview,
     /// Another node has not looked for a path yet. Without this wait the fastest node would get all replicas.
     Undecided,
 }
@@ -45,7 +47,11 @@ pub(crate) fn excluded<'a>(
         excluded.extend(older.map(|copy| (copy.node, Exclusion::OlderCopy(spec.volume_source(key)))));
     }
     let unfit = view.list::<Node>().filter(|node| !service.runs_on(&node.architecture));
-    let unfit = Excluded::from_iter(unfit.map(|node| (node.id, Exclusion::Architecture)));
+    let mut unfit = Excluded::from_iter(unfit.map(|node| (node.id, Exclusion::Architecture)));
+    if let Some(preview) = view.preview(&spec.name) {
+        let unchecked = view.list::<Node>().filter(|node| !preview.began_empty_on.contains(&node.id));
+        unfit.extend(unchecked.map(|node| (node.id, Exclusion::BeforePreview)));
+    }
     if paths.is_empty() && service.node_rules.constraints.is_empty() {
         excluded.extend(unfit);
         return excluded;
@@ -94,6 +100,7 @@ impl Exclusion<'_> {
             Exclusion::MissingPath(path) => format!("{path} does not exist on"),
             Exclusion::OlderCopy(volume) => format!("an older copy of the volume {volume} is in the way on"),
             Exclusion::DataWaits => "data waits for `jaco node accept-data` on".to_owned(),
+            Exclusion::BeforePreview => "an earlier deployment with its name may have left data on".to_owned(),
             Exclusion::Undecided => "its paths are being looked for on".to_owned(),
         }
     }

@@ -163,6 +163,7 @@ impl Planner {
                         paths_changed |= copy.is_host_path() && !copy.writers.is_empty();
                     }
                 }
+                Kind::Preview => self.reopen::<jaco_types::Preview>(&change, |preview| &preview.name),
                 Kind::Job => self.reopen::<Job>(&change, |job| &job.deployment),
                 Kind::Route
                 | Kind::LatePin
@@ -174,7 +175,6 @@ impl Planner {
                 | Kind::AlertState
                 | Kind::DashboardSite
                 | Kind::DashboardLogin
-                | Kind::Preview
                 | Kind::Sandbox
                 | Kind::PortRoute
                 | Kind::Subnet

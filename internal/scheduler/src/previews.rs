@@ -10,7 +10,7 @@
 //! Invariants:
 //! - nothing in a preview's own files widens what it may reach;
 //! - a preview begins only under a name that has no data, so all data under that name is its own. Records can lack a volume, so the nodes
-//!   are asked too. One that has not answered looks later, and until it has found nothing, nothing is deleted there;
+//!   are asked too. One that has not answered looks later, and until it has found nothing, nothing starts or is deleted there;
 //! - while the record exists, no other deployment gets that name.
 
 mod confine;

@@ -95,6 +95,10 @@ impl PlacementRequest<'_> {
             Some(Exclusion::DataWaits) => {
                 refused("it was put back, and its data is not accepted yet", format!("jaco node accept-data {host}"))
             }
+            Some(Exclusion::BeforePreview) => refused(
+                "an earlier deployment with this name may have left data there",
+                "`jaco volume list` shows it; without any, the node takes the preview in a moment",
+            ),
             Some(Exclusion::Undecided) => {
                 refused("the nodes have not looked for its paths yet", "they do after the apply")
             }

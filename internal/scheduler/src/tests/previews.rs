@@ -1,7 +1,7 @@
 //! Tests the life of previews: their number, their sleep, their expiry, and what is left of them.
 
 use super::*;
-use crate::previews::{confine, end_previews, note_cleared};
+use crate::previews::{confine, end_previews, note_cleared, note_empty};
 use crate::{Autoscaler, Requests, Usage};
 
 const NAME: &str = "shop--pr-1";
@@ -115,6 +115,20 @@ fn a_name_is_free_again_only_when_its_data_is_gone() {
         world.settle();
         assert_eq!(world.view().get::<Deployment>(NAME).unwrap().status, DeploymentStatus::Active);
     }
+}
+
+#[test]
+fn a_preview_starts_on_a_node_only_when_that_has_found_no_data_under_its_name() {
+    let world = World::current(&["a", "b"]);
+    world.apply(shop("shop"));
+    let unanswered = ApplyRequest { nodes_without_data: [].into(), ..World::request(confined(&world, shop(NAME))) };
+    world.commit(intent::apply(&world.view(), &unanswered).unwrap().transaction).unwrap();
+    world.settle();
+    assert!(world.replicas(NAME).is_empty() && copies(&world, NAME).is_empty());
+
+    world.commit(note_empty(&world.view(), &deployment(NAME), node_id("b")).unwrap()).unwrap();
+    world.settle();
+    assert_eq!(Vec::from_iter(world.replicas(NAME).iter().map(|replica| replica.node)), [node_id("b"); 2]);
 }
 
 #[test]

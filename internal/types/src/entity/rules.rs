@@ -103,7 +103,7 @@ impl Kind {
             Kind::BackupResult | Kind::AlertSilence | Kind::AlertState => (Admin, Hidden, &[]),
             Kind::DashboardSite => (Admin, Hidden, &[Ingress, Issuer]),
             Kind::DashboardLogin => (Viewer, Hidden, &[Access]),
-            Kind::Preview => (Deployer, Hidden, &[Part::Previews]),
+            Kind::Preview => (Deployer, Hidden, &[Part::Previews, Scheduler]),
             Kind::Sandbox => (Role::Sandbox, Hidden, &[Part::Sandboxes, Rotation]),
         };
         KindRules { changed_by, visibility, wakes }
