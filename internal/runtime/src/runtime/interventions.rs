@@ -4,7 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jaco_types::{ReplicaId, ReplicaRole};
+use jaco_state::View;
+use jaco_types::{DeploymentRevision, ReplicaId, ReplicaRole, label};
 use tokio::sync::watch;
 
 use crate::engine::Container;
@@ -85,6 +86,7 @@ impl Interventions {
             let is_starting = |id: &ReplicaId| users.busy.contains(id) || self.one_offs.contains(id);
             let mounting = users.containers.values().filter(|container| container.mounts_any(volumes));
             let active: Vec<Option<ReplicaId>> = mounting
+                .filter(|container| !is_preview_that_reads(container, volumes, users.records.view))
                 .map(|container| (container.is_up(), replica_of(container)))
                 .filter_map(|(is_up, id)| (is_up || id.as_ref().is_some_and(is_starting)).then_some(id))
                 .collect();
@@ -103,6 +105,16 @@ impl Interventions {
         }
         has_changed
     }
+}
+
+/// Such a container is not waited for: it writes nothing, and the job of a branch must not hold up a backup or a restore of production.
+fn is_preview_that_reads(container: &Container, volumes: &BTreeSet<String>, view: &View) -> bool {
+    let Ok(deployment) = container.label(label::DEPLOYMENT).parse() else { return false };
+    // A job may still run from an earlier revision.
+    let specs = view.of_deployment::<DeploymentRevision>(&deployment).map(|revision| &revision.spec);
+    let of_preview = specs.filter(|spec| spec.preview.is_some()).flat_map(|spec| spec.volumes.values());
+    let shared = of_preview.filter(|volume| volume.external);
+    shared.flat_map(|volume| &volume.literal_name).any(|name| volumes.contains(name))
 }
 
 /// The replicas that have a container on the volumes, or are to get one.

@@ -130,15 +130,19 @@ fn own_volumes(spec: &mut DeploymentSpec, rules: &PreviewRules, losses: &mut Vec
         }
         *volume = VolumeSpec { project, labels, ..VolumeSpec::default() };
     }
-    for mount in spec.services.values_mut().flat_map(|service| &mut service.container.mounts) {
-        if let Mount::Volume { source, read_only, nocopy, .. } = mount
-            && shared.contains(source)
-        {
-            if !*read_only {
-                losses.push(format!("volume {source} is read-only"));
+    for container in spec.services.values_mut().map(|service| &mut service.container) {
+        for mount in &mut container.mounts {
+            if let Mount::Volume { source, read_only, nocopy, .. } = mount
+                && shared.contains(source)
+            {
+                if !*read_only {
+                    losses.push(format!("volume {source} is read-only"));
+                }
+                // The engine would copy the image's files into an empty volume, also for a reader.
+                (*read_only, *nocopy) = (true, true);
+                // A backup of the volume would run this command, and trust it in place of stopping the writers.
+                container.hooks.pre_backup.clear();
             }
-            // The engine would copy the image's files into an empty volume, also for a reader.
-            (*read_only, *nocopy) = (true, true);
         }
     }
 }

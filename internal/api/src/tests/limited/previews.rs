@@ -100,11 +100,12 @@ async fn the_original_can_let_previews_read_an_external_volume_and_join_another_
         "volumes: ['models:/m', 'orders:/o', 'named:/n'], networks: [live, test]",
         "volumes: {models: {external: true}, orders: {external: true}, named: {name: models2}}\n\
          networks: {live: {external: true}, test: {external: true}}",
-        "",
+        "services: [{name: web, pre_backup: ['true']}]",
     ];
     client.apply(preview("pr-1", keys), soon()).await.unwrap();
     let spec = scene.spec("shop--pr-1");
     let web = &spec.services["web"].container;
+    assert!(web.hooks.pre_backup.is_empty());
     let mounts = web.mounts.iter().map(|mount| match mount {
         Mount::Volume { source, read_only, .. } => (spec.engine_volume(source), *read_only),
         other => panic!("{other:?}"),

@@ -49,3 +49,25 @@ async fn a_job_that_does_not_end_fails_the_copy_and_costs_no_outage() {
     assert!(error.message.starts_with("shop-job-0 has not ended within 2 hours"), "{error}");
     assert_eq!(fixture.engine.state().calls, [""; 0]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_job_of_a_preview_that_reads_the_volume_holds_up_no_copy() {
+    let (fixture, mut job) = (with_job().await, testing::service("image"));
+    fixture.engine.exit("shop-job-0", 0);
+    let source = VolumeName::new("shared").unwrap();
+    let mount =
+        Mount::Volume { source: source.clone(), target: "/s".to_owned(), read_only: true, nocopy: true, subpath: None };
+    job.container.mounts.push(mount);
+    let run = ReplicaDesired { role: ReplicaRole::Run, ..testing::desired("shop--pr", "job", &job) };
+    let mut preview = testing::deployment("shop--pr", [("job", job)]);
+    preview.preview = Some(jaco_types::PreviewMark { original: "shop".parse().unwrap(), ttl_ms: 1 });
+    let shared = jaco_types::VolumeSpec { literal_name: Some(VOLUME.into()), external: true, ..Default::default() };
+    preview.volumes.insert(source, shared);
+    fixture.bench.want(preview, 1, vec![run]);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(fixture.bench.observed("shop--pr-job-0").unwrap().state, ReplicaState::Running);
+
+    let began = tokio::time::Instant::now();
+    let _hold = fixture.runtime.hold(&[VOLUME.to_owned()], |_| ()).await.unwrap();
+    assert!(began.elapsed() < Duration::from_secs(60));
+}
