@@ -19,7 +19,7 @@ use crate::netlink::{APPEND, Attribute, CREATE, DUMP, Message, Received, Socket,
 use encode::{TABLE, message};
 pub use sandboxes::SandboxPolicy;
 pub use table::{Bridge, KernelPort, Policy};
-use table::{Set, SetKind, Table};
+use table::{Set, Table};
 
 /// How often the table is read before it counts as different. A listing can miss entries while any program changes its own table.
 const READINGS: usize = 3;
@@ -40,6 +40,10 @@ pub enum FirewallError {
 }
 
 impl FirewallError {
+    fn is_lack_of_module(&self) -> bool {
+        matches!(self, FirewallError::Refused(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EOPNOTSUPP)))
+    }
+
     pub(crate) fn code(&self) -> ErrorCode {
         match self {
             FirewallError::Refused(_) => ErrorCode::IsolationUnavailable,
@@ -54,7 +58,7 @@ pub struct Firewall {
     socket: Socket,
     /// The policy in force; `None` at the start and after a failure.
     applied: Option<Policy>,
-    /// False once the kernel has taken the table only without the limits on the connections of sandboxes.
+    /// False once the kernel has said that it lacks what the limits on the connections of sandboxes need.
     can_limit_connections: bool,
 }
 
@@ -75,8 +79,8 @@ impl Firewall {
         let Err(error) = self.write(policy) else { return Ok(()) };
         // On a kernel without these modules, a template of any deployer would else take the firewall from all deployments.
         self.write(without_limits)?;
-        tracing::warn!(%error, "the connections of sandboxes are not limited: that needs the modules nft_connlimit and nft_limit");
-        self.can_limit_connections = false;
+        tracing::warn!(%error, "the connections of sandboxes are not limited; that needs the modules nft_connlimit and nft_limit");
+        self.can_limit_connections = !error.is_lack_of_module();
         Ok(())
     }
 
@@ -122,18 +126,18 @@ impl Firewall {
         if self.holds(table) {
             return Ok(());
         }
+        if table.sets.iter().any(Set::is_meter) && self.commit(refill(table)).is_ok() && self.holds(table) {
+            return Ok(());
+        }
         // The first message makes sure that the second has a table to delete.
         let mut messages = vec![
             message(libc::NFT_MSG_NEWTABLE, CREATE, vec![text(encode::TABLE_NAME, TABLE)]),
             message(libc::NFT_MSG_DELTABLE, 0, encode::table()),
             message(libc::NFT_MSG_NEWTABLE, CREATE, encode::table()),
         ];
-        for (set, id) in table.sets.iter().zip(1..) {
-            messages.push(message(libc::NFT_MSG_NEWSET, CREATE, encode::set(set, id)));
-            messages.extend(encode::elements(libc::NFT_MSG_NEWSETELEM, set));
-        }
+        messages.extend(new_sets(table.sets.iter()));
         messages.extend(encode::chains(table).map(|chain| message(libc::NFT_MSG_NEWCHAIN, CREATE, chain)));
-        messages.extend(encode::rules(table).map(|rule| message(libc::NFT_MSG_NEWRULE, CREATE | APPEND, rule)));
+        messages.extend(new_rules(table));
         self.commit(messages)?;
         if self.holds(table) { Ok(()) } else { Err(FirewallError::SelfTest) }
     }
@@ -151,7 +155,7 @@ impl Firewall {
             self.lists(libc::NFT_MSG_GETTABLE, [encode::table()].into_iter())
                 && self.lists(libc::NFT_MSG_GETCHAIN, encode::chains(table))
                 && self.lists(libc::NFT_MSG_GETRULE, encode::rules(table))
-                && table.sets.iter().all(|set| set.kind == SetKind::Meters || self.lists_elements(set))
+                && table.sets.iter().all(|set| set.is_meter() || self.lists_elements(set))
         })
     }
 
@@ -172,6 +176,29 @@ impl Firewall {
         let found: BTreeSet<_> = answers.iter().flat_map(|body| encode::read_elements(Received(body))).collect();
         found.iter().eq(set.elements.keys())
     }
+}
+
+/// The messages that replace the rules and sets of a table, but not its meters: with them a sandbox's open connections would be forgotten.
+fn refill(table: &Table) -> Vec<Message> {
+    let others = || table.sets.iter().filter(|set| !set.is_meter());
+    let mut messages = vec![message(libc::NFT_MSG_DELRULE, 0, vec![text(encode::TABLE_NAME, TABLE)])];
+    messages.extend(others().map(|set| message(libc::NFT_MSG_DELSET, 0, encode::set_name(set))));
+    messages.extend(new_sets(others()));
+    messages.extend(new_rules(table));
+    messages
+}
+
+fn new_sets<'a>(sets: impl Iterator<Item = &'a Set>) -> Vec<Message> {
+    let mut messages = Vec::new();
+    for (set, id) in sets.zip(1..) {
+        messages.push(message(libc::NFT_MSG_NEWSET, CREATE, encode::set(set, id)));
+        messages.extend(encode::elements(libc::NFT_MSG_NEWSETELEM, set));
+    }
+    messages
+}
+
+fn new_rules(table: &Table) -> impl Iterator<Item = Message> {
+    encode::rules(table).map(|rule| message(libc::NFT_MSG_NEWRULE, CREATE | APPEND, rule))
 }
 
 /// Whether a message of nftables is about our table.

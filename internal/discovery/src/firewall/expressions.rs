@@ -16,7 +16,7 @@ const SECOND: i32 = libc::NFT_REG_2;
 /// Bits of a connection's state and status.
 const ESTABLISHED_OR_RELATED: u32 = 2 | 4;
 const DESTINATION_NAT: u32 = 32;
-const NEW: u32 = 8;
+const CONFIRMED: u32 = 8;
 /// The flag with which a limit matches what is over it.
 const OVER: i32 = 1;
 
@@ -83,8 +83,8 @@ pub(super) enum Match {
     NoRouteBack,
     /// `ct state established,related`
     Established,
-    /// `ct state new`
-    New,
+    /// `ct status ! confirmed`. Unlike the state `new`, it is not true of each packet of a flow that has had no answer.
+    FirstPacket,
     /// `ct status dnat`
     Translated,
     /// `numgen random mod 3 0`
@@ -153,7 +153,9 @@ impl Match {
                 vec![numbers("fib", [FIRST, interface, of_source | by_way_in | whether_present]), equals([0; 4])]
             }
             Match::Established => connection_has(libc::NFT_CT_STATE, ESTABLISHED_OR_RELATED),
-            Match::New => connection_has(libc::NFT_CT_STATE, NEW),
+            Match::FirstPacket => {
+                vec![numbers("ct", [FIRST, libc::NFT_CT_STATUS]), mask(FIRST, CONFIRMED.to_ne_bytes()), equals([0; 4])]
+            }
             Match::Translated => connection_has(libc::NFT_CT_STATUS, DESTINATION_NAT),
             Match::OneIn(count) => vec![numbers("numgen", [FIRST, count, libc::NFT_NG_RANDOM]), equals([0; 4])],
             Match::SourceHasOver { set, connections } => {

@@ -12,7 +12,7 @@ use super::expressions::Action::{Accept, DnatToPort, Drop};
 use super::expressions::Address::Destination;
 use super::expressions::Interface::{self, AnyOfOurs, Sandboxes, SandboxesWith};
 use super::expressions::Match::{
-    InRange, InSet, Is, New, SourceHasOver, SourceIsFasterThan, ToPort, ToThisHost, Translated,
+    FirstPacket, InRange, InSet, Is, SourceHasOver, SourceIsFasterThan, ToPort, ToThisHost, Translated,
 };
 use super::expressions::Side::{In, Out};
 use super::expressions::{Rule, rule};
@@ -134,8 +134,8 @@ pub(super) fn limits() -> Vec<Rule> {
     let is_too_fast = SourceIsFasterThan { set: OPENED, per_second: NEW_PER_SECOND, burst: NEW_AT_ONCE };
     let has_too_many = SourceHasOver { set: OPEN, connections: MOST_CONNECTIONS };
     vec![
-        rule(&[Is(In, Sandboxes), New, is_too_fast], Drop, "a sandbox opens connections too fast"),
-        rule(&[Is(In, Sandboxes), New, has_too_many], Drop, "a sandbox has too many connections"),
+        rule(&[Is(In, Sandboxes), FirstPacket, is_too_fast], Drop, "a sandbox opens connections too fast"),
+        rule(&[Is(In, Sandboxes), FirstPacket, has_too_many], Drop, "a sandbox has too many connections"),
     ]
 }
 

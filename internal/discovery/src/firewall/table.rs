@@ -76,6 +76,12 @@ pub(super) struct Set {
     pub(super) elements: BTreeMap<Element, String>,
 }
 
+impl Set {
+    pub(super) fn is_meter(&self) -> bool {
+        self.kind == SetKind::Meters
+    }
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum SetKind {
     Ranges,

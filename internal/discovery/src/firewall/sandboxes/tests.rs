@@ -19,6 +19,7 @@ struct Scene {
     node: Namespace,
     world: Namespace,
     firewall: Firewall,
+    policy: Policy,
 }
 
 impl Scene {
@@ -48,8 +49,8 @@ impl Scene {
         let policy =
             Policy { inside, mesh: "10.243.0.0/16".parse().unwrap(), dns_port: 653, sandboxes, ..Policy::default() };
         let mut firewall = node.inside(Firewall::open).unwrap();
-        firewall.apply(policy).unwrap();
-        Some(Scene { sandbox, node, world, firewall })
+        firewall.apply(policy.clone()).unwrap();
+        Some(Scene { sandbox, node, world, firewall, policy })
     }
 
     /// Those of the addresses to which the sandbox gets a connection. The world has all that the node has not.
@@ -74,10 +75,10 @@ impl Scene {
         })
     }
 
-    /// Begins a flow to each of so many ports, and returns how many entries the node then has for this source.
-    fn entries_after_flood(&self, source: &str, flows: u16) -> usize {
+    /// Sends a packet to each of these ports, and returns how many entries the node then has for this source.
+    fn entries_after_flood(&self, source: &str, ports: impl Iterator<Item = u16>) -> usize {
         let socket = self.sandbox.inside(|| UdpSocket::bind((source, 9))).unwrap();
-        for port in 1..=flows {
+        for port in ports {
             socket.send_to(b"?", (PUBLIC, port)).unwrap();
         }
         let entries = self.node.inside(|| std::fs::read_to_string("/proc/thread-self/net/nf_conntrack")).unwrap();
@@ -131,9 +132,10 @@ fn a_sandbox_cannot_fill_the_table_of_connections() {
     let Some(mut scene) = Scene::new("a_sandbox_cannot_fill_the_table_of_connections", &open, &[&open]) else { return };
     // A flow whose first packets wait for the neighbours' addresses could be lost.
     assert_eq!(scene.reached(&["203.0.113.9:80"]).len(), 1);
-    let entries = scene.entries_after_flood(OWN, 10_000);
+    let entries = scene.entries_after_flood(OWN, 1..=10_000);
     assert!((1900..=2000).contains(&entries), "{entries}");
-    assert_eq!(scene.entries_after_flood(NEIGHBOUR, 100), 100);
+    let one_busy_flow = std::iter::repeat_n(1, 10_000);
+    assert_eq!(scene.entries_after_flood(NEIGHBOUR, one_busy_flow.chain(2..=1000)), 1000);
 
     let rules = scene.node.shell("nft list chain inet jaco sandbox_limits");
     assert!(
@@ -141,4 +143,9 @@ fn a_sandbox_cannot_fill_the_table_of_connections() {
         "{rules}"
     );
     assert!(!scene.firewall.has_drifted(), "what the kernel counts is no change by another program");
+
+    scene.policy.sandboxes.nodes.insert("203.0.113.3".parse().unwrap());
+    scene.firewall.apply(scene.policy.clone()).unwrap();
+    let entries = scene.entries_after_flood(OWN, 10_001..=20_000);
+    assert!(entries <= 2000 && !scene.firewall.has_drifted(), "{entries} after a change of the rules");
 }
