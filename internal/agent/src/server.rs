@@ -12,9 +12,8 @@ use crate::files::Files;
 use crate::messages::{Failure, Reply, Request};
 use crate::ports::Ports;
 use crate::processes::Processes;
-use crate::uploads::Uploads;
 use crate::watches::Watches;
-use crate::{main_process, output, system, wire};
+use crate::{main_process, output, system, uploads, wire};
 
 /// The pause after the system has refused a connection, for lack of descriptors or memory.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -24,7 +23,6 @@ struct Agent {
     processes: Arc<Processes>,
     watches: Watches,
     ports: Ports,
-    uploads: Uploads,
 }
 
 /// Fills the home, starts the main process if there is a `command`, and then answers at `address`. Returns only with an error.
@@ -36,13 +34,7 @@ pub fn serve(address: &str, greeting: &str, command: &[String]) -> io::Result<In
     files.fill_home()?;
     let processes = Processes::new(files.clone())?;
     main_process::start(&processes, command)?;
-    let agent = Arc::new(Agent {
-        watches: Watches::new(files.clone()),
-        files,
-        processes,
-        ports: Ports::default(),
-        uploads: Uploads::default(),
-    });
+    let agent = Arc::new(Agent { watches: Watches::new(files.clone()), files, processes, ports: Ports::default() });
     let listener = TcpListener::bind(address.parse::<std::net::SocketAddr>().map_err(io::Error::other)?)?;
     loop {
         let Ok((connection, _)) = listener.accept() else {
@@ -82,7 +74,7 @@ impl Agent {
 
     /// Returns the last reply; `None` if the request has taken over the connection.
     fn answer(&self, request: Request, connection: &Arc<TcpStream>) -> Result<Option<Reply>, Failure> {
-        let Agent { files, processes, watches, ports, uploads } = self;
+        let Agent { files, processes, watches, ports } = self;
         let mut send = |reply: Reply| wire::write(&**connection, &reply);
         let done = |()| Reply::Done;
         let last = match request {
@@ -103,7 +95,7 @@ impl Agent {
             Request::Read(path) => files.read(&path, send).map(done),
             Request::Write(path, metadata) => {
                 let path = files.resolve(&path);
-                uploads.write(&path, &metadata, connection)?;
+                uploads::write(&path, &metadata, connection)?;
                 files.entry(&path).map(Reply::Entry)
             }
             // The rest of a file whose failure has been answered. The daemon reads that when it next looks.

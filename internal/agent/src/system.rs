@@ -56,7 +56,6 @@ unsafe extern "C" {
     fn listxattr(path: *const c_char, names: *mut u8, size: usize) -> isize;
     fn getxattr(path: *const c_char, name: *const c_char, value: *mut u8, size: usize) -> isize;
     fn setxattr(path: *const c_char, name: *const c_char, value: *const u8, size: usize, flags: c_int) -> c_int;
-    fn removexattr(path: *const c_char, name: *const c_char) -> c_int;
 }
 
 fn checked<T: PartialOrd + Default>(result: T) -> io::Result<T> {
@@ -175,15 +174,9 @@ pub(crate) fn attribute(path: &Path, name: &str) -> io::Result<String> {
     Ok(String::from_utf8_lossy(value.get(..length.cast_unsigned()).unwrap_or_default()).into_owned())
 }
 
-/// `None` removes it.
-pub(crate) fn set_attribute(path: &Path, name: &str, value: Option<&str>) -> io::Result<()> {
+pub(crate) fn set_attribute(path: &Path, name: &str, value: &str) -> io::Result<()> {
     let (path, name) = (c_path(path)?, CString::new(name)?);
     // SAFETY: the texts live until the call has returned.
-    let result = unsafe {
-        match value {
-            Some(value) => setxattr(path.as_ptr(), name.as_ptr(), value.as_ptr(), value.len(), 0),
-            None => removexattr(path.as_ptr(), name.as_ptr()),
-        }
-    };
+    let result = unsafe { setxattr(path.as_ptr(), name.as_ptr(), value.as_ptr(), value.len(), 0) };
     checked(result).map(drop)
 }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use crate::files::Files;
 use crate::messages::{Change, Failure, Reply, Watch};
 use crate::processes::locked;
-use crate::system;
+use crate::{system, uploads};
 
 const MAX_WATCHES: usize = 32;
 /// Changes that one watch keeps.
@@ -57,6 +57,8 @@ struct State {
     directories: BTreeMap<i32, PathBuf>,
     changes: Vec<(Change, PathBuf)>,
     has_lost_changes: bool,
+    /// The kernel's number for the last renaming of the draft of an upload.
+    draft_renaming: Option<u32>,
 }
 
 impl Watches {
@@ -151,20 +153,27 @@ impl Watcher {
         let mut buffer = [0; 4096];
         while let Ok(count @ 1..) = (&self.inotify).read(&mut buffer) {
             let mut events = buffer.get(..count).unwrap_or_default();
-            while let Some((number, mask, name)) = take_event(&mut events) {
-                self.note_event(state, number, mask, &name);
+            while let Some(event) = take_event(&mut events) {
+                self.note_event(state, event);
             }
         }
     }
 
-    fn note_event(&self, state: &mut State, number: i32, mask: u32, name: &str) {
+    fn note_event(&self, state: &mut State, Event { directory: number, mask, renaming, name }: Event) {
         state.has_lost_changes |= mask & IN_Q_OVERFLOW != 0;
         if mask & IN_IGNORED != 0 {
             state.directories.remove(&number);
         }
         let Some(directory) = state.directories.get(&number).filter(|_| !name.is_empty()) else { return };
         let Some((_, change)) = CHANGES.into_iter().find(|(bits, _)| mask & bits != 0) else { return };
-        let path = directory.join(name);
+        let path = directory.join(&name);
+        if name.starts_with(uploads::DRAFT) {
+            if change == Change::Renamed {
+                state.draft_renaming = Some(renaming);
+            }
+            return;
+        }
+        let change = if state.draft_renaming == Some(renaming) { Change::Written } else { change };
         state.note(change, path.clone());
         if mask & IN_ISDIR != 0 && change == Change::Renamed {
             state.directories.retain(|_, watched| !watched.starts_with(&path));
@@ -186,10 +195,18 @@ impl State {
     }
 }
 
-/// Takes a `struct inotify_event`: the number of its directory, its mask, and its name.
-fn take_event(events: &mut &[u8]) -> Option<(i32, u32, String)> {
+/// A `struct inotify_event`.
+struct Event {
+    directory: i32,
+    mask: u32,
+    /// The same in both halves of a renaming, and 0 in other events.
+    renaming: u32,
+    name: String,
+}
+
+fn take_event(events: &mut &[u8]) -> Option<Event> {
     let mut word = || Some(u32::from_ne_bytes(events.split_off(..4)?.try_into().ok()?));
-    let (number, mask, _cookie, length) = (word()?, word()?, word()?, word()?);
+    let (number, mask, renaming, length) = (word()?, word()?, word()?, word()?);
     let name = String::from_utf8_lossy(events.split_off(..length as usize)?);
-    Some((number.cast_signed(), mask, name.trim_end_matches('\0').to_owned()))
+    Some(Event { directory: number.cast_signed(), mask, renaming, name: name.trim_end_matches('\0').to_owned() })
 }

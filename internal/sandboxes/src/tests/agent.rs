@@ -135,7 +135,17 @@ async fn an_upload_replaces_a_file_only_when_it_is_whole() {
         assert!(std::fs::read(&path).unwrap() == content, "{} bytes", content.len());
     }
 
+    let mut watcher = rig.agent(&id).await.unwrap();
+    let Ok(Reply::Watching(watch)) = watcher.call(&Request::Watch(Watch::default())).await else { panic!() };
+    std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    begin(b"kept").await.call(&Request::End).await.unwrap();
+    let changes = [watcher.call(&Request::Changes(watch, 0)).await, watcher.reply().await, watcher.reply().await];
+    let of_file = |change| Reply::Changed(change, "file".into(), None);
+    assert_eq!(changes.map(Result::unwrap), [of_file(Change::Attributes), of_file(Change::Written), Reply::Done]);
+    assert_eq!(std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&path).unwrap()) & 0o777, 0o755);
+
     let mut broken = begin(&long).await;
+    assert_eq!(std::fs::read(&path).unwrap(), b"kept");
     assert!(broken.call(&Request::ListProcesses).await.is_err());
     assert_eq!(std::fs::read(&path).unwrap(), b"kept");
 
@@ -143,6 +153,8 @@ async fn an_upload_replaces_a_file_only_when_it_is_whole() {
     futures_util::future::join_all((1..=8).map(upload)).await;
     let last = std::fs::read(&path).unwrap();
     assert!(last == [last[0]; 100_000], "uploads at the same moment have mixed");
+    let mut names = std::fs::read_dir(path.parent().unwrap()).unwrap().map(|entry| entry.unwrap().file_name());
+    assert!(!names.any(|name| name.to_string_lossy().contains("upload")), "a draft is left");
 }
 
 #[tokio::test]
