@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import inspect
 import os
 import socket
 import ssl
@@ -138,3 +139,7 @@ def has_expired():
 
 soon(has_expired)
 third.kill()
+
+if "idempotency_key" in inspect.signature(Sandbox.create).parameters:
+    with Sandbox.create(idempotency_key="once") as box:
+        assert Sandbox.create(idempotency_key="once").sandbox_id == box.sandbox_id

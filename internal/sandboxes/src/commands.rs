@@ -81,10 +81,7 @@ impl Sandboxes {
             if let Some(earlier) = records::made_by_request(view, &prefix, request_hash, now_ms) {
                 return Ok((transaction, earlier.clone()));
             }
-            // A random slot keeps creations out of each other's way. Two copies of one request take the same, so only one is recorded.
-            let free = records::free_slots(view, &template, &owner, now_ms)?;
-            let position = request_hash.unwrap_or_else(rand::random) as usize % free.len().max(1);
-            let slot = free.get(position).copied().unwrap_or(0);
+            let slot = records::choose_slot(&mut transaction, view, &template, &owner, request_hash, now_ms)?;
             let key = format!("{prefix}{slot}");
             transaction.within_quota(Growth::default());
             let sealed = self.parts.sealing.keyring_for(&mut transaction, view)?.seal_text::<Sandbox>(&key, &token);

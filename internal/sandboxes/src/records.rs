@@ -1,5 +1,6 @@
 //! Decides about the records of sandboxes: who may reach one, whether another may be made, and when one goes. Pure.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jaco_proto::v1;
@@ -70,12 +71,15 @@ pub(crate) fn check_request(
     Ok((owner(&request.owner, by)?, ttl_ms))
 }
 
-/// `None` for a request without an idempotency key.
+/// `None` for a request without an idempotency key. One that asks for another isolation is another request, whatever its key.
 pub(crate) fn request_hash(request: &v1::CreateSandboxRequest, by: &Requester) -> Option<u64> {
     if request.idempotency_key.is_empty() {
         return None;
     }
-    let digest = Sha256::digest(format!("{} {}", by.identity, request.idempotency_key));
+    let digest = Sha256::digest(format!(
+        "{} {} {} {}",
+        by.identity, request.is_private, request.is_offline, request.idempotency_key
+    ));
     digest.first_chunk().copied().map(u64::from_be_bytes)
 }
 
@@ -117,7 +121,7 @@ fn invalid(field: &str, text: String) -> UserError {
     UserError::new(ErrorCode::ValidationFailed, text).with("field", field)
 }
 
-/// The slots that a further sandbox of this owner may take; never none. That of an ended sandbox comes only if no other is free.
+/// The slots that a further sandbox of this owner may take; never none.
 pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, UserError> {
     let (prefix, limit) =
         (Sandbox::prefix_of(&template.deployment, &template.name, owner), template.settings.max_per_owner);
@@ -139,6 +143,36 @@ pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: 
     let empty = (0..limit).filter(|slot| holder(slot).is_none());
     let ended = (0..limit).filter(|slot| holder(slot).is_some_and(|sandbox| !sandbox.is_live(now_ms)));
     Ok(empty.chain(ended).take(room).collect())
+}
+
+/// Chooses the slot of a new sandbox. That of an ended one comes only if no other is free, as its record leads to its log.
+///
+/// A search that begins at random keeps creations out of each other's way. Copies of one request begin at the same slot, and the
+/// transaction checks each slot that the search has passed. So of two copies at the same moment one fails, and then finds the other's record.
+pub(crate) fn choose_slot(
+    transaction: &mut Transaction,
+    view: &View,
+    template: &Template,
+    owner: &str,
+    request_hash: Option<u64>,
+    now_ms: u64,
+) -> Result<u32, UserError> {
+    let free = BTreeSet::from_iter(free_slots(view, template, owner, now_ms)?);
+    let prefix = Sandbox::prefix_of(&template.deployment, &template.name, owner);
+    let limit = template.settings.max_per_owner;
+    let first = (request_hash.unwrap_or_else(rand::random) % u64::from(limit)) as u32;
+    let search = (first..limit).chain(0..first);
+    for slot in search.clone() {
+        let key = format!("{prefix}{slot}");
+        let version = view.version::<Sandbox>(&key);
+        if version.is_none() && free.contains(&slot) {
+            return Ok(slot);
+        }
+        if request_hash.is_some() {
+            transaction.check_unchanged::<Sandbox>(key, version);
+        }
+    }
+    Ok(search.into_iter().find(|slot| free.contains(slot)).unwrap_or(first))
 }
 
 /// The sandbox with a deadline that is `ttl_ms` from now.

@@ -171,7 +171,9 @@ async fn a_request_that_is_repeated_with_its_key_gets_the_same_sandbox() {
     };
     let copies = futures_util::future::join_all((0..5).map(|_| create("ann", "one"))).await;
     assert!(copies.iter().all(|copy| *copy == copies[0]), "{copies:?}");
-    assert_ne!(create("ben", "one").await.id, copies[0].id);
+    let online = create("ben", "one").await.id;
+    let offline = v1::CreateSandboxRequest { idempotency_key: "one".into(), is_offline: true, ..Default::default() };
+    assert!(![&copies[0].id, &rig.sandboxes.create(offline, &owner("ben")).await.unwrap().id].contains(&&online));
     assert_ne!(create("ann", "two").await.id, copies[0].id);
     assert_eq!(create("ann", "one").await, copies[0], "the owner is at the limit");
 
@@ -216,6 +218,57 @@ async fn a_restarted_node_keeps_a_container_without_a_record_until_its_view_is_c
         rig.sandboxes.keeper.tend();
     }
     assert!(rig.sandboxes.keeper.tasks.is_empty() && rig.machine.containers().contains_key(&id));
+}
+
+#[tokio::test]
+async fn two_nodes_record_one_copy_of_a_request_whatever_happens_between_their_views() {
+    let in_slot = |slot| jaco_types::Sandbox {
+        slot,
+        template: "base".parse().unwrap(),
+        expires_at_ms: u64::MAX,
+        ..jaco_testkit::sandbox(&"a".repeat(20), "boxes")
+    };
+    let rig = Rig::new(with_pool(0));
+    let hold_only = |slots: &[u32]| {
+        let written = rig.store.write(|transaction| {
+            for slot in 0..3 {
+                if slots.contains(&slot) {
+                    transaction.put(in_slot(slot));
+                } else {
+                    transaction.delete::<jaco_types::Sandbox>(in_slot(slot).key());
+                }
+            }
+        });
+        written.unwrap();
+    };
+    let plan = |hash| {
+        let (view, mut transaction) = (rig.store.view(), jaco_state::Transaction::new("ann"));
+        let slot =
+            crate::records::choose_slot(&mut transaction, &view, &crate::Template::all(&view)[0], "ann", Some(hash), 0);
+        crate::records::put(&mut transaction, &view, in_slot(slot.unwrap()));
+        transaction
+    };
+    for (hash, before, after) in [(0, &[][..], &[0][..]), (0, &[0], &[]), (1, &[], &[0]), (2, &[2], &[0])] {
+        for is_earlier_first in [true, false] {
+            hold_only(before);
+            let earlier = plan(hash);
+            hold_only(after);
+            let copies = if is_earlier_first { [earlier, plan(hash)] } else { [plan(hash), earlier] };
+            let commits = copies.map(|copy| rig.store.commit(copy).is_ok());
+            assert!(commits[0] != commits[1], "{hash} {before:?} {after:?}: {commits:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stopped_sandbox_keeps_its_record_while_its_owner_has_another_slot() {
+    let rig = Rig::new(with_pool(0));
+    let stopped = rig.create("ann").await.unwrap();
+    rig.sandboxes.stop(&stopped, &owner("ann")).await.unwrap();
+    for _ in 0..20 {
+        rig.sandboxes.remove(&rig.create("ann").await.unwrap(), &owner("ann")).await.unwrap();
+    }
+    assert!(rig.has_record(&stopped));
 }
 
 fn dry_run() -> v1::CreateSandboxRequest {
