@@ -223,7 +223,8 @@ pub async fn until_running(
         match patience.settle(judge(&last, target), Instant::now()) {
             WaitState::Reached(notes) => {
                 let notes: String = notes.iter().map(|note| one_line(&format!("Note: {note}")) + "\n").collect();
-                let started = Box::pin(templates::until_each_starts(client, &last, target, deadline, progress)).await;
+                let ask = async |request, limit| client.sandbox_create(request, limit).await;
+                let started = Box::pin(templates::until_each_starts(ask, &last, target, deadline, progress)).await;
                 progress.say(&(notes + &kept_files(&last)));
                 return started;
             }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use jaco_client::{Client, Deadline};
-use jaco_proto::v1::{CreateSandboxRequest, StatusResponse};
+use jaco_client::Deadline;
+use jaco_proto::v1::{CreateSandboxRequest, Sandbox, StatusResponse};
 use jaco_types::{ErrorCode, PENDING_DETAIL, UserError};
 
 use super::{Target, aborted, steps, timed_out};
@@ -14,7 +14,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(40);
 
 /// Errors: `rollout_aborted`, `wait_timeout`, or whatever keeps the daemon from answering.
 pub(super) async fn until_each_starts(
-    client: &Client,
+    ask: impl AsyncFn(CreateSandboxRequest, Deadline) -> Result<Sandbox, UserError>,
     status: &StatusResponse,
     target: &Target,
     deadline: Deadline,
@@ -29,7 +29,7 @@ pub(super) async fn until_each_starts(
         };
         let working = with_step("pulling its image and starting a container", Standing::Working);
         progress.update(&working);
-        steps = match deadline.limit(dry_run(client, target, template)).await {
+        steps = match deadline.limit(dry_run(&ask, target, template)).await {
             Some(Ok(())) => with_step("ready", Standing::Done),
             // A viewer may wait for a rollout, and start nothing.
             Some(Err(error)) if error.code == ErrorCode::PermissionDenied => {
@@ -47,13 +47,53 @@ pub(super) async fn until_each_starts(
     Ok(())
 }
 
-async fn dry_run(client: &Client, target: &Target, template: &str) -> Result<(), UserError> {
+async fn dry_run(
+    ask: &impl AsyncFn(CreateSandboxRequest, Deadline) -> Result<Sandbox, UserError>,
+    target: &Target,
+    template: &str,
+) -> Result<(), UserError> {
     let (deployment, template) = (target.deployment.clone(), template.to_owned());
     let request = CreateSandboxRequest { deployment, template, dry_run: true, ..CreateSandboxRequest::default() };
     loop {
-        match client.sandbox_create(request.clone(), Deadline::after(CALL_LIMIT)).await {
+        match ask(request.clone(), Deadline::after(CALL_LIMIT)).await {
             Err(error) if error.details.contains_key(PENDING_DETAIL) => {}
             answer => return answer.map(drop),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use jaco_proto::v1;
+
+    use super::*;
+
+    /// Waits for two minutes, with a daemon that says so many times after 25 s that it still works, and then has this error.
+    async fn wait(pending: u32, last: Option<ErrorCode>) -> Result<(), ErrorCode> {
+        let outcome = Some(v1::Outcome { sandbox_templates: vec!["base".into()], ..Default::default() });
+        let deployments = vec![v1::Deployment { name: "boxes".into(), outcome, ..Default::default() }];
+        let target = Target { deployment: "boxes".into(), revision: 1, attempt: 1, index: 0 };
+        let left = Cell::new(pending);
+        let ask = async |request: CreateSandboxRequest, _| {
+            assert!(request.dry_run && request.template == "base");
+            if left.replace(left.get().saturating_sub(1)) > 0 {
+                tokio::time::sleep(Duration::from_secs(25)).await;
+                return Err(UserError::new(ErrorCode::SandboxUnavailable, "slow").with(PENDING_DETAIL, true));
+            }
+            last.map_or(Ok(Sandbox::default()), |code| Err(UserError::new(code, "so")))
+        };
+        let (status, deadline) =
+            (StatusResponse { deployments, ..Default::default() }, Deadline::after(Duration::from_secs(120)));
+        until_each_starts(ask, &status, &target, deadline, &mut Progress::new(false)).await.map_err(|error| error.code)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_long_pull_is_waited_for_and_only_a_refusal_fails_the_change() {
+        assert_eq!(wait(4, None).await, Ok(()));
+        assert_eq!(wait(5, None).await, Err(ErrorCode::WaitTimeout));
+        assert_eq!(wait(1, Some(ErrorCode::SandboxUnavailable)).await, Err(ErrorCode::RolloutAborted));
+        assert_eq!(wait(0, Some(ErrorCode::PermissionDenied)).await, Ok(()));
     }
 }

@@ -11,7 +11,8 @@ use jaco_proto::v1::{self, outcome::State};
 use jaco_state::View;
 use jaco_types::{
     Deployment, DeploymentRevision, DeploymentStatus, ErrorCode, Node, OLD_CONTAINER_DETAIL, ReplicaDesired,
-    ReplicaObserved, ReplicaRole, ReplicaState, Rollout, RolloutState, ServiceName, ServiceSpec, TrialState, UserError,
+    ReplicaObserved, ReplicaRole, ReplicaState, RevisionKind, Rollout, RolloutState, ServiceName, ServiceSpec,
+    TrialState, UserError,
 };
 
 use super::replica::is_current;
@@ -43,6 +44,22 @@ enum Standing<'a> {
     Failed(&'a ReplicaObserved),
 }
 
+/// After an apply or a rollback all that are not stopped; after a command for some services only those that it has changed.
+fn templates_to_check(view: &View, deployment: &Deployment) -> Vec<String> {
+    let key = DeploymentRevision::key_of(&deployment.name, deployment.active_revision);
+    let Some(active) = view.get::<DeploymentRevision>(&key) else { return Vec::new() };
+    let is_for_all = matches!(active.kind, RevisionKind::Apply | RevisionKind::Rollback);
+    let before = deployment.previous_revision.and_then(|revision| view.spec(&deployment.name, revision));
+    let mut names = Vec::new();
+    for (name, service, _) in active.spec.sandbox_templates() {
+        let is_unchanged = before.and_then(|spec| spec.services.get(name)) == Some(service);
+        if service.stopped.is_none() && (is_for_all || !is_unchanged) {
+            names.push(name.to_string());
+        }
+    }
+    names
+}
+
 /// The outcome of the latest change. `details` are those of the deployment's status, as clients see them.
 pub(super) fn outcome(
     view: &View,
@@ -64,9 +81,7 @@ pub(super) fn outcome(
         Verdict::Waiting => plain(State::Waiting),
         Verdict::WaitingUntil(at_ms) => v1::Outcome { review_at_ms: Some(at_ms), ..plain(State::Waiting) },
         Verdict::Reached(notes) => {
-            let templates = view.active_spec(&deployment.name).into_iter().flat_map(|spec| spec.sandbox_templates());
-            let offered = templates.filter(|(_, service, _)| service.stopped.is_none());
-            let sandbox_templates = offered.map(|(name, ..)| name.to_string()).collect();
+            let sandbox_templates = templates_to_check(view, deployment);
             v1::Outcome { notes, sandbox_templates, ..plain(State::Reached) }
         }
         Verdict::Failed(UserError { code, message, details }) => {

@@ -6,7 +6,7 @@ use jaco_state::{MemoryStore, Store, Transaction};
 use jaco_testkit::{cluster_store, deployment_spec, replica_desired, replica_observed, service, service_name};
 use jaco_types::{
     Dependency, DependencyCondition, FINAL_DETAIL, NodeState, NodeStatus, PERMANENT_DETAIL, Protocol, PublishedPort,
-    RevisionKind, StateChange, Stored,
+    StateChange, Stored,
 };
 
 use super::*;
@@ -265,4 +265,16 @@ fn a_port_that_stays_closed_fails_a_change_that_has_no_way_back() {
         assert_eq!(shop.state(), state, "{trial:?} {failures}");
     }
     assert!(shop.after(0).error.unwrap().message.ends_with("shop-web-0 failed: port 80 is closed"));
+}
+
+#[test]
+fn a_command_for_other_services_waits_for_no_template() {
+    let shop = Shop::new(ServiceSpec { sandbox: Some(Box::default()), ..service("python:3", 0) });
+    let checked = || templates_to_check(&shop.store.view(), &shop.deployment);
+    shop.put(DeploymentRevision { revision: 3, ..shop.revision.clone() });
+    assert_eq!(checked(), ["web"]);
+    shop.put(DeploymentRevision { kind: RevisionKind::Scale, ..shop.revision.clone() });
+    assert_eq!(checked(), [""; 0]);
+    shop.put(DeploymentRevision { revision: 3, ..Shop::plain().revision });
+    assert_eq!(checked(), ["web"]);
 }
