@@ -11,7 +11,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::name::{ServiceName, VolumeName};
+use crate::name::ServiceName;
 use crate::naming::label;
 use crate::spec::{
     ContainerSpec, Dependency, DeploymentSpec, Mount, NetworkAttachment, NetworkMode, NetworkSpec, PublishedPort,
@@ -40,17 +40,13 @@ pub struct HostAccess {
 }
 
 impl HostAccess {
-    /// Lists the settings of a service. `volumes` are those of its deployment. `allowed_binds` are the paths, in the form of
+    /// Lists the settings of a service of this deployment. `allowed_binds` are the paths, in the form of
     /// [`node_path`], that its nodes allow every deployment to mount.
-    pub fn of(
-        service: &ServiceSpec,
-        volumes: &BTreeMap<VolumeName, VolumeSpec>,
-        allowed_binds: &BTreeSet<String>,
-    ) -> HostAccess {
+    pub fn of(service: &ServiceSpec, deployment: &DeploymentSpec, allowed_binds: &BTreeSet<String>) -> HostAccess {
         let mut access = HostAccess::default();
         access.service(service);
         access.container(&service.container);
-        access.mounts(&service.container.mounts, volumes, allowed_binds);
+        access.mounts(&service.container.mounts, deployment, allowed_binds);
         access
     }
 
@@ -260,20 +256,16 @@ impl HostAccess {
         }
     }
 
-    fn mounts(
-        &mut self,
-        mounts: &[Mount],
-        volumes: &BTreeMap<VolumeName, VolumeSpec>,
-        allowed_binds: &BTreeSet<String>,
-    ) {
+    fn mounts(&mut self, mounts: &[Mount], deployment: &DeploymentSpec, allowed_binds: &BTreeSet<String>) {
         for mount in mounts {
             match mount {
                 Mount::Volume { source, target: _, read_only: _, nocopy: _, subpath } => {
                     // A literal name gives no access to another deployment's volume: the runtime checks to which
                     // deployment it belongs.
                     let VolumeSpec { literal_name: _, external, labels: _, driver_opts, bound_path, project: _ } =
-                        volumes.get(source).cloned().unwrap_or_default();
-                    if external {
+                        deployment.volumes.get(source).cloned().unwrap_or_default();
+                    // A preview has only those that its original opens, which takes the right to reach the host.
+                    if external && deployment.preview.is_none() {
                         self.add("volumes", format!("{source} (external)"));
                     }
                     if !driver_opts.is_empty() || bound_path.is_some() {
@@ -322,26 +314,21 @@ pub fn host_access(
         name: _,
         services,
         networks,
-        volumes,
+        volumes: _,
         routes,
         acme_email: _,
         secrets: _,
         paths_to_make: _,
         preview_rules: _,
-        preview,
+        preview: _,
     } = deployment;
-    let mut volumes = volumes.clone();
-    if preview.is_some() {
-        // It has only those that its original allows, and that took the right to reach the host.
-        volumes.values_mut().for_each(|volume| volume.external = false);
-    }
     // A network is a bridge of its own scope, and a route leads through the ingress. Only a fixed subnet changes the routes of hosts.
     networks.values().for_each(|NetworkSpec { internal: _, external: _, fixed: _, labels: _ }| ());
     routes
         .iter()
         .for_each(|RouteSpec { domain: _, path: _, service: _, port: _, tls: _, strip_path: _, options: _ }| ());
     let access_of = |service: &ServiceSpec| {
-        let mut access = HostAccess::of(service, &volumes, &allowed_binds(service));
+        let mut access = HostAccess::of(service, deployment, &allowed_binds(service));
         deployment.fixed_subnets_of(service).for_each(|subnet| access.add("ipam", subnet.to_string()));
         access
     };

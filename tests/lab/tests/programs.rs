@@ -92,7 +92,7 @@ fn a_preview_has_data_of_its_own_and_leaves_nothing(fixture: &mut Fixture) -> an
         fixture.0.script(host, "notes", &format!("cp -rn '{SOURCES}/notes/.' .; . ./steps.sh; {steps}"))
     };
     steps(1, "apply_the_original; a_pull_request_gets_a_copy; it_sleeps_and_wakes_with_its_data")?;
-    steps(1, "delete_and_begin_again; let_it_expire")?;
+    steps(1, "delete_and_begin_again; a_preview_reads_an_opened_volume_and_leaves_it; let_it_expire")?;
     // No leader keeps anything of an expiry in its memory.
     for host in fixture.0.lab.hosts() {
         host.jacod().kill9()?;

@@ -61,6 +61,23 @@ delete_and_begin_again() {
     says 'rows 0' sql notes--pr-42 "SELECT 'rows ' || count(*) FROM notes"
 }
 
+a_preview_reads_an_opened_volume_and_leaves_it() (
+    mkdir ../reader && cd ../reader || exit
+    docker run --rm --volume models:/m python:3.11 sh -c 'echo weights >/m/file'
+    echo '{deployment: reader, previews: {volumes: [models]}}' >jaco.yaml
+    echo '{volumes: {models: {external: true}}, services: {app: {image: "python:3.11", command: [sleep, infinity], init: true,
+        volumes: ["models:/m"], deploy: {placement: {constraints: [node.hostname == host1]}}}}}' >compose.yml
+    apply
+    JACO_TOKEN=$(jaco token issue --name reader-previews --previews-of reader -q) jaco --server host2:7000 apply --preview pr-1 --wait
+    says weights jaco exec reader--pr-1/app cat /m/file
+    refuses 'Read-only' jaco exec reader--pr-1/app touch /m/new
+    jaco delete reader--pr-1 --wait
+    # The label is free again once every node has deleted its part.
+    soon jaco apply --preview pr-1 --dry-run
+    jaco delete reader --wait
+    says weights docker run --rm --volume models:/m python:3.11 cat /m/file
+)
+
 let_it_expire() { ci apply --preview pr-42 --ttl 2s; }
 
 nothing_is_left_here() {

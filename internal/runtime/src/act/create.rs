@@ -84,7 +84,7 @@ impl StepRunner {
     /// The leader has checked the deployment against the lists of allowed paths that the nodes had then. This node may have joined, or
     /// changed its list, since.
     fn check_binds(&self, target: &Target, service: &ServiceSpec) -> Result<(), StepError> {
-        let access = HostAccess::of(service, &target.spec.volumes, &self.allowed_binds);
+        let access = HostAccess::of(service, &target.spec, &self.allowed_binds);
         let Some(refused) = access.host.get("volumes") else { return Ok(()) };
         let message = format!(
             "this node does not allow every deployment to mount {}; name it under `allowed_binds` in its jacod.yaml, or have an admin apply",

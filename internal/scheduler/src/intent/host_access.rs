@@ -74,7 +74,7 @@ pub fn judge_host_access(
 
 /// Whether the requester could apply this service of the spec.
 pub(super) fn could_apply(view: &View, spec: &DeploymentSpec, service: &ServiceSpec, by: &Requester) -> bool {
-    let access = HostAccess::of(service, &spec.volumes, &AllowedBinds::of(view).for_service(service));
+    let access = HostAccess::of(service, spec, &AllowedBinds::of(view).for_service(service));
     by.deployments.allows(&spec.name) && denied(&access, by).is_none()
 }
 
