@@ -40,7 +40,7 @@ commands_and_copies() {
     box cp sent "$id:"
     box cp "$id:sent" returned
     cmp sent/deep/file returned/deep/file
-    exits 1 'copy_failed*Read-only*only /home/user and /tmp' box cp greeting "$id:../../../../etc/new"
+    exits 1 'copy_failed*/etc/: Read-only*only below /home/user and /tmp' box cp greeting "$id:../../../../etc/new"
     exits 1 'copy_failed*No such file' box cp "$id:missing" .
 
     exits 3 'at most 24h' box extend "$id" 25h

@@ -19,6 +19,7 @@ pub mod wire;
 
 pub use messages::*;
 pub use server::serve;
+pub use uploads::DRAFT;
 
 /// The TCP port on which the agent listens. E2B's clients expect it there.
 pub const PORT: u16 = 49983;

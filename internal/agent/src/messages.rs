@@ -55,6 +55,8 @@ wire_enum! {
         20 Unwatch(watch: u32),
         /// After the reply, the connection carries the bytes of one to this TCP port of the sandbox.
         21 Connect(port: u16),
+        /// Moves all that is in the first directory into the second, and merges directories that both have.
+        22 Merge(from: String, into: String),
     }
 }
 

@@ -90,6 +90,7 @@ impl Agent {
             Request::Stat(path) => files.entry(&files.resolve(&path)).map(Reply::Entry),
             Request::MakeDirectory(path) => files.make_directory(&path).map(Reply::Entry),
             Request::Move(from, to) => files.rename(&from, &to).map(Reply::Entry),
+            Request::Merge(from, into) => uploads::merge(&files.resolve(&from), &files.resolve(&into)).map(done),
             Request::Remove(path) => files.remove(&path).map(done),
             Request::ListDirectory(path, depth) => files.list(&files.resolve(&path), depth, &mut send).map(done),
             Request::Read(path) => files.read(&path, send).map(done),

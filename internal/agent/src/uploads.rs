@@ -15,7 +15,7 @@ use crate::messages::{Failure, Reply, Request, Variables};
 use crate::{system, wire};
 
 /// The name of a draft begins with this.
-pub(crate) const DRAFT: &str = ".jaco-upload-";
+pub const DRAFT: &str = ".jaco-upload-";
 
 static DRAFTS: AtomicU64 = AtomicU64::new(0);
 
@@ -34,6 +34,28 @@ pub(crate) fn write(path: &Path, metadata: &Variables, daemon: &TcpStream) -> Re
     let draft = target.with_file_name(format!("{DRAFT}{}", DRAFTS.fetch_add(1, Ordering::Relaxed)));
     fill(File::create_new(&draft).map_err(not_written)?, &draft, permissions, metadata, daemon).map_err(not_written)?;
     fs::rename(&draft, &target).inspect_err(|_| drop(fs::remove_file(&draft))).map_err(not_written)
+}
+
+/// Moves the content of a directory that is a draft to its place.
+pub(crate) fn merge(from: &Path, into: &Path) -> Result<(), Failure> {
+    // A directory gives up its entries, and moves, only while its owner may write to it.
+    let open = |directory: &Path| fs::set_permissions(directory, Permissions::from_mode(0o700)).map_err(at(into));
+    open(from)?;
+    for child in fs::read_dir(from).and_then(Iterator::collect::<io::Result<Vec<_>>>).map_err(at(into))? {
+        let (source, target) = (child.path(), into.join(child.file_name()));
+        let found = child.metadata().map_err(at(&target))?;
+        if !found.is_dir() {
+            fs::rename(&source, &target).map_err(at(&target))?;
+        } else if target.is_dir() {
+            merge(&source, &target)?;
+        } else {
+            open(&source)?;
+            fs::rename(&source, &target)
+                .and_then(|()| fs::set_permissions(&target, found.permissions()))
+                .map_err(at(&target))?;
+        }
+    }
+    Ok(())
 }
 
 /// Fills a file that was just made, or else removes it: half of it must not pass for the whole.

@@ -1,10 +1,11 @@
 //! Runs the sessions of `jaco sandbox exec` and `cp`. A copy is the sandbox's own `tar`, so it has the rights of the sandbox.
 
+use std::path::Path;
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt, StreamExt};
-use jaco_agent::{Exit, Failure, Reply, Request, Selector, Start, Stream, TerminalSize, wire};
+use jaco_agent::{DRAFT, Exit, Failure, Reply, Request, Selector, Start, Stream, TerminalSize, wire};
 use jaco_proto::v1;
 use jaco_proto::v1::exec_request::Message;
 use jaco_proto::v1::exec_response::Event;
@@ -25,6 +26,24 @@ struct Session {
     sandboxes: Sandboxes,
     sandbox: Sandbox,
     output: mpsc::Sender<Result<Event, UserError>>,
+}
+
+/// The directory into which a copy is unpacked, so that one which fails replaces no file. It is removed when this is dropped.
+struct Draft {
+    sandboxes: Sandboxes,
+    sandbox: Sandbox,
+    path: String,
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        let (sandboxes, sandbox, remove) =
+            (self.sandboxes.clone(), self.sandbox.clone(), Request::Remove(self.path.clone()));
+        self.sandboxes.keeper.tasks.spawn(async move {
+            let mut agent = sandboxes.connect(&sandbox).await.ok()?;
+            in_time(agent.call(&remove)).await.ok()
+        });
+    }
 }
 
 impl Sandboxes {
@@ -62,39 +81,60 @@ impl Session {
 
     /// Returns the exit code.
     async fn serve(&self, mut agent: Agent, start: v1::ExecStart, input: Input) -> Result<i32, UserError> {
-        let tar = |arguments: [&str; 4], directory: &str| Start {
+        match &start.action {
+            None => self.run(agent, command(start), input, None).await,
+            Some(Action::CopyFrom(path)) => {
+                let (directory, name) = split(path);
+                self.tar(agent, ["-c", "-f-", "--", name], directory, input).await
+            }
+            Some(Action::CopyTo(path)) => {
+                let (directory, name) =
+                    if is_directory(&mut agent, path).await? { (path.as_str(), "") } else { split(path) };
+                let draft = self.draft_in(&mut agent, directory).await?;
+                self.send(Event::Stdout(name.into())).await;
+                self.tar(agent, ["-x", "-f-", "-o", "-m"], &draft.path, input).await?;
+                let mut agent = self.sandboxes.connect(&self.sandbox).await?;
+                in_time(agent.call(&Request::Merge(draft.path.clone(), directory.to_owned())))
+                    .await
+                    .map_err(copy_failed)?;
+                drop(in_time(agent.call(&Request::Remove(draft.path.clone()))).await);
+                Ok(0)
+            }
+            Some(Action::Run(_) | Action::ForwardPort(_) | Action::Volume(_)) => {
+                Err(UserError::new(ErrorCode::ValidationFailed, "a sandbox offers commands and copies only"))
+            }
+        }
+    }
+
+    async fn draft_in(&self, agent: &mut Agent, directory: &str) -> Result<Draft, UserError> {
+        if !is_directory(agent, directory).await? {
+            return Err(UserError::new(ErrorCode::CopyFailed, format!("the sandbox has no directory {directory:?}")));
+        }
+        let name = format!("{DRAFT}{:016x}", rand::random::<u64>());
+        let path = Path::new(directory).join(name).display().to_string();
+        let draft = Draft { sandboxes: self.sandboxes.clone(), sandbox: self.sandbox.clone(), path };
+        in_time(agent.call(&Request::MakeDirectory(draft.path.clone()))).await.map_err(copy_failed)?;
+        Ok(draft)
+    }
+
+    async fn tar(&self, agent: Agent, arguments: [&str; 4], directory: &str, input: Input) -> Result<i32, UserError> {
+        let tar = Start {
             command: ["tar"].into_iter().chain(arguments).map(str::to_owned).collect(),
             directory: directory.to_owned(),
             has_input: arguments.contains(&"-x"),
             hangs_up: true,
             ..Start::default()
         };
-        let copy = match &start.action {
-            None => return self.run(agent, command(start), input, None).await,
-            Some(Action::CopyFrom(path)) => {
-                let (directory, name) = split(path);
-                tar(["-c", "-f-", "--", name], directory)
-            }
-            Some(Action::CopyTo(path)) => {
-                let (directory, name) =
-                    if is_directory(&mut agent, path).await? { (path.as_str(), "") } else { split(path) };
-                self.send(Event::Stdout(name.into())).await;
-                // Without `-m` it would fail to set the time of a directory that is not the user's.
-                tar(["-x", "-f-", "-o", "-m"], directory)
-            }
-            Some(Action::Run(_) | Action::ForwardPort(_) | Action::Volume(_)) => {
-                return Err(UserError::new(ErrorCode::ValidationFailed, "a sandbox offers commands and copies only"));
-            }
-        };
         let mut complaint = Vec::new();
-        if self.run(agent, copy, input, Some(&mut complaint)).await? == 0 {
+        if self.run(agent, tar, input, Some(&mut complaint)).await? == 0 {
             return Ok(0);
         }
         let complaint = String::from_utf8_lossy(&complaint);
-        let complaint = harmless(complaint.lines().next().unwrap_or("tar has failed"));
-        let advice =
-            if complaint.contains("Read-only") { "; in a sandbox only /home/user and /tmp can be written" } else { "" };
-        Err(UserError::new(ErrorCode::CopyFailed, complaint + advice))
+        let mut text = harmless(complaint.lines().next().unwrap_or("tar has failed"));
+        if text.contains("Wrote only") || text.contains("No space left") {
+            text += "; there is no room: remove files, or raise `home_size` or `tmp_size` of the template";
+        }
+        Err(UserError::new(ErrorCode::CopyFailed, text))
     }
 
     /// The kernel gives no reason for a kill, and this is the usual one.
@@ -171,6 +211,15 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// The user knows nothing of the draft, whose name ends the path in the agent's words.
+fn copy_failed(error: AgentError) -> UserError {
+    let AgentError::Failed(failure) = &error else { return error.into() };
+    let without_draft = failure.text().split_once(DRAFT).map(|(directory, rest)| {
+        format!("{directory}{}", rest.trim_start_matches(|letter: char| letter.is_ascii_hexdigit()))
+    });
+    UserError::new(ErrorCode::CopyFailed, without_draft.unwrap_or_else(|| failure.text().to_owned()))
 }
 
 fn command(start: v1::ExecStart) -> Start {

@@ -158,6 +158,31 @@ async fn an_upload_replaces_a_file_only_when_it_is_whole() {
 }
 
 #[tokio::test]
+async fn a_copy_into_a_sandbox_replaces_files_only_when_it_is_whole() {
+    let (rig, id) = sandbox().await;
+    let home = rig.machine.containers()[&id].home.path().to_owned();
+    let make =
+        "mkdir -p sent/app/new work/app; seq 100000 >sent/app/file; touch sent/app/new/file; chmod 555 sent/app/new
+        echo before >work/app/file; touch work/app/other; tar -cf sent.tar -C sent app";
+    assert_eq!(run(&rig, &id, shell(make)).await.1, Exit::Code(0));
+    let archive = std::fs::read(home.join("sent.tar")).unwrap();
+    let copy = async |bytes: &[u8]| {
+        let action = Some(v1::exec_start::Action::CopyTo("work".into()));
+        let start = v1::ExecStart { target: id.clone(), action, ..Default::default() };
+        let input = v1::ExecRequest { message: Some(v1::exec_request::Message::Input(bytes.to_vec())) };
+        let answers = rig.sandboxes.exec(start, stream::iter([input]).boxed(), &owner("ann")).await.unwrap();
+        let result = answers.try_collect::<Vec<_>>().await;
+        eventually("the draft is gone", async || std::fs::read_dir(home.join("work")).unwrap().count() == 1).await;
+        result.map(drop).map_err(|error| error.code)
+    };
+    assert_eq!(copy(&archive[..archive.len() / 2]).await, Err(ErrorCode::CopyFailed));
+    assert_eq!(run(&rig, &id, shell("cd work/app; cat file; ls")).await.0, "before\nfile\nother\n");
+    assert_eq!(copy(&archive).await, Ok(()));
+    let after = run(&rig, &id, shell("cd work/app; tail -n 1 file; ls other new/*; stat -c %a new")).await.0;
+    assert_eq!(after, "100000\nnew/file\nother\n555\n");
+}
+
+#[tokio::test]
 async fn visitors_leave_the_owner_connections() {
     let (rig, id) = sandbox().await;
     let program = TcpListener::bind("127.0.0.1:0").await.unwrap();
