@@ -34,6 +34,7 @@ pub struct FakeMachine {
     containers: Mutex<BTreeMap<String, Container>>,
     pub starts: Mutex<usize>,
     pub refusal: Mutex<Option<&'static str>>,
+    pub start_refusal: Mutex<Option<&'static str>>,
     /// Held by a test while the image is on its way.
     pub pull: tokio::sync::RwLock<()>,
     endings: broadcast::Sender<String>,
@@ -45,6 +46,7 @@ impl FakeMachine {
             containers: Mutex::default(),
             starts: Mutex::default(),
             refusal: Mutex::default(),
+            start_refusal: Mutex::default(),
             pull: Default::default(),
             endings: broadcast::Sender::new(16),
         })
@@ -75,6 +77,9 @@ impl Machine for FakeMachine {
     }
 
     fn start<'a>(&'a self, order: &'a Order) -> BoxFuture<'a, Result<Found, UserError>> {
+        if let Some(text) = *self.start_refusal.lock().unwrap() {
+            return Box::pin(async move { Err(UserError::new(ErrorCode::DockerError, text)) });
+        }
         let address = Ipv4Addr::new(127, rand::random_range(1..255), rand::random(), rand::random_range(1..255));
         let home = tempfile::tempdir().unwrap();
         let mut agent = Command::new(concat!(env!("OUT_DIR"), "/agent"));

@@ -98,11 +98,17 @@ impl Keeper {
         }
         let keeper = Arc::clone(self);
         let check = self.tasks.spawn(async move {
-            let (_turn, found) = (turn, keeper.start(template, false).await?);
-            keeper.note_end(&found.container);
-            Ok(found.id)
+            let (_turn, started) = (turn, keeper.start_and_remove(template.clone()).await);
+            keeper.note_attempt(template, started.as_ref().err());
+            started
         });
         check.await.map_err(|error| UserError::internal("the start of a sandbox has failed", error))?
+    }
+
+    async fn start_and_remove(&self, template: Template) -> Result<SandboxId, UserError> {
+        let found = self.start(template, false).await?;
+        self.note_end(&found.container);
+        Ok(found.id)
     }
 
     /// Gives up a container whose agent does not take the variables.
@@ -270,20 +276,28 @@ impl Keeper {
     }
 
     async fn fill(self: Arc<Self>, template: Template) {
-        let filled = if template.settings.pool == 0 {
-            self.prepare(&template).await
-        } else {
-            self.start(template.clone(), true).await.map(drop)
+        let key = template.key();
+        let has_failed = self.holdings().failures.contains_key(&key);
+        let filled = match template.settings.pool {
+            // Only a start shows that a failure is over.
+            0 if has_failed => self.start_and_remove(template.clone()).await.map(drop),
+            0 => self.prepare(&template).await,
+            _ => self.start(template.clone(), true).await.map(drop),
         };
-        let (mut holdings, key) = (self.holdings(), template.key());
+        self.note_attempt(template, filled.as_ref().err());
+        let mut holdings = self.holdings();
         if let Some(position) = holdings.filling.iter().position(|other| *other == key) {
             holdings.filling.remove(position);
         }
-        match filled {
-            Ok(()) => drop(holdings.failures.remove(&key)),
-            Err(error) => drop(holdings.failures.insert(key, (template, error.message, self.parts.clock.monotonic()))),
-        }
         self.changed.notify_one();
+    }
+
+    fn note_attempt(&self, template: Template, failure: Option<&UserError>) {
+        let (failures, key) = (&mut self.holdings().failures, template.key());
+        match failure {
+            None => drop(failures.remove(&key)),
+            Some(error) => drop(failures.insert(key, (template, error.message.clone(), self.parts.clock.monotonic()))),
+        }
     }
 
     /// Why this node cannot start sandboxes, by the keys of their templates.

@@ -37,7 +37,11 @@ pub(super) async fn until_each_starts(
             }
             Some(Err(error)) if error.code == ErrorCode::SandboxUnavailable => {
                 progress.update(&with_step("cannot start", Standing::Failed));
-                return Err(aborted(target, &error.message).with("service", template));
+                let why = format!(
+                    "{}; the revision stays applied until you correct it, or run `jaco rollback`",
+                    error.message
+                );
+                return Err(aborted(target, &why).with("service", template));
             }
             Some(Err(error)) => return Err(error),
             None => return Err(timed_out(target, deadline, &working)),

@@ -298,6 +298,21 @@ async fn a_dry_run_shows_that_a_container_starts_and_leaves_nothing() {
     );
 }
 
+#[tokio::test]
+async fn a_template_without_a_pool_is_a_problem_from_a_failed_dry_run_until_it_starts() {
+    let rig = Rig::new(with_pool(0));
+    rig.sandboxes.create(dry_run(), &Requester::local()).await.unwrap();
+    *rig.machine.start_refusal.lock().unwrap() = Some("too many CPUs");
+    rig.sandboxes.create(dry_run(), &Requester::local()).await.unwrap_err();
+    assert_eq!(rig.sandboxes.failures()["boxes/base"], "too many CPUs");
+
+    *rig.machine.start_refusal.lock().unwrap() = None;
+    rig.store.clock.advance(Duration::from_secs(11));
+    eventually("it has started", async || rig.sandboxes.failures().is_empty()).await;
+    assert_eq!(*rig.machine.starts.lock().unwrap(), 2);
+    rig.until_held(0).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn dry_runs_during_a_long_pull_say_so_and_pile_up_no_starts() {
     let rig = Rig::new(with_pool(0));
