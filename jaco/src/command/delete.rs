@@ -33,7 +33,7 @@ pub async fn run(arguments: &Arguments, invocation: &Invocation<'_>) -> Result<(
         invocation.note(&format!("Its previews stay until they expire: {}", one_line(&answer.previews.join(", "))));
     }
     if answer.was_preview && invocation.speaks_text() {
-        invocation.note("It is a preview, so its volumes are deleted too.");
+        invocation.note("It is a preview, so its volumes are deleted too, unless others mount them.");
     } else if invocation.is_verbose() {
         // In `docker compose down`, this flag removes the volumes.
         invocation

@@ -38,7 +38,11 @@ impl Api {
                 is_lost(view, copy.node)
             }
         };
-        for copy in view.list::<VolumeCopy>().filter(|copy| !copy.is_older && !copy.is_host_path()).filter(is_missing) {
+        for copy in view
+            .list::<VolumeCopy>()
+            .filter(|copy| !copy.is_older && !copy.is_host_path() && !view.is_left_by_preview(copy))
+            .filter(is_missing)
+        {
             let (engine_name, deployment, source) =
                 (copy.volume.clone(), copy.deployment.to_string(), copy.source.clone());
             list.missing.push(described(

@@ -2,7 +2,7 @@
 
 use jaco_proto::v1;
 use jaco_proto::v1::sandbox::State;
-use jaco_types::{UserError, size_text};
+use jaco_types::UserError;
 use jaco_view::sandbox::state_word;
 use maud::{Markup, html};
 
@@ -27,7 +27,7 @@ fn render(listed: &v1::SandboxList, now_ms: u64) -> Markup {
             } @else if listed.sandboxes.is_empty() {
                 (empty("No sandbox runs. Start one:", "jaco sandbox create"))
             } @else {
-                (table(["Sandbox", "State", "Template", "Owner", "Node", "Created", "Ends"], rows))
+                (table(["Sandbox", "State", "Template", "Owner", "Node", "Ends"], rows))
                 (left_out(listed.sandboxes.len(), MOST_ROWS, "jaco sandbox list"))
             }
         }
@@ -37,7 +37,7 @@ fn render(listed: &v1::SandboxList, now_ms: u64) -> Markup {
     }
 }
 
-fn sandbox(sandbox: &v1::Sandbox, now_ms: u64) -> Row<7> {
+fn sandbox(sandbox: &v1::Sandbox, now_ms: u64) -> Row<6> {
     let tone = match sandbox.state() {
         State::Running => Tone::Good,
         State::Unreachable => Tone::Bad,
@@ -47,10 +47,9 @@ fn sandbox(sandbox: &v1::Sandbox, now_ms: u64) -> Row<7> {
         html! { span.name { (sandbox.id) } },
         state(tone, state_word(sandbox.state())),
         html! { a href=(address::logs(&sandbox.deployment, &sandbox.template)) { (sandbox.deployment) "/" (sandbox.template) } },
-        text(&sandbox.owner),
+        html! { span.long { (sandbox.owner) } },
         text(&sandbox.host),
-        when(sandbox.created_at_ms, now_ms),
-        when(sandbox.expires_at_ms, now_ms),
+        if sandbox.reason.is_empty() { when(sandbox.expires_at_ms, now_ms) } else { text("-") },
     ];
     Row { cells, remark: (!sandbox.reason.is_empty()).then(|| prose(&sandbox.reason)) }
 }
@@ -62,7 +61,7 @@ fn template(template: &v1::SandboxTemplate) -> [Markup; 7] {
         text(&template.image),
         text(if template.runtime.is_empty() { "default" } else { &template.runtime }),
         text(&template.egress),
-        text(format!("{} CPU, {}", limits.nano_cpus as f64 / 1e9, size_text(limits.memory_bytes))),
+        text(format!("{}\u{a0}CPU, {}\u{a0}MiB", limits.nano_cpus as f64 / 1e9, limits.memory_bytes >> 20)),
         if template.is_stopped { state(Tone::Off, "stopped") } else { text(template.pool) },
         text(template.max_per_owner),
     ]
