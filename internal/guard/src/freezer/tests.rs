@@ -141,5 +141,8 @@ fn only_the_start_of_a_command_in_a_container_that_it_has_paused_is_ended() {
         let mut rig = Rig::start(&format!("60000 db-{id} users-{id}{rest_of_order}"), &[&format!("users-{id}")]);
         assert_eq!(rig.line(), answer);
         assert_eq!(processes.map(|mut child| child.wait().unwrap().signal()), [Some(9), None, None, None]);
+        // Without its engine the freezer would take `users` for its own, and end the processes of the next round.
+        drop(rig.daemon);
+        rig.freezer.join().unwrap();
     }
 }
