@@ -118,6 +118,12 @@ impl History {
             // The backup has all rows. It goes where the volume was, or replaces a copy on a lost node.
             Event::Restore(name) if self.is_up(name) && intent::check_keeps_volumes(&view, node_id(name)).is_ok() => {
                 let is_lost = self.home.is_some_and(|home| !World::is_alive(&view, home));
+                // Without a spec the command makes no volume that has a `name:`, and finds none that is named after another node.
+                let is_there = self.disks.contains_key(&node_id(name))
+                    && self.home.is_some_and(|home| self.volume.on(home) == self.volume.on(node_id(name)));
+                if self.volume.0.is_some() && view.active_spec(&deployment("shop")).is_none() && !is_there {
+                    return;
+                }
                 if is_lost || self.home == Some(node_id(name)) {
                     self.disks.insert(node_id(name), self.rows.clone());
                 }
@@ -144,10 +150,10 @@ fn a_copy_that_is_named_after_its_node_is_taken_only_while_a_spec_says_whose_it_
     let apply = |replicas| Event::Store(StoreEvent::Apply { service: "db", replicas, pin: None });
     let [plan, down, delete] =
         [StoreEvent::Plan, StoreEvent::Node("a", NodeState::Down), StoreEvent::Delete].map(Event::Store);
-    for event in [apply(1), plan, Event::Run, down, delete, Event::Restore("b")] {
+    for event in [apply(1), plan, Event::Run, down, delete] {
         history.happen(event, 1);
     }
-    assert_eq!(history.home, Some(node_id("a")), "the choice would have drawn no replica");
+    history.disks.insert(node_id("b"), history.rows.clone());
     let take = Some(history.volume.first_record(node_id("b")));
     let choice = intent::CopyChoice {
         volume: history.volume.on(node_id("b")),
