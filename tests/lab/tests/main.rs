@@ -3,6 +3,7 @@
 mod backups;
 mod cluster;
 mod commands;
+mod guides;
 mod harness;
 mod https;
 mod limits;
@@ -31,6 +32,7 @@ fn main() -> ExitCode {
         run.suite("cluster", cluster::CASES);
         run.suite("projects", projects::CASES);
         run.suite("programs", programs::CASES);
+        run.suite("guides", guides::CASES);
         run.suite("backups", backups::CASES);
         run.suite("network", network::CASES);
         run.suite("released", released::CASES);

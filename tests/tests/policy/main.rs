@@ -4,6 +4,7 @@
 
 mod dependencies;
 mod formatting;
+mod guides;
 mod imports;
 mod licences;
 mod texts;

@@ -1,0 +1,94 @@
+# shellcheck shell=bash
+# The guides for a first deployment, and for projects that move in.
+
+getting_started() {
+    in_new_folder shop
+    page docs/getting-started.md
+    tested_by 'make package' the_same_programs_give_the_same_packages
+    tested_by 'jaco cluster init --name home' three_bare_hosts_become_a_cluster
+    follow '$ jaco doctor'
+    printed 'engine*OK'
+    follow '$ jaco node issue-join-token'
+    printed 'sudo jaco node join --peer='
+    follow '$ jaco node list'
+    printed 'host3*READY*VOTER'
+
+    block 'image: redis:7' >compose.yaml
+    follow 'what would happen?'
+    printed 'Applied revision: 1'
+    block 'replicas: 3' >jaco.yaml
+    follow 'with the route' 'curl' 'soon curl --fail'
+    printed 'Welcome to nginx'
+    follow 'jaco status -w' 'jaco status' 'for_a_moment jaco status' 'jaco logs' 'for_a_moment jaco logs'
+    printed 'GET / HTTP*shop-web-0'
+    sed -i 's/replicas: 3/replicas: 2/' jaco.yaml
+    follow 'after an edit'
+    says 3 jq '.replicas | length' <(jaco status shop/web -o json)
+
+    page README.md
+    tested_by 'make install' make_install_leaves_a_service_that_is_ready_for_init
+    follow 'jaco apply --wait'
+    printed 'shop*ACTIVE'
+
+    page docs/getting-started.md
+    follow 'jaco delete shop'
+    says shop/data jaco volume list
+}
+
+coming_from_compose() {
+    mkdir -p /root/.docker/cli-plugins /srv/notes/uploads
+    ln -sf /etc/docker/programs/docker-compose /root/.docker/cli-plugins
+    cd /srv/notes || return
+    cat >compose.yaml <<'END'
+services:
+  db:
+    image: postgres:15
+    network_mode: none
+    environment: {POSTGRES_PASSWORD: sesame}
+    volumes: ["pgdata:/var/lib/postgresql/data", "./uploads:/uploads"]
+volumes: {pgdata: {}}
+END
+    echo picture >uploads/first
+    docker compose up --detach
+    soon docker compose exec db psql --host localhost --username postgres --command "CREATE TABLE notes AS SELECT 'from compose'"
+
+    page docs/coming-from-compose.md
+    follow 'cd /srv/notes' 'jaco apply' "exits 3 '--copy-' jaco apply"
+    follow 'docker compose stop'
+    follow '--copy-compose-data'
+    follow 'jaco status notes' node2 host3
+    soon says 'from compose' sql notes 'TABLE notes'
+    says picture jaco exec notes/db cat /uploads/first
+    says host3 jaco status notes/db
+    jaco delete notes --wait
+    jaco volume remove notes/pgdata --node host2
+    jaco volume remove notes/./uploads --node host2
+    docker compose down --volumes
+}
+
+in_swarm() { docker exec "$(docker ps -q -f name=shop_db)" psql --host localhost --username postgres --command "$1"; }
+
+coming_from_swarm() {
+    in_new_folder stacks
+    page docs/operations/coming-from-swarm.md
+    block 'version: "3.8"' >stack.yml
+    docker swarm init --advertise-addr "${node1:?}"
+    printf sesame | docker secret create db_password -
+    docker stack deploy --resolve-image never --compose-file stack.yml shop
+    soon in_swarm "CREATE TABLE orders AS SELECT 'from swarm'"
+
+    follow 'jaco secret set'
+    block 'shell_variables' >jaco.yaml
+    follow '--dry-run'
+    follow 'docker stack rm'
+    follow 'jaco volume restore' node1 host3
+    follow 'jaco status shop'
+    soon says 'from swarm' sql shop 'TABLE orders'
+    says 1 jaco exec -e PGPASSWORD="$(jaco exec shop/db cat /run/secrets/db_password)" shop/web \
+        psql --host db --username postgres --tuples-only --command 'SELECT 1'
+    soon says 200 visit shop.example.org
+
+    docker swarm leave --force
+    jaco delete shop --wait
+    jaco secret remove db_password
+}

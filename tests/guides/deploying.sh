@@ -1,0 +1,110 @@
+# shellcheck shell=bash
+# The guides for the ways to deploy, and for the way of traffic.
+
+a_second_environment() {
+    in_new_folder shop
+    page docs/operations/second-environment.md
+    block 'image: postgres:15' >compose.yaml
+    block 'only-for-staging' >staging.env
+    block 'deployment: shop-staging' >jaco.staging.yaml
+    printf 'TAG=1.22\nDB_PASSWORD=of-production\n' >.env
+    echo 'deployment: shop' >jaco.yaml
+    follow 'jaco apply jaco.staging.yaml'
+    says only-for-staging jaco exec shop-staging/db printenv POSTGRES_PASSWORD
+    says of-production jaco exec shop/db printenv POSTGRES_PASSWORD
+    soon says 200 visit staging.example.org
+    refuses '' jaco exec shop-staging/web getent hosts db.shop
+    follow 'jaco delete shop-staging'
+    lacks shop-staging jaco volume list
+    says shop/db jaco volume list
+}
+
+# log_in PASSWORD: an empty one stands for that with which the application has started.
+# shellcheck disable=SC2016 # They are the container's variables.
+log_in() { jaco exec shop/app sh -c 'PGPASSWORD=${0:-$(cat /tmp/password)} psql --host db --username postgres --command "SELECT 42"' "$1"; }
+
+changing_a_password() {
+    local database
+    in_new_folder shop
+    page docs/operations/changing-a-password.md
+    # The application reads its password once, as most do.
+    # shellcheck disable=SC2016 # It is the container's variable.
+    block 'image: shop-app' 'image: shop-app' 'image: python:3.11
+    init: true
+    command: [sh, -c, "cp $$DB_PASSWORD_FILE /tmp/password; sleep 1d"]' >compose.yaml
+    block 'on_secret_change' >jaco.yaml
+    follow 'jaco secret set' < <(printf sesame)
+    says 42 log_in ''
+    database=$(sql shop 'SELECT pg_postmaster_start_time()')
+
+    follow 'openssl rand'
+    soon says "$(cat new-password)" jaco exec shop/app cat /tmp/password
+    soon says 42 log_in ''
+    soon refuses 'password authentication failed' log_in sesame
+    says "$database" sql shop 'SELECT pg_postmaster_start_time()'
+    jaco delete shop --wait
+    jaco secret remove db_password
+}
+
+ci_and_previews() {
+    local fingerprint
+    write_the_shop
+    fingerprint=$(openssl x509 -in /var/lib/jaco/node/ca.crt -outform der | sha256sum | cut -c 1-64)
+    as_job() { export JACO_SERVER=${node2:?}:7000 JACO_CA_FINGERPRINT=$fingerprint JACO_TOKEN=$1; }
+    as_operator() { unset JACO_SERVER JACO_CA_FINGERPRINT JACO_TOKEN; }
+
+    page docs/operations/deploying-from-ci.md
+    follow 'jaco token issue'
+    as_job "$(grep -E '^[0-9a-f]{64}$' "${said:?}")"
+    COMMIT=1.22 follow 'jaco whoami'
+    printed 'shop-ci*Applied revision'
+    as_operator
+
+    page docs/operations/previews.md
+    block 'domain: previews.example.org' >>jaco.yaml
+    apply
+    follow '--ttl 3d'
+    printed 'http://pr-42.previews.example.org'
+    follow '--previews-of'
+    as_job "$(grep -E '^[0-9a-f]{64}$' "$said")"
+    NUMBER=43 follow 'for each push'
+    printed 'http://pr-43.previews.example.org'
+    as_operator
+    soon lacks shop--pr jaco ls
+}
+
+sandboxes() {
+    in_new_folder boxes
+    page docs/operations/sandboxes.md
+    block 'image: python:3.11' >jaco.yaml
+    follow 'answer.py'
+    printed 42
+    follow '--role sandbox'
+    page docs/operations/e2b.md
+    tested_by 'pip install e2b' the_sdks_of_e2b_work_unchanged
+}
+
+# The route lets only the balancer's own clients pass, so an answer shows that their addresses arrive.
+offer_a_route() {
+    write_the_shop
+    sed -i "s/tls: off/tls: off, allow: [127.0.0.1]/" jaco.yaml
+    apply
+}
+
+start_the_balancer() {
+    local addresses=(192.0.2.1 "${node1:?}" 192.0.2.2 "$node2" 192.0.2.3 "${node3:?}")
+    page docs/operations/traffic.md
+    follow 'for node in' "${addresses[@]}"
+    printed '403?403?403'
+    block 'listen http' "${addresses[@]}" >haproxy.cfg
+    setsid haproxy -D -f haproxy.cfg -p haproxy.pid </dev/null >/dev/null 2>&1
+    each_request_is_answered
+}
+
+each_request_is_answered() {
+    page docs/operations/traffic.md
+    for _ in $(seq 12); do
+        follow 'curl -sS -i' 192.0.2.10 127.0.0.1
+        printed '200 OK'
+    done
+}

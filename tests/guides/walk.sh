@@ -1,0 +1,76 @@
+# shellcheck shell=bash
+# Takes commands and files out of the pages of the manual, so that the suite `guides` runs what users read.
+# A block is named by words that only it has on its page. tests/tests/policy/guides.rs checks that every block of commands is named.
+set -E
+repository=$(dirname "${BASH_SOURCE[0]}")/../..
+said=$(mktemp)
+exec 9>&2
+trap 'test $? = 0 || tail -n 40 "$said" >&9' EXIT
+
+# page FILE: the page that the following calls read.
+page() { page=$repository/$1; }
+
+# block WORDS [OLD NEW]…: prints the block that has these words, with the lab's values in place of the page's examples.
+block() {
+    local text
+    text=$(WORDS=$1 awk '
+        /^ *```/ && inside { inside = 0; if (index(text, ENVIRON["WORDS"])) { found++; printf "%s", text }; next }
+        /^ *```/ { inside = 1; indent = index($0, "`"); text = ""; next }
+        inside { text = text substr($0, indent) "\n" }
+        END { exit found != 1 }' "$page") || { echo "$page has no block, or several, with: $1" >&2; return 1; }
+    shift
+    while (($#)); do
+        [[ $text == *"$1"* ]] || { echo "a block of $page lacks: $1" >&2; return 1; }
+        text=${text//"$1"/"$2"}
+        shift 2
+    done
+    printf '%s\n' "$text"
+}
+
+# follow WORDS [OLD NEW]…: runs a block in this shell. Of a block with prompts it runs the lines that have one.
+follow() {
+    local commands
+    commands=$(block "$@")
+    if [[ $commands == '$ '* ]]; then commands=$(sed -n 's/^\$ //p' <<<"$commands"); fi
+    eval "$commands" >"$said" 2>&1
+}
+
+# printed PATTERN: the block that was followed last has printed it.
+printed() { says "$1" cat "$said"; }
+
+# tested_by WORDS CASE: the block needs more than this suite has, such as systemd. That case runs its own copy of the commands.
+tested_by() { block "$1" >/dev/null; }
+
+# not_run WORDS REASON
+not_run() { block "$1" >/dev/null; }
+
+# for_a_moment COMMAND…: runs a command that only Ctrl-C ends.
+for_a_moment() { timeout 2 "$@" || test $? = 124; }
+
+# The suite runs as root.
+sudo() { "$@"; }
+
+# in_new_folder NAME: goes to an empty folder of a project.
+in_new_folder() {
+    local parent
+    parent=$(mktemp -d -p "$PWD")
+    mkdir "$parent/$1"
+    cd "$parent/$1" || return
+}
+
+visit() { curl -fsS -o /dev/null -w '%{http_code}' -H "Host: $1" http://localhost/; }
+sql() { jaco exec "$1/db" psql --host localhost --username postgres --tuples-only --no-align --command "$2"; }
+
+# The project of Getting started, with its route.
+write_the_shop() {
+    in_new_folder shop
+    page docs/getting-started.md
+    block 'image: redis:7' >compose.yaml
+    block 'replicas: 3' >jaco.yaml
+}
+
+remove_all() {
+    local name
+    for name in $(jaco ls -q); do jaco delete "$name" --wait; done
+    for name in $(jaco volume list -o json | jq -r '.volumes[].volume'); do soon jaco volume remove "$name"; done
+}
