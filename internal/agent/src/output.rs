@@ -56,7 +56,7 @@ impl Outputs {
     fn follow(&mut self, processes: &Processes, process: &Process, ended: &PipeReader, starter: &TcpStream) {
         let time_limit = process.start.time_limit_ms.map(Duration::from_millis);
         let mut deadline = time_limit.and_then(|limit| Instant::now().checked_add(limit));
-        let mut starter = Some(starter.as_fd()).filter(|_| process.start.hangs_up);
+        let mut starter = process.start.hangs_up.then(|| starter.as_fd());
         loop {
             let [first, second] = self.descriptors();
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));

@@ -164,7 +164,10 @@ impl Watcher {
         if mask & IN_IGNORED != 0 {
             state.directories.remove(&number);
         }
-        let Some(directory) = state.directories.get(&number).filter(|_| !name.is_empty()) else { return };
+        if name.is_empty() {
+            return;
+        }
+        let Some(directory) = state.directories.get(&number) else { return };
         let Some((_, change)) = CHANGES.into_iter().find(|(bits, _)| mask & bits != 0) else { return };
         let path = directory.join(&name);
         if name.starts_with(uploads::DRAFT) {

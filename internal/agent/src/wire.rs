@@ -35,7 +35,8 @@ pub fn body_length(head: [u8; 4]) -> io::Result<usize> {
 
 /// The message in the body of a frame.
 pub fn decode<T: Wire>(mut body: &[u8]) -> io::Result<T> {
-    T::take(&mut body).filter(|_| body.is_empty()).ok_or_else(malformed)
+    let message = T::take(&mut body).ok_or_else(malformed)?;
+    if body.is_empty() { Ok(message) } else { Err(malformed()) }
 }
 
 pub(crate) fn read<T: Wire>(mut input: impl Read) -> io::Result<T> {

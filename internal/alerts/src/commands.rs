@@ -128,7 +128,7 @@ pub(crate) fn note_tests(
         transaction
             .put(AlertTarget { last_test: Some(TargetTest { number, failure: failure.clone() }), ..target.clone() });
     }
-    Some(transaction).filter(|transaction| !transaction.is_empty())
+    if transaction.is_empty() { None } else { Some(transaction) }
 }
 
 fn check_length(length: Duration) -> Result<u64, UserError> {

@@ -137,7 +137,7 @@ impl Target {
         }
         let read = |flag: &str, text: &str| {
             let is_one_line = text.len() <= MAX_ADDRESS_BYTES && !text.contains(char::is_control);
-            let mailbox = text.parse().ok().filter(|_| is_one_line);
+            let mailbox = if is_one_line { text.parse().ok() } else { None };
             mailbox.ok_or_else(|| format!("{flag} {text:.80?} is no address such as ops@example.com"))
         };
         Ok((read("--from", &self.from)?, self.to.iter().map(|to| read("--to", to)).collect::<Result<_, _>>()?))

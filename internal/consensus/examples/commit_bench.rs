@@ -1,6 +1,6 @@
 //! Measures the commits of a store, and compares them with the best that the same disk can do.
 //!
-//! `commit_bench [directory] [seconds per round] [writers,...]` prints one JSON object: the floor (one thread that writes the bytes of
+//! `commit_bench [directory] [seconds per run] [writers,...]` prints one JSON object: the floor (one thread that writes the bytes of
 //! a commit and syncs, once into a growing file and once into a preallocated one) and, for each number of writers (1, 16 and 64),
 //! transactions per second, latencies in microseconds and processor time of the whole process per transaction, with the ratio to the
 //! faster of the two floors.
@@ -24,27 +24,27 @@ const BODY: usize = 256;
 fn main() {
     let mut arguments = std::env::args().skip(1);
     let directory = arguments.next().map_or_else(std::env::temp_dir, PathBuf::from);
-    let seconds: f64 = arguments.next().map_or(2.0, |seconds| seconds.parse().expect("seconds per round, a number"));
-    let round = Duration::from_secs_f64(seconds);
+    let seconds: f64 = arguments.next().map_or(2.0, |seconds| seconds.parse().expect("seconds per run, a number"));
+    let length = Duration::from_secs_f64(seconds);
     let writers = arguments.next().unwrap_or_else(|| "1,16,64".to_owned());
     let writers: Vec<usize> = writers.split(',').map(|number| number.parse().expect("numbers of writers")).collect();
     let scratch = tempfile::tempdir_in(directory).expect("the directory can be written");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().expect("a runtime");
 
-    let growing = floor(&scratch.path().join("growing"), false, round);
-    let preallocated = floor(&scratch.path().join("preallocated"), true, round);
+    let growing = floor(&scratch.path().join("growing"), false, length);
+    let preallocated = floor(&scratch.path().join("preallocated"), true, length);
     let best = rate(&growing).max(rate(&preallocated));
-    let mut rounds = Vec::new();
+    let mut results = Vec::new();
     for writers in writers {
         let data_dir = scratch.path().join(format!("store-{writers}"));
-        let mut result = runtime.block_on(commits(&data_dir, writers, round));
+        let mut result = runtime.block_on(commits(&data_dir, writers, length));
         result["ratio_to_floor"] = json!(rate(&result) / best);
-        rounds.push(result);
+        results.push(result);
     }
     let result = json!({
         "body_bytes": BODY,
         "floor": { "append_fdatasync": growing, "preallocated_fdatasync": preallocated },
-        "commits": rounds,
+        "commits": results,
     });
     println!("{}", serde_json::to_string_pretty(&result).expect("JSON"));
 }
@@ -65,7 +65,7 @@ fn summary(mut latencies: Vec<Duration>, took: Duration) -> Value {
     })
 }
 
-fn floor(path: &Path, preallocated: bool, round: Duration) -> Value {
+fn floor(path: &Path, preallocated: bool, length: Duration) -> Value {
     let bytes = vec![0x5a; BODY + 150];
     let file = File::create(path).expect("a file");
     if preallocated {
@@ -74,7 +74,7 @@ fn floor(path: &Path, preallocated: bool, round: Duration) -> Value {
     }
     let begun = Instant::now();
     let (mut offset, mut latencies) = (0, Vec::new());
-    while begun.elapsed() < round {
+    while begun.elapsed() < length {
         let started = Instant::now();
         file.write_all_at(&bytes, offset).expect("write");
         file.sync_data().expect("sync");
@@ -87,7 +87,7 @@ fn floor(path: &Path, preallocated: bool, round: Duration) -> Value {
     summary(latencies, begun.elapsed())
 }
 
-async fn commits(data_dir: &Path, writers: usize, round: Duration) -> Value {
+async fn commits(data_dir: &Path, writers: usize, length: Duration) -> Value {
     let store = ReplicatedStore::open(Options::new(data_dir, NodeId(1))).await.expect("a fresh store");
     store.initialise(meta(), Transaction::new("bench")).await.expect("a fresh cluster");
     let store = Arc::new(store);
@@ -100,7 +100,7 @@ async fn commits(data_dir: &Path, writers: usize, round: Duration) -> Value {
         tasks.spawn(async move {
             let mut latencies = Vec::new();
             let mut sequence = 0u64;
-            while begun.elapsed() < round {
+            while begun.elapsed() < length {
                 let started = Instant::now();
                 let mut transaction = Transaction::new("bench");
                 transaction.put(record(writer, sequence % 64));

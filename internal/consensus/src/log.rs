@@ -119,11 +119,11 @@ pub trait LogStorage: Send + Sync + 'static {
     /// Queues a write. `done` is called when it is durable or has failed.
     fn submit(&self, write: LogWrite, done: Completion);
 
-    /// Reserves room for a record of `bytes`. Granted room counts as used until [`LogStorage::release`].
+    /// Reserves room for a record of `bytes`. Granted room counts as used until [`LogStorage::give_back`].
     fn reserve(&self, bytes: u64, demand: Demand) -> Room;
 
     /// Gives back room from [`LogStorage::reserve`], once the record was written or given up.
-    fn release(&self, bytes: u64);
+    fn give_back(&self, bytes: u64);
 
     /// Why the log accepts no more writes; `None` while it does.
     fn failure(&self) -> Option<String>;

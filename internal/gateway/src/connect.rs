@@ -92,7 +92,9 @@ impl Call {
     pub(crate) async fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Refusal> {
         let parse = |bytes: &[u8]| serde_json::from_slice(bytes).map(Some).map_err(Refusal::invalid);
         loop {
-            if let Some(&[flags, a, b, c, d]) = self.received.first_chunk().filter(|_| self.is_stream) {
+            if self.is_stream
+                && let Some(&[flags, a, b, c, d]) = self.received.first_chunk()
+            {
                 let length = u32::from_be_bytes([a, b, c, d]) as usize;
                 if flags != 0 {
                     return Err(Refusal::invalid("compressed messages are not supported"));

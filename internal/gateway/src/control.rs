@@ -111,7 +111,8 @@ fn describe(sandbox: &v1::Sandbox) -> Value {
     });
     if let Some((tokens, fields)) = sandbox.tokens.as_ref().zip(described.as_object_mut()) {
         fields.insert("envdAccessToken".to_owned(), tokens.access.clone().into());
-        fields.insert("trafficAccessToken".to_owned(), json!(Some(&tokens.url).filter(|_| sandbox.is_private)));
+        let url_token = if sandbox.is_private { Some(&tokens.url) } else { None };
+        fields.insert("trafficAccessToken".to_owned(), json!(url_token));
     }
     described
 }

@@ -109,7 +109,7 @@ impl Gateway {
             link.sandboxes.connect(&link.sandbox).await.map_err(Refusal::of_sandbox)?;
             return Ok(answer::empty(StatusCode::NO_CONTENT));
         }
-        let call = |service: &str| path.strip_prefix(service).filter(|_| method == Method::POST);
+        let call = |service: &str| if method == Method::POST { path.strip_prefix(service) } else { None };
         if let Some(name) = call("/process.Process/") {
             Ok(connect::answer(request, |call| processes::answer(&link, name, call)).await)
         } else if let Some(name) = call("/filesystem.Filesystem/") {

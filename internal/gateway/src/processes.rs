@@ -144,7 +144,7 @@ fn signal_number(signal: &Value) -> Result<i32, Refusal> {
 fn listed(reply: Reply) -> Option<Value> {
     let Reply::Process(pid, start) = reply else { return None };
     let (program, arguments) = start.command.split_first()?;
-    let directory = Some(&start.directory).filter(|directory| !directory.is_empty());
+    let directory = if start.directory.is_empty() { None } else { Some(&start.directory) };
     let config = json!({ "cmd": program, "args": arguments, "envs": start.variables, "cwd": directory });
     Some(json!({ "pid": pid, "tag": start.tag, "config": config }))
 }

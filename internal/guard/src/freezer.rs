@@ -42,7 +42,8 @@ pub fn freeze(socket: &Path, mut input: impl BufRead + Send + 'static, mut outpu
     let mut order = String::new();
     input.read_line(&mut order)?;
     let mut words = order.split_whitespace();
-    let limit_ms = words.next().and_then(|word| word.parse().ok()).filter(|_| order.ends_with('\n'));
+    let is_whole = order.ends_with('\n');
+    let limit_ms = if is_whole { words.next().and_then(|word| word.parse().ok()) } else { None };
     let deadline = Instant::now() + Duration::from_millis(limit_ms.ok_or_else(|| io::Error::other("no order"))?);
     let (tell, told) = mpsc::channel();
     // The thread ends with the process if the daemon stays silent.

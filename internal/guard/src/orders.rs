@@ -112,7 +112,7 @@ fn boot_id() -> io::Result<String> {
 pub struct OrdersDir {
     path: PathBuf,
     starts: Mutex<Starts>,
-    /// The lock that shows that the daemon runs. The kernel releases it when the process ends.
+    /// The lock that shows that the daemon runs. The kernel frees it when the process ends.
     presence: Mutex<Option<File>>,
 }
 
@@ -223,7 +223,8 @@ impl OrdersDir {
         if let Some(status) = starts.child.as_mut().and_then(|child| child.try_wait().ok().flatten()) {
             starts.child = None;
             // A guard that was ready and was killed later did not fail to start: the next one replaces it.
-            starts.failed = Some(status).filter(|status| !status.success() && !starts.was_ready);
+            let has_failed_to_start = !status.success() && !starts.was_ready;
+            starts.failed = has_failed_to_start.then_some(status);
         }
         if self.is_guarded()? {
             (starts.requested_at, starts.failed, starts.was_ready) = (None, None, true);

@@ -113,7 +113,7 @@ pub fn run_with(options: &GuardOptions, processes: &mut dyn Processes) -> Result
         let lock = dir.lock()?;
         let last = Guard::new(options, &dir)?.watch(processes)?;
         drop(lock);
-        // Before the lock was released, the daemon may have written new orders and relied on this guard.
+        // Before the lock was freed, the daemon may have written new orders and relied on this guard.
         if dir.read()?.is_none_or(|orders| orders.containers.is_empty() || orders == last) {
             return Ok(());
         }
@@ -180,7 +180,7 @@ impl<'a> Guard<'a> {
 
     /// Reads the orders to act on. If they cannot be read, the last readable ones apply, so that their containers end with the lease.
     ///
-    /// Errors: the orders are for a newer guard, or there are none to fall back on. This guard must release its lock then,
+    /// Errors: the orders are for a newer guard, or there are none to fall back on. This guard must free its lock then,
     /// since the daemon would rely on it.
     fn read_orders(&mut self) -> Result<GuardOrders, RunError> {
         match (self.dir.read(), &self.known) {

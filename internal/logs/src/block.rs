@@ -305,8 +305,10 @@ impl Header {
             return Some(Cow::Borrowed(stored));
         }
         let size = zstd::zstd_safe::get_frame_content_size(stored).ok()??;
-        let size = usize::try_from(size).ok().filter(|_| size <= MOST_UNPACKED_BYTES)?;
-        zstd::bulk::decompress(stored, size).ok().map(Cow::Owned)
+        if size > MOST_UNPACKED_BYTES {
+            return None;
+        }
+        zstd::bulk::decompress(stored, usize::try_from(size).ok()?).ok().map(Cow::Owned)
     }
 
     /// The lines that are `wanted`. `texts` comes from [`Header::texts`]. `None` if the block is damaged.

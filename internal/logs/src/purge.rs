@@ -64,7 +64,7 @@ impl Logs {
                 }
             }
         }
-        // Lines that were read before the purge must have arrived when the next round begins.
+        // Lines that were read before the purge must have arrived when the next pass begins.
         drop(self.0.copying.lock().await);
         Ok(purged)
     }

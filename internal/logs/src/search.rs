@@ -130,8 +130,7 @@ fn for_nodes(view: &View, request: v1::LogsRequest, now_ms: u64) -> v1::NodeLogS
 
 /// The replica with this id, if it is the run of a job.
 fn run_of<'v>(view: &'v View, replica: &str) -> Option<&'v ReplicaObserved> {
-    view.get::<ReplicaObserved>(replica)
-        .filter(|_| view.get::<ReplicaDesired>(replica).is_some_and(ReplicaDesired::is_run))
+    if view.get::<ReplicaDesired>(replica)?.is_run() { view.get::<ReplicaObserved>(replica) } else { None }
 }
 
 /// The engine notes a start after the process has printed its first lines.

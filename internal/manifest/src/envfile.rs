@@ -87,7 +87,10 @@ pub(crate) fn parse_after(
     // Other encodings do no harm in comments.
     let result = result.and_then(|file| {
         let is_garbled = |variable: &&Variable| variable.value.as_ref().is_some_and(|value| value.contains('\u{FFFD}'));
-        match file.variables.iter().find(is_garbled).filter(|_| !is_utf8).map(|variable| variable.line) {
+        if is_utf8 {
+            return Ok(file);
+        }
+        match file.variables.iter().find(is_garbled).map(|variable| variable.line) {
             Some(line) => Err(vec![reader::Problem { line, message: Some("the file is not UTF-8 text".to_owned()) }]),
             None => Ok(file),
         }

@@ -107,7 +107,7 @@ impl Interpolator {
 
     fn expand(&mut self, text: &str, variables: &Variables, path: &[String]) -> Result<Expanded, Problem> {
         // The project's name is not known before its `name` is.
-        let implicit = Some(&self.implicit).filter(|_| path != ["name"]);
+        let implicit = if path == ["name"] { None } else { Some(&self.implicit) };
         let used = RefCell::new(&mut self.used);
         let lookup = |name: &str| {
             used.borrow_mut().insert(name.to_owned());
@@ -159,7 +159,9 @@ fn report(problem: &Problem, at: &Position, path: &[String]) -> Diagnostic {
         Problem::Required { .. } | Problem::Syntax { .. } => ErrorCode::ValidationFailed,
     };
     let mut diagnostic = Diagnostic::new(Severity::Error, code, problem.to_string()).at(at).field(dotted(path));
-    if let Some(service) = path.get(1).filter(|_| path.first().is_some_and(|first| first == "services")) {
+    if let [first, service, ..] = path
+        && first == "services"
+    {
         diagnostic = diagnostic.service(service);
     }
     match problem {

@@ -88,7 +88,9 @@ pub fn build(
         .into_iter()
         .map(|(name, mut placed)| {
             let spot = placed.spot.clone();
-            if let Some(deployment) = jaco.deployment.as_ref().filter(|_| !placed.draft.has_image) {
+            if !placed.draft.has_image
+                && let Some(deployment) = &jaco.deployment
+            {
                 placed.draft.container.image = image_build::image_name(deployment, &name);
             }
             (name, (placed.into_spec(), spot))

@@ -190,7 +190,8 @@ fn project_volume(path: &str, found: &Found, existing: &Existing<'_>) -> Result<
         (Found::CopiedData(blob), _) => new(true, Some(blob.clone())),
         (Found::EmptiedData, _) => new(true, None),
         (Found::Seed(_) | Found::Reseed(_) | Found::Nothing | Found::LiveData(_), Some(known)) => {
-            new(known.is_live_data, known.copied_data.clone().filter(|_| !has_started))
+            let still_to_copy = if has_started { None } else { known.copied_data.clone() };
+            new(known.is_live_data, still_to_copy)
         }
         (Found::Reseed(_), None) => new(false, None),
         (Found::LiveData(why), None) => choose(why),

@@ -44,7 +44,8 @@ pub(crate) async fn follow(
 
 /// The URL that a server names, if this origin may use it. `subject` says in an error where it was named.
 pub(crate) fn resolve(origin: &Origin, base: &Url, reference: &str, subject: &str) -> Result<Url, Failure> {
-    match base.join(reference).ok().filter(|_| !reference.is_empty()) {
+    let named = if reference.is_empty() { None } else { base.join(reference).ok() };
+    match named {
         Some(url) if url.scheme() == "https" || (url.scheme() == "http" && origin.is_insecure) => Ok(url),
         Some(url) if url.scheme() == "http" => {
             let reason =

@@ -69,7 +69,11 @@ impl fmt::Display for Repository {
 }
 
 fn is_registry(text: &str) -> bool {
-    let (host, port) = text.rsplit_once(':').filter(|_| !text.ends_with(']')).unwrap_or((text, "443"));
+    let is_bare_ipv6 = text.ends_with(']');
+    let (host, port) = match text.rsplit_once(':') {
+        Some(parts) if !is_bare_ipv6 => parts,
+        Some(_) | None => (text, "443"),
+    };
     let is_label = |label: &str| {
         !label.is_empty()
             && label.trim_matches('-') == label

@@ -171,9 +171,9 @@ impl Requests {
                     return Err(refusal);
                 }
                 (Some(Challenge::Basic), Some(basic)) => {
-                    // One request tries the password, and the others wait for the verdict.
+                    // One request tries the password, and the others wait for the answer.
                     let mut tried = None;
-                    let trial = async {
+                    let attempt = async {
                         match send(Some(basic.value.clone())).await {
                             Ok(answer) if answer.status == StatusCode::UNAUTHORIZED => {
                                 Err(Failure::of_answer(origin, answer, None).await)
@@ -184,7 +184,7 @@ impl Requests {
                             }
                         }
                     };
-                    authorization = Some(slot.renew(seen, Box::pin(trial)).await?);
+                    authorization = Some(slot.renew(seen, Box::pin(attempt)).await?);
                     answer = match tried {
                         Some(outcome) => outcome?,
                         None => send(authorization.clone()).await?,

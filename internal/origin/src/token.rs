@@ -54,8 +54,10 @@ impl Grant {
     ) -> Result<Grant, Failure> {
         let mut url = resolve(origin, base, &server.realm, "the address of its token server")?;
         let pull = format!("repository:{}:pull", origin.repository.path());
+        if !server.service.is_empty() {
+            url.query_pairs_mut().append_pair("service", &server.service);
+        }
         url.query_pairs_mut()
-            .extend_pairs(Some(("service", &server.service)).filter(|_| !server.service.is_empty()))
             .append_pair("scope", &pull)
             .extend_pairs(server.scope.split_whitespace().filter(|scope| *scope != pull).map(|scope| ("scope", scope)));
         let basic = origin.login.as_ref().and_then(Grant::basic);
@@ -121,7 +123,9 @@ impl GrantSlot {
     ) -> Result<HeaderValue, Failure> {
         let mut renewals = self.0.lock().await;
         let is_refused = renewals.refused_until.is_some_and(|end| end > Instant::now());
-        let outcome = match renewals.last.clone().filter(|_| is_refused || renewals.count != seen) {
+        let was_renewed_meanwhile = renewals.count != seen;
+        let reusable = if is_refused || was_renewed_meanwhile { renewals.last.clone() } else { None };
+        let outcome = match reusable {
             Some(Ok(grant)) if grant.end > Instant::now() => Ok(grant),
             Some(Err(failure)) => Err(failure),
             Some(Ok(_)) | None => {

@@ -62,7 +62,10 @@ fn holds_up_others(problem: &Problem, deployment: &Deployment) -> bool {
 
 fn waiting_data(deployment: &Deployment) -> Option<Problem> {
     let (name, details) = (&deployment.name, &deployment.status_details);
-    let message = details.get("message").filter(|_| reason(deployment) == Some(ErrorCode::DataMissing))?;
+    if reason(deployment) != Some(ErrorCode::DataMissing) {
+        return None;
+    }
+    let message = details.get("message")?;
     let what = format!("{name}/{} waits for its data: {message}", details.get("service")?);
     let advice = format!("`jaco status {name}` has the ways on, and `jaco volume list` the copies");
     Some(Problem { is_critical: true, ..Problem::new(Kind::DataWaits, name.as_str(), &what, &advice) })
@@ -91,7 +94,7 @@ fn failed_rollout(view: &View, deployment: &Deployment, active: &DeploymentRevis
 fn failed_job(view: &View, job: &Job, deployment: &Deployment, of_nodes: &[Problem]) -> Option<Problem> {
     let failures = job.runs.iter().rev().filter(|run| !run.is_active()).take_while(|run| run.state == RunState::Failed);
     let (last, first) = (failures.clone().next()?, failures.last()?);
-    // The abort of its release tells of it, and the job does not run again until the next.
+    // The abort of its changeover tells of it, and the job does not run again until the next.
     if last.trigger == RunTrigger::PreDeploy && last.revision != deployment.active_revision {
         return None;
     }

@@ -35,7 +35,7 @@ kinds! {
     DiskFull = "disk_full",
     /// Replicas wait for a decision about their data.
     DataWaits = "data_waits",
-    /// A release was aborted, or has paused after a failure.
+    /// A changeover was aborted, or has paused after a failure.
     RolloutFailed = "rollout_failed",
     /// The last run of a job has failed.
     JobFailed = "job_failed",

@@ -99,8 +99,11 @@ impl<'a> Service<'a> {
             replicas.retain(|replica| !replica.is_node_silent);
             let details = &deployment.status_details;
             let is_named = details.get("service").is_some_and(|service| service == name.as_str());
-            let unplaced = details.get("missing").filter(|_| is_named).map(|count| count.parse().unwrap_or(1).max(1));
-            replicas.len() + unplaced.unwrap_or(0)
+            let unplaced = match details.get("missing") {
+                Some(count) if is_named => count.parse().unwrap_or(1).max(1),
+                Some(_) | None => 0,
+            };
+            replicas.len() + unplaced
         } else {
             deployment.replicas_of(name, spec) as usize
         };
@@ -146,7 +149,10 @@ impl<'a> Service<'a> {
     fn obstacle(&self) -> Option<ErrorCode> {
         let details = &self.deployment.status_details;
         let is_named = details.get("service").is_some_and(|service| service == self.name.as_str());
-        ErrorCode::parse(details.get("reason").filter(|_| is_named && self.replicas.len() < self.wanted)?)
+        if !is_named || self.replicas.len() >= self.wanted {
+            return None;
+        }
+        ErrorCode::parse(details.get("reason")?)
     }
 
     /// A rollout judges the failures of its new containers itself: it ends in success, an abort or a pause.

@@ -118,7 +118,7 @@ impl Sandboxes {
         let attempt = |view: &View| {
             let (transaction, sandbox) = plan(view)?;
             planned = Some(sandbox);
-            Ok::<_, UserError>(Some(transaction).filter(|transaction| !transaction.is_empty()))
+            Ok::<_, UserError>(if transaction.is_empty() { None } else { Some(transaction) })
         };
         if let Some(commit) = update(store, Retry::default(), attempt).await.map_err(UpdateError::into_user_error)? {
             store.reached(commit.index).await.map_err(|error| error.user_error())?;

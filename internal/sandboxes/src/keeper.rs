@@ -191,7 +191,10 @@ impl Keeper {
             let is_live =
                 view.on_node::<Sandbox>(self.parts.node).any(|record| record.id == *id && record.is_live(now_ms));
             let state = if holdings.is_listed { "has ended" } else { "is on a node that is starting; try again" };
-            let held = holdings.held.get_mut(id).filter(|_| is_live).ok_or_else(|| unavailable(state))?;
+            if !is_live {
+                return Err(unavailable(state));
+            }
+            let held = holdings.held.get_mut(id).ok_or_else(|| unavailable(state))?;
             held.note_record();
             (held.found.clone(), Arc::clone(&held.connections))
         };

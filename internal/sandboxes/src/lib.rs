@@ -19,6 +19,7 @@ mod admission;
 mod agent;
 mod commands;
 mod describe;
+mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
 mod keeper;
@@ -27,7 +28,6 @@ mod machine;
 mod offers;
 mod records;
 mod relay;
-mod session;
 mod template;
 #[cfg(test)]
 mod tests;

@@ -109,7 +109,8 @@ impl Sandboxes {
         let (mut watcher, mut tended_for) = (self.parts.store.watch(WatchFrom::Now), None);
         loop {
             let needed = self.keeper.needed_networks().map(|needed| (needed, self.keeper.container_count()));
-            if let Some((kept, _)) = needed.as_ref().filter(|_| needed != tended_for)
+            if needed != tended_for
+                && let Some((kept, _)) = &needed
                 && self.parts.machine.remove_networks(kept).await.is_ok()
             {
                 tended_for.clone_from(&needed);
@@ -123,7 +124,10 @@ impl Sandboxes {
 
     async fn relay(&self) {
         let mut watcher = self.parts.store.watch(WatchFrom::Now);
-        let wanted = || relay::address_of(&self.parts.store.view(), self.parts.node).filter(|_| self.are_in_use());
+        let wanted = || {
+            let address = relay::address_of(&self.parts.store.view(), self.parts.node)?;
+            self.are_in_use().then_some(address)
+        };
         loop {
             let Some(address) = wanted() else {
                 self.pause(&mut watcher, TICK).await;

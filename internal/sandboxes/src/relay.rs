@@ -34,8 +34,10 @@ pub(crate) fn silent_node(view: &View, sandbox: &Sandbox, state: &str) -> UserEr
 /// Connects to the agent of a sandbox on another node.
 pub(crate) async fn connect(view: &View, sandbox: &Sandbox) -> Result<Agent, UserError> {
     let silent = |state| silent_node(view, sandbox, state);
-    let address = address_of(view, sandbox.node).filter(|_| !describe::is_on_dead_node(view, sandbox));
-    let address = address.ok_or_else(|| silent("is down"))?;
+    if describe::is_on_dead_node(view, sandbox) {
+        return Err(silent("is down"));
+    }
+    let address = address_of(view, sandbox.node).ok_or_else(|| silent("is down"))?;
     let open = async {
         let mut agent = Agent::new(TcpStream::connect((address, SANDBOX_RELAY_PORT)).await?, None);
         agent.send(&sandbox.id.to_string()).await?;

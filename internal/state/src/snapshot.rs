@@ -145,8 +145,10 @@ struct Sink<W> {
 impl<W: Write> Sink<W> {
     fn frame(&mut self, message: &impl Message) -> io::Result<()> {
         let length = message.encoded_len();
-        let short = u32::try_from(length).ok().filter(|_| length <= MAX_FRAME);
-        let short = short.ok_or_else(|| io::Error::other(format!("a frame of {length} bytes is over {MAX_FRAME}")))?;
+        if length > MAX_FRAME {
+            return Err(io::Error::other(format!("a frame of {length} bytes is over {MAX_FRAME}")));
+        }
+        let short = u32::try_from(length).map_err(io::Error::other)?;
         self.buffer.extend_from_slice(&short.to_le_bytes());
         message.encode_raw(&mut self.buffer);
         if self.buffer.len() >= BUFFER { self.drain() } else { Ok(()) }

@@ -271,7 +271,8 @@ impl View {
     /// The service of a copy's writer, if its active revision still mounts that data.
     pub fn present_writer(&self, writer: &jaco_types::Writer, copy: &VolumeCopy) -> Option<&jaco_types::ServiceSpec> {
         let spec = self.active_spec(&writer.deployment)?;
-        spec.services.get(&writer.service).filter(|_| self.has_data_in(spec, &writer.service, &copy.volume))
+        let service = spec.services.get(&writer.service)?;
+        self.has_data_in(spec, &writer.service, &copy.volume).then_some(service)
     }
 
     /// The copy of a volume on a node.

@@ -155,7 +155,7 @@ impl Hub {
     ///
     /// Must be called in the order in which entries were applied, even if no entry left a batch.
     pub fn publish(&self, view: View, batches: impl IntoIterator<Item = Batch>) {
-        // Freed after the lock is released, because every reader of the view waits for it.
+        // Freed after the lock is given up, because every reader of the view waits for it.
         let mut retired = Vec::new();
         let _old_view = {
             let mut state = self.shared.write();

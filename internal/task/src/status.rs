@@ -56,7 +56,7 @@ pub struct TaskStatus {
     pub lag: Duration,
 }
 
-/// Shows that a service still works. A service with a loop inside calls [`Pulse::beat`] in each round. After its first
+/// Shows that a service still works. A service with a loop inside calls [`Pulse::beat`] in each pass. After its first
 /// beat it counts as stalled when no further beats come.
 #[derive(Debug, Clone, Default)]
 pub struct Pulse(Arc<Mutex<Option<Instant>>>);

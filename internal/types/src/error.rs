@@ -108,7 +108,7 @@ codes! {
     JoinTokenConsumed = "join_token_consumed", 5, false;
     /// The join token is too old.
     JoinTokenExpired = "join_token_expired", 5, false;
-    /// The peer has another CA or another name than expected; nothing secret was sent.
+    /// The server has another CA or another name than expected; nothing secret was sent.
     CaFingerprintMismatch = "ca_fingerprint_mismatch", 5, false;
     /// A service uses settings that reach the host, and the caller's rights or the node do not allow them.
     PrivilegeDenied = "privilege_denied", 5, false;

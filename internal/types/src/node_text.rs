@@ -42,7 +42,7 @@ impl NodeText {
             NodeText::Version => {
                 let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-_~".contains(&byte);
                 let fits = text.len() <= VERSION_BYTES && text.bytes().all(is_plain);
-                fits.then_some(()).ok_or(InvalidNodeText::Version)
+                if fits { Ok(()) } else { Err(InvalidNodeText::Version) }
             }
         }
     }

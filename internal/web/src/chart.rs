@@ -30,7 +30,7 @@ pub(crate) fn chart(history: &v1::UsageHistory, curve: &v1::Curve, quantity: &Qu
     let figure = |value: f32| if value.is_finite() { (quantity.figure)(value) } else { "–".to_owned() };
     let time_ms = |point: usize| history.start_ms + point as u64 * history.step_ms;
     let has_logs = matches!(curve.kind.as_str(), "service" | "route");
-    let peak_point = curve.peaks.iter().position(|peak| *peak >= highest).filter(|_| has_logs);
+    let peak_point = if has_logs { curve.peaks.iter().position(|peak| *peak >= highest) } else { None };
     let changes = history.changes.iter().filter(|change| change.deployment == curve.deployment);
     html! {
         figure.chart.errors[quantity.name == "errors_per_second"] {
@@ -76,7 +76,10 @@ fn short_time(time_ms: u64) -> String {
 
 /// The logs of the whole minutes that a point touches.
 fn logs_at(curve: &v1::Curve, time_ms: u64, step_ms: u64) -> String {
-    let service = curve.name.split_once('/').filter(|_| curve.kind == "service").map_or("", |(_, service)| service);
+    let service = match curve.name.split_once('/') {
+        Some((_, service)) if curve.kind == "service" => service,
+        Some(_) | None => "",
+    };
     let since = exact_time(time_ms - time_ms % MINUTE_MS);
     let until = exact_time((time_ms + step_ms).next_multiple_of(MINUTE_MS));
     link(

@@ -142,7 +142,9 @@ impl Live {
             let (sequel, content) = search.follow(&visit).await?;
             (self.sequel, self.was_cut_off) = (sequel, is_cut_off);
             // The browser may have more lines than the page that was sent last.
-            self.sent_hash = self.sent_hash.filter(|_| !matches!(self.sequel, Sequel::Lines(_)));
+            if matches!(self.sequel, Sequel::Lines(_)) {
+                self.sent_hash = None;
+            }
             return Ok(Some(frame::with_notice(&visit.visitor, &content)));
         }
         if self.watch.is_none()

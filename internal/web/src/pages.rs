@@ -121,9 +121,9 @@ impl Page {
         visit: &Visit,
         watched: Option<&v1::StatusResponse>,
     ) -> Result<Markup, UserError> {
-        let asked = match self.watched().filter(|_| watched.is_none()) {
-            Some(request) => visit.client.status(request, deadline()).await?,
-            None => v1::StatusResponse::default(),
+        let asked = match self.watched() {
+            Some(request) if watched.is_none() => visit.client.status(request, deadline()).await?,
+            Some(_) | None => v1::StatusResponse::default(),
         };
         let (status, visitor) = (watched.unwrap_or(&asked), &visit.visitor);
         match self {

@@ -17,7 +17,7 @@ use crate::target::{MailTls, Target};
 const TIME_LIMIT: Duration = Duration::from_secs(40);
 const QUIT_TIME_LIMIT: Duration = Duration::from_secs(2);
 
-/// The outer error says why the server has given no verdict.
+/// The outer error says why the server has given no answer.
 pub(super) async fn send(target: &Target, url: &Url, message: &Message) -> Result<Result<(), Undelivered>, String> {
     let (mail, tls) = (compose(target, message)?, MailTls::of(url)?);
     let sent = async {

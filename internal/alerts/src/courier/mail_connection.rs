@@ -38,14 +38,14 @@ pub(super) async fn open(
     url.set_port(url.port().or(Some(usual_port))).map_err(|()| "the URL has no host")?;
     let opened = async {
         let mut stream = connect(&url).await?;
-        let peer = stream.peer_addr()?;
+        let server_address = stream.peer_addr()?;
         // A host name of the cluster is not one that the server could look up.
         let own_name = match stream.local_addr()?.ip() {
             IpAddr::V4(address) => ClientId::Ipv4(address),
             IpAddr::V6(address) => ClientId::Ipv6(address),
         };
         if tls == MailTls::Off {
-            return Ok((Connection::over(stream, b"", peer), own_name));
+            return Ok((Connection::over(stream, b"", server_address), own_name));
         }
         if tls == MailTls::StartTls {
             ask_for_tls(&mut stream, &own_name).await?;
@@ -54,7 +54,7 @@ pub(super) async fn open(
         let connector =
             tokio::task::spawn_blocking(move || WebConnector::new(&roots)).await?.map_err(io::Error::other)?;
         let secured = connector.connect(server_name(&url), stream).await?;
-        Ok((Connection::over(secured, if tls == MailTls::StartTls { GREETING } else { b"" }, peer), own_name))
+        Ok((Connection::over(secured, if tls == MailTls::StartTls { GREETING } else { b"" }, server_address), own_name))
     };
     opened.await.map_err(|error: io::Error| cause(&error))
 }
@@ -89,7 +89,7 @@ async fn ask_for_tls(stream: &mut TcpStream, own_name: &ClientId) -> io::Result<
 struct Connection {
     reader: Box<dyn AsyncRead + Send + Sync + Unpin>,
     writer: Box<dyn AsyncWrite + Send + Sync + Unpin>,
-    peer: SocketAddr,
+    server_address: SocketAddr,
 }
 
 impl Connection {
@@ -97,13 +97,13 @@ impl Connection {
     fn over(
         stream: impl AsyncRead + AsyncWrite + Send + Sync + 'static,
         first: &'static [u8],
-        peer: SocketAddr,
+        server_address: SocketAddr,
     ) -> Box<dyn AsyncTokioStream> {
         let (reader, writer) = tokio::io::split(stream);
         Box::new(Connection {
             reader: Box::new(first.chain(reader.take(ANSWER_BYTES))),
             writer: Box::new(writer),
-            peer,
+            server_address,
         })
     }
 }
@@ -116,7 +116,7 @@ impl fmt::Debug for Connection {
 
 impl AsyncTokioStream for Connection {
     fn peer_addr(&self) -> io::Result<SocketAddr> {
-        Ok(self.peer)
+        Ok(self.server_address)
     }
 }
 

@@ -284,7 +284,7 @@ impl LogStorage for FileLog {
         if full { Room::Full } else { Room::Wait }
     }
 
-    fn release(&self, bytes: u64) {
+    fn give_back(&self, bytes: u64) {
         self.shared.granted.fetch_sub(bytes, Ordering::AcqRel);
     }
 

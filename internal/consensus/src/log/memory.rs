@@ -83,7 +83,7 @@ impl LogStorage for MemoryLog {
         Room::Granted
     }
 
-    fn release(&self, _bytes: u64) {}
+    fn give_back(&self, _bytes: u64) {}
 
     fn failure(&self) -> Option<String> {
         self.lock().failing.then(|| "this log was told to fail".to_owned())

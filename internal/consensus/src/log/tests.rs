@@ -163,7 +163,7 @@ fn a_disk_below_the_reserve_refuses_ordinary_writes_first() {
     }
     assert_eq!(log.reserve(100, Demand::Ordinary), Room::Full);
     assert_eq!(log.reserve(100, Demand::DeletesOnly), Room::Granted);
-    log.release(100);
+    log.give_back(100);
     assert_eq!(log.reserve(SEGMENT, Demand::DeletesOnly), Room::Full);
     // Raft's own writes still go through.
     append(&log, 0..5);

@@ -87,7 +87,10 @@ fn decode(bytes: &[u8]) -> Option<StoredMark> {
     let (version, rest) = bytes.strip_prefix(MAGIC)?.split_first_chunk::<4>()?;
     let (checksum, body) = rest.split_first_chunk::<4>()?;
     let is_whole = *version == FORMAT_VERSION.to_le_bytes() && *checksum == crc32fast::hash(body).to_le_bytes();
-    StoredMark::decode(body).ok().filter(|_| is_whole)
+    if !is_whole {
+        return None;
+    }
+    StoredMark::decode(body).ok()
 }
 
 #[cfg(test)]

@@ -210,7 +210,9 @@ impl Gate {
         log: impl Fn() -> LogState,
     ) -> Result<(), Refusal> {
         let view = (self.view)();
-        if let Some(Preface { sender, evidence }) = preface.filter(|_| !self.is_ahead(&view, from)) {
+        if let Some(Preface { sender, evidence }) = preface
+            && !self.is_ahead(&view, from)
+        {
             self.examine(*evidence, &log());
             let known = rules::known_mark(&view, from);
             self.note_caller(from, sender, known);

@@ -110,7 +110,10 @@ impl Floor {
         let all = voters.iter().copied().chain([state]);
         let term = all.clone().map(|answer| answer.term).max()?;
         let last = all.map(|answer| answer.last).max_by_key(|id| rank(*id))?;
-        Some(Floor { term, last, ahead }).filter(|_| !sets.is_empty())
+        if sets.is_empty() {
+            return None;
+        }
+        Some(Floor { term, last, ahead })
     }
 
     /// Whether the node may send or answer this request.

@@ -163,7 +163,8 @@ impl<R: AsyncRuntime> RaftLogStorage<Types<R>> for LogAdapter<R> {
         // index can be ignored: the leader sends it again.
         let is_dropped = state.purged.is_some_and(|purged| id.index <= purged.index);
         let held = self.read_stored(id.index..id.index.saturating_add(1)).await?;
-        Ok(Some(id).filter(|id| is_dropped || held.iter().any(|entry| entry.id == *id)).map(log_id_to_raft))
+        let is_held = held.iter().any(|entry| entry.id == id);
+        Ok((is_dropped || is_held).then(|| log_id_to_raft(id)))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types<R>>) -> Result<(), io::Error>

@@ -140,10 +140,10 @@ impl<R> Machine<R> {
     }
 
     /// Publishes the new view, then answers the proposers.
-    fn publish<C: openraft::RaftTypeConfig<R = Reply>>(&self, round: &mut Round<C>) {
+    fn publish<C: openraft::RaftTypeConfig<R = Reply>>(&self, unpublished: &mut Unpublished<C>) {
         let view = self.machine.view();
         self.shared.fullness.check(&view);
-        self.shared.hub.publish(view.clone(), round.batches.drain(..));
+        self.shared.hub.publish(view.clone(), unpublished.batches.drain(..));
         let meta = StoredMeta {
             last: self.applied,
             membership_id: self.membership_id,
@@ -152,14 +152,14 @@ impl<R> Machine<R> {
         let mut inner = self.shared.lock();
         // Freed at the end of the function, so that no proposer waits for it.
         let _old = std::mem::replace(&mut inner.checkpoint, Checkpoint { view, meta });
-        inner.grown_entries += std::mem::take(&mut round.entries);
-        inner.grown_bytes += std::mem::take(&mut round.bytes);
+        inner.grown_entries += std::mem::take(&mut unpublished.entries);
+        inner.grown_bytes += std::mem::take(&mut unpublished.bytes);
         let policy = self.shared.policy;
         if inner.grown_entries >= policy.entries || inner.grown_bytes >= policy.bytes {
             self.shared.grown.notify_one();
         }
         drop(inner);
-        for (responder, reply) in round.answers.drain(..) {
+        for (responder, reply) in unpublished.answers.drain(..) {
             responder.send(reply);
         }
     }
@@ -202,7 +202,7 @@ impl<R> Machine<R> {
 }
 
 /// The results of entries that were applied, and not published yet.
-struct Round<C: openraft::RaftTypeConfig> {
+struct Unpublished<C: openraft::RaftTypeConfig> {
     batches: Vec<Batch>,
     answers: Vec<(ApplyResponder<C>, Reply)>,
     entries: u64,
@@ -223,22 +223,22 @@ impl<R: AsyncRuntime> RaftStateMachine<Types<R>> for Machine<R> {
     where
         Strm: Stream<Item = Result<EntryResponder<Types<R>>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut round = Round { batches: Vec::new(), answers: Vec::new(), entries: 0, bytes: 0 };
+        let mut unpublished = Unpublished { batches: Vec::new(), answers: Vec::new(), entries: 0, bytes: 0 };
         while let Some(next) = entries.next().await {
             let (entry, responder) = next?;
             if let EntryPayload::Normal(Proposal(bytes)) = &entry.payload {
-                round.bytes += bytes.len() as u64;
+                unpublished.bytes += bytes.len() as u64;
             }
-            round.entries += 1;
+            unpublished.entries += 1;
             let (reply, batch) = self.apply_entry(&entry.log_id, entry.payload)?;
-            round.batches.extend(batch);
-            round.answers.extend(responder.map(|responder| (responder, reply)));
-            if round.entries as usize >= APPLY_BATCH {
-                self.publish(&mut round);
+            unpublished.batches.extend(batch);
+            unpublished.answers.extend(responder.map(|responder| (responder, reply)));
+            if unpublished.entries as usize >= APPLY_BATCH {
+                self.publish(&mut unpublished);
             }
         }
         self.check_level()?;
-        self.publish(&mut round);
+        self.publish(&mut unpublished);
         Ok(())
     }
 

@@ -87,8 +87,8 @@ impl LogStorage for SlowDisk {
         self.log.reserve(bytes, demand)
     }
 
-    fn release(&self, bytes: u64) {
-        self.log.release(bytes);
+    fn give_back(&self, bytes: u64) {
+        self.log.give_back(bytes);
     }
 
     fn failure(&self) -> Option<String> {

@@ -43,7 +43,7 @@ pub(super) fn outcome(command: &Command, (index, reply): (u64, Reply)) -> Result
     }
 }
 
-/// Reserved room in the log. It is released when the value is dropped.
+/// Reserved room in the log. It is given back when the value is dropped.
 pub(super) struct Reservation {
     log: Arc<dyn LogStorage>,
     bytes: u64,
@@ -51,7 +51,7 @@ pub(super) struct Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.log.release(self.bytes);
+        self.log.give_back(self.bytes);
     }
 }
 

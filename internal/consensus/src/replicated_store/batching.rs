@@ -21,7 +21,7 @@ use crate::runtime::Runtime;
 /// Maximum number of proposals in a batch, and of those that wait for one.
 const MAX_PROPOSALS: usize = 1024;
 /// How often other tasks may run before a batch leaves, as long as the batch grows each time.
-const GATHER_ROUNDS: usize = 8;
+const MOST_YIELDS: usize = 8;
 
 /// The outcome of a proposal: its log index and the state machine's answer.
 pub(super) type Written = Result<(u64, Reply), ProposeError>;
@@ -108,7 +108,7 @@ pub(super) async fn run<R: Runtime>(inner: Arc<Inner<R>>, mut queue: Queue) {
 
 /// Takes the queued proposals, and those that other tasks add as soon as they can run.
 async fn gather(queue: &mut Queue, batch: &mut Vec<Queued>) {
-    for _ in 0..GATHER_ROUNDS {
+    for _ in 0..MOST_YIELDS {
         tokio::task::yield_now().await;
         let before = batch.len();
         while batch.len() < MAX_PROPOSALS

@@ -93,7 +93,7 @@ pub(super) fn status<R: Runtime>(inner: &Inner<R>) -> Status {
     let of = |voter: bool| members.iter().filter(|member| member.voter == voter).map(|member| member.node_id).collect();
     let is_committed = metrics.membership_config == metrics.committed_membership_config;
     let joint = membership.get_joint_config();
-    let goal = joint.last().filter(|_| is_committed && joint.len() > 1);
+    let goal = if is_committed && joint.len() > 1 { joint.last() } else { None };
     Status {
         applied_index,
         last_index,

@@ -21,7 +21,7 @@ const PROBE: Duration = Duration::from_millis(1200);
 /// Time for an answer, which may need a probe. A node that hangs delays the start of another one by as much, which a lease must outlast.
 const QUESTION: Duration = Duration::from_secs(2);
 
-/// What one round of questions has brought.
+/// What the nodes have answered when each was asked once.
 #[derive(Default)]
 pub(super) struct Testimony {
     pub answers: BTreeMap<NodeId, CheckAnswer>,

@@ -84,20 +84,20 @@ fn wait_until(holds: impl Fn() -> bool) {
 }
 
 /// A guard in a thread, over a directory that a daemon writes to.
-struct Trial {
+struct Rig {
     dir: tempfile::TempDir,
     daemon: OrdersDir,
     found: Found,
     guard: Option<std::thread::JoinHandle<Result<(), RunError>>>,
 }
 
-impl Trial {
+impl Rig {
     /// Writes orders for one container, with a lease of this length.
-    fn new(lease: Duration) -> Trial {
+    fn new(lease: Duration) -> Rig {
         let dir = tempfile::tempdir().unwrap();
-        let trial = Trial { daemon: OrdersDir::new(dir.path()), dir, found: Found::default(), guard: None };
-        trial.daemon.write(&orders(boot_time() + lease, SECOND / 10)).unwrap();
-        trial
+        let rig = Rig { daemon: OrdersDir::new(dir.path()), dir, found: Found::default(), guard: None };
+        rig.daemon.write(&orders(boot_time() + lease, SECOND / 10)).unwrap();
+        rig
     }
 
     fn start(&mut self) {
@@ -128,42 +128,42 @@ impl Trial {
 
 #[test]
 fn a_guard_ends_when_its_daemon_is_gone_and_nothing_is_left() {
-    let mut trial = Trial::new(Duration::ZERO);
-    trial.start();
+    let mut rig = Rig::new(Duration::ZERO);
+    rig.start();
     // Twenty searches take a second, five times the idle time after which this guard may end.
-    trial.until_searched(20);
-    trial.daemon = OrdersDir::new(trial.dir.path());
-    trial.end().unwrap();
+    rig.until_searched(20);
+    rig.daemon = OrdersDir::new(rig.dir.path());
+    rig.end().unwrap();
 }
 
 #[test]
 fn a_guard_that_finds_orders_of_a_newer_format_ends_at_once() {
-    let mut trial = Trial::new(Duration::ZERO);
-    trial.start();
-    trial.until_searched(1);
-    trial.replace(|text| text.replacen("jaco-guard 1 ", "jaco-guard 2 ", 1));
-    let ended = trial.end();
+    let mut rig = Rig::new(Duration::ZERO);
+    rig.start();
+    rig.until_searched(1);
+    rig.replace(|text| text.replacen("jaco-guard 1 ", "jaco-guard 2 ", 1));
+    let ended = rig.end();
     assert!(matches!(ended, Err(RunError::GuardOrders(OrdersError::Newer { format: 2, .. }))), "{ended:?}");
-    assert!(!trial.daemon.is_guarded().unwrap(), "the place is free for the newer one");
+    assert!(!rig.daemon.is_guarded().unwrap(), "the place is free for the newer one");
 }
 
 #[test]
 fn after_unreadable_orders_the_ones_before_them_count() {
-    let mut trial = Trial::new(Duration::ZERO);
-    trial.start();
-    trial.until_searched(1);
-    trial.replace(|_| "torn".to_owned());
-    trial.until_searched(10);
-    trial.daemon.write(&GuardOrders::default()).unwrap();
-    trial.end().unwrap();
+    let mut rig = Rig::new(Duration::ZERO);
+    rig.start();
+    rig.until_searched(1);
+    rig.replace(|_| "torn".to_owned());
+    rig.until_searched(10);
+    rig.daemon.write(&GuardOrders::default()).unwrap();
+    rig.end().unwrap();
 }
 
 #[test]
 fn a_guard_that_finds_only_unreadable_orders_ends_at_once() {
-    let mut trial = Trial::new(600 * SECOND);
-    trial.replace(|_| "torn".to_owned());
-    trial.start();
-    let ended = trial.end();
+    let mut rig = Rig::new(600 * SECOND);
+    rig.replace(|_| "torn".to_owned());
+    rig.start();
+    let ended = rig.end();
     assert!(matches!(ended, Err(RunError::GuardOrders(OrdersError::Damaged { .. }))), "{ended:?}");
-    assert!(!trial.daemon.is_guarded().unwrap());
+    assert!(!rig.daemon.is_guarded().unwrap());
 }

@@ -183,10 +183,11 @@ impl ClientVerifier {
             Some(Refusal::NotYetValid) => Some(facts.not_before_ms.div_ceil(1000)),
             Some(_) | None => None,
         };
-        let node = matches!(facts.subject, Subject::Node { .. });
-        match nearest_valid.filter(|_| node && self.admission == Admission::Api) {
-            Some(seconds) => verify(super::unix_time(seconds * 1000)),
-            None => verified,
+        let is_node = matches!(facts.subject, Subject::Node { .. });
+        let may_be_out_of_date = is_node && self.admission == Admission::Api;
+        match nearest_valid {
+            Some(seconds) if may_be_out_of_date => verify(super::unix_time(seconds * 1000)),
+            Some(_) | None => verified,
         }
     }
 }

@@ -221,8 +221,10 @@ impl Reader {
                         Step::Missed => lacks_beginning = true,
                         Step::Take => {}
                     }
-                    let before = position.filter(|_| window.follows && !lacks_beginning);
-                    if before.is_some_and(|before| may_follow_a_skip(before.time_ns, &line, awaited_since_ms)) {
+                    if window.follows
+                        && !lacks_beginning
+                        && position.is_some_and(|before| may_follow_a_skip(before.time_ns, &line, awaited_since_ms))
+                    {
                         break Ok(Ended::InDoubt);
                     }
                     match last_lines.compare(&line) {

@@ -110,7 +110,7 @@ fn read_engine(asked: &Asked, view: &View, node: &Node, error: &UserError, opene
     }
     let since_ms = asked.request.search.as_ref().and_then(|search| search.from_ms);
     // The engine would count the lines before the search has chosen among them.
-    let tail = asked.query.tail.filter(|_| !asked.query.looks_at_text());
+    let tail = if asked.query.looks_at_text() { None } else { asked.query.tail };
     for replica in asked.replicas_on(view, node) {
         let answers = engine_feed::open(asked, view, (node, replica), Reading { follow: false, since_ms, tail });
         opened.feeds.extend(answers.map(|answers| Feed::new(node, answers)));

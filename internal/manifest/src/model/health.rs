@@ -59,9 +59,9 @@ fn test(report: &mut Report<'_>, field: &Field<'_>) -> HealthTest {
     }
     let mut words = Vec::new();
     for item in report.items(field) {
-        match item.scalar().filter(|_| !item.is_null()) {
-            Some(word) => words.push(word.text.clone()),
-            None => report.wrong_type(&item, "a text"),
+        match item.scalar() {
+            Some(word) if !item.is_null() => words.push(word.text.clone()),
+            Some(_) | None => report.wrong_type(&item, "a text"),
         }
     }
     match words.split_first() {

@@ -33,7 +33,7 @@ pub(super) fn complete(
         problems.into_iter().flatten().for_each(|problem| report.invalid(&*spot, problem));
         let asks_for_overlap =
             [service.update_config.order, service.rollback_config.order].contains(&Some(ReplaceOrder::StartFirst));
-        if let Some(reason) = service.overlap_obstacle().filter(|_| asks_for_overlap) {
+        if asks_for_overlap && let Some(reason) = service.overlap_obstacle() {
             report.warn("order.start_first", &*spot, format!("`order: start-first` has no effect, because {reason}"));
         } else if asks_for_overlap && service.is_stateful() {
             report.note(
@@ -120,7 +120,7 @@ fn complete_probe(jaco: &JacoFile, name: &ServiceName, service: &mut ServiceSpec
     if ports.is_empty() {
         ports.extend(service.ports.iter().filter(|port| port.protocol == Protocol::Tcp).map(|port| port.target));
     }
-    let only_port = ports.first().filter(|_| ports.len() == 1);
+    let only_port = if ports.len() == 1 { ports.first() } else { None };
     let mut lacks_port = false;
     for check in probe.ready.iter_mut().chain(&mut probe.alive).filter(|check| check.port == 0) {
         check.port = only_port.copied().unwrap_or(0);
@@ -178,11 +178,12 @@ fn find_templates(
     });
     let in_paths: Vec<Placeholder> =
         paths.chain(&container.hostname).flat_map(|text| kinds(text)).chain(in_names).collect();
-    let has_peers = all.contains(&Placeholder::Peers);
-    service.templates = (!all.is_empty()).then_some(if has_peers { Templates::Peers } else { Templates::Identity });
+    let lists_siblings = all.contains(&Placeholder::Peers);
+    service.templates =
+        (!all.is_empty()).then_some(if lists_siblings { Templates::Peers } else { Templates::Identity });
     first_problem([
         (all.len() > Templates::MAX_PLACEHOLDERS, "a service has 128 placeholders at most"),
-        // An empty list of peers, or a name of dots, could make `..` of a part of a path.
+        // An empty list of siblings, or a name of dots, could make `..` of a part of a path.
         (
             in_paths.contains(&Placeholder::Peers),
             "`.Replica.Peers` cannot be in a path, a host name or the name of a volume",
@@ -196,7 +197,7 @@ fn find_templates(
             "a path of the project cannot have placeholders; use a volume whose `name` has them",
         ),
         (
-            has_peers && (service.autoscale.is_some() || service.placement == Placement::Global),
+            lists_siblings && (service.autoscale.is_some() || service.placement == Placement::Global),
             "`.Replica.Peers` needs a fixed number of replicas; the name of the service resolves to all of them",
         ),
     ])

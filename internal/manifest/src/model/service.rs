@@ -117,7 +117,9 @@ fn image(report: &mut Report<'_>, field: &Field<'_>) -> String {
     // The engine checks the reference in full, but only when a revision is stored already.
     if text.len() > 1024 || text.chars().any(|c| c.is_whitespace() || c.is_control()) {
         report.invalid(field, "is no image reference: write `name`, `name:tag` or `registry/name:tag`");
-    } else if let Some(problem) = reference_problem(&text).filter(|_| !jaco_types::Placeholder::is_in(&text)) {
+    } else if let Some(problem) = reference_problem(&text)
+        && !jaco_types::Placeholder::is_in(&text)
+    {
         report.invalid(field, format!("is no image reference: {problem}"));
     }
     text

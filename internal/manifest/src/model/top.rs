@@ -33,7 +33,9 @@ pub(crate) fn networks(
             if name.is_some_and(|name| names.insert(name, ()).is_some()) {
                 report.refused("network.name.twice", &child, "two networks have the same `name`; use one network");
             }
-            if let Some(fixed) = spec.fixed.filter(|_| used.contains_key(&key)) {
+            if used.contains_key(&key)
+                && let Some(fixed) = spec.fixed
+            {
                 if subnets.iter().any(|other| jaco_types::ranges::overlap(*other, fixed.subnet)) {
                     report.invalid(&child, format!("the subnet {} overlaps that of another network", fixed.subnet));
                 }

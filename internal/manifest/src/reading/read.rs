@@ -231,9 +231,9 @@ pub(crate) fn command(report: &mut Report<'_>, field: &Field<'_>) -> Option<Vec<
     }
     let mut words = Vec::new();
     for item in report.items(field) {
-        match item.scalar().filter(|_| !item.is_null()) {
-            Some(word) => words.push(word.text.clone()),
-            None => report.wrong_type(&item, "a text"),
+        match item.scalar() {
+            Some(word) if !item.is_null() => words.push(word.text.clone()),
+            Some(_) | None => report.wrong_type(&item, "a text"),
         }
     }
     Some(words)

@@ -114,7 +114,10 @@ impl<'a> ProjectReader<'a> {
 
     /// The file to read for one of the project's files of variables. `None` if a preview has none in its place.
     pub(super) fn variables_file(&mut self, path: &str) -> Option<String> {
-        let Some(withheld) = self.withheld.as_mut().filter(|_| !path.ends_with(PREVIEW_ENDING)) else {
+        if path.ends_with(PREVIEW_ENDING) {
+            return Some(path.to_owned());
+        }
+        let Some(withheld) = self.withheld.as_mut() else {
             return Some(path.to_owned());
         };
         withheld.insert(path.to_owned());

@@ -22,7 +22,9 @@ pub(super) fn settle(node: &mut Node, folder: &str) {
 fn walk(node: &mut Node, folder: &str, keys: &mut Vec<String>) {
     match &mut node.value {
         Value::Scalar(scalar) if scalar.interpolated => {
-            if let Some(rest) = scalar.text.strip_prefix(&marked(folder)).filter(|_| is_path_of_project(keys)) {
+            if let Some(rest) = scalar.text.strip_prefix(&marked(folder))
+                && is_path_of_project(keys)
+            {
                 scalar.text = format!(".{rest}");
             }
             scalar.text = unmarked(&scalar.text, folder);

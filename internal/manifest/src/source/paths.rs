@@ -103,8 +103,9 @@ fn rebase_service(service: &mut Node, base: &str) {
     if let Some(Value::List(mounts)) = service.get_mut("volumes").map(|node| &mut node.value) {
         for mount in mounts {
             if mount.as_map().is_some() {
-                let bind = mount.get("type").and_then(Node::as_str) == Some("bind");
-                rebase_path(mount.get_mut("source").filter(|_| bind), base, is_relative);
+                if mount.get("type").and_then(Node::as_str) == Some("bind") {
+                    rebase_path(mount.get_mut("source"), base, is_relative);
+                }
             } else {
                 rebase_short_mount(mount, base);
             }

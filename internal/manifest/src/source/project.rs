@@ -136,8 +136,8 @@ fn files_and_variables(
     if !request.compose.is_empty() {
         return (request.compose.clone(), variables);
     }
-    let named = variables::compose_files(&variables).into_iter().filter(|_| request.reading == Reading::Compose);
-    let named: Vec<String> = named.map(|path| paths::join(directory, &path)).collect();
+    let named = if request.reading == Reading::Compose { variables::compose_files(&variables) } else { Vec::new() };
+    let named: Vec<String> = named.into_iter().map(|path| paths::join(directory, &path)).collect();
     if let Some(missing) = named.iter().find(|path| !reader.files.exists(path)) {
         let message = format!("COMPOSE_FILE names {}, which does not exist; `:` separates its paths", quote(missing));
         reader.diagnostics.push(Diagnostic::new(Severity::Error, ErrorCode::ValidationFailed, message));

@@ -215,7 +215,7 @@ impl LogStorage for VolatileLog {
         Room::Granted
     }
 
-    fn release(&self, _bytes: u64) {}
+    fn give_back(&self, _bytes: u64) {}
 
     fn failure(&self) -> Option<String> {
         (!self.lock().is_on).then(|| "the power is off".to_owned())

@@ -48,7 +48,7 @@ pub struct ManagedCertificate {
     /// The time for renewal that the CA has suggested (ARI).
     #[serde(default, skip_serializing_if = "is_default")]
     pub suggested_renewal_ms: Option<u64>,
-    /// Whether the trial on the staging directory is over.
+    /// Whether the rehearsal on the staging directory is over.
     #[serde(default, skip_serializing_if = "is_default")]
     pub staging_done: bool,
     /// The order under way.

@@ -256,7 +256,7 @@ pub struct ReplicaObserved {
     /// The state of its trial; `None` when it has passed or has none.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trial: Option<TrialState>,
-    /// Its addresses while it is up and does not serve. Peers must find each other to become healthy.
+    /// Its addresses while it is up and does not serve. Siblings must find each other to become healthy.
     #[serde(default, skip_serializing_if = "is_default")]
     pub starting_endpoints: Vec<Endpoint>,
     /// Start time of the container by the engine's clock, milliseconds since the Unix epoch.

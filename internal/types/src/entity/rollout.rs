@@ -90,7 +90,7 @@ impl Rollout {
 pub struct RevisionOutcomes {
     /// The last revision whose rollouts all completed, and of which a replica has worked. An abort returns to it.
     ///
-    /// It need not be in `ran`: a broken service must not make an abort undo earlier releases of the others.
+    /// It need not be in `ran`: a broken service must not make an abort undo earlier changeovers of the others.
     pub baseline: Option<u64>,
     /// The revisions of which every replica has run, the most recent last. `jaco rollback` chooses among them.
     pub ran: Vec<u64>,

@@ -219,7 +219,7 @@ impl ServiceSpec {
 
     /// Its `autoscale`, unless it is stopped.
     pub fn autoscaling(&self) -> Option<Autoscale> {
-        self.autoscale.filter(|_| self.stopped.is_none())
+        if self.stopped.is_some() { None } else { self.autoscale }
     }
 
     /// The hash of the container's settings alone.
@@ -245,12 +245,12 @@ pub enum ImageSource {
 pub enum Templates {
     /// Only values of the replica itself.
     Identity,
-    /// Also the names of its peers, which change with the number of replicas.
+    /// Also the names of its siblings, which change with the number of replicas.
     Peers,
 }
 
 impl Templates {
-    /// Maximum number of replicas of a service that lists its peers.
+    /// Maximum number of replicas of a service that lists its siblings.
     pub const MAX_PEERS: u32 = 100;
     /// Maximum number of placeholders of a service, which limits the size of the filled texts.
     pub const MAX_PLACEHOLDERS: usize = 128;

@@ -35,10 +35,10 @@ impl SpecHash {
         SpecHash::digest(format!("{} restarted {restarts}", self.0).as_bytes())
     }
 
-    /// The hash of the same settings with their placeholders filled, for this many peers.
+    /// The hash of the same settings with their placeholders filled, for this many siblings.
     #[must_use]
-    pub(super) fn with_templates(self, peers: u32) -> Self {
-        SpecHash::digest(format!("{} peers {peers}", self.0).as_bytes())
+    pub(super) fn with_templates(self, siblings: u32) -> Self {
+        SpecHash::digest(format!("{} peers {siblings}", self.0).as_bytes())
     }
 
     /// The hash of the same settings with generic resources. Other amounts may need another node, so they lead to a rollout.

@@ -62,7 +62,10 @@ impl ContainerSpec {
                 .is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|c| c.is_ascii_hexdigit()))
         };
         let written = self.image.split_once('@').map(|(_, digest)| digest).filter(is_sha256);
-        self.digest.as_deref().or(written.filter(|_| self.platform.is_none()))
+        if self.platform.is_some() {
+            return self.digest.as_deref();
+        }
+        self.digest.as_deref().or(written)
     }
 
     fn repository(&self) -> &str {

@@ -17,7 +17,7 @@ use crate::ServiceName;
 pub struct JobSpec {
     /// The service whose settings it has copied, if it is not a compose service itself.
     pub copy_of: Option<ServiceName>,
-    /// It must succeed before the rollouts of a new release begin.
+    /// It must succeed before the rollouts of a changeover begin.
     pub pre_deploy: bool,
     /// The times at which it runs.
     pub schedule: Option<Schedule>,
@@ -96,8 +96,10 @@ impl Schedule {
             .year(Year::Disallowed)
             .fixed_time_rule(FixedTimeRule::NoWildcard)
             .build();
-        let text = Some(&self.cron).filter(|text| text.is_ascii() && text.len() <= Self::MAX_BYTES);
-        let cron = text.and_then(|text| parser.parse(text).ok()).ok_or(ScheduleError::Pattern)?;
+        if !self.cron.is_ascii() || self.cron.len() > Self::MAX_BYTES {
+            return Err(ScheduleError::Pattern);
+        }
+        let cron = parser.parse(&self.cron).map_err(|_| ScheduleError::Pattern)?;
         let zone = TimeZone::get(&self.time_zone).map_err(|_| ScheduleError::TimeZone)?;
         let from = Timestamp::from_second((time_ms / 1000).cast_signed()).map_err(|_| ScheduleError::Never)?;
         let next =

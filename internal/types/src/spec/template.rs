@@ -84,7 +84,7 @@ impl Placeholder {
         }
     }
 
-    /// The value in a path or the name of a volume, also for a replica that does not exist now. The peers cannot be in those.
+    /// The value in a path or the name of a volume, also for a replica that does not exist now. The siblings cannot be in those.
     pub fn value_in_name(
         self,
         deployment: &DeploymentName,

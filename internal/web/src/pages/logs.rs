@@ -86,7 +86,8 @@ impl Search {
     async fn open(&self, visit: &Visit, follow: bool) -> Result<(Sequel, Markup), UserError> {
         let deployments = visit.client.get_deployments(v1::GetDeploymentsRequest {}, deadline()).await?.deployments;
         let first = deployments.first().map(|deployment| &deployment.name);
-        let Some(name) = Some(&self.deployment).filter(|name| !name.is_empty()).or(first) else {
+        let chosen = if self.deployment.is_empty() { first } else { Some(&self.deployment) };
+        let Some(name) = chosen else {
             let how =
                 empty("No container has printed anything yet. Run this in a folder with a compose file:", "jaco apply");
             return Ok((Sequel::AnotherTry, html! { h1 { "Logs" } div.card { (how) } }));
@@ -158,7 +159,8 @@ impl Search {
     }
 
     fn list(&self, name: &str, found: &Found) -> Markup {
-        let earlier = found.lines.front().filter(|_| found.lines.len() == MOST_LINES).map(|first| {
+        let cut_before = if found.lines.len() == MOST_LINES { found.lines.front() } else { None };
+        let earlier = cut_before.map(|first| {
             // With its own millisecond, which may have further lines.
             let until = jaco_text::timestamp(first.ts_ms + 1);
             let regex = if self.is_expression { "on" } else { "" };
@@ -203,7 +205,7 @@ impl Following {
     /// The lines that have come, as soon as there are any; `None` at the time `until`.
     pub(crate) async fn next_lines(&mut self, until: Instant) -> Result<Option<Markup>, UserError> {
         let mut found = Found::default();
-        // A flood must not keep the stream from its rounds.
+        // A flood must not keep the stream from its other work.
         while Instant::now() < until {
             let next = if found.lines.is_empty() && found.warnings.is_empty() {
                 timeout_at(until, self.0.next()).await.ok()

@@ -76,7 +76,7 @@ pub(super) fn render(mut replicas: Vec<&v1::Replica>, command: &str, now_ms: u64
             text(&replica.id),
             state(tone, word),
             text(&replica.host),
-            when(replica.started_at_ms.filter(|_| tone == Tone::Good), now_ms),
+            when(if tone == Tone::Good { replica.started_at_ms } else { None }, now_ms),
             text(replica.restart_count),
             text(replica.revision),
         ];

@@ -41,7 +41,7 @@ impl LogStorage for Tight {
         if self.full.load(Ordering::Relaxed) { Room::Full } else { Room::Granted }
     }
 
-    fn release(&self, _bytes: u64) {}
+    fn give_back(&self, _bytes: u64) {}
 
     fn failure(&self) -> Option<String> {
         self.log.failure()

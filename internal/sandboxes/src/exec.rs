@@ -1,4 +1,4 @@
-//! Runs the sessions of `jaco sandbox exec` and `cp`. A copy is the sandbox's own `tar`, so it has the rights of the sandbox.
+//! Runs `jaco sandbox exec` and `cp`. A copy is the sandbox's own `tar`, so it has the rights of the sandbox.
 
 use std::path::Path;
 use std::time::Duration;
@@ -22,7 +22,7 @@ const SIGKILL: i32 = 9;
 
 type Input = BoxStream<'static, v1::ExecRequest>;
 
-struct Session {
+struct Exec {
     sandboxes: Sandboxes,
     sandbox: Sandbox,
     output: mpsc::Sender<Result<Event, UserError>>,
@@ -62,10 +62,10 @@ impl Sandboxes {
         let sandbox = self.find(&start.target, by).await?;
         let agent = self.connect(&sandbox).await?;
         let (output, mut events) = mpsc::channel(4);
-        let session = Session { sandboxes: self.clone(), sandbox, output };
+        let exec = Exec { sandboxes: self.clone(), sandbox, output };
         let work = Box::pin(async move {
-            let ended = session.serve(agent, start, input).await;
-            drop(session.output.send(ended.map(Event::ExitCode)).await);
+            let ended = exec.serve(agent, start, input).await;
+            drop(exec.output.send(ended.map(Event::ExitCode)).await);
         });
         // The work is part of the stream, and so ends with it.
         let work = work.into_stream().filter_map(|()| std::future::ready(None));
@@ -74,7 +74,7 @@ impl Sandboxes {
     }
 }
 
-impl Session {
+impl Exec {
     async fn send(&self, event: Event) {
         drop(self.output.send(Ok(event)).await);
     }
