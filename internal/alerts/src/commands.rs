@@ -5,8 +5,9 @@ use std::time::Duration;
 use jaco_controlplane::Sealing;
 use jaco_proto::v1;
 use jaco_state::{Growth, Transaction, View};
-use jaco_types::{AlertSilence, AlertTarget, ClusterMeta, DeploymentName, ErrorCode, TargetTest, UserError};
+use jaco_types::{AlertSilence, AlertTarget, ClusterMeta, DeploymentName, TargetTest, UserError};
 
+use crate::error::AlertError;
 use crate::silence::is_known_subject;
 use crate::target::Target;
 
@@ -30,21 +31,6 @@ pub enum Command {
     },
 }
 
-pub(crate) fn no_such_target(name: &str) -> UserError {
-    let text = format!("no target of alerts is named {:?}; `jaco alert list` shows them", shortened(name));
-    UserError::new(ErrorCode::AlertTargetNotFound, text)
-}
-
-/// A URL in the place of a name must not be repeated.
-fn shortened(name: &str) -> String {
-    name.split("://").next().unwrap_or_default().chars().take(100).collect()
-}
-
-fn too_many(what: &str, limit: usize) -> UserError {
-    let text = format!("a cluster has at most {limit} {what}; `jaco alert list` shows them");
-    UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit)
-}
-
 impl Command {
     pub(crate) fn plan(
         &self,
@@ -54,14 +40,14 @@ impl Command {
         now_ms: u64,
     ) -> Result<Transaction, UserError> {
         if view.cluster().is_none_or(|cluster| cluster.feature_level < ClusterMeta::ALERTS_LEVEL) {
-            let text = "a node runs a version without alerts: upgrade every node first";
-            return Err(UserError::new(ErrorCode::VersionIncompatible, text));
+            return Err(AlertError::OlderNode.into());
         }
         let mut transaction = Transaction::new(identity);
         match self {
             Command::Add(request) => add(&mut transaction, view, sealing, request, now_ms)?,
             Command::Remove(name) => {
-                let version = view.version::<AlertTarget>(name).ok_or_else(|| no_such_target(name))?;
+                let version =
+                    view.version::<AlertTarget>(name).ok_or_else(|| AlertError::NoSuchTarget(name.clone()))?;
                 transaction.check_unchanged::<AlertTarget>(name.clone(), Some(version));
                 transaction
                     .audit("alert_target_remove", [("target", name.as_str())])
@@ -89,19 +75,15 @@ fn add(
 ) -> Result<(), UserError> {
     let (name, target) = (&request.name, Target::check(request)?);
     if DeploymentName::new(name.as_str()).is_err() {
-        let text = "the name of a target has lower-case letters, digits, - and _, as that of a deployment";
-        return Err(UserError::new(ErrorCode::ValidationFailed, text));
+        return Err(AlertError::InvalidName.into());
     }
     if view.get::<AlertTarget>(name).is_some() {
-        let text = format!(
-            "there is a target {name} already; give this one a --name, or run `jaco alert remove {name}` first"
-        );
-        return Err(UserError::new(ErrorCode::NameConflict, text));
+        return Err(AlertError::NameTaken(name.clone()).into());
     }
     if view.count::<AlertTarget>() >= MAX_TARGETS {
-        return Err(too_many("targets of alerts", MAX_TARGETS));
+        return Err(AlertError::TooManyTargets { limit: MAX_TARGETS }.into());
     }
-    let unsealed = |reason: String| UserError::internal("the target cannot be sealed", reason);
+    let unsealed = |reason: String| AlertError::Unsealed { reason };
     let text = serde_json::to_string(&target).map_err(|error| unsealed(error.to_string()))?;
     let settings = sealing.keyring_for(transaction, view)?.seal_text::<AlertTarget>(name, &text.into());
     let settings = settings.map_err(|error| unsealed(error.to_string()))?;
@@ -131,9 +113,9 @@ pub(crate) fn note_tests(
     if transaction.is_empty() { None } else { Some(transaction) }
 }
 
-fn check_length(length: Duration) -> Result<u64, UserError> {
+fn check_length(length: Duration) -> Result<u64, AlertError> {
     if length > LONGEST_SILENCE {
-        return Err(UserError::new(ErrorCode::ValidationFailed, "a silence lasts at most 30 days"));
+        return Err(AlertError::SilenceTooLong);
     }
     Ok(length.as_millis() as u64)
 }
@@ -143,18 +125,14 @@ fn begin_silence(
     view: &View,
     silence: AlertSilence,
     now_ms: u64,
-) -> Result<(), UserError> {
+) -> Result<(), AlertError> {
     if !is_known_subject(view, &silence.subject) {
-        let text = format!(
-            "{:?} is no node, deployment, service, route or kind of problem, and no open alert has it as its subject",
-            shortened(&silence.subject)
-        );
-        return Err(UserError::new(ErrorCode::ValidationFailed, text));
+        return Err(AlertError::UnknownSubject(silence.subject));
     }
     let others = view.list::<AlertSilence>().filter(|other| other.subject != silence.subject);
     let (in_force, over): (Vec<_>, Vec<_>) = others.partition(|other| other.until_ms > now_ms);
     if in_force.len() >= MAX_SILENCES {
-        return Err(too_many("silences", MAX_SILENCES));
+        return Err(AlertError::TooManySilences { limit: MAX_SILENCES });
     }
     for AlertSilence { subject, .. } in over {
         transaction.check_unchanged::<AlertSilence>(subject.clone(), view.version::<AlertSilence>(subject));
@@ -166,12 +144,9 @@ fn begin_silence(
     Ok(())
 }
 
-fn end_silence(transaction: &mut Transaction, view: &View, subject: &str, now_ms: u64) -> Result<(), UserError> {
+fn end_silence(transaction: &mut Transaction, view: &View, subject: &str, now_ms: u64) -> Result<(), AlertError> {
     if view.get::<AlertSilence>(subject).is_none_or(|silence| silence.until_ms <= now_ms) {
-        let covered =
-            if subject == AlertSilence::ALL { "all alerts".to_owned() } else { format!("{:?}", shortened(subject)) };
-        let text = format!("there is no silence of {covered}; give its subject as `jaco alert list` shows it");
-        return Err(UserError::new(ErrorCode::ValidationFailed, text));
+        return Err(AlertError::NoSuchSilence(subject.to_owned()));
     }
     transaction.audit("alert_silence", [("subject", subject.to_owned()), ("until_ms", now_ms.to_string())]);
     transaction.delete::<AlertSilence>(subject);

@@ -18,6 +18,7 @@
 
 mod commands;
 mod courier;
+mod error;
 mod list;
 mod message;
 mod outbox;

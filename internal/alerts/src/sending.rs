@@ -11,11 +11,12 @@ use jaco_proto::v1;
 use jaco_state::{
     BoxFuture, Clock, Leadership, RequestId, Retry, Store, Transaction, UpdateError, View, commit, update,
 };
-use jaco_types::{Actor, AlertState, AlertTarget, CLUSTER_KEY, ErrorCode, Hostname, UserError};
+use jaco_types::{Actor, AlertState, AlertTarget, CLUSTER_KEY, Hostname, UserError};
 use tokio::time::{Instant, sleep_until};
 
-use crate::commands::{Command, no_such_target, note_tests};
+use crate::commands::{Command, note_tests};
 use crate::courier::{Courier, Undelivered};
+use crate::error::AlertError;
 use crate::message::{Message, Notice, cluster_name};
 use crate::outbox::{Outbox, Parcel};
 use crate::silence::Silences;
@@ -210,10 +211,8 @@ impl Alerts {
         let targets =
             Vec::from_iter(view.list::<AlertTarget>().filter(|target| name.is_empty() || target.name == name));
         if targets.is_empty() {
-            let none = || {
-                UserError::new(ErrorCode::AlertTargetNotFound, "alerts have no target yet; `jaco alert add` makes one")
-            };
-            return Err(if name.is_empty() { none() } else { no_such_target(name) });
+            let error = if name.is_empty() { AlertError::NoTargets } else { AlertError::NoSuchTarget(name.to_owned()) };
+            return Err(error.into());
         }
         let outcomes = join_all(targets.iter().map(|target| self.deliver(view, target, Vec::new()))).await;
         let reasons = outcomes.iter().map(|outcome| outcome.as_ref().err().map(|error| error.reason().to_owned()));

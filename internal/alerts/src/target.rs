@@ -2,10 +2,11 @@
 
 use jaco_outbound::{host_and_port, login, parse_url};
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, UserError};
 use lettre::message::Mailbox;
 use serde::{Deserialize, Serialize};
 use url::Url;
+
+use crate::error::AlertError;
 
 const MAX_RECIPIENTS: usize = 20;
 const MAX_ADDRESS_BYTES: usize = 320;
@@ -74,18 +75,14 @@ impl MailTls {
 }
 
 impl Target {
-    /// Errors: `validation_failed`, which does not repeat the URL.
-    pub(crate) fn check(request: &v1::AddAlertTargetRequest) -> Result<Target, UserError> {
-        let refused = |text: String| UserError::new(ErrorCode::ValidationFailed, text);
-        let service = Service::parse(&request.service).ok_or_else(|| {
-            refused("the kind of a target is webhook, slack, discord, ntfy, telegram, mail or heartbeat".to_owned())
-        })?;
+    pub(crate) fn check(request: &v1::AddAlertTargetRequest) -> Result<Target, AlertError> {
+        let service = Service::parse(&request.service).ok_or(AlertError::UnknownService)?;
         let given = request.url.trim_start_matches('\u{feff}').trim();
         let is_token = service == Service::Telegram && !given.contains("://");
         let v1::AddAlertTargetRequest { chat, from, to, roots, .. } = request.clone();
         let url = if is_token { format!("{TELEGRAM}/bot{given}") } else { given.to_owned() };
         let target = Target { service, url, chat, from, to, roots };
-        target.check_flags().and_then(|()| target.check_settings()).map_err(refused)?;
+        target.check_flags().and_then(|()| target.check_settings()).map_err(AlertError::InvalidSettings)?;
         Ok(target)
     }
 

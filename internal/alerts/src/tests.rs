@@ -22,7 +22,7 @@ pub(crate) fn target(
 ) -> Result<Target, UserError> {
     let mut request = addition(service, url);
     change(&mut request);
-    Target::check(&request)
+    Ok(Target::check(&request)?)
 }
 
 pub(crate) fn mail_target(url: &str) -> Result<Target, UserError> {

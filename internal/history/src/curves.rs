@@ -1,12 +1,12 @@
 //! Makes the curves of one node from its files, and from the samples that are not written yet. Blocks.
 
 use std::collections::BTreeSet;
-use std::io;
 
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 
 use crate::check_size;
+use crate::error::HistoryError;
 use crate::files::Files;
 use crate::ring::Row;
 use crate::sample::Sample;
@@ -18,21 +18,15 @@ pub(crate) fn read(
     unwritten: &[Sample],
     request: &v1::NodeHistoryRequest,
 ) -> Result<Vec<v1::Curve>, UserError> {
-    let unreadable = |error: io::Error| {
-        UserError::new(
-            ErrorCode::Internal,
-            format!("the folder `history` of the data directory cannot be read: {error}"),
-        )
-    };
     let (ring, end_ms) = ring_of(request)?;
-    let stored = files.subjects().map_err(unreadable)?.keys();
+    let stored = files.subjects().map_err(HistoryError::Unreadable)?.keys();
     let all = stored.chain(unwritten.iter().flat_map(|sample| sample.rows.keys()));
     let subjects = BTreeSet::from_iter(all.filter(|subject| is_selected(request, subject)).cloned());
     check_size(subjects.iter().map(|subject| subject.kind.quantities().len()).sum(), request.points)?;
 
     let points_of = |subject: &Subject| -> Result<Vec<Row>, UserError> {
         let slots = request.start_ms / ring.slot_ms..end_ms / ring.slot_ms;
-        let stored = files.read(subject, ring, slots).map_err(unreadable)?;
+        let stored = files.read(subject, ring, slots).map_err(HistoryError::Unreadable)?;
         let stored = stored.iter().map(|(slot, row)| (slot * ring.slot_ms, row));
         let recent = unwritten.iter().filter_map(|sample| Some((sample.time_ms, sample.rows.get(subject)?)));
         let mut points = vec![Row::default(); request.points as usize];

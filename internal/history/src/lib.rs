@@ -9,6 +9,7 @@
 //! - a time in which a node has taken no sample is not counted as idle.
 
 mod curves;
+mod error;
 mod files;
 mod merge;
 mod ring;
@@ -22,7 +23,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 
 pub use merge::merge;
 pub use ring::SAMPLE_MS;
@@ -30,6 +31,8 @@ pub use sample::{Answers, Sample, Used};
 pub use window::window;
 
 use files::Files;
+
+use crate::error::HistoryError;
 
 /// The samples of this time wait in memory, so that an idle node seldom writes. A crash loses them.
 const UNWRITTEN_SAMPLES: usize = 30;
@@ -95,8 +98,5 @@ fn check_size(curves: usize, points: u32) -> Result<(), UserError> {
     if curves.saturating_mul(points as usize) <= MOST_POINTS_IN_ALL {
         return Ok(());
     }
-    let text = format!(
-        "{curves} curves of {points} points are too much for one answer; name a deployment, or ask for fewer points"
-    );
-    Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MOST_POINTS_IN_ALL))
+    Err(HistoryError::TooLarge { curves, points, limit: MOST_POINTS_IN_ALL }.into())
 }

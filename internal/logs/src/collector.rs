@@ -20,6 +20,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::block::{Entry, Source};
 use crate::disk::SeriesName;
+use crate::error::LogError;
 use crate::{Logs, Reading};
 use reader::Reader;
 
@@ -138,7 +139,7 @@ impl Logs {
                 _ = changes.changed() => {}
                 never = &mut storing_gaps => match never {},
                 Some(ended) = readers.join_next() => {
-                    let (id, gap) = ended.map_err(|error| UserError::internal("the reader of a log has failed", error))?;
+                    let (id, gap) = ended.map_err(LogError::ReaderFailed)?;
                     being_read.remove(&id);
                     if let Some(gap) = gap {
                         self.0.gaps.add(&gap);

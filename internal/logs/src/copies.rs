@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use jaco_proto::v1;
 use jaco_state::View;
-use jaco_types::{ErrorCode, Node, NodeId, UserError};
+use jaco_types::{Node, NodeId, UserError};
 use tokio::time::{Instant, sleep};
 
 use crate::block::{self, Entry, Form};
 use crate::disk::SeriesName;
+use crate::error::LogError;
 use crate::shared_disk::{Cursor, blocking};
 use crate::{Logs, is_down};
 
@@ -106,7 +107,7 @@ impl Logs {
             let name = SeriesName::parse(&series).filter(|name| name.origin != self.parts().node);
             let entries = blocking(move || Ok(decode(&bytes))).await?;
             let Some((name, entries)) = name.zip(entries) else {
-                return Err(UserError::new(ErrorCode::ValidationFailed, "the copy of a log cannot be read"));
+                return Err(LogError::UnreadableCopy.into());
             };
             cursor.next.insert(series, self.disk().with(move |disk| disk.append_copy(&name, entries)).await?);
         }

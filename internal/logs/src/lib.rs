@@ -20,6 +20,7 @@ mod block;
 mod collector;
 mod copies;
 mod disk;
+mod error;
 mod export;
 mod gaps;
 mod node_search;

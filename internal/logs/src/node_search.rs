@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::answers::{Outbox, answers_of, entry_to_wire, line_to_wire};
 use crate::block::Entry;
 use crate::disk::{Disk, SeriesName};
+use crate::error::LogError;
 use crate::query::Query;
 use crate::scan::{Scan, Unread};
 use crate::shared_disk::{Cursor, blocking};
@@ -94,7 +95,7 @@ impl Logs {
             blocking(move || step().inspect(|_| drop(turn))).await
         });
         let done = task.join_next().await.and_then(Result::ok);
-        done.unwrap_or_else(|| Err(UserError::internal("the search has failed", "its task has ended")))
+        done.unwrap_or_else(|| Err(LogError::SearchEnded.into()))
     }
 
     async fn send_new(&self, mut request: v1::NodeLogSearch, outbox: &Outbox) -> Result<(), UserError> {

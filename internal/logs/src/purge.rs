@@ -4,11 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, LogStream, UserError};
+use jaco_types::{LogStream, UserError};
 
 use crate::Logs;
 use crate::block::{self, Form};
 use crate::disk::{Disk, SeriesName};
+use crate::error::LogError;
 use crate::part::Part;
 use crate::series::Series;
 use crate::shared_disk::blocking;
@@ -20,16 +21,16 @@ const MOST_TEXTS: usize = 200;
 
 /// Refuses a request that would remove more than it means to.
 pub fn check_purge(request: &v1::PurgeLogsRequest) -> Result<(), UserError> {
-    let problem = if request.texts.is_empty() != request.all_lines {
-        "name either a text to remove, or all lines".to_owned()
-    } else if request.texts.len() > MOST_TEXTS {
-        format!("the text has more than {MOST_TEXTS} lines; purge it in parts")
-    } else if request.texts.iter().any(|text| text.len() < LEAST_TEXT_BYTES) {
-        format!("a text of fewer than {LEAST_TEXT_BYTES} bytes would match by chance; give more of the line")
-    } else {
-        return Ok(());
-    };
-    Err(UserError::new(ErrorCode::ValidationFailed, problem))
+    if request.texts.is_empty() != request.all_lines {
+        return Err(LogError::UnclearPurge.into());
+    }
+    if request.texts.len() > MOST_TEXTS {
+        return Err(LogError::TooManyTexts { limit: MOST_TEXTS }.into());
+    }
+    if request.texts.iter().any(|text| text.len() < LEAST_TEXT_BYTES) {
+        return Err(LogError::TextTooShort { least: LEAST_TEXT_BYTES }.into());
+    }
+    Ok(())
 }
 
 impl Logs {

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, LogStream, UserError};
+use jaco_types::{LogStream, UserError};
 use memchr::memmem::Finder;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 use serde_json::Value;
 
 use crate::block::{Candidate, Header, Source, Span};
+use crate::error::LogError;
 
 const MOST_TEXT_BYTES: usize = 4096;
 const MOST_FIELDS: usize = 16;
@@ -45,8 +46,7 @@ impl Query {
     pub(crate) fn new(request: &v1::NodeLogSearch) -> Result<Query, UserError> {
         let search = request.search.clone().unwrap_or_default();
         if search.text.len() > MOST_TEXT_BYTES || search.fields.len() > MOST_FIELDS {
-            let text = format!("a search takes a text of {MOST_TEXT_BYTES} bytes and {MOST_FIELDS} fields at most");
-            return Err(UserError::new(ErrorCode::ValidationFailed, text));
+            return Err(LogError::SearchTooLarge { bytes: MOST_TEXT_BYTES, fields: MOST_FIELDS }.into());
         }
         let nanoseconds = |time_ms: u64| time_ms.saturating_mul(1_000_000);
         Ok(Query {
@@ -177,12 +177,12 @@ fn text_of(search: &v1::LogSearch) -> Result<Text, UserError> {
         .configure(Regex::config().nfa_size_limit(Some(MOST_AUTOMATON_BYTES)))
         .build(&pattern);
     built.map(Text::Expression).map_err(|error| {
-        // The library draws the place above its last line.
-        let problem = match error.syntax_error().map(ToString::to_string) {
-            Some(drawn) => drawn.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned(),
-            None => "it is too large; use smaller counts, and [0-9a-z] in the place of \\w".to_owned(),
+        let Some(drawn) = error.syntax_error().map(ToString::to_string) else {
+            return LogError::ExpressionTooLarge.into();
         };
-        UserError::new(ErrorCode::ValidationFailed, format!("the regular expression cannot be used: {problem}"))
+        // The library draws the place above its last line.
+        let problem = drawn.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        LogError::InvalidExpression(problem.to_owned()).into()
     })
 }
 
@@ -232,7 +232,7 @@ mod tests {
             [("(a", "unclosed group"), ("(a{1000}){1000}", "too large"), (r"(a)\1", "backreferences")]
         {
             let error = query(text(expression, true, false)).err().unwrap();
-            assert!(error.code == ErrorCode::ValidationFailed && error.message.contains(reason), "{error}");
+            assert!(error.code == jaco_types::ErrorCode::ValidationFailed && error.message.contains(reason), "{error}");
             assert!(!error.message.contains('\n'));
         }
     }

@@ -1,15 +1,16 @@
 //! Lets the tasks of a node take turns at its disk, on threads that may block.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use jaco_state::Clock;
-use jaco_types::{ErrorCode, UserError};
+use jaco_types::UserError;
 use tokio::sync::watch;
 
 use crate::block::Entry;
 use crate::disk::{Disk, Options, Printed, SeriesName};
+use crate::error::LogError;
 
 /// For each series, the number from which on a reader lacks its lines.
 pub(crate) type Cursor = BTreeMap<String, u64>;
@@ -107,13 +108,5 @@ pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, UserError> {
     let done = tokio::task::spawn_blocking(work).await.map_err(io::Error::other).and_then(|result| result);
-    done.map_err(|error| match error.kind() {
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            UserError::new(ErrorCode::DiskFull, "the disk of the data directory has no room for logs; free some")
-        }
-        _ => UserError::new(
-            ErrorCode::Internal,
-            format!("the folder `logs` of the data directory cannot be used: {error}"),
-        ),
-    })
+    Ok(done.map_err(LogError::from)?)
 }

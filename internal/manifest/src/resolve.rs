@@ -112,14 +112,13 @@ fn build(
     diagnostics: &mut Diagnostics,
 ) -> Option<DeploymentSpec> {
     let compose = compose?;
-    match jaco {
-        Some(jaco) => model::build(jaco, compose, options, diagnostics),
-        None => {
-            model::build(&JacoFile::default(), compose, options, diagnostics);
-            None
-        }
-    }
-    .filter(|_| !diagnostics.has_errors())
+    let Some(jaco) = jaco else {
+        // The problems of the compose file are reported all the same.
+        model::build(&JacoFile::default(), compose, options, diagnostics);
+        return None;
+    };
+    let spec = model::build(jaco, compose, options, diagnostics);
+    if diagnostics.has_errors() { None } else { spec }
 }
 
 /// Adds the diagnostics of `more`, without those at the position of an earlier error. They only follow from that error: a value that

@@ -5,11 +5,12 @@ use std::time::Duration;
 use jaco_proto::v1;
 use jaco_state::{Growth, ProposeError, Retry, Transaction, UpdateError, View, update};
 use jaco_types::secret::SecretText;
-use jaco_types::{DeploymentName, ErrorCode, Requester, Role, Sandbox, SandboxId, UserError};
+use jaco_types::{DeploymentName, Requester, Role, Sandbox, SandboxId, UserError};
 use sha2::{Digest, Sha256};
 use tokio::time::timeout;
 
 use crate::agent::Agent;
+use crate::error::{Fault, Refusal};
 use crate::template::Template;
 use crate::{Sandboxes, describe, records, relay};
 
@@ -42,7 +43,7 @@ impl Sandboxes {
         if request.dry_run {
             // Its containers count for no owner.
             if !by.rights.role.allows(Role::Deployer) {
-                return Err(UserError::new(ErrorCode::PermissionDenied, "a dry run needs the role deployer"));
+                return Err(Refusal::DryRunDenied.into());
             }
             return self.find_container(&template, &request).await.map(|_| v1::Sandbox::default());
         }
@@ -62,7 +63,7 @@ impl Sandboxes {
             let _admitted = admitted;
             own.start_and_record(template, request, Terms { owner, creator, ttl_ms, request_hash }).await
         });
-        creation.await.map_err(|error| UserError::internal("the creation of a sandbox has failed", error))?
+        creation.await.map_err(Fault::Creation)?
     }
 
     async fn start_and_record(
@@ -96,7 +97,7 @@ impl Sandboxes {
                 node,
                 created_at_ms: now_ms,
                 expires_at_ms: now_ms.saturating_add(ttl_ms),
-                token: sealed.map_err(|error| UserError::internal("the token cannot be sealed", error))?,
+                token: sealed.map_err(|error| Fault::Sealing(error.to_string()))?,
                 is_private: request.is_private,
                 metadata: request.metadata.clone(),
                 request_hash,
@@ -199,8 +200,7 @@ impl Sandboxes {
 
     fn tokens(&self, view: &View, sandbox: &Sandbox) -> Result<v1::SandboxTokens, UserError> {
         let opened = self.parts.sealing.keyring(view)?.open_text(sandbox, &sandbox.token);
-        let access =
-            opened.map_err(|error| UserError::internal("the token cannot be opened", error))?.reveal().to_owned();
+        let access = opened.map_err(|error| Fault::Opening(error.to_string()))?.reveal().to_owned();
         // It is given to visitors, and must not lead back to the other.
         let url = sandbox.is_private.then(|| hex::encode(Sha256::digest(format!("url {access}"))));
         Ok(v1::SandboxTokens { access, url: url.unwrap_or_default() })
@@ -234,7 +234,7 @@ impl Sandboxes {
         let (view, now_ms) = (self.view_with(id).await, self.parts.clock.now_ms());
         let sandbox =
             records::by_id(&view, id).filter(|found| found.deployment == *deployment && found.is_live(now_ms));
-        let sandbox = sandbox.ok_or_else(|| records::not_found(id))?;
+        let sandbox = sandbox.ok_or_else(|| Refusal::NotFound(id.to_owned()))?;
         Ok(Entrance { tokens: self.tokens(&view, sandbox)?, sandbox: sandbox.clone() })
     }
 

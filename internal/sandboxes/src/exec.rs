@@ -10,11 +10,12 @@ use jaco_proto::v1;
 use jaco_proto::v1::exec_request::Message;
 use jaco_proto::v1::exec_response::Event;
 use jaco_proto::v1::exec_start::Action;
-use jaco_types::{ErrorCode, Requester, Sandbox, UserError};
+use jaco_types::{Requester, Sandbox, UserError};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::agent::{Agent, AgentError, harmless};
+use crate::error::{CopyError, Refusal};
 use crate::{Sandboxes, records};
 
 const START_LIMIT: Duration = Duration::from_secs(20);
@@ -55,9 +56,7 @@ impl Sandboxes {
         by: &Requester,
     ) -> Result<BoxStream<'static, Result<v1::ExecResponse, UserError>>, UserError> {
         if !start.user.is_empty() {
-            return Err(
-                UserError::new(ErrorCode::ValidationFailed, "a sandbox has only one user").with("field", "user")
-            );
+            return Err(Refusal::OtherUser.into());
         }
         let sandbox = self.find(&start.target, by).await?;
         let agent = self.connect(&sandbox).await?;
@@ -100,15 +99,13 @@ impl Exec {
                 drop(in_time(agent.call(&Request::Remove(draft.path.clone()))).await);
                 Ok(0)
             }
-            Some(Action::Run(_) | Action::ForwardPort(_) | Action::Volume(_)) => {
-                Err(UserError::new(ErrorCode::ValidationFailed, "a sandbox offers commands and copies only"))
-            }
+            Some(Action::Run(_) | Action::ForwardPort(_) | Action::Volume(_)) => Err(Refusal::OtherAction.into()),
         }
     }
 
     async fn draft_in(&self, agent: &mut Agent, directory: &str) -> Result<Draft, UserError> {
         if !is_directory(agent, directory).await? {
-            return Err(UserError::new(ErrorCode::CopyFailed, format!("the sandbox has no directory {directory:?}")));
+            return Err(CopyError::NoDirectory(directory.to_owned()).into());
         }
         let name = format!("{DRAFT}{:016x}", rand::random::<u64>());
         let path = Path::new(directory).join(name).display().to_string();
@@ -130,11 +127,10 @@ impl Exec {
             return Ok(0);
         }
         let complaint = String::from_utf8_lossy(&complaint);
-        let mut text = harmless(complaint.lines().next().unwrap_or("tar has failed"));
-        if text.contains("Wrote only") || text.contains("No space left") {
-            text += "; there is no room: remove files, or raise `home_size` or `tmp_size` of the template";
-        }
-        Err(UserError::new(ErrorCode::CopyFailed, text))
+        let text = harmless(complaint.lines().next().unwrap_or("tar has failed"));
+        let is_full = text.contains("Wrote only") || text.contains("No space left");
+        let error = if is_full { CopyError::NoRoom(text) } else { CopyError::Complaint(text) };
+        Err(error.into())
     }
 
     /// The kernel gives no reason for a kill, and this is the usual one.
@@ -219,7 +215,7 @@ fn copy_failed(error: AgentError) -> UserError {
     let without_draft = failure.text().split_once(DRAFT).map(|(directory, rest)| {
         format!("{directory}{}", rest.trim_start_matches(|letter: char| letter.is_ascii_hexdigit()))
     });
-    UserError::new(ErrorCode::CopyFailed, without_draft.unwrap_or_else(|| failure.text().to_owned()))
+    CopyError::Complaint(without_draft.unwrap_or_else(|| failure.text().to_owned())).into()
 }
 
 fn command(start: v1::ExecStart) -> Start {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use jaco_agent::{Request, Variables};
 use jaco_state::{Transaction, View};
-use jaco_types::{Actor, Egress, ErrorCode, LoggedContainer, Node, Sandbox, SandboxId, UserError};
+use jaco_types::{Actor, Egress, LoggedContainer, Node, Sandbox, SandboxId, UserError};
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, timeout};
@@ -19,6 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::admission::Admission;
 use crate::agent::{Agent, AgentError};
+use crate::error::{Fault, Refusal, Unavailable};
 use crate::machine::{Found, Order};
 use crate::template::Template;
 use crate::{Parts, records};
@@ -84,7 +85,7 @@ impl Keeper {
         }
         let keeper = Arc::clone(self);
         let started = self.tasks.spawn(async move { keeper.start(template, false).await }).await;
-        let found = started.map_err(|error| UserError::internal("the start of a sandbox has failed", error))??;
+        let found = started.map_err(Fault::Start)??;
         self.adopt(&found, &variables).await?;
         Ok(Some(found.id))
     }
@@ -102,7 +103,7 @@ impl Keeper {
             keeper.note_attempt(template, started.as_ref().err());
             started
         });
-        check.await.map_err(|error| UserError::internal("the start of a sandbox has failed", error))?
+        check.await.map_err(Fault::Start)?
     }
 
     async fn start_and_remove(&self, template: Template) -> Result<SandboxId, UserError> {
@@ -168,21 +169,19 @@ impl Keeper {
             if (dialled.is_err() || attempts % 20 == 0)
                 && let Some(words) = machine.why_ended(&found.container).await
             {
-                break format!("its container has ended at once: {}", crate::agent::harmless(&words));
+                break Unavailable::EndedAtOnce(crate::agent::harmless(&words));
             }
             if Instant::now() > deadline {
-                break "its agent does not answer".to_owned();
+                break Unavailable::AgentNeverAnswered;
             }
             sleep(AGENT_START_PAUSE).await;
         };
         drop(machine.remove(&found).await);
-        Err(UserError::new(ErrorCode::SandboxUnavailable, reason))
+        Err(reason.into())
     }
 
     /// Connects to the agent of a sandbox of this node, once the view has this index.
     pub(crate) async fn connect(&self, id: &SandboxId, index: u64) -> Result<Agent, UserError> {
-        let unavailable =
-            |state: &str| UserError::new(ErrorCode::SandboxUnavailable, format!("the sandbox {id} {state}"));
         drop(timeout(AGENT_LIMIT, self.parts.store.reached(index)).await);
         let (found, connections) = {
             // The view is taken under the lock, so no pass judges a container as recorded by an older one.
@@ -190,20 +189,19 @@ impl Keeper {
             let (view, now_ms) = (self.parts.store.view(), self.parts.clock.now_ms());
             let is_live =
                 view.on_node::<Sandbox>(self.parts.node).any(|record| record.id == *id && record.is_live(now_ms));
-            let state = if holdings.is_listed { "has ended" } else { "is on a node that is starting; try again" };
+            let absent = if holdings.is_listed { Unavailable::Ended } else { Unavailable::NodeStarts };
             if !is_live {
-                return Err(unavailable(state));
+                return Err(absent(id.clone()).into());
             }
-            let held = holdings.held.get_mut(id).ok_or_else(|| unavailable(state))?;
+            let held = holdings.held.get_mut(id).ok_or_else(|| absent(id.clone()))?;
             held.note_record();
             (held.found.clone(), Arc::clone(&held.connections))
         };
-        let permit = connections.try_acquire_owned().map_err(|_| {
-            let text = format!("the sandbox {id} has {MOST_CONNECTIONS} open requests and commands already");
-            UserError::new(ErrorCode::RequestTooLarge, text).with("limit", MOST_CONNECTIONS).with("unit", "connections")
-        })?;
+        let permit = connections
+            .try_acquire_owned()
+            .map_err(|_| Refusal::TooManyConnections { id: id.clone(), limit: MOST_CONNECTIONS })?;
         let agent = timeout(AGENT_LIMIT, dial(&found, Some(permit))).await.ok().and_then(Result::ok);
-        agent.ok_or_else(|| unavailable("does not answer"))
+        agent.ok_or_else(|| Unavailable::SilentAgent(id.clone()).into())
     }
 
     /// Reads the engine's containers into the holdings.

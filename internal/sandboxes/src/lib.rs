@@ -19,6 +19,7 @@ mod admission;
 mod agent;
 mod commands;
 mod describe;
+mod error;
 mod exec;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jaco_proto::v1;
-use jaco_types::{ErrorCode, Node, NodeId, PENDING_DETAIL, SandboxId, UserError};
+use jaco_types::{Node, NodeId, PENDING_DETAIL, SandboxId, UserError};
 use tokio::time::timeout;
 
 use crate::Sandboxes;
+use crate::error::{Refusal, Unavailable};
 use crate::template::{NO_NODE, Template};
 
 /// The nodes that are asked for a container of their pool, and the time for each. A node that takes longer may be dead.
@@ -94,8 +95,7 @@ impl Sandboxes {
     pub async fn offer(&self, request: v1::OfferSandboxRequest) -> Result<v1::OfferSandboxResponse, UserError> {
         let view = self.parts.store.reached(request.index).await.map_err(|error| error.user_error())?;
         let template = Template::at(&view, &request.deployment, request.revision, &request.template);
-        let mut template =
-            template.ok_or_else(|| UserError::new(ErrorCode::Conflict, "the template has changed meanwhile"))?;
+        let mut template = template.ok_or(Refusal::TemplateChanged)?;
         if request.dry_run {
             return Ok(v1::OfferSandboxResponse { id: self.keeper.check(template).await?.into() });
         }
@@ -109,6 +109,5 @@ impl Sandboxes {
 }
 
 fn cannot_start(template: &Template, reason: &str) -> UserError {
-    let text = format!("no sandbox of {} can start: {reason}", template.key());
-    UserError::new(ErrorCode::SandboxUnavailable, text).with("template", template.key())
+    Unavailable::CannotStart { template: template.key(), reason: reason.to_owned() }.into()
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use jaco_proto::v1;
 use jaco_state::{Transaction, View};
 use jaco_types::{
-    Actor, Deployment, ErrorCode, Node, OperatorName, Requester, Role, Sandbox, SandboxTemplate, Stored, Token,
-    UserError,
+    Actor, Deployment, Node, OperatorName, Requester, Role, Sandbox, SandboxTemplate, Stored, Token, UserError,
 };
 use sha2::{Digest, Sha256};
 
+use crate::error::{Refusal, Unavailable};
 use crate::template::Template;
 
 /// Maximum number of records in the cluster. A lookup by id reads all of them.
@@ -31,19 +31,14 @@ pub(crate) fn is_visible(sandbox: &Sandbox, by: &Requester, now_ms: u64) -> bool
 }
 
 pub(crate) fn find<'a>(view: &'a View, by: &Requester, id: &str, now_ms: u64) -> Result<&'a Sandbox, UserError> {
-    by_id(view, id).filter(|sandbox| is_visible(sandbox, by, now_ms)).ok_or_else(|| not_found(id))
-}
-
-pub(crate) fn not_found(id: &str) -> UserError {
-    // E2B's clients know an ended sandbox by the words "was not found".
-    let text = format!("the sandbox {:?} was not found; it may have been removed, or has expired", format!("{id:.40}"));
-    UserError::new(ErrorCode::SandboxNotFound, text)
+    by_id(view, id)
+        .filter(|sandbox| is_visible(sandbox, by, now_ms))
+        .ok_or_else(|| Refusal::NotFound(id.to_owned()).into())
 }
 
 pub(crate) fn check_runs(sandbox: &Sandbox) -> Result<(), UserError> {
     let Some(reason) = &sandbox.stopped else { return Ok(()) };
-    let text = format!("the sandbox {} has stopped: {reason}; create another", sandbox.id);
-    Err(UserError::new(ErrorCode::SandboxUnavailable, text).with("state", "stopped"))
+    Err(Unavailable::Stopped { id: sandbox.id.clone(), reason: reason.clone() }.into())
 }
 
 /// Checks a request as far as no other sandbox matters. Returns the owner, and the life in milliseconds.
@@ -51,7 +46,7 @@ pub(crate) fn check_request(
     request: &v1::CreateSandboxRequest,
     template: &Template,
     by: &Requester,
-) -> Result<(String, u64), UserError> {
+) -> Result<(String, u64), Refusal> {
     let variables = request.variables.iter().flat_map(|variables| &variables.values);
     let bytes = |(name, value): (&String, &String)| name.len() + value.len() + 8;
     let sizes: [(_, usize, _); 2] = [
@@ -59,12 +54,12 @@ pub(crate) fn check_request(
         ("variables", variables.clone().map(bytes).sum(), MOST_VARIABLES_BYTES),
     ];
     if let Some((field, _, limit)) = sizes.into_iter().find(|(_, size, limit)| size > limit) {
-        return Err(invalid(field, format!("the {field} of a sandbox may have {} KiB in all", limit / 1024)));
+        return Err(Refusal::TooLarge { field, limit });
     }
     let is_wrong =
         |(name, value): &(&String, &String)| name.is_empty() || name.contains(['=', '\0']) || value.contains('\0');
     if variables.clone().any(|variable| is_wrong(&variable)) {
-        return Err(invalid("variables", "a variable needs a name without `=`, and has no zero byte".to_owned()));
+        return Err(Refusal::InvalidVariable);
     }
     let ttl_ms = request.ttl_ms.unwrap_or(template.settings.ttl_ms);
     check_life(ttl_ms, ttl_ms, &template.settings)?;
@@ -94,50 +89,41 @@ pub(crate) fn made_by_request<'a>(
     view.list_prefix::<Sandbox>(prefix).find(|sandbox| sandbox.request_hash == Some(hash) && sandbox.is_live(now_ms))
 }
 
-fn owner(named: &str, by: &Requester) -> Result<String, UserError> {
+fn owner(named: &str, by: &Requester) -> Result<String, Refusal> {
     if named.is_empty() || named == by.identity {
         return Ok(by.identity.clone());
     }
     if !by.rights.role.allows(Role::Deployer) {
-        let text =
-            format!("{} may create sandboxes only for itself; another owner needs the role deployer", by.identity);
-        return Err(UserError::new(ErrorCode::PermissionDenied, text));
+        return Err(Refusal::OtherOwnerDenied { identity: by.identity.clone() });
     }
-    let name =
-        OperatorName::new(named).map_err(|problem| invalid("owner", format!("the owner is no name: {}", problem.rule)));
-    Ok(name?.into())
+    let name = OperatorName::new(named).map_err(|problem| Refusal::InvalidOwner { rule: problem.rule.to_string() })?;
+    Ok(name.into())
 }
 
-fn check_life(ttl_ms: u64, whole_ms: u64, settings: &SandboxTemplate) -> Result<(), UserError> {
+fn check_life(ttl_ms: u64, whole_ms: u64, settings: &SandboxTemplate) -> Result<(), Refusal> {
     if ttl_ms > 0 && whole_ms <= settings.max_ttl_ms {
         return Ok(());
     }
-    let longest = jaco_text::duration(Duration::from_millis(settings.max_ttl_ms));
-    let text = format!("the time must be above 0, and a sandbox of this template lives at most {longest} (`max_ttl`)");
-    Err(invalid("ttl", text))
-}
-
-fn invalid(field: &str, text: String) -> UserError {
-    UserError::new(ErrorCode::ValidationFailed, text).with("field", field)
+    Err(Refusal::InvalidLife { longest: Duration::from_millis(settings.max_ttl_ms) })
 }
 
 /// The slots that a further sandbox of this owner may take; never none.
-pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, UserError> {
+pub(crate) fn free_slots(view: &View, template: &Template, owner: &str, now_ms: u64) -> Result<Vec<u32>, Refusal> {
     let (prefix, limit) =
         (Sandbox::prefix_of(&template.deployment, &template.name, owner), template.settings.max_per_owner);
-    let over_limit = |text: String, limit: usize| {
-        Err(UserError::new(ErrorCode::RequestTooLarge, text).with("limit", limit).with("unit", "sandboxes"))
-    };
     // After the limit was lowered, some have slots above it.
     let live = view.list_prefix::<Sandbox>(&prefix).filter(|sandbox| sandbox.is_live(now_ms)).count();
     let room = (limit as usize).saturating_sub(live);
     if room == 0 {
-        let text =
-            format!("{owner} has {live} sandboxes of {} already; remove one, or raise `max_per_owner`", template.key());
-        return over_limit(text, limit as usize);
+        return Err(Refusal::OwnerIsFull {
+            owner: owner.to_owned(),
+            live,
+            template: template.key(),
+            limit: limit as usize,
+        });
     }
     if view.count::<Sandbox>() >= MOST_RECORDS {
-        return over_limit(format!("the cluster has {MOST_RECORDS} sandboxes already; remove some"), MOST_RECORDS);
+        return Err(Refusal::ClusterIsFull { limit: MOST_RECORDS });
     }
     let holder = |slot: &u32| view.get::<Sandbox>(&format!("{prefix}{slot}"));
     let empty = (0..limit).filter(|slot| holder(slot).is_none());
@@ -156,7 +142,7 @@ pub(crate) fn choose_slot(
     owner: &str,
     request_hash: Option<u64>,
     now_ms: u64,
-) -> Result<u32, UserError> {
+) -> Result<u32, Refusal> {
     let free = BTreeSet::from_iter(free_slots(view, template, owner, now_ms)?);
     let prefix = Sandbox::prefix_of(&template.deployment, &template.name, owner);
     let limit = template.settings.max_per_owner;

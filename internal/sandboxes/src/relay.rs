@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use crate::agent::{Agent, AgentError};
 use crate::describe;
+use crate::error::Unavailable;
 use crate::keeper::Keeper;
 
 const OPEN_LIMIT: Duration = Duration::from_secs(5);
@@ -27,8 +28,7 @@ pub(crate) fn address_of(view: &View, node: NodeId) -> Option<Ipv4Addr> {
 
 pub(crate) fn silent_node(view: &View, sandbox: &Sandbox, state: &str) -> UserError {
     let host = describe::host(view, sandbox);
-    let text = format!("the sandbox {} is on {host}, which {state}", sandbox.id);
-    UserError::new(ErrorCode::SandboxUnavailable, text).with("hostname", &host)
+    Unavailable::SilentNode { id: sandbox.id.clone(), host, state: state.to_owned() }.into()
 }
 
 /// Connects to the agent of a sandbox on another node.

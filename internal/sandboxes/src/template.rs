@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use jaco_proto::v1;
 use jaco_state::View;
 use jaco_types::{
-    Deployment, DeploymentLimit, DeploymentName, ErrorCode, Node, NodeId, NodeSchedulability, NodeState, NodeStatus,
-    Sandbox, SandboxTemplate, ServiceName, ServiceSpec, SpecHash, UserError,
+    Deployment, DeploymentLimit, DeploymentName, Node, NodeId, NodeSchedulability, NodeState, NodeStatus, Sandbox,
+    SandboxTemplate, ServiceName, ServiceSpec, SpecHash,
 };
+
+use crate::error::Refusal;
 
 /// A template as one revision has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,28 +53,17 @@ impl Template {
         limit: &DeploymentLimit,
         deployment: &str,
         name: &str,
-    ) -> Result<Template, UserError> {
+    ) -> Result<Template, Refusal> {
         let mut known = Template::all(view);
         known.retain(|template| limit.allows(&template.deployment));
         known.retain(|template| deployment.is_empty() || template.deployment.as_str() == deployment);
-        let keys = |templates: &[Template]| Vec::from_iter(templates.iter().map(Template::key)).join(", ");
+        let keys = |templates: &[Template]| Vec::from_iter(templates.iter().map(Template::key));
         let named =
             Vec::from_iter(known.iter().filter(|known| name.is_empty() || known.name.as_str() == name).cloned());
         match named.as_slice() {
             [only] => Ok(only.clone()),
-            [] => {
-                let advice = if known.is_empty() {
-                    "`sandboxes.templates` in jaco.yaml declares one".to_owned()
-                } else {
-                    format!("there are {}", keys(&known))
-                };
-                let text = format!("there is no template {:?}; {advice}", format!("{name:.80}"));
-                Err(UserError::new(ErrorCode::SandboxNotFound, text).with("field", "template"))
-            }
-            several => {
-                let text = format!("name one of the templates {}", keys(several));
-                Err(UserError::new(ErrorCode::ValidationFailed, text).with("field", "template"))
-            }
+            [] => Err(Refusal::NoTemplate { name: name.to_owned(), known: keys(&known) }),
+            several => Err(Refusal::SeveralTemplates(keys(several))),
         }
     }
 

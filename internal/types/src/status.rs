@@ -128,7 +128,7 @@ states! {
 states! {
     /// The cause of a job's run.
     RunTrigger {
-        /// A new release.
+        /// A changeover.
         PreDeploy = "pre_deploy",
         /// The job's schedule.
         Schedule = "schedule",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt};
-use jaco_types::{ErrorCode, LogLine, LogStream, LoggedContainer, UserError};
+use jaco_types::{LogLine, LogStream, LoggedContainer, UserError};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Followed;
@@ -14,6 +14,7 @@ use super::stall::{self, Broken, Lines};
 use super::window::Window;
 use crate::block::{Position, Source};
 use crate::disk::{Disk, Printed, SeriesName};
+use crate::error::LogError;
 use crate::{Logs, Reading};
 
 /// Lines that come within this time are stored with one write.
@@ -143,7 +144,7 @@ impl Reader {
                 Ended::InDoubt => Window::at(self.position, false),
                 Ended::TooLate => window.widened(),
                 Ended::Damaged if window.tail == Some(0) => {
-                    return Err(UserError::new(ErrorCode::DockerError, "the engine cannot read its log file"));
+                    return Err(LogError::DamagedEngineLog.into());
                 }
                 Ended::Damaged => window.narrowed(),
             };

@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::merge::Feed;
 use super::{Asked, FIRST_ANSWER_LIMIT, engine_feed, has_no_stored_logs};
 use crate::disk::SeriesName;
+use crate::error::LogError;
 use crate::shared_disk::Cursor;
 use crate::{Answers, Reading, is_down};
 
@@ -92,7 +93,7 @@ async fn first_answer(mut answers: Answers<v1::LogsResponse>) -> FirstAnswer {
     let first = timeout(FIRST_ANSWER_LIMIT, answers.next()).await.ok().flatten().transpose()?;
     match first.and_then(|message| message.event) {
         Some(Event::Lines(v1::LogLines { cursor: Some(cursor), .. })) => Ok((cursor.next, answers)),
-        Some(_) | None => Err(UserError::new(ErrorCode::Unreachable, "it does not answer")),
+        Some(_) | None => Err(LogError::SilentNode.into()),
     }
 }
 

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jaco_state::View;
-use jaco_types::{ErrorCode, NodeId, Sandbox, SandboxId, UserError};
+use jaco_types::{NodeId, Sandbox, SandboxId, UserError};
 use tokio::sync::Semaphore;
 
+use crate::error::Unavailable;
 use crate::machine::{Found, Order};
 use crate::template::Template;
 
@@ -106,9 +107,9 @@ impl Holdings {
     pub(super) fn order(&mut self, id: SandboxId, template: Template) -> Result<Order, UserError> {
         let held = self.held.values().map(|held| held.found.user);
         let taken = BTreeSet::from_iter(held.chain(self.starting.values().map(|order| order.user)));
-        let user = (FIRST_USER..FIRST_USER + MOST_CONTAINERS).find(|user| !taken.contains(user)).ok_or_else(|| {
-            UserError::new(ErrorCode::SandboxUnavailable, format!("it has {MOST_CONTAINERS} sandboxes already"))
-        })?;
+        let user = (FIRST_USER..FIRST_USER + MOST_CONTAINERS)
+            .find(|user| !taken.contains(user))
+            .ok_or(Unavailable::NodeIsFull { limit: MOST_CONTAINERS })?;
         let order = Order { id: id.clone(), user, template };
         self.starting.insert(id, order.clone());
         Ok(order)
